@@ -126,8 +126,10 @@ impl Walk {
             let wanted = if sparse { CHUNK } else { (self.limit - items.len() + 1).min(CHUNK) };
             let chunk = fetch(&start, self.range.end.as_deref(), wanted)?;
             let ended = chunk.len() < wanted;
+            if let Some((position, _)) = chunk.last() {
+                start = successor(position);
+            }
             for (position, source) in chunk {
-                start = successor(&position);
                 let Some((one, size)) = item(&position, source)? else {
                     sparse = true;
                     continue;

@@ -15,10 +15,10 @@ pub(super) enum Next {
 }
 
 /// What sources yield: pairs, or [`Next`] if they have gaps.
-pub(super) trait Head: Clone {
+pub(super) trait Head {
     fn key(&self) -> &Bytes;
     /// The pair; `None` for a gap.
-    fn pair(&self) -> Option<&Pair>;
+    fn into_pair(self) -> Option<Pair>;
 }
 
 impl Head for Pair {
@@ -26,7 +26,7 @@ impl Head for Pair {
         &self.0
     }
 
-    fn pair(&self) -> Option<&Pair> {
+    fn into_pair(self) -> Option<Pair> {
         Some(self)
     }
 }
@@ -38,7 +38,7 @@ impl Head for Next {
         }
     }
 
-    fn pair(&self) -> Option<&Pair> {
+    fn into_pair(self) -> Option<Pair> {
         match self {
             Self::Pair(pair) => Some(pair),
             Self::Gap(_) => None,
@@ -48,10 +48,12 @@ impl Head for Next {
 
 /// Merges sorted sources, in each of which a key occurs once. Deletions are passed on, since only the caller knows whether older
 /// data lies below. Ends after an error.
+///
+/// A source is not read ahead: behind the last pair that the caller wants, the index would read a whole page in vain.
 pub(super) struct Merge<S, H = Pair> {
-    /// Newest first, each with what it has next. There are few sources, so the smallest key is found by looking at all.
+    /// The sources that have not ended, newest first, each with what it has next if that was read. There are few, so the smallest
+    /// key is found by looking at all.
     sources: Vec<(Option<H>, S)>,
-    begun: bool,
     /// Whether keys come in descending order.
     back: bool,
 }
@@ -59,7 +61,7 @@ pub(super) struct Merge<S, H = Pair> {
 impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
     /// Merges sources that are given newest first.
     pub(super) fn new(sources: impl IntoIterator<Item = S>) -> Self {
-        Self { sources: sources.into_iter().map(|source| (None, source)).collect(), begun: false, back: false }
+        Self { sources: sources.into_iter().map(|source| (None, source)).collect(), back: false }
     }
 
     /// Like [`Merge::new`], for sources in descending order of keys.
@@ -68,29 +70,20 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
     }
 
     fn pull(&mut self) -> Result<Option<Pair>, Fault> {
-        if !self.begun {
-            self.begun = true;
-            for (head, source) in &mut self.sources {
+        loop {
+            for (head, source) in self.sources.iter_mut().filter(|(head, _)| head.is_none()) {
                 *head = source.next().transpose()?;
             }
-        }
-        loop {
-            let heads = self.sources.iter_mut().filter(|(head, _)| head.is_some());
+            self.sources.retain(|(head, _)| head.is_some());
             // `min_by` answers the first of equal keys, which is the newest.
-            let next = heads.min_by(|(a, _), (b, _)| {
+            let next = self.sources.iter_mut().map(|(head, _)| head).min_by(|a, b| {
                 let (a, b) = (a.as_ref().map(Head::key), b.as_ref().map(Head::key));
                 if self.back { b.cmp(&a) } else { a.cmp(&b) }
             });
-            let Some((head, source)) = next else { return Ok(None) };
-            let Some(pair) = head.as_ref().and_then(Head::pair).cloned() else {
-                *head = source.next().transpose()?;
-                continue;
-            };
-            for (head, source) in &mut self.sources {
-                // A gap at this key is passed in its turn.
-                if head.as_ref().and_then(Head::pair).is_some_and(|(at, _)| *at == pair.0) {
-                    *head = source.next().transpose()?;
-                }
+            let Some(head) = next.and_then(Option::take) else { return Ok(None) };
+            let Some(pair) = head.into_pair() else { continue };
+            for (head, _) in &mut self.sources {
+                head.take_if(|older| *older.key() == pair.0);
             }
             return Ok(Some(pair));
         }

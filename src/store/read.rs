@@ -23,10 +23,8 @@ use super::{
     tables::Tables,
 };
 
-/// Fewest pairs that are read from the index at once.
-const PAGE_MIN: usize = 16;
 /// Most pairs that are read from the index at once.
-const PAGE_MAX: usize = 512;
+const PAGE_MAX: usize = 1_024;
 
 /// The revision at which the writer reads: it sees everything written, and no undo table applies to it.
 pub(super) const LATEST: u64 = u64::MAX;
@@ -68,7 +66,7 @@ pub(super) fn range(
         back,
         revision,
         page: Vec::new().into_iter(),
-        page_limit: limit.clamp(PAGE_MIN, PAGE_MAX),
+        page_limit: limit.min(PAGE_MAX),
     }));
     for pair in if back { Merge::back(sources) } else { Merge::new(sources) } {
         if let (key, Some(value)) = pair? {
@@ -127,6 +125,8 @@ impl Indexed<'_> {
         }
         self.page = pairs.into_iter();
         self.rest = rest;
+        // If a page is not enough, many of the next keys may be deleted.
+        self.page_limit = (self.page_limit * 2).min(PAGE_MAX);
         Ok(())
     }
 }
@@ -237,7 +237,7 @@ mod tests {
             }
             assert_eq!(found, keys);
             let read = read.swap(0, Ordering::Relaxed);
-            assert!(read <= 3 * KEYS, "{read} pairs of the index were read for {KEYS}");
+            assert!(read <= KEYS + PAGE, "{read} pairs of the index were read for {KEYS}");
         }
     }
 }

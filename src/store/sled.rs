@@ -267,7 +267,7 @@ impl Engine for Sled {
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        let mut ahead = Ahead::default();
+        let mut ahead = Ahead::of(limit);
         Page::fill(self.within(start, end), limit, |pair| self.pair(pair, &mut ahead))
     }
 

@@ -27,6 +27,9 @@ pub(super) fn stuffed(key: &[u8]) -> Cow<'_, [u8]> {
 
 /// Decodes a stored key; `None` if it is not a valid encoding, as with an index that holds unencoded keys.
 pub(super) fn unstuffed(stored: &[u8]) -> Option<Bytes> {
+    if !stored.contains(&0xFF) {
+        return Some(Bytes::copy_from_slice(stored));
+    }
     let (mut key, mut rest) = (BytesMut::with_capacity(stored.len()), stored);
     while let Some(at) = rest.windows(RUN.len()).position(|run| run == RUN) {
         let (before, behind) = rest.split_at(at + RUN.len());

@@ -36,7 +36,7 @@ const FILE_BYTES: u64 = 256 << 20;
 const SMALL_BYTES: u64 = 16 << 20;
 /// Bytes that are written at once, or read at once while a file is emptied; more if an entry is longer.
 const PIECE_BYTES: usize = 1 << 20;
-/// Bytes that are read at once when entries are read in sequence.
+/// Most bytes that are read at once when entries are read in sequence.
 const AHEAD_BYTES: u32 = 64 << 10;
 /// Values from this size on are answered as a slice of the bytes read; shorter ones are copied.
 const SHARED_BYTES: usize = 4 << 10;
@@ -90,9 +90,16 @@ pub(super) struct Ahead {
     read: Bytes,
     /// File and end offset of the last requested entry.
     last: Option<(u32, u32)>,
+    /// How many more entries the reader may ask for.
+    wanted: u32,
 }
 
 impl Ahead {
+    /// For a reader of up to so many entries.
+    pub(super) fn of(entries: usize) -> Self {
+        Self { wanted: length(entries), ..Self::default() }
+    }
+
     fn entry(&self, place: Place) -> Option<&[u8]> {
         let begin = place.offset.checked_sub(self.offset).filter(|_| self.file == place.file)?;
         let (begin, bytes) = (usize::try_from(begin).ok()?, usize::try_from(place.bytes).ok()?);
@@ -182,7 +189,8 @@ impl Values {
                 return Err(self.damaged(place, "it ends there"));
             }
             let in_a_row = ahead.last == Some((place.file, place.offset));
-            let bytes = if in_a_row { u64::from(place.bytes.max(AHEAD_BYTES)).min(rest) } else { place.bytes.into() };
+            let likely = place.bytes.saturating_mul(ahead.wanted).min(AHEAD_BYTES);
+            let bytes = if in_a_row { u64::from(place.bytes.max(likely)).min(rest) } else { place.bytes.into() };
             // Reuses the buffer, unless a returned value is still a slice of it.
             let mut read = mem::take(&mut ahead.read).try_into_mut().unwrap_or_default();
             read.resize(usize::try_from(bytes).unwrap_or(usize::MAX), 0);
@@ -190,7 +198,7 @@ impl Values {
                 .map_err(|error| Fault::io("reading", &self.path(place.file), &error))?;
             (ahead.file, ahead.offset, ahead.read) = (place.file, place.offset, read.freeze());
         }
-        ahead.last = Some((place.file, place.end()));
+        (ahead.last, ahead.wanted) = (Some((place.file, place.end())), ahead.wanted.saturating_sub(1));
         match ahead.entry(place).and_then(parse) {
             // Copied, because a slice would keep everything that was read with it in memory.
             Some((of, value)) if of == key && value.len() < SHARED_BYTES => Ok(Some(Bytes::copy_from_slice(value))),
@@ -378,7 +386,7 @@ mod tests {
         let lengths = [3 * PIECE_BYTES, 0, 700, PIECE_BYTES, 1, 2 * PIECE_BYTES];
         let pairs = lengths.map(|length| (length.to_string(), vec![7; length]));
         let places = values.append(pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_slice()))).unwrap();
-        let (mut offset, mut ahead) = (0, Ahead::default());
+        let (mut offset, mut ahead) = (0, Ahead::of(pairs.len()));
         for ((key, value), place) in pairs.iter().zip(places) {
             assert_eq!(values.get(key.as_bytes(), place, &mut ahead).unwrap().as_deref(), Some(value.as_slice()));
             let entries = values.read(0, offset).unwrap();

@@ -25,8 +25,8 @@ use super::{
     super::{
         check,
         list::{fingerprint, successor},
-        query::{order::By, value::Segment},
-        search::{Found, Home, Plan, Run, Terms, Usable, plan},
+        query::{filter::Test, order::By, value::Segment},
+        search::{Found, Home, Plan, Run, Terms, Usable, plan, plan_count},
     },
     access::{self, Actor},
     collection::Collection,
@@ -229,7 +229,27 @@ impl<'s> Documents<'s> {
     }
 
     /// Calls `visit` with each document that matches, in any order, until it answers false.
-    pub(super) fn visit(&self, view: &View, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
+    pub(super) fn visit(&self, view: &View, visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
+        self.visit_by(view, |indexes, tests| plan(view, indexes, tests, Some(&[])), visit)
+    }
+
+    /// The number of documents that match.
+    fn count(&self, view: &View) -> Result<u64> {
+        let mut count = 0;
+        let visit = |_, _| {
+            count += 1;
+            Ok(true)
+        };
+        self.visit_by(view, |indexes, tests| plan_count(view, indexes, tests), visit)?;
+        Ok(count)
+    }
+
+    fn visit_by(
+        &self,
+        view: &View,
+        plan: impl for<'i> FnOnce(&'i [Usable], &[&Test]) -> Result<(Plan<'i>, u64)>,
+        mut visit: impl FnMut(Key, Record) -> Result<bool>,
+    ) -> Result<()> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
         if self.visit_by_text(view, &mut visit)? {
             return Ok(());
@@ -237,19 +257,10 @@ impl<'s> Documents<'s> {
         let tests = self.matcher.conjuncts(self.collection.moments());
         let tests: Vec<_> = tests.iter().collect();
         let (indexes, _) = index::usable(view, self.collection, self.matcher)?;
-        let (plan, keys_examined) = plan(view, &indexes, &tests, Some(&[]))?;
-        self.visit_all(view, (&plan, keys_examined), visit)
-    }
-
-    fn visit_all(
-        &self,
-        view: &View,
-        (plan, keys_examined): (&Plan<'_>, u64),
-        visit: impl FnMut(Key, Record) -> Result<bool>,
-    ) -> Result<()> {
+        let (plan, keys_examined) = plan(&indexes, &tests)?;
         let (terms, access) = (Terms::all(), plan.access());
         let mut run = Run::new(self, view, (&terms, Explanation { access, keys_examined, ..Explanation::default() }));
-        let visited = run.visit(plan, visit);
+        let visited = run.visit(&plan, visit);
         view.searched(self.collection.name(), run.explanation());
         visited
     }
@@ -322,12 +333,7 @@ pub fn count(view: &View, actor: &Actor, (name, filter): (&str, &str)) -> Result
     let matcher = Matcher::parse(filter)?;
     let collection = readable(view, actor, &actor.full_name(name)?)?;
     let among = row_access::among(view, actor, &collection, &matcher)?;
-    let (order, projection, mut count) = (Order::default(), Projection::default(), 0);
-    Documents::new(&collection, &among, &order, &projection).visit(view, |_, _| {
-        count += 1;
-        Ok(true)
-    })?;
-    Ok(count)
+    Documents::new(&collection, &among, &Order::default(), &Projection::default()).count(view)
 }
 
 /// The number of documents that a row filter lets through, and their bytes as the core's accounts count them.

@@ -33,7 +33,7 @@ use meshstore_core::View;
 
 pub(super) use self::{
     count::count,
-    plan::{ENTRIES, Given, Plan, Span, plan},
+    plan::{ENTRIES, Given, Plan, Span, plan, plan_count},
     run::Run,
 };
 use super::{

@@ -155,6 +155,18 @@ pub(crate) fn plan<'a>(
     }
 }
 
+/// Chooses a plan for a count. Since the order does not matter, an index is read as it stands if it has too many keys to sort.
+pub(crate) fn plan_count<'a>(view: &View, indexes: &'a [Usable], tests: &[&Test]) -> Result<(Plan<'a>, u64)> {
+    let (plan, examined) = plan(view, indexes, tests, Some(&[]))?;
+    if !matches!(&plan, Plan::Keys(keys) if keys.is_all()) {
+        return Ok((plan, examined));
+    }
+    // A record with several entries would be counted several times.
+    let reaches = indexes.iter().filter(|index| !index.several).map(|index| Reach::of(index, tests, None));
+    let best = reaches.filter(|reach| reach.narrows > 0).max_by_key(Reach::strength);
+    Ok((best.map_or(plan, Plan::Ordered), examined))
+}
+
 impl Plan<'_> {
     /// The plan as an explanation for the caller.
     pub(crate) fn access(&self) -> Access {

@@ -3,6 +3,7 @@
 
 mod changes;
 mod collections;
+mod counts;
 mod migrations;
 mod moments;
 mod naive;

@@ -2,13 +2,14 @@
 //!
 //! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the commits into
 //! a [`ring`], and notes which scopes were touched. A task of its own wakes those who watch a touched scope, once for all
-//! that has come in the meantime. So applying costs the same however many watch. Readers can see a revision before it is in
+//! that has come in the meantime ([`rests`]). So applying costs the same however many watch. Readers can see a revision before it is in
 //! the ring, so a watcher can read what it is told of.
 //!
 //! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. If it is too slow the ring
 //! has moved on, and it is told so. Watchers who are told the same share the encoded messages ([`shared`]). After a start the
 //! ring is filled again, as the log behind the newest run is replayed; an installed snapshot empties it.
 
+mod rests;
 mod ring;
 mod shared;
 
@@ -32,7 +33,7 @@ use meshstore_core::{Commit, Meta, View};
 use meshstore_raft::state_machine::Observer;
 use tokio::sync::Notify;
 
-use self::{ring::Ring, shared::Shared};
+use self::{rests::Rests, ring::Ring, shared::Shared};
 pub use self::{
     ring::{Group, Look, is_of_another},
     shared::Piece,
@@ -104,15 +105,17 @@ impl Hub {
 
     /// Wakes watchers for as long as the node lives.
     pub(super) async fn run(self: Arc<Self>) {
+        let mut rests = Rests::default();
         loop {
-            self.touched.notified().await;
+            match rests.next_due() {
+                Some(due) => drop(tokio::time::timeout_at(due, self.touched.notified()).await),
+                None => self.touched.notified().await,
+            }
             let touched = std::mem::take(&mut lock(&self.kept).touched);
             let waiting = lock(&self.waiting);
-            for scope in touched {
-                for (_, wake) in waiting.range((scope, 0)..=(scope, u64::MAX)) {
-                    wake.notify_one();
-                }
-            }
+            rests.wake(touched, |scope| {
+                waiting.range((scope, 0)..=(scope, u64::MAX)).inspect(|(_, wake)| wake.notify_one()).count()
+            });
         }
     }
 

@@ -12,7 +12,7 @@
 //! [`Call::may_have_applied`], and the write is repeated only if the session makes that harmless. So no write is silently
 //! executed twice, and no error claims that nothing happened when something may have.
 
-use std::{error::Error as _, sync::Arc, time::Duration};
+use std::{error::Error as _, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -175,7 +175,8 @@ impl<'a> Call<'a> {
         let (call, trace) = (self.name, self.trace.trace_id());
         let span = tracing::debug_span!("attempt", call, %trace, endpoint = endpoint.address, attempt = self.attempts);
         let line = endpoint.line()?;
-        let answer = send(request, line.clone()).instrument(span);
+        // Pinned here, so that the futures around it hold a reference and not each a copy.
+        let answer = pin!(send(request, line.clone()).instrument(span));
         let answer = async {
             match work {
                 Some(work) => Life { client: self.client, line: &line, work }.wait_for(answer, time).await,

@@ -126,6 +126,8 @@ impl Endpoints {
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
+            // A node makes a system call for each frame.
+            .max_frame_size(u32::try_from(meshstore_api::limits::PIECE_BYTES).ok())
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true);

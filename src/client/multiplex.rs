@@ -80,13 +80,6 @@ impl Drop for Open {
     }
 }
 
-/// A call in the form in which it is put into the stream.
-struct Prepared {
-    method: &'static str,
-    request: Bytes,
-    headers: Vec<CallHeader>,
-}
-
 /// The outcome of a call in a stream.
 enum Outcome {
     Answered(Bytes),
@@ -117,9 +110,13 @@ impl Line {
         method: &'static str,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, Status> {
-        let mut client = Grpc::new(self.channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
-        client.ready().await.map_err(|error| Status::unknown(format!("the connection is not ready: {error}")))?;
-        client.unary(request, PathAndQuery::from_static(method), Encoded).await
+        // Boxed, since the future of every call would otherwise have room for it, and be copied with that room several times.
+        Box::pin(async move {
+            let mut client = Grpc::new(self.channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
+            client.ready().await.map_err(|error| Status::unknown(format!("the connection is not ready: {error}")))?;
+            client.unary(request, PathAndQuery::from_static(method), Encoded).await
+        })
+        .await
     }
 
     /// Makes a call in the shared stream. Returns `None` if it must be made as an ordinary call.
@@ -132,9 +129,8 @@ impl Line {
         if request.get_ref().len() > limits::MULTIPLEXED_BYTES {
             return None;
         }
-        let prepared = Prepared { method, request: request.get_ref().clone(), headers: headers(request.metadata()) };
         for _ in 0..MOST_STREAMS {
-            let waiting = self.send(place, &prepared, request.metadata())?;
+            let waiting = self.send(place, method, request)?;
             match waiting.outcome().await {
                 Outcome::Answered(answer) => return Some(Ok(Response::new(answer))),
                 Outcome::Failed(status) => return Some(Err(status)),
@@ -149,16 +145,21 @@ impl Line {
     }
 
     /// Puts a call into the stream, and opens one if necessary. Returns `None` if the call must be made as an ordinary call.
-    fn send(&self, place: &Mutex<Place>, call: &Prepared, metadata: &MetadataMap) -> Option<Waiting> {
+    fn send(&self, place: &Mutex<Place>, method: &str, request: &Request<Bytes>) -> Option<Waiting> {
+        let (request, metadata) = (request.get_ref().clone(), request.metadata());
+        let mut call = MultiplexedCall { number: 0, method: method.to_owned(), request, headers: headers(metadata) };
         let mut place = lock(place);
         if place.ordinary.is_some_and(|until| until > Instant::now()) {
             return None;
         }
-        if let Some(waiting) = place.open.as_ref().and_then(|Open(calls)| Calls::add(calls, call)) {
-            return Some(waiting);
+        if let Some(Open(calls)) = &place.open {
+            match Calls::add(calls, call) {
+                Ok(waiting) => return Some(waiting),
+                Err(refused) => call = refused,
+            }
         }
         let calls = Arc::<Calls>::default();
-        let waiting = Calls::add(&calls, call);
+        let waiting = Calls::add(&calls, call).ok();
         place.open = Some(Open(calls.clone()));
         tokio::spawn(calls.run(self.channel.clone(), metadata.get(AUTHORIZATION).cloned()));
         waiting
@@ -215,25 +216,19 @@ impl State {
 }
 
 impl Calls {
-    /// Adds a call. Returns `None` if the stream takes no more.
-    fn add(calls: &Arc<Self>, call: &Prepared) -> Option<Waiting> {
+    /// Numbers a call and adds it. Gives it back if the stream takes no more.
+    fn add(calls: &Arc<Self>, call: MultiplexedCall) -> Result<Waiting, MultiplexedCall> {
         let mut state = lock(&calls.0);
         if state.ended || state.closed {
-            return None;
+            return Err(call);
         }
         state.last += 1;
         let number = state.last;
-        let Prepared { method, request, headers } = call;
-        state.queue.push(MultiplexedCall {
-            number,
-            method: (*method).to_owned(),
-            request: request.clone(),
-            headers: headers.clone(),
-        });
+        state.queue.push(MultiplexedCall { number, ..call });
         let (sender, outcome) = oneshot::channel();
         state.waiting.insert(number, sender);
         state.wake();
-        Some(Waiting { number, outcome, calls: calls.clone() })
+        Ok(Waiting { number, outcome, calls: calls.clone() })
     }
 
     /// Opens the stream and passes answers to the callers, until the stream ends.

@@ -82,7 +82,7 @@ impl Session {
             let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(too_late)?;
             if lock(&self.open).is_none() {
                 // No timeout here: the call has the same deadline, and its own error says more.
-                self.start(client, deadline).await?;
+                Box::pin(self.start(client, deadline)).await?;
             }
         }
     }

@@ -41,6 +41,7 @@ use crate::{
         call_metrics::{Calls, Count},
         direct::Direct,
         forward::{self, Forward, ForwardLayer, LeaderView},
+        joined_writes::JoinedWrites,
         load_limits::{Bound, Pressure},
         query_stats::Remembered,
         trace::Trace,
@@ -257,6 +258,7 @@ async fn serve_clients(
     let routes = routes.add_service(rpc::multiplexed(BoxCloneSyncService::new(handlers), drain.clone()));
     let routes = routes.add_service(health);
     let routes = routes.add_service(rpc::reflection::service()?).add_service(rpc::reflection::first_service()?);
+    let connections = net::incoming(listener).map_ok(rpc::authority_header::understood).map_ok(JoinedWrites::new);
     let server = Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_ANSWER))
@@ -267,7 +269,7 @@ async fn serve_clients(
         .layer(Authenticate::new(doors.security.clone()))
         .layer(rules)
         .add_routes(routes)
-        .serve_with_incoming_shutdown(net::incoming(listener).map_ok(rpc::authority_header::understood), async move {
+        .serve_with_incoming_shutdown(connections, async move {
             // A dropped sender means that the node has ended, too.
             let _ = drain.wait_for(|drain| *drain).await;
         });

@@ -24,7 +24,7 @@ use prost::Message;
 use tonic::{
     Request, Response, Status, Streaming,
     body::Body,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     server::{ClientStreamingService, Grpc, ServerStreamingService, UnaryService},
     service::Routes,
 };
@@ -66,6 +66,7 @@ impl<A: Message> Reply for A {
     }
 
     fn write(&self, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        into.reserve(self.encoded_len());
         self.encode(into).map_err(|error| Status::internal(error.to_string()))
     }
 
@@ -229,6 +230,11 @@ where
 /// Passes messages as bytes, since the handlers decode and encode them.
 struct Encoded;
 
+/// tonic would allocate 8 KiB for each request and each answer. Most are far smaller, and the others grow once.
+fn small_buffer() -> BufferSettings {
+    BufferSettings::new(512, limits::PIECE_BYTES)
+}
+
 impl Codec for Encoded {
     type Encode = Box<dyn Reply>;
     type Decode = Bytes;
@@ -248,6 +254,10 @@ impl Encoder for Encoded {
     type Item = Box<dyn Reply>;
     type Error = Status;
 
+    fn buffer_settings(&self) -> BufferSettings {
+        small_buffer()
+    }
+
     fn encode(&mut self, answer: Box<dyn Reply>, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
         answer.write(into)
     }
@@ -256,6 +266,10 @@ impl Encoder for Encoded {
 impl Decoder for Encoded {
     type Item = Bytes;
     type Error = Status;
+
+    fn buffer_settings(&self) -> BufferSettings {
+        small_buffer()
+    }
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
         Ok(Some(message.copy_to_bytes(message.remaining())))

@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{TryFutureExt, future::BoxFuture};
 use http::{Request, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use meshstore_api::{error::Error, limits, model::Principal};
@@ -142,16 +142,14 @@ where
         let unread = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.unread));
         // Long streams such as watches have limits of their own.
         let goes_on = goes_on(request.uri().path());
-        let answer = self.inner.call(request);
-        Box::pin(async move {
-            let answer = answer.await?;
+        Box::pin(self.inner.call(request).map_ok(move |answer| {
             if answer.extensions().get::<Answered>().is_some() {
                 // The answer becomes part of a multiplexed answer, which is split into pieces itself.
-                return Ok(answer);
+                return answer;
             }
             let (pressure, place) = (Arc::clone(&place.pressure), Some(place).filter(|_| !goes_on));
-            Ok(answer.map(|body| Body::new(Pieces::new(body, (pressure, place), unread.unwrap_or_default()))))
-        })
+            answer.map(|body| Body::new(Pieces::new(body, (pressure, place), unread.unwrap_or_default())))
+        }))
     }
 }
 

@@ -28,6 +28,7 @@ pub mod health;
 pub mod http;
 pub mod insight;
 mod join_key;
+pub(crate) mod joined_writes;
 mod kv;
 mod large;
 mod lease;
@@ -258,7 +259,7 @@ impl Call {
         let place = self.place(node).await?;
         if !write.attached.is_empty() {
             let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
-            return Ok(operations::change(&place, self.caller(attempt)?, decide).await?.decided());
+            return Ok(Box::pin(operations::change(&place, self.caller(attempt)?, decide)).await?.decided());
         }
         let (deadline, fence) = (self.deadline, self.own_fence());
         let (request, meaning) = self.request(attempt, write)?;

@@ -18,7 +18,7 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     future::Future,
-    pin::Pin,
+    pin::{Pin, pin},
     task::{Context, Poll},
     time::Duration,
     vec,
@@ -237,10 +237,10 @@ impl Exchange {
             let invalid = || Error::invalid("headers", &name, "must be valid gRPC metadata");
             let known = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
             let value = match name.ends_with("-bin") {
-                true => tonic::metadata::BinaryMetadataValue::from_bytes(&value).as_encoded_bytes().to_vec(),
-                false => value.to_vec(),
+                true => tonic::metadata::BinaryMetadataValue::from_bytes(&value).as_encoded_bytes().to_vec().into(),
+                false => value,
             };
-            into.append(known, HeaderValue::from_bytes(&value).map_err(|_| invalid())?);
+            into.append(known, HeaderValue::from_maybe_shared(value).map_err(|_| invalid())?);
         }
         // The caller is authenticated for the whole stream.
         into.remove(header::AUTHORIZATION);
@@ -295,7 +295,7 @@ async fn answered(
     answer: impl Future<Output = Result<http::Response<Body>, Infallible>> + Send,
     given_up: oneshot::Receiver<Infallible>,
 ) -> MultiplexedAnswer {
-    let read = Box::pin(async {
+    let read = pin!(async {
         match answer.await {
             Ok(answer) => read(answer).await,
             Err(never) => match never {},

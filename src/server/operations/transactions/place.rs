@@ -31,11 +31,12 @@ impl<'a, H: Home> Place<'a, H> {
     ) -> Result<Self> {
         match transaction {
             None => Ok(Self::Store(home)),
-            Some((transactions, id)) => Ok(Self::Inside(transactions.enter(home, id, who).await?)),
+            Some((transactions, id)) => Ok(Self::Inside(Box::pin(transactions.enter(home, id, who)).await?)),
         }
     }
 }
 
+// Futures of what is rare are boxed. The future of every call would otherwise have room for them, and it is copied several times.
 impl<H: Home> Core for Place<'_, H> {
     fn at_hand(&self) -> Result<View> {
         match self {
@@ -61,20 +62,20 @@ impl<H: Home> Core for Place<'_, H> {
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         match self {
             Self::Store(home) => home.read(mode, revision, deadline).await,
-            Self::Inside(inside) => inside.read(mode, revision, deadline).await,
+            Self::Inside(inside) => Box::pin(inside.read(mode, revision, deadline)).await,
         }
     }
 
     async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
         match self {
             Self::Store(home) => home.propose(request, deadline).await,
-            Self::Inside(inside) => inside.propose(request, deadline).await,
+            Self::Inside(inside) => Box::pin(inside.propose(request, deadline)).await,
         }
     }
 
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
         match self {
-            Self::Store(home) => home.refuse(principal, attempt, reason, deadline).await,
+            Self::Store(home) => Box::pin(home.refuse(principal, attempt, reason, deadline)).await,
             Self::Inside(inside) => inside.refuse(principal, attempt, reason, deadline).await,
         }
     }

@@ -1,0 +1,108 @@
+//! Sends the small answers of a connection together.
+//!
+//! On a connection with vectored writes, the HTTP/2 library makes a system call for each answer of 256 bytes or more: the
+//! dearest part of a get. On other connections it collects answers of up to 1 KiB, but writes a larger one in two parts.
+//! So this connection says that it has no vectored writes, and keeps a short write until the next one or the flush.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tonic::transport::server::Connected;
+
+/// The most bytes that wait.
+const KEPT_BYTES: usize = 4 << 10;
+
+/// See the module's documentation.
+pub(crate) struct JoinedWrites<C> {
+    connection: C,
+    kept: Vec<u8>,
+}
+
+impl<C> JoinedWrites<C> {
+    pub(crate) fn new(connection: C) -> Self {
+        Self { connection, kept: Vec::new() }
+    }
+}
+
+impl<C: AsyncWrite + Unpin> JoinedWrites<C> {
+    /// Writes all that is kept. Returns how many bytes of `more` went with it.
+    fn poll_kept(&mut self, cx: &mut Context<'_>, more: &[u8]) -> Poll<io::Result<usize>> {
+        let mut of_more = 0;
+        while !self.kept.is_empty() {
+            let parts = [IoSlice::new(&self.kept), IoSlice::new(more)];
+            let written = ready!(Pin::new(&mut self.connection).poll_write_vectored(cx, &parts))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            of_more = written.saturating_sub(self.kept.len());
+            self.kept.drain(..written - of_more);
+        }
+        Poll::Ready(Ok(of_more))
+    }
+}
+
+impl<C: AsyncWrite + Unpin> AsyncWrite for JoinedWrites<C> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.kept.len() + bytes.len() <= KEPT_BYTES {
+            self.kept.extend_from_slice(bytes);
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        match ready!(self.poll_kept(cx, bytes))? {
+            0 => Pin::new(&mut self.connection).poll_write(cx, bytes),
+            written => Poll::Ready(Ok(written)),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_kept(cx, &[]))?;
+        Pin::new(&mut self.connection).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_kept(cx, &[]))?;
+        Pin::new(&mut self.connection).poll_shutdown(cx)
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for JoinedWrites<C> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_read(cx, buffer)
+    }
+}
+
+impl<C: Connected> Connected for JoinedWrites<C> {
+    type ConnectInfo = C::ConnectInfo;
+
+    fn connect_info(&self) -> C::ConnectInfo {
+        self.connection.connect_info()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn all_bytes_arrive_in_order_however_few_the_connection_takes() {
+        let lengths = [9, 1_024, 40_000, 1, KEPT_BYTES - 1, 1, KEPT_BYTES, KEPT_BYTES + 1, 7];
+        let parts: Vec<Vec<u8>> = lengths.map(|length| (0..length).map(|at| (at % 251) as u8).collect()).into();
+        for room in [1, 100, 1_033, KEPT_BYTES, 1 << 20] {
+            let ((near, mut far), mut arrived) = (duplex(room), Vec::new());
+            let write = async {
+                let mut joined = JoinedWrites::new(near);
+                for part in &parts {
+                    joined.write_all(part).await?;
+                }
+                joined.flush().await
+            };
+            tokio::try_join!(write, far.read_to_end(&mut arrived)).unwrap();
+            assert!(arrived == parts.concat(), "room for {room} bytes");
+        }
+    }
+}

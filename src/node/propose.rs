@@ -2,7 +2,8 @@
 //!
 //! A proposal is encoded once, in its caller's task. If nothing is in flight it leaves at once, from that task: a single caller
 //! waits for no other thread. Otherwise it queues, and an entry is the concatenation of what has queued while earlier entries
-//! were under way. There is no timer: under load entries grow by themselves.
+//! were under way. An entry costs each node as much as some dozen small proposals in it. So with many callers the next entry
+//! waits a moment for those in flight, which makes fewer and larger ones.
 
 use std::{
     iter,
@@ -30,6 +31,12 @@ use super::{clock::LogClock, measures::Measures};
 
 /// The most entries in flight.
 const IN_FLIGHT: usize = 4;
+/// The time between two entries that are in flight together, for each caller in the last entry and in the queue.
+const SPACING_EACH: Duration = Duration::from_micros(100);
+/// Up to this many callers, entries are not spaced.
+const FEW: usize = 8;
+/// The longest time between two such entries. Among distant nodes it is small beside the way.
+const SPACING_MAX: Duration = Duration::from_millis(5);
 /// When a caller that found the queue full should come again, in milliseconds.
 const RETRY_AFTER_MS: u64 = 50;
 
@@ -150,6 +157,7 @@ fn full(reason: &str) -> Error {
 impl Packer {
     /// Packs until all senders are gone.
     pub(super) async fn run(mut self) {
+        let (mut last_left, mut last_callers) = (Instant::now(), None);
         loop {
             let first = match self.carried.take() {
                 Some(carried) => carried,
@@ -158,9 +166,15 @@ impl Packer {
                     None => break,
                 },
             };
+            if let Some(spacing) = last_callers.and_then(|callers| self.spacing(callers)) {
+                // It does not matter which comes first.
+                let _ = tokio::time::timeout_at(last_left + spacing, self.entries.landed()).await;
+            }
             // What comes until an entry may leave goes with it.
             let Ok(permit) = Arc::clone(&self.entries.in_flight).acquire_owned().await else { return };
             let batch = self.fill(first);
+            // After an entry that was full the next one does not wait.
+            (last_left, last_callers) = (Instant::now(), Some(batch.len()).filter(|_| self.carried.is_none()));
             if batch.is_empty() {
                 continue;
             }
@@ -172,7 +186,15 @@ impl Packer {
             });
         }
         // The node waits for this task, so this finishes what is in flight.
-        drop(self.entries.in_flight.acquire_many(u32::try_from(IN_FLIGHT).unwrap_or(u32::MAX)).await);
+        self.entries.landed().await;
+    }
+
+    /// How long after an entry of so many callers the next one leaves, unless nothing is in flight before; `None`: at once.
+    fn spacing(&self, last_callers: usize) -> Option<Duration> {
+        let queued = self.queue.len();
+        let can_grow = last_callers + queued > FEW && queued < limits::ENTRY_PROPOSALS;
+        let callers = u32::try_from(last_callers + queued).ok().filter(|_| can_grow)?;
+        Some((SPACING_EACH * callers).min(SPACING_MAX))
     }
 
     /// Adds what has queued, up to the limits of an entry. Callers that have given up are left out: their proposals are
@@ -198,6 +220,11 @@ impl Packer {
 type Prepared = Result<(Bytes, u64)>;
 
 impl Entries {
+    /// Waits until no entry is in flight.
+    async fn landed(&self) {
+        drop(self.in_flight.acquire_many(u32::try_from(IN_FLIGHT).unwrap_or(u32::MAX)).await);
+    }
+
     /// A permit for an entry, if none is in flight.
     fn begin_alone(&self) -> Option<OwnedSemaphorePermit> {
         let is_idle = self.in_flight.available_permits() == IN_FLIGHT;

@@ -72,8 +72,11 @@ struct UnderWay<'r>(&'r ReadIndex);
 
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
-        self.0.waiting().under_way = false;
-        self.0.wake.notify_one();
+        let mut waiting = self.0.waiting();
+        waiting.under_way = false;
+        if !waiting.reads.is_empty() {
+            self.0.wake.notify_one();
+        }
     }
 }
 
@@ -104,10 +107,10 @@ impl ReadIndex {
         answer.await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
     }
 
-    /// Begins a round for a single read, if nobody else waits and no round is under way.
+    /// Begins a round for a single read, if nobody else waits or is expected, and no round is under way.
     fn begin_alone(&self) -> Option<UnderWay<'_>> {
         let mut waiting = self.waiting();
-        if waiting.closed || waiting.under_way || !waiting.reads.is_empty() {
+        if waiting.closed || waiting.under_way || !waiting.reads.is_empty() || waiting.wanted > 1 {
             return None;
         }
         waiting.under_way = true;

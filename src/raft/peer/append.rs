@@ -1,4 +1,4 @@
-//! Serves appends of a leader, single ones and streams.
+//! Serves a leader: its appends and its questions whether it is followed, single ones and streams.
 
 use std::{future::ready, sync::Arc};
 
@@ -6,10 +6,10 @@ use futures_util::{
     FutureExt, StreamExt,
     stream::{self, BoxStream},
 };
-use meshstore_api::proto::v1::{AppendRequest, AppendResponse, Pulse};
+use meshstore_api::proto::v1::{AppendRequest, AppendResponse, FollowsRequest, FollowsResponse, Pulse};
 use openraft::errors::Fatal;
 use tokio::sync::mpsc;
-use tonic::{Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::{
     Consensus, PeerParts,
@@ -63,30 +63,41 @@ impl<C: Consensus> PeerParts<C> {
         AppendResponse { sum: wire::appended_sum(&answer), ..answer }
     }
 
-    /// The answers to a stream of appends, in order, up to the first that is not accepted.
-    pub(super) fn answers(
-        self: &Arc<Self>,
-        caller: Option<Caller>,
-        process: Process,
-        requests: Streaming<AppendRequest>,
-    ) -> BoxStream<'static, Result<AppendResponse, Status>> {
-        // Carries the `Beside` of each append to its answer, and at the end the reason why there are no more.
-        let (note, noted) = mpsc::unbounded_channel();
-        let mut closed = self.closed.clone();
+    /// Whether this node still follows the leader that asks.
+    pub(super) fn follows(&self, asked: &FollowsRequest) -> FollowsResponse {
+        let follows = self.standing.follows(asked.term, asked.leader);
+        FollowsResponse { follows, crc32c: wire::follows_sum(asked, follows) }
+    }
+
+    /// The messages of a stream, until the listener is closed. The caller is checked for each: in the meantime it may have been
+    /// removed, or another process may have been found to be its node.
+    pub(super) fn admitted<T: 'static>(&self, request: Request<Streaming<T>>) -> BoxStream<'static, Result<T, Status>> {
+        let caller: Option<Caller> = request.extensions().get().copied();
+        let process: Process = request.extensions().get().copied().unwrap_or_default();
+        let (standing, mut closed) = (Arc::clone(&self.standing), self.closed.clone());
         let end = async move {
             // Fails if the sender is gone, and with it the node.
             let _ = closed.wait_for(|closed| *closed).await;
         };
-        let requests = requests.take_until(end.boxed());
-        let appends = requests.scan((note, Arc::clone(self)), move |(note, parts), request| {
-            // Checked for each append: in the meantime the caller may have been removed, or another process may have been
-            // found to be the node.
-            let admitted = caller.map_or(Ok(()), |caller| {
-                check_member(&*parts.standing, caller)?;
-                let other = || Status::unavailable("it must be checked again which process is the caller's node");
-                parts.standing.is_process_of(caller, process).then_some(()).ok_or_else(other)
-            });
-            let opened = request.and_then(|request| admitted.and_then(|()| parts.open(request)));
+        let admit = move |message: Result<T, Status>| {
+            let message = message?;
+            let Some(caller) = caller else { return Ok(message) };
+            check_member(&*standing, caller)?;
+            let other = || Status::unavailable("it must be checked again which process is the caller's node");
+            standing.is_process_of(caller, process).then_some(message).ok_or_else(other)
+        };
+        request.into_inner().take_until(end.boxed()).map(admit).boxed()
+    }
+
+    /// The answers to a stream of appends, in order, up to the first that is not accepted.
+    pub(super) fn answers(
+        self: &Arc<Self>,
+        requests: Request<Streaming<AppendRequest>>,
+    ) -> BoxStream<'static, Result<AppendResponse, Status>> {
+        // Carries the `Beside` of each append to its answer, and at the end the reason why there are no more.
+        let (note, noted) = mpsc::unbounded_channel();
+        let appends = self.admitted(requests).scan((note, Arc::clone(self)), move |(note, parts), request| {
+            let opened = request.and_then(|request| parts.open(request));
             let (append, beside) = match opened {
                 Ok((append, beside)) => (Some(append), Ok(beside)),
                 Err(status) => (None, Err(status)),

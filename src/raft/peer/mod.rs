@@ -333,9 +333,7 @@ impl<C: Consensus> Peer for PeerService<C> {
         &self,
         request: Request<Streaming<AppendRequest>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
-        let caller = request.extensions().get::<Caller>().copied();
-        let process = request.extensions().get().copied().unwrap_or_default();
-        Ok(Response::new(self.parts.answers(caller, process, request.into_inner())))
+        Ok(Response::new(self.parts.answers(request)))
     }
 
     async fn vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
@@ -405,9 +403,17 @@ impl<C: Consensus> Peer for PeerService<C> {
     }
 
     async fn follows(&self, request: Request<FollowsRequest>) -> Result<Response<FollowsResponse>, Status> {
-        let asked = request.into_inner();
-        let follows = self.parts.standing.follows(asked.term, asked.leader);
-        Ok(Response::new(FollowsResponse { follows, crc32c: wire::follows_sum(&asked, follows) }))
+        Ok(Response::new(self.parts.follows(&request.into_inner())))
+    }
+
+    type KeepsFollowingStream = BoxStream<'static, Result<FollowsResponse, Status>>;
+
+    async fn keeps_following(
+        &self,
+        request: Request<Streaming<FollowsRequest>>,
+    ) -> Result<Response<Self::KeepsFollowingStream>, Status> {
+        let parts = Arc::clone(&self.parts);
+        Ok(Response::new(self.parts.admitted(request).map_ok(move |asked| parts.follows(&asked)).boxed()))
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {

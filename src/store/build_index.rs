@@ -13,7 +13,7 @@ use super::{
     checkpoint::Checkpoint,
     disposable::Disposable,
     engine::{Engine, Pair, ROOM_BYTES},
-    fallback_index::{Direct, Standby},
+    fallback_index::Direct,
     file::Reader,
     files::{FileSet, Files, StoredFile},
     integrity::Auditor,
@@ -27,6 +27,8 @@ use super::{
 const BATCH_PAIRS: usize = 512;
 /// A batch is also written when it has this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
+/// Batches in a step of background work: more than in a step of a merge, so that an index catches up under any load.
+const STEP_BATCHES: usize = 4;
 
 impl Starting<'_> {
     /// Builds a new index from the files and makes it the current one. The files are checked against their accounts on the way; a
@@ -70,8 +72,7 @@ impl Starting<'_> {
                 tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
                 let direct = Direct::open(self.files, set.newest_first())?;
                 self.fill(&direct, &set)?;
-                let standby = Arc::new(Standby::with(Arc::clone(&direct)));
-                Ok(Index { engine: Box::new(direct), place: None, standby })
+                Ok(Index::direct(direct))
             }
             (filled, _) => Err(filled.err().unwrap_or_else(|| Fault::bug("the index was built, but is missing"))),
         }
@@ -88,15 +89,23 @@ impl Starting<'_> {
         let Some(checkpoint) = &set.checkpoint else { return Ok(0) };
         let readers = set.newest_first().map(|file| self.files.read(file)).collect::<Result<Vec<_>, _>>()?;
         let built = build_from(Batch::new(engine, self.files), readers, &**self.auditor, checkpoint)?;
-        let pairs = built.map_err(|difference| {
-            let directory = self.options.directory.display();
-            Fault::damage(format!(
-                "the files in {directory} do not match their recorded counts and hashes: {difference}"
-            ))
-        })?;
+        let pairs = built.map_err(|difference| self.files.mismatch(&difference))?;
         self.files.insist(|| engine.sync())?;
         Ok(pairs)
     }
+}
+
+/// The pairs for a step of background work; none at the end.
+pub(super) fn take_step(pairs: &mut Merge<Reader>) -> Result<Vec<Pair>, Fault> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    while taken.len() < STEP_BATCHES * BATCH_PAIRS
+        && bytes < STEP_BATCHES * BATCH_BYTES
+        && let Some(pair) = pairs.next().transpose()?
+    {
+        bytes += pair.0.len() + pair.1.as_ref().map_or(0, Bytes::len);
+        taken.push(pair);
+    }
+    Ok(taken)
 }
 
 /// Collects pairs into larger writes to an index.

@@ -131,6 +131,8 @@ pub enum Kind {
     BackupLedger = 80,
     /// The claim of the node that is making a backup.
     BackupClaim = 81,
+    /// The map of the chunks of a run or base.
+    FileMap = 82,
 }
 
 /// Why bytes cannot be decoded.

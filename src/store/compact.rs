@@ -24,6 +24,7 @@ use super::{
     integrity::Audit,
     merge::Merge,
     pace::Pace,
+    scrub::Scrub,
     shared::{EndOfWorker, Shared},
 };
 
@@ -64,6 +65,7 @@ fn plan(base: u64, runs: &[u64], min_bytes: u64, max_runs: usize) -> Option<Plan
 /// See the module's documentation.
 pub(super) struct Compactor {
     shared: Arc<Shared>,
+    scrub: Scrub,
     joining: Option<Joining>,
     _end: EndOfWorker,
 }
@@ -81,7 +83,7 @@ struct Joining {
 impl Compactor {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         let _end = EndOfWorker(shared.clone());
-        Self { shared, joining: None, _end }
+        Self { shared, scrub: Scrub::default(), joining: None, _end }
     }
 
     /// The files to join, newest first, and the kind of the result. Only files that the index holds: the merger still has to mark
@@ -117,6 +119,9 @@ impl Compactor {
 
     fn begin(&mut self) -> Result<Step, Fault> {
         let Shared { files, deletions, .. } = &*self.shared;
+        if let Some(next) = self.scrub.step(&self.shared)? {
+            return Ok(next);
+        }
         if self.shared.rebuilding.load(Ordering::Acquire) {
             // The new index is being built from the current set of files.
             return Ok(Step::WaitFor(ROOM_CHECK));
@@ -148,7 +153,7 @@ impl Compactor {
             inputs: inputs.iter().map(|file| file.number).collect(),
             pairs: Merge::new(readers),
             audit: self.shared.auditor.begin(&checkpoint.meta)?,
-            writer: Writer::create(&files.disk, &files.path(number, kind), kind, files.cluster, &checkpoint)?,
+            writer: self.shared.create_file(number, kind, &checkpoint)?,
         });
         Ok(Step::Again)
     }

@@ -1,9 +1,9 @@
 //! An index that needs no disk space: it reads base and runs directly.
 //!
-//! It is used when a start finds no room for a real index, and when an index on disk [breaks](Sheltered) because the disk became
-//! full. A read costs one chunk of each file, so a real index is built as soon as there is room ([`super::rebuild`]). Its content
-//! is that of a real index: the files that the manifest marks as indexed. Writes do nothing; it [follows](Standby::follow) the
-//! manifest instead.
+//! It is used while the index on disk [is verified](super::verify_later) after a start, when a start finds no room for one, and when
+//! one [breaks](Sheltered) because the disk became full. A read decompresses a whole chunk, so a real index takes over as soon as
+//! it can ([`super::build_index_later`]). Its content is that of a real index: the files that are marked as indexed. Writes do
+//! nothing; it [follows](Standby::follow) the set of files instead.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -13,7 +13,7 @@ use meshstore_api::error::Fault;
 
 use super::{
     engine::{Closed, Engine, Page, Pair},
-    file::Chunks,
+    file::{Chunks, Map},
     files::{FileSet, Files, StoredFile},
     merge::Merge,
 };
@@ -25,13 +25,39 @@ pub(super) struct Direct {
 }
 
 impl Direct {
-    /// Opens files, which must be given newest first. Reads each of them once.
+    /// Opens files, which must be given newest first. Those without a saved map are read through.
     pub(super) fn open<'a>(
         files: &Files,
         found: impl IntoIterator<Item = &'a Arc<StoredFile>>,
     ) -> Result<Arc<Self>, Fault> {
         let opened = found.into_iter().map(|file| open(files, file)).collect::<Result<_, _>>()?;
         Ok(Arc::new(Self { files: ArcSwap::from_pointee(opened) }))
+    }
+
+    /// Opens all files of a set, if none but small ones must be read through for it.
+    pub(super) fn open_quickly(files: &Files, set: &FileSet) -> Result<Option<Arc<Self>>, Fault> {
+        let mut opened = Vec::new();
+        for file in set.newest_first() {
+            let path = file.place.path();
+            let map = match file.is_mapped() {
+                true => Map::load(&*files.disk, path),
+                false => Some(Map::read_through(files.read(file)?)?),
+            };
+            let Some(map) = map else { return Ok(None) };
+            opened.push((file.number, Arc::new(Chunks::with_map(&files.disk, path, map)?)));
+        }
+        Ok(Some(Arc::new(Self { files: ArcSwap::from_pointee(opened) })))
+    }
+
+    /// The number of chunks in all files.
+    pub(super) fn chunks(&self) -> usize {
+        self.files.load().iter().map(|(_, file)| file.count()).sum()
+    }
+
+    /// How much of the data lies before a key, in per cent.
+    pub(super) fn percent_before(&self, key: &[u8]) -> u8 {
+        let before: usize = self.files.load().iter().map(|(_, file)| file.before(key)).sum();
+        u8::try_from(before * 100 / self.chunks().max(1)).unwrap_or(u8::MAX)
     }
 
     /// Adds files that have become indexed, and closes those that no longer belong to the set.

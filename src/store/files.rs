@@ -5,6 +5,7 @@
 //! install has replaced that index meanwhile, the commit is refused and its work thrown away.
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, PoisonError,
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 use super::{
     checkpoint::Checkpoint,
     disposable::Disposable,
-    file::{FileKind, Reader},
+    file::{FileKind, MAPPED_BYTES, Map, Reader},
     manifest::{Listed, Manifest},
 };
 
@@ -34,6 +35,11 @@ pub(super) struct StoredFile {
 }
 
 impl StoredFile {
+    /// Whether it is large enough to have a saved [`Map`].
+    pub(super) fn is_mapped(&self) -> bool {
+        self.bytes >= MAPPED_BYTES
+    }
+
     /// To be called when the commit that was to add this file failed. If there was no room, no manifest names the file and it can
     /// go; otherwise a manifest may name it, so it stays.
     pub(super) fn dispose_if_full(&self, fault: &Fault) {
@@ -85,10 +91,13 @@ impl FileSet {
 }
 
 /// The last commit: number of the index, whether it was closed in order, and the files.
+#[derive(Clone)]
 struct Committed {
     index: u64,
     clean: bool,
     set: Arc<FileSet>,
+    /// See [`Files::set_index_aside`].
+    held_aside: Option<BTreeSet<u64>>,
     /// Set after a failed sync, when the state on disk is unknown. A later sync that succeeds would prove nothing.
     failed: Option<Fault>,
 }
@@ -138,7 +147,13 @@ impl Files {
             cluster: manifest.cluster,
             next_number: AtomicU64::new(manifest.next_number),
             published: ArcSwap::new(set.clone()),
-            committed: Mutex::new(Committed { index: manifest.index, clean: manifest.clean, set, failed: None }),
+            committed: Mutex::new(Committed {
+                index: manifest.index,
+                clean: manifest.clean,
+                set,
+                held_aside: None,
+                failed: None,
+            }),
             flushed,
         }
     }
@@ -187,7 +202,7 @@ impl Files {
         let index = self.new_number();
         self.replace(None, |committed, set| {
             change(set);
-            (committed.index, committed.clean) = (index, false);
+            (committed.index, committed.clean, committed.held_aside) = (index, false, None);
         })?;
         Ok(index)
     }
@@ -200,7 +215,40 @@ impl Files {
 
     /// Replaces the index `index` durably by the index `new`, which has the same content. False if `index` is no longer current.
     pub(super) fn commit_index(&self, index: u64, new: u64) -> Result<bool, Fault> {
-        self.replace(Some(index), |committed, _| (committed.index, committed.clean) = (new, false))
+        self.replace(Some(index), |committed, _| {
+            (committed.index, committed.clean, committed.held_aside) = (new, false, None)
+        })
+    }
+
+    /// Marks all files as indexed, because readers use them directly. Until an index is committed, the manifest goes on saying what
+    /// the index on disk holds, so that the next start knows what that one lacks.
+    pub(super) fn set_index_aside(&self) {
+        let mut committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut set = FileSet::clone(&committed.set);
+        committed.held_aside = Some(set.newest_first().filter(|file| file.indexed).map(|file| file.number).collect());
+        set.mark_indexed(|_| true);
+        committed.set = Arc::new(set);
+        self.published.store(committed.set.clone());
+    }
+
+    /// Like [`Map::withdraw`], for damage in any of the files: the next start verifies all of them, whichever map it misses.
+    pub(super) fn withdraw_maps(&self, fault: Fault) -> Fault {
+        let mut told = fault.clone();
+        for file in self.set().newest_first().filter(|file| file.is_mapped()) {
+            told = Map::withdraw(&*self.disk, file.place.path(), fault.clone());
+        }
+        told
+    }
+
+    /// Whether a commit has failed, so that the state on disk is unknown.
+    pub(super) fn has_failed(&self) -> bool {
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner).failed.is_some()
+    }
+
+    /// The fault of files whose content differs from their accounts.
+    pub(super) fn mismatch(&self, difference: &str) -> Fault {
+        let directory = self.directory.display();
+        Fault::damage(format!("the files in {directory} do not match their recorded counts and hashes: {difference}"))
     }
 
     /// Records durably whether the index is closed in order.
@@ -218,9 +266,12 @@ impl Files {
         }
         let before = committed.set.clone();
         let mut set = FileSet::clone(&before);
-        let mut next = Committed { index: committed.index, clean: committed.clean, set: before.clone(), failed: None };
+        let mut next = committed.clone();
         change(&mut next, &mut set);
-        let listed = |file: &Arc<StoredFile>| Listed { number: file.number, bytes: file.bytes, indexed: file.indexed };
+        let listed = |file: &Arc<StoredFile>| {
+            let indexed = next.held_aside.as_ref().map_or(file.indexed, |held| held.contains(&file.number));
+            Listed { number: file.number, bytes: file.bytes, indexed }
+        };
         let manifest = Manifest {
             cluster: self.cluster,
             next_number: self.next_number.load(Ordering::Relaxed),
@@ -235,6 +286,9 @@ impl Files {
         }
         for file in before.newest_first().filter(|file| !set.contains(file.number)) {
             file.place.dispose();
+            if file.is_mapped() {
+                Disposable::file(self.disk.clone(), Map::path(file.place.path())).dispose();
+            }
         }
         next.set = Arc::new(set);
         self.published.store(next.set.clone());

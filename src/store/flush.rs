@@ -67,10 +67,8 @@ impl Flusher {
         if self.shared.files.index() != tables.number || *self.durable.borrow() < frozen.checkpoint.position.index {
             return Ok(Step::WaitFor(DURABLE_POLL));
         }
-        let files = &self.shared.files;
-        let number = files.new_number();
-        let path = files.path(number, FileKind::Run);
-        let writer = Writer::create(&files.disk, &path, FileKind::Run, files.cluster, &frozen.checkpoint)?;
+        let number = self.shared.files.new_number();
+        let writer = self.shared.create_file(number, FileKind::Run, &frozen.checkpoint)?;
         self.writing = Some(Writing {
             frozen: frozen.clone(),
             index: tables.number,

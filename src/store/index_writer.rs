@@ -5,8 +5,8 @@
 //! than the table is open, the index's old value of each key is saved in an undo table first. When there is nothing to merge, it
 //! drops memory that no view needs any more and removes the pairs of dropped scopes. At shutdown it closes the index.
 //!
-//! On a full disk the merge waits where it is, and readers go on using the memtable. If the start found no room for an index, the
-//! merger [builds it](super::build_index_later) when there is some.
+//! On a full disk the merge waits where it is, and readers go on using the memtable. While readers use the data files instead of
+//! an index, the merger [gets one ready](super::build_index_later).
 
 use std::{
     ops::Bound,
@@ -53,9 +53,9 @@ struct Merging {
 }
 
 impl Merger {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, rebuild: Rebuild) -> Self {
         let _end = EndOfWorker(shared.clone());
-        Self { shared, merging: None, closing: None, rebuild: Rebuild::default(), lacks_room: false, _end }
+        Self { shared, merging: None, closing: None, rebuild, lacks_room: false, _end }
     }
 
     fn begin(&mut self) -> Result<Step, Fault> {
@@ -63,6 +63,10 @@ impl Merger {
         if self.shared.files.index() != tables.number {
             // A snapshot is being installed; the install wakes this worker when it is done.
             return Ok(Step::Wait);
+        }
+        self.rebuild.drop_unless_for(&self.shared, tables.number);
+        if self.rebuild.comes_first() {
+            return self.rebuild.step(&self.shared).map(|_| Step::Again);
         }
         let Some(frozen) = tables.unmerged().next().filter(|frozen| frozen.run.get().is_some()) else {
             let reads_files = tables.index.standby.get().is_some();
@@ -230,6 +234,9 @@ impl Worker for Merger {
                 self.merging = Some(merging);
                 return self.wait_for_room(fault);
             }
+        }
+        if !self.shared.is_closing() {
+            self.rebuild.step_beside_merge(&self.shared)?;
         }
         let behind = tables.ahead_bytes() > self.shared.options.flush_bytes;
         Ok(pace.next(clock, self.shared.is_closing() || behind || tables.unmerged().nth(1).is_some()))

@@ -17,7 +17,7 @@
 //!   the index, too. The [compactor](compact) joins files. All three are step functions, so that the simulation can drive them.
 //! * A [`View`] shows one revision and blocks nobody; [`read`] explains why that is correct without locks.
 //! * A [`Snapshot`] is a list of files, merged while it streams. Run, base, snapshot and backup share [one format](mod@file).
-//! * At [start] the index is verified or rebuilt. Damage in a data file is a fault that names file and offset; damage in the
+//! * Each [start] verifies or rebuilds the index. Damage in a data file is a fault that names file and offset; damage in the
 //!   index only costs the time of a rebuild.
 //! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds proves
 //!   nothing. A full disk is no such fault. Work that finds no room and has changed nothing is tried again later; a file whose
@@ -50,6 +50,7 @@ mod read;
 mod receive;
 mod reclaim;
 mod replace;
+mod scrub;
 mod shared;
 mod sled;
 mod snapshot;
@@ -58,6 +59,7 @@ mod store;
 mod tables;
 mod undo;
 mod verify;
+mod verify_later;
 mod view;
 mod views;
 

@@ -23,8 +23,8 @@ use super::{
     file::{FileKind, Reader},
     files::{FileSet, StoredFile},
     integrity::Auditor,
+    scrub,
     shared::{Ages, Shared},
-    start::Starting,
     tables::{Index, Tables},
 };
 
@@ -142,9 +142,9 @@ impl Received {
             let checkpoint = Some(Arc::new(checkpoint.clone()));
             *set = FileSet { base: Some(Arc::new(file)), runs: Vec::new(), checkpoint };
         })?;
-        let Shared { environment, options, auditor, files, .. } = shared;
-        let index = Starting { environment, options, auditor, files }.build(index_number)?;
-        files.commit(index_number, |set| set.mark_indexed(|_| true))?;
+        let index = shared.starting().build(index_number)?;
+        shared.files.commit(index_number, |set| set.mark_indexed(|_| true))?;
+        scrub::unmapped(shared);
         Ok(Built { index_number, index, checkpoint })
     }
 }

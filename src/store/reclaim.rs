@@ -31,6 +31,11 @@ impl Reclaim {
         self.0.iter().find(|dropped| ready(dropped.at)).copied()
     }
 
+    /// Whether a key belongs to one of the scopes.
+    pub(super) fn covers(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|dropped| key.starts_with(&dropped.prefix))
+    }
+
     /// Removes a scope whose pairs are gone.
     pub(super) fn done(&mut self, prefix: [u8; PREFIX_BYTES]) {
         self.0.retain(|dropped| dropped.prefix != prefix);

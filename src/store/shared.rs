@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -13,8 +13,21 @@ use meshstore_api::error::Fault;
 use meshstore_platform::{Environment, Signal};
 use tokio::sync::watch;
 
-use super::{files::Files, integrity::Auditor, reclaim::Reclaim, tables::Tables, views::Views};
-use crate::Options;
+use super::{
+    checkpoint::Checkpoint,
+    file::{FileKind, Writer},
+    files::Files,
+    integrity::Auditor,
+    reclaim::Reclaim,
+    scrub::Unread,
+    start::Starting,
+    tables::Tables,
+    views::Views,
+};
+use crate::{EngineKind, Options};
+
+/// For this long after a start nothing is verified: replaying the log needs the processors and the disk.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// State shared by the handles, views and workers of one store.
 pub(super) struct Shared {
@@ -40,8 +53,13 @@ pub(super) struct Shared {
     pub(super) deletions: AtomicBool,
     /// Whether a scope was dropped since the memtable was last frozen.
     pub(super) dropped: AtomicBool,
-    /// Whether a new index is being built beside the current one. Files are not joined meanwhile.
+    /// Whether an index is being verified or built beside the current one. Files are not joined meanwhile.
     pub(super) rebuilding: AtomicBool,
+    /// How far that is.
+    pub(super) index_percent: AtomicU8,
+    pub(super) unread: Unread,
+    /// When the store was opened, on the monotonic clock.
+    opened: Duration,
     /// Bytes written so far by the compaction under way.
     pub(super) compacting_bytes: AtomicU64,
     pub(super) flusher: Signal,
@@ -87,6 +105,9 @@ impl Shared {
             deletions: AtomicBool::new(true),
             dropped: AtomicBool::new(false),
             rebuilding: AtomicBool::new(false),
+            index_percent: AtomicU8::new(0),
+            unread: Unread::default(),
+            opened: active_since,
             compacting_bytes: AtomicU64::new(0),
             flusher: Signal::default(),
             merger: Signal::default(),
@@ -98,6 +119,40 @@ impl Shared {
 
     pub(super) fn views(&self) -> MutexGuard<'_, Views> {
         self.views.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What opens and builds indexes.
+    pub(super) fn starting(&self) -> Starting<'_> {
+        let Self { environment, options, auditor, files, .. } = self;
+        Starting { environment, options, auditor, files }
+    }
+
+    /// Begins a data file. An index in memory is built at each start, so only one on disk has a use for maps.
+    pub(super) fn create_file(&self, number: u64, kind: FileKind, checkpoint: &Checkpoint) -> Result<Writer, Fault> {
+        let files = &self.files;
+        let writer = Writer::create(&files.disk, &files.path(number, kind), kind, files.cluster, checkpoint)?;
+        Ok(if self.options.engine == EngineKind::Sled { writer.with_map() } else { writer })
+    }
+
+    /// How long the verification still has to wait.
+    pub(super) fn head_start(&self) -> Option<Duration> {
+        (self.opened + HEAD_START).checked_sub(self.environment.clock.monotonic())
+    }
+
+    /// Notes that the index is verified or built up to this key.
+    pub(super) fn index_reached(&self, key: &[u8]) {
+        if let Some(direct) = self.tables.load().index.standby.get() {
+            self.index_percent.store(direct.percent_before(key), Ordering::Relaxed);
+        }
+    }
+
+    /// See [`StoreStatus::verified_percent`](super::StoreStatus::verified_percent).
+    pub(super) fn verified_percent(&self) -> u8 {
+        match self.tables.load().index.standby.get() {
+            Some(_) => self.index_percent.load(Ordering::Relaxed).min(99),
+            None if self.unread.is_empty() => 100,
+            None => 99,
+        }
     }
 
     pub(super) fn is_closing(&self) -> bool {

@@ -9,7 +9,7 @@ use meshstore_api::{error::Fault, limits};
 use super::{
     checkpoint::Checkpoint,
     file::{Encoder, FileKind, Reader},
-    files::FileSet,
+    files::{FileSet, Files},
     integrity::Audit,
     merge::Merge,
     shared::Shared,
@@ -54,7 +54,8 @@ impl Snapshot {
         let mut buffer = Vec::with_capacity(PIECE_BYTES * 2);
         let encoder = Encoder::new(FileKind::Base, files.cluster, &self.checkpoint, &mut buffer)?;
         Ok(SnapshotReader {
-            _files: self.set.clone(),
+            files: Arc::clone(files),
+            _set: self.set.clone(),
             pairs: Merge::new(readers),
             audit: self.shared.auditor.begin(&self.checkpoint.meta)?,
             encoder: Some(encoder),
@@ -66,8 +67,9 @@ impl Snapshot {
 
 /// See [`Snapshot::reader`].
 pub struct SnapshotReader {
+    files: Arc<Files>,
     /// Keeps the files until the last byte is read.
-    _files: Arc<FileSet>,
+    _set: Arc<FileSet>,
     pairs: Merge<Reader>,
     audit: Box<dyn Audit>,
     /// `None` once the trailer is written, or after a fault.
@@ -109,6 +111,8 @@ impl Iterator for SnapshotReader {
             && let Err(fault) = self.fill()
         {
             (self.encoder, self.buffer) = (None, Vec::new());
+            // Otherwise the node might lead and meet the damage again after each start, before it has verified this file.
+            self.files.withdraw_maps(fault.clone());
             return Some(Err(fault));
         }
         if self.ready.is_empty() {

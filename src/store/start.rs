@@ -1,10 +1,11 @@
-//! Opens a data directory: reads and verifies the files that the manifest names, and uses the index if it can be proven whole.
-//! Otherwise the index is [built anew](super::build_index) from the files.
+//! Opens a data directory. The index is used only once it is proven whole; otherwise it is [built anew](super::build_index).
 //!
-//! * Damage in the manifest, the base or a run is a fault that names file and offset, since these are the source of truth. All of
-//!   them are read at every start.
+//! * A large store serves at once, [from its data files](super::fallback_index). Meanwhile [the files](super::scrub) and [the
+//!   index](super::verify_later) are verified in the background. A small store, and one that misses the map of a file, is
+//!   [verified first](super::verify).
+//! * Damage in the manifest, the base or a run is a fault that names file and offset, since these are the source of truth.
 //! * Damage in the index costs only time. Runs that it may lack are merged again (records are physical, so that is idempotent),
-//!   then it is [proven](super::verify) at every start. On any difference, error or panic it is rebuilt in a new directory.
+//!   then it is counted. On any difference, error or panic it is rebuilt in a new directory.
 //! * If the disk has no room for an index, the data files are [read directly](super::fallback_index) until there is some.
 //! * Files that no manifest names, such as work cut off by a crash, are removed.
 
@@ -20,10 +21,11 @@ use meshstore_platform::{Disk, Environment};
 use super::{
     EngineKind, Options,
     build_index::Batch,
+    build_index_later::has_room,
     disposable::Disposable,
     engine::{Engine, ROOM_BYTES},
-    fallback_index::{Sheltered, Standby},
-    file::FileKind,
+    fallback_index::{Direct, Sheltered, Standby},
+    file::{CHUNK_BYTES, FileKind, Map},
     files::{FileSet, Files, StoredFile, file_name, open_listed},
     integrity::Auditor,
     manifest::{Listed, Manifest},
@@ -35,11 +37,16 @@ use super::{
     verify::{attempted, prove},
 };
 
+/// A store is small if it holds less than this fraction (1/4) of a memtable: verifying it takes less than replaying the log may.
+const SMALL_PART: usize = 4;
+
 /// The state of a store after its start.
 pub(super) struct Started {
     pub(super) files: Arc<Files>,
     pub(super) tables: Tables,
     pub(super) reclaim: Reclaim,
+    /// The files as the manifest listed them, if they and the index are still to be verified.
+    pub(super) unverified: Option<Arc<FileSet>>,
 }
 
 /// Opens or creates the data directory.
@@ -63,8 +70,11 @@ pub(super) fn start(
     let starting = Starting { environment, options, auditor, files: &files };
     let set = files.set();
     let mut reclaim = Reclaim::default();
+    if let Some(tables) = starting.serve_from_files(&set)? {
+        return Ok(Started { files, tables, reclaim, unverified: Some(set) });
+    }
     let reason = match starting.reuse(&set, &mut reclaim)? {
-        Ok(tables) => return Ok(Started { files, tables, reclaim }),
+        Ok(tables) => return Ok(Started { files, tables, reclaim, unverified: None }),
         Err(reason) => reason,
     };
     match reason {
@@ -72,7 +82,7 @@ pub(super) fn start(
         Reason::Unexpected(reason) => tracing::warn!(reason, "the index may be damaged: rebuilding it"),
     }
     let tables = starting.rebuild()?;
-    Ok(Started { files, tables, reclaim: Reclaim::default() })
+    Ok(Started { files, tables, reclaim: Reclaim::default(), unverified: None })
 }
 
 /// Why an index cannot be used.
@@ -146,10 +156,12 @@ pub(super) fn open_set(disk: &Arc<dyn Disk>, directory: &Path, manifest: &Manife
 fn remove_orphans(disk: &Arc<dyn Disk>, directory: &Path, names: &[String], manifest: &Manifest) -> Result<(), Fault> {
     let mut named: Vec<String> = manifest.runs.iter().map(|run| file_name(run.number, FileKind::Run)).collect();
     named.extend(manifest.base.map(|base| file_name(base.number, FileKind::Base)));
+    let maps: Vec<_> = named.iter().map(|name| Map::path(Path::new(name)).display().to_string()).collect();
+    named.extend(maps);
     named.push(index_name(manifest.index));
     for name in names.iter().filter(|name| !named.contains(name)) {
         let path = directory.join(name);
-        let removed = if is_data(name) {
+        let removed = if is_data(name) || path == Map::path(&path) {
             disk.remove_file(&path)
         } else if name.strip_prefix("index-").is_some_and(|number| number.parse::<u64>().is_ok()) {
             disk.remove_dir_all(&path)
@@ -170,20 +182,41 @@ pub(super) struct Starting<'a> {
 }
 
 impl Starting<'_> {
+    /// Tables that read the data files directly, if the store is large and all maps are there.
+    fn serve_from_files(&self, set: &FileSet) -> Result<Option<Tables>, Fault> {
+        if self.options.engine == EngineKind::Memory || !set.newest_first().any(|file| file.is_mapped()) {
+            return Ok(None);
+        }
+        // Before the node serves, an index may take all the room that there is.
+        if self.hopeless(self.files.index(), set)?.is_some() && !has_room(self.files, self.options)? {
+            return Ok(None);
+        }
+        let is_large = |direct: &Arc<Direct>| direct.chunks() * CHUNK_BYTES >= self.options.flush_bytes / SMALL_PART;
+        let Some(direct) = Direct::open_quickly(self.files, set)?.filter(is_large) else { return Ok(None) };
+        tracing::info!("reading directly from the files until the index is verified");
+        self.files.set_index_aside();
+        Ok(Some(Tables::new(self.files.index(), Arc::new(Index::direct(direct)))))
+    }
+
+    /// Why the index on disk is not worth opening, if it is not.
+    pub(super) fn hopeless(&self, number: u64, set: &FileSet) -> Result<Option<String>, Fault> {
+        if set.base.as_ref().is_some_and(|base| !base.indexed) {
+            return Ok(Some("it was never finished".into()));
+        }
+        let place = self.index_path(number);
+        let exists = self.files.disk.exists(&place).map_err(|error| Fault::io("looking for", &place, &error))?;
+        Ok((!exists).then(|| format!("{} does not exist", place.display())))
+    }
+
     /// Uses the existing index, if it can be proven whole.
     fn reuse(&self, set: &FileSet, reclaim: &mut Reclaim) -> Result<Result<Tables, Reason>, Fault> {
         let number = self.files.index();
-        let place = self.index_path(number);
-        let exists = || self.files.disk.exists(&place).map_err(|error| Fault::io("looking for", &place, &error));
         let Some(checkpoint) = &set.checkpoint else { return Ok(Err(Reason::Expected)) };
         if self.options.engine == EngineKind::Memory {
             return Ok(Err(Reason::Expected));
         }
-        if set.base.as_ref().is_some_and(|base| !base.indexed) {
-            return Ok(Err(Reason::Unexpected("it was never finished".into())));
-        }
-        if !exists()? {
-            return Ok(Err(Reason::Unexpected(format!("{} does not exist", place.display()))));
+        if let Some(reason) = self.hopeless(number, set)? {
+            return Ok(Err(Reason::Unexpected(reason)));
         }
         // Declared outside of the closure that may panic: dropping a broken sled while unwinding could panic again.
         let mut opened: Option<Box<dyn Engine>> = None;

@@ -15,6 +15,7 @@ use meshstore_platform::{Environment, Signal, Worker};
 use tokio::sync::watch;
 
 use super::{
+    build_index_later::Rebuild,
     checkpoint::Checkpoint,
     compact::Compactor,
     engine::Pair,
@@ -23,6 +24,7 @@ use super::{
     integrity::Auditor,
     read,
     receive::{Built, Incoming, Received, Replaced},
+    scrub,
     shared::{Ages, Shared},
     snapshot::Snapshot,
     start::{Started, start},
@@ -128,6 +130,8 @@ pub struct StoreStatus {
     pub oldest_revision: u64,
     /// The log position of the newest file.
     pub flushed: Option<Position>,
+    /// How much of the files and the index is known to be whole. Below 100, reads may use the data files, which is slower.
+    pub verified_percent: u8,
 }
 
 /// A store: bytes by key, versioned by revision. One writer, many readers. Cheap to clone.
@@ -149,11 +153,21 @@ impl Store {
         auditor: Arc<dyn Auditor>,
         durable: watch::Receiver<u64>,
     ) -> Result<(Self, Vec<NamedWorker>), Fault> {
-        let Started { files, tables, reclaim } = start(environment, &options, &auditor)?;
+        let Started { files, tables, reclaim, unverified } = start(environment, &options, &auditor)?;
         let shared = Arc::new(Shared::new(environment.clone(), options, auditor, files, tables, reclaim));
+        let rebuild = match unverified {
+            Some(set) => {
+                scrub::all(&shared);
+                Rebuild::verifying(&shared, set)?
+            }
+            None => {
+                scrub::unmapped(&shared);
+                Rebuild::default()
+            }
+        };
         let workers: Vec<NamedWorker> = vec![
             ("storage-flush", Box::new(Flusher::new(shared.clone(), durable)), shared.flusher.clone()),
-            ("storage-merge", Box::new(Merger::new(shared.clone())), shared.merger.clone()),
+            ("storage-merge", Box::new(Merger::new(shared.clone(), rebuild)), shared.merger.clone()),
             ("storage-compact", Box::new(Compactor::new(shared.clone())), shared.compactor.clone()),
         ];
         shared.compactor.raise();
@@ -181,6 +195,7 @@ impl Store {
             open_views: views.count(),
             oldest_revision: views.oldest(),
             flushed: set.checkpoint.as_ref().map(|checkpoint| checkpoint.position),
+            verified_percent: self.0.verified_percent(),
         }
     }
 

@@ -9,7 +9,11 @@ use std::sync::{
 use bytes::Bytes;
 
 use super::{
-    checkpoint::Checkpoint, disposable::Disposable, engine::Engine, fallback_index::Standby, memtable::Memtable,
+    checkpoint::Checkpoint,
+    disposable::Disposable,
+    engine::Engine,
+    fallback_index::{Direct, Standby},
+    memtable::Memtable,
     undo::Undo,
 };
 
@@ -18,8 +22,16 @@ pub(super) struct Index {
     // Fields are dropped in this order: the engine closes its files before the directory is removed.
     pub(super) engine: Box<dyn Engine>,
     pub(super) place: Option<Disposable>,
-    /// Reads the data files directly if the disk had no room for an engine; an index replaces it once there is room.
+    /// Reads the data files directly while there is no engine on disk that can be used.
     pub(super) standby: Arc<Standby>,
+}
+
+impl Index {
+    /// An index that reads the data files directly.
+    pub(super) fn direct(direct: Arc<Direct>) -> Self {
+        let standby = Arc::new(Standby::with(Arc::clone(&direct)));
+        Self { engine: Box::new(direct), place: None, standby }
+    }
 }
 
 /// A memtable that is no longer written, on its way to disk.

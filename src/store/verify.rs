@@ -1,4 +1,4 @@
-//! Proves at every start that data files and index are whole.
+//! Proves that data files and index are whole, before a store serves.
 //!
 //! One thread reads all data files, even if the index holds their content. Otherwise only a compaction or a rebuild would meet
 //! the damage, and stop the node again and again. Other threads meanwhile count the content of the index against the accounts of
@@ -128,11 +128,34 @@ fn read_all(clock: &dyn Clock, files: &Files, set: &FileSet, stretches: SyncSend
     Ok(())
 }
 
-/// Result of one counting thread.
+/// What was counted of an index.
 #[derive(Default)]
-struct Counted {
-    pairs: u64,
-    dropped: BTreeSet<Prefix>,
+pub(super) struct Counted {
+    pub(super) pairs: u64,
+    /// Prefixes of dropped scopes of which the index still holds pairs.
+    pub(super) dropped: BTreeSet<Prefix>,
+}
+
+impl Counted {
+    /// Counts the first page of `start..end`. Returns where the next one begins, if there is one.
+    pub(super) fn page(
+        &mut self,
+        engine: &dyn Engine,
+        audit: &dyn Audit,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, Fault> {
+        let page = engine.range(start, end, PAGE_PAIRS)?;
+        self.pairs += page.pairs.len() as u64;
+        for (key, value) in &page.pairs {
+            if audit.is_live(key) {
+                audit.count(key, value)?;
+            } else {
+                self.dropped.extend(key::scope_of(key).map(|scope| scope.prefix()));
+            }
+        }
+        Ok(page.pairs.last().filter(|_| !page.complete).map(|(last, _)| key::successor(last)))
+    }
 }
 
 fn count(engine: &dyn Engine, audit: &dyn Audit, stretches: &Mutex<Receiver<Stretch>>) -> Result<Counted, Fault> {
@@ -140,19 +163,8 @@ fn count(engine: &dyn Engine, audit: &dyn Audit, stretches: &Mutex<Receiver<Stre
     let next = || stretches.lock().unwrap_or_else(PoisonError::into_inner).recv();
     while let Ok((begin, end)) = next() {
         let mut rest = Some(begin.to_vec());
-        while let Some(start) = rest.take() {
-            let page = engine.range(&start, end.as_deref(), PAGE_PAIRS)?;
-            counted.pairs += page.pairs.len() as u64;
-            for (key, value) in &page.pairs {
-                if audit.is_live(key) {
-                    audit.count(key, value)?;
-                } else {
-                    counted.dropped.extend(key::scope_of(key).map(|scope| scope.prefix()));
-                }
-            }
-            if !page.complete {
-                rest = page.pairs.last().map(|(last, _)| key::successor(last));
-            }
+        while let Some(start) = rest {
+            rest = counted.page(engine, audit, &start, end.as_deref())?;
         }
     }
     Ok(counted)

@@ -1,6 +1,10 @@
-//! Random access to a data file, by the first key of each of its chunks.
+//! Random access to a data file, by its [map](super::map). Each chunk is verified by its checksum when it is read.
 
-use std::{path::Path, sync::Arc, vec};
+use std::{
+    ops,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
@@ -11,78 +15,125 @@ use meshstore_platform::{
 
 use super::{
     super::engine::Pair,
-    read::{open_chunk, read_envelope, split_pair},
+    CHUNK_BYTES, Map, Reader,
+    map::Entry,
+    read::{RawPair, open_chunk, read_envelope},
 };
-use crate::codec::{self, Kind};
+
+/// How many chunks of a file stay in memory after they were read.
+const CACHED: usize = 32;
 
 /// See the module's documentation.
 pub struct Chunks {
+    disk: Arc<dyn Disk>,
     file: Box<dyn File>,
     path: Box<Path>,
     length: u64,
-    /// The first key of each chunk, and the offset of its envelope.
-    chunks: Vec<(Bytes, u64)>,
+    map: Map,
+    /// The number of a chunk decides its place here.
+    cache: Mutex<[Option<Arc<Chunk>>; CACHED]>,
+}
+
+/// A decompressed chunk.
+#[derive(Default)]
+struct Chunk {
+    number: usize,
+    pairs: Bytes,
+    /// Where each pair begins.
+    starts: Vec<usize>,
 }
 
 impl Chunks {
-    /// Reads the whole file once to index its chunks.
+    /// Opens a file. If it has no saved map, it is read through once.
     pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, Fault> {
+        let map = match Map::load(&**disk, path) {
+            Some(map) => map,
+            None => Map::read_through(Reader::open_any(disk, path)?)?,
+        };
+        Self::with_map(disk, path, map)
+    }
+
+    /// Opens the file of this map.
+    pub(crate) fn with_map(disk: &Arc<dyn Disk>, path: &Path, map: Map) -> Result<Self, Fault> {
         let opened = disk.open(path, OpenMode::Read).and_then(|file| Ok((file.len()?, file)));
         let (length, file) = opened.map_err(|error| Fault::io("opening", path, &error))?;
-        let mut chunks = Self { file, path: path.into(), length, chunks: Vec::new() };
-        let mut offset = 0;
-        loop {
-            let sealed = read_envelope(&*chunks.file, path, offset, length)?;
-            let (envelope, _) = codec::open_any(&sealed).map_err(|error| error.at(path, offset))?;
-            if envelope.kind == Kind::FileTrailer as u8 {
-                return Ok(chunks);
-            }
-            if envelope.kind == Kind::FileChunk as u8 {
-                let pairs = chunks.pairs(offset, &sealed)?;
-                let (key, _) = pairs.first().ok_or_else(|| Fault::damaged(path, offset, "a chunk is empty"))?;
-                chunks.chunks.push((Bytes::copy_from_slice(key), offset));
-            }
-            offset += sealed.len() as u64;
-        }
-    }
-
-    /// The pairs of the chunk whose envelope begins at `offset`.
-    fn pairs_at(&self, offset: u64) -> Result<vec::IntoIter<Pair>, Fault> {
-        let sealed = read_envelope(&*self.file, &self.path, offset, self.length)?;
-        self.pairs(offset, &sealed).map(Vec::into_iter)
-    }
-
-    fn pairs(&self, offset: u64, sealed: &[u8]) -> Result<Vec<Pair>, Fault> {
-        let mut rest = open_chunk(sealed).map_err(|error| error.at(&self.path, offset))?;
-        let mut pairs = Vec::new();
-        while !rest.is_empty() {
-            let split = split_pair(&rest).ok_or_else(|| Fault::damaged(&self.path, offset, "a pair is cut short"));
-            let (pair, behind) = split?;
-            pairs.push(pair);
-            rest = behind;
-        }
-        Ok(pairs)
-    }
-
-    /// The number of chunks whose first key is less than `key`.
-    fn before(&self, key: &[u8]) -> usize {
-        self.chunks.partition_point(|(first, _)| first.as_ref() < key)
+        Ok(Self { disk: Arc::clone(disk), file, path: path.into(), length, map, cache: Mutex::default() })
     }
 
     /// The file's value of a key (`Some(None)`: deleted); `None` if the file does not have the key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, Fault> {
-        let upto = self.chunks.partition_point(|(first, _)| first.as_ref() <= key);
-        let Some((_, offset)) = upto.checked_sub(1).and_then(|at| self.chunks.get(at)) else { return Ok(None) };
-        let found = self.pairs_at(*offset)?.find(|(found, _)| found.as_ref() == key);
-        Ok(found.map(|(_, value)| value))
+        let chunks = self.map.chunks();
+        let number = chunks.partition_point(|entry| entry.first_key.as_ref() <= key).checked_sub(1);
+        let may_have = |number: &usize| chunks.get(*number).is_some_and(|entry| entry.may_have(key));
+        let Some(number) = number.filter(may_have) else { return Ok(None) };
+        let chunk = self.chunk(number)?;
+        Ok(chunk.pair(chunk.before(key)).filter(|(found, _)| found == key).map(|(_, value)| value))
     }
 
     /// The pairs with `start <= key < end`, in order; with `back` in reverse order.
     pub fn range(self: &Arc<Self>, start: &[u8], end: Option<&[u8]>, back: bool) -> Range {
         let first = self.before(start).saturating_sub(1);
-        let chunks = first..end.map_or(self.chunks.len(), |end| self.before(end)).max(first);
+        let chunks = first..end.map_or(self.count(), |end| self.before(end)).max(first);
         let (start, end) = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
-        Range { file: Arc::clone(self), chunks, start, end, back, pairs: Vec::new().into_iter() }
+        Range { file: Arc::clone(self), chunks, start, end, back, chunk: Arc::default(), pairs: 0..0 }
+    }
+
+    /// The number of chunks.
+    pub(crate) fn count(&self) -> usize {
+        self.map.chunks().len()
+    }
+
+    /// The number of chunks whose first key is less than `key`.
+    pub(crate) fn before(&self, key: &[u8]) -> usize {
+        self.map.chunks().partition_point(|entry| entry.first_key.as_ref() < key)
+    }
+
+    fn chunk(&self, number: usize) -> Result<Arc<Chunk>, Fault> {
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = cache().get(number % CACHED).cloned().flatten();
+        if let Some(chunk) = cached.filter(|chunk| chunk.number == number) {
+            return Ok(chunk);
+        }
+        let entry = self.map.chunks().get(number).ok_or_else(|| Fault::bug("a chunk beyond the map was read"))?;
+        let chunk = self.read(number, entry).map_err(|fault| Map::withdraw(&*self.disk, &self.path, fault))?;
+        let chunk = Arc::new(chunk);
+        // A larger chunk is a single value of up to many megabytes.
+        if chunk.pairs.len() <= CHUNK_BYTES
+            && let Some(place) = cache().get_mut(number % CACHED)
+        {
+            *place = Some(Arc::clone(&chunk));
+        }
+        Ok(chunk)
+    }
+
+    fn read(&self, number: usize, entry: &Entry) -> Result<Chunk, Fault> {
+        let damaged = |what| Fault::damaged(&self.path, entry.offset, what);
+        let sealed = read_envelope(&*self.file, &self.path, entry.offset, self.length)?;
+        let pairs = open_chunk(&sealed).map_err(|error| error.at(&self.path, entry.offset))?;
+        let (mut chunk, mut start) = (Chunk { number, pairs, starts: Vec::new() }, 0);
+        while start < chunk.pairs.len() {
+            chunk.starts.push(start);
+            start += chunk.at(start).ok_or_else(|| damaged("a pair is cut short"))?.bytes;
+        }
+        if chunk.at(0).is_none_or(|first| first.key != entry.first_key) {
+            return Err(damaged("another chunk was written here"));
+        }
+        Ok(chunk)
+    }
+}
+
+impl Chunk {
+    fn at(&self, start: usize) -> Option<RawPair<'_>> {
+        RawPair::first_of(self.pairs.get(start..)?)
+    }
+
+    fn pair(&self, number: usize) -> Option<Pair> {
+        Some(self.at(*self.starts.get(number)?)?.share(&self.pairs))
+    }
+
+    /// The number of pairs whose key is less than `key`.
+    fn before(&self, key: &[u8]) -> usize {
+        self.starts.partition_point(|start| self.at(*start).is_some_and(|pair| pair.key < key))
     }
 }
 
@@ -90,33 +141,33 @@ impl Chunks {
 pub struct Range {
     file: Arc<Chunks>,
     /// The chunks that were not read yet.
-    chunks: std::ops::Range<usize>,
+    chunks: ops::Range<usize>,
     start: Bytes,
     end: Option<Bytes>,
     back: bool,
-    pairs: vec::IntoIter<Pair>,
+    chunk: Arc<Chunk>,
+    /// The pairs of `chunk` that are still to come.
+    pairs: ops::Range<usize>,
 }
 
 impl Iterator for Range {
     type Item = Result<Pair, Fault>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        let take = if self.back { ops::Range::next_back } else { ops::Range::next };
         loop {
-            let next = if self.back { self.pairs.next_back() } else { self.pairs.next() };
-            match next {
-                Some(pair) if pair.0 < self.start || self.end.as_ref().is_some_and(|end| pair.0 >= *end) => continue,
-                Some(pair) => return Some(Ok(pair)),
-                None => {}
+            if let Some(number) = take(&mut self.pairs) {
+                return self.chunk.pair(number).map(Ok);
             }
-            let at = if self.back { self.chunks.next_back() } else { self.chunks.next() };
-            let (_, offset) = self.file.chunks.get(at?)?;
-            match self.file.pairs_at(*offset) {
-                Ok(pairs) => self.pairs = pairs,
+            match self.file.chunk(take(&mut self.chunks)?) {
+                Ok(chunk) => self.chunk = chunk,
                 Err(fault) => {
                     self.chunks = 0..0;
                     return Some(Err(fault));
                 }
             }
+            let end = self.end.as_ref().map_or(self.chunk.starts.len(), |end| self.chunk.before(end));
+            self.pairs = self.chunk.before(&self.start)..end;
         }
     }
 }

@@ -12,11 +12,13 @@
 //! chunks. Every error names file and offset.
 
 mod chunks;
+mod map;
 mod read;
 mod write;
 
 use bytes::Bytes;
 pub use chunks::Chunks;
+pub(crate) use map::{MAPPED_BYTES, Map, Mapper};
 use meshstore_api::{error::Fault, model::Position};
 pub use read::Reader;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use meshstore_api::error::{Fault, says_damage};
 use meshstore_platform::{
     Disk,
@@ -29,6 +29,8 @@ pub struct Reader {
     header: Header,
     /// The rest of the current chunk.
     chunk: Bytes,
+    /// The offset of the current chunk.
+    chunk_offset: u64,
     last_key: Option<Bytes>,
     hash: Xxh3,
     counted: StoredTrailer,
@@ -75,6 +77,7 @@ impl Reader {
             offset: sealed.len() as u64,
             header,
             chunk: Bytes::new(),
+            chunk_offset: 0,
             last_key: None,
             hash,
             counted: StoredTrailer::default(),
@@ -102,6 +105,11 @@ impl Reader {
         self.length
     }
 
+    /// The offset of the chunk that holds the last pair.
+    pub(super) fn chunk_offset(&self) -> u64 {
+        self.chunk_offset
+    }
+
     fn damaged(&self, what: impl std::fmt::Display) -> Fault {
         Fault::damaged(&self.path, self.offset, what)
     }
@@ -112,7 +120,8 @@ impl Reader {
                 return Ok(None);
             }
         }
-        let (pair, rest) = split_pair(&self.chunk).ok_or_else(|| self.damaged("a pair is cut short"))?;
+        let first = RawPair::first_of(&self.chunk).ok_or_else(|| self.damaged("a pair is cut short"))?;
+        let (pair, bytes) = (first.share(&self.chunk), first.bytes);
         if self.last_key.as_ref().is_some_and(|last| *last >= pair.0) {
             return Err(self.damaged("keys are out of order"));
         }
@@ -122,7 +131,7 @@ impl Reader {
             None => self.counted.deletions += 1,
         }
         self.last_key = Some(pair.0.clone());
-        self.chunk = rest;
+        self.chunk.advance(bytes);
         Ok(Some(pair))
     }
 
@@ -135,6 +144,7 @@ impl Reader {
             false
         } else {
             self.chunk = open_chunk(&sealed).map_err(|error| self.damaged(error))?;
+            self.chunk_offset = self.offset;
             self.hash.update(&self.chunk);
             self.counted.bytes += self.chunk.len() as u64;
             true
@@ -211,14 +221,27 @@ pub(super) fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u
     Ok(sealed)
 }
 
-/// Splits the first pair off a chunk.
-pub(super) fn split_pair(chunk: &Bytes) -> Option<(Pair, Bytes)> {
-    let (key_len, rest) = chunk.split_first_chunk::<4>()?;
-    let (value_field, rest) = rest.split_first_chunk::<4>()?;
-    let key_len = u32::from_le_bytes(*key_len) as usize;
-    let value_field = u32::from_le_bytes(*value_field) as usize;
-    let (key, rest) = rest.split_at_checked(key_len)?;
-    let (value, rest) = rest.split_at_checked(value_field.saturating_sub(1))?;
-    let value = (value_field > 0).then(|| chunk.slice_ref(value));
-    Some(((chunk.slice_ref(key), value), chunk.slice_ref(rest)))
+/// A pair as it stands in a chunk.
+pub(super) struct RawPair<'c> {
+    pub(super) key: &'c [u8],
+    value: Option<&'c [u8]>,
+    /// Its length in the chunk.
+    pub(super) bytes: usize,
+}
+
+impl<'c> RawPair<'c> {
+    /// The first of these pairs; `None` if it is cut short.
+    pub(super) fn first_of(pairs: &'c [u8]) -> Option<Self> {
+        let (key_len, rest) = pairs.split_first_chunk::<4>()?;
+        let (value_field, rest) = rest.split_first_chunk::<4>()?;
+        let value_field = u32::from_le_bytes(*value_field) as usize;
+        let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
+        let (value, rest) = rest.split_at_checked(value_field.saturating_sub(1))?;
+        Some(Self { key, value: (value_field > 0).then_some(value), bytes: pairs.len() - rest.len() })
+    }
+
+    /// Key and value as slices of their chunk.
+    pub(super) fn share(&self, chunk: &Bytes) -> Pair {
+        (chunk.slice_ref(self.key), self.value.map(|value| chunk.slice_ref(value)))
+    }
 }

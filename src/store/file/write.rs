@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     super::{checkpoint::Checkpoint, disposable::Disposable},
-    CHUNK_BYTES, CHUNK_BYTES_MAX, FORMAT, FileKind, StoredTrailer, ZSTD_LEVEL, encode_header, zstd_failed,
+    CHUNK_BYTES, CHUNK_BYTES_MAX, FORMAT, FileKind, Mapper, StoredTrailer, ZSTD_LEVEL, encode_header, zstd_failed,
 };
 use crate::codec::{self, Kind};
 
@@ -97,6 +97,7 @@ pub struct Writer {
     encoder: Encoder,
     buffer: Vec<u8>,
     offset: u64,
+    mapper: Option<Mapper>,
 }
 
 impl Writer {
@@ -113,12 +114,21 @@ impl Writer {
         place.dispose();
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + CHUNK_BYTES);
         let encoder = Encoder::new(kind, cluster, checkpoint, &mut buffer)?;
-        Ok(Self { disk: disk.clone(), file, place, encoder, buffer, offset: 0 })
+        Ok(Self { disk: disk.clone(), file, place, encoder, buffer, offset: 0, mapper: None })
+    }
+
+    /// Has the [map](super::map) of the file saved with it.
+    pub(crate) fn with_map(self) -> Self {
+        Self { mapper: Some(Mapper::default()), ..self }
     }
 
     /// Adds a pair. Keys must be ascending.
     pub fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Fault> {
         self.encoder.push(key, value, &mut self.buffer)?;
+        if let Some(mapper) = &mut self.mapper {
+            // The chunk of this pair is still open, so it will follow all that is encoded.
+            mapper.push(key, self.offset + self.buffer.len() as u64);
+        }
         if self.buffer.len() >= BUFFER_BYTES {
             self.write()?;
         }
@@ -138,6 +148,9 @@ impl Writer {
         let failed = |doing, error| Fault::io(doing, self.place.path(), &error);
         self.file.write_all_at(&self.buffer, self.offset).map_err(|error| failed("writing", error))?;
         self.file.sync().map_err(|error| failed("syncing", error))?;
+        if let Some(mapper) = self.mapper {
+            mapper.finish().save(&*self.disk, self.place.path())?;
+        }
         let directory = self.place.path().parent().unwrap_or(Path::new("/"));
         self.disk.sync_dir(directory).map_err(|error| failed("syncing the directory of", error))?;
         Ok((self.offset + self.buffer.len() as u64, self.place))

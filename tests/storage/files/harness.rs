@@ -173,6 +173,7 @@ pub struct Bench {
 
 pub const FLUSHER: usize = 0;
 pub const MERGER: usize = 1;
+pub const COMPACTOR: usize = 2;
 
 impl Bench {
     pub fn open(disk: Arc<dyn Disk>, options: Options, model: Model) -> Result<Self, Fault> {

@@ -4,6 +4,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -14,20 +15,23 @@ use meshstore::{
 
 use super::harness::{Bench, FLUSHER, MERGER, Model, key, latest, options, value};
 
-struct Place {
+pub struct Place {
     _directory: tempfile::TempDir,
-    options: Options,
+    pub options: Options,
 }
 
 impl Place {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let options = options(directory.path().join("store"), EngineKind::Sled);
         Self { _directory: directory, options }
     }
 
-    fn open(&self, model: Model) -> Bench {
-        Bench::open(Arc::new(RealDisk), self.options.clone(), model).unwrap()
+    pub fn open(&self, model: Model) -> Bench {
+        let bench = Bench::open(Arc::new(RealDisk), self.options.clone(), model).unwrap();
+        // Just after a start nothing is verified in the background.
+        bench.clock.advance(Duration::from_secs(3));
+        bench
     }
 
     /// A store after several flushes.
@@ -49,7 +53,7 @@ impl Place {
         (place, model)
     }
 
-    fn index(&self) -> PathBuf {
+    pub fn index(&self) -> PathBuf {
         let found: Vec<_> = fs::read_dir(&self.options.directory)
             .unwrap()
             .map(|entry| entry.unwrap().path())
@@ -60,7 +64,7 @@ impl Place {
     }
 
     /// The files from which the index is built, in order.
-    fn files(&self) -> Vec<PathBuf> {
+    pub fn files(&self) -> Vec<PathBuf> {
         let files = fs::read_dir(&self.options.directory).unwrap().map(|entry| entry.unwrap().path());
         let mut files: Vec<PathBuf> =
             files.filter(|path| path.extension().is_some_and(|kind| kind == "run" || kind == "base")).collect();
@@ -68,7 +72,7 @@ impl Place {
         files
     }
 
-    fn tamper(&self, change: impl Fn(&sled::Tree)) {
+    pub fn tamper(&self, change: impl Fn(&sled::Tree)) {
         let db = loop {
             match sled::open(self.index()) {
                 // sled's threads release its files a moment after its last handle is dropped.
@@ -82,12 +86,12 @@ impl Place {
 }
 
 /// Simulates a kill: nothing is closed cleanly.
-fn kill(bench: Bench) -> Model {
+pub fn kill(bench: Bench) -> Model {
     bench.model.clone()
 }
 
 /// Flushes the memory to a run that is not yet merged into the index.
-fn flush_only(bench: &mut Bench) {
+pub fn flush_only(bench: &mut Bench) {
     bench.freeze();
     while bench.store.flushed().borrow().is_none_or(|position| position.index < bench.model.index) {
         bench.step(FLUSHER).unwrap();
@@ -95,7 +99,7 @@ fn flush_only(bench: &mut Bench) {
 }
 
 /// Damages the middle of a file. Returns its original bytes.
-fn damage(path: &Path) -> Vec<u8> {
+pub fn damage(path: &Path) -> Vec<u8> {
     let whole = fs::read(path).unwrap();
     let mut bytes = whole.clone();
     let middle = bytes.len() / 2;

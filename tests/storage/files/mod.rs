@@ -8,6 +8,7 @@ mod harness;
 mod index;
 mod lifecycle;
 mod model;
+mod quick_start;
 mod race;
 mod replace;
 mod room;

@@ -1,0 +1,201 @@
+//! A large store serves from its files at once, and verifies them and its index meanwhile.
+
+use std::{fs, ops::Range, path::PathBuf, sync::Arc};
+
+use bytes::Bytes;
+use meshstore::environment::disk::RealDisk;
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use super::{
+    harness::{Bench, COMPACTOR, MERGER, Model, key, key_of, latest, value},
+    index::{Place, damage, flush_only, kill},
+    snapshot::{bytes_of, receive},
+};
+
+/// Writes values that cannot be compressed, and deletes every seventh key.
+fn write(bench: &mut Bench, keys: Range<u32>) {
+    let mut rng = StdRng::seed_from_u64(bench.model.revision);
+    let mut value = || Bytes::copy_from_slice(&rng.random::<[u8; 200]>());
+    let first = keys.start;
+    bench.write(keys.map(|number| (key(number), ((number - first) % 7 != 3).then(&mut value))));
+}
+
+/// A store that was killed with three large runs and a small one. Its index lacks the last two.
+fn killed() -> (Place, Model) {
+    let mut place = Place::new();
+    (place.options.flush_bytes, place.options.merge_pairs) = (1 << 20, 256);
+    let mut bench = place.open(Model::default());
+    for keys in [0..6_000, 2_000..3_000] {
+        write(&mut bench, keys);
+        bench.flush().unwrap();
+    }
+    for keys in [2_500..3_500, 10..20] {
+        write(&mut bench, keys);
+        flush_only(&mut bench);
+    }
+    (place, kill(bench))
+}
+
+fn verified(bench: &Bench) -> u8 {
+    bench.store.status().verified_percent
+}
+
+fn map(place: &Place) -> PathBuf {
+    place.files()[0].with_extension("map")
+}
+
+/// Lets the verification end, and checks the content.
+fn finish(bench: &mut Bench) {
+    bench.settle().unwrap();
+    assert_eq!(verified(bench), 100);
+    bench.check_latest();
+}
+
+#[test]
+fn every_step_of_the_verification_shows_the_same_data() {
+    let (place, model) = killed();
+    let (index, mut bench, mut percents) = (place.index(), place.open(model), Vec::new());
+    let all: Vec<_> = bench.model.at(bench.model.revision).into_iter().collect();
+    let view = bench.store.view(bench.model.revision).unwrap();
+    while verified(&bench) < 99 {
+        percents.push(verified(&bench));
+        bench.check_latest();
+        assert_eq!(view.get(&key(2_003)).unwrap(), None);
+        let (start, end) = (&all[1_500].0, Some(&all[3_000].0[..]));
+        assert!(view.range(start, end, usize::MAX).unwrap() == all[1_500..3_000]);
+        assert!(view.range_back(start, end, usize::MAX).unwrap().iter().rev().eq(&all[1_500..3_000]));
+        bench.step(MERGER).unwrap();
+    }
+    assert!(percents[0] == 0 && percents.is_sorted() && percents.last() > Some(&50), "{percents:?}");
+    finish(&mut bench);
+    assert_eq!(place.index(), index);
+}
+
+#[test]
+fn writes_that_never_pause_neither_get_lost_nor_hold_up_the_index() {
+    let (place, model) = killed();
+    let (index, mut bench) = (place.index(), place.open(model));
+    let (old, view) = (latest(&bench.store), bench.store.view(bench.model.revision).unwrap());
+    for round in 0..60 {
+        if bench.store.status().frozen_tables < 2 {
+            write(&mut bench, round * 100..round * 100 + 600);
+            flush_only(&mut bench);
+        }
+        bench.step(MERGER).unwrap();
+    }
+    assert!(view.range(b"", None, usize::MAX).unwrap().into_iter().eq(old));
+    for _ in 0..20 {
+        bench.step(COMPACTOR).unwrap();
+    }
+    assert_eq!(verified(&bench), 100);
+    finish(&mut bench);
+    assert_eq!(place.index(), index);
+}
+
+#[test]
+fn a_view_keeps_a_scope_that_is_dropped_meanwhile() {
+    let (place, model) = killed();
+    let (mut bench, key) = (place.open(model), key_of(2, 1));
+    bench.write([(key.clone(), Some(value("kept")))]);
+    flush_only(&mut bench);
+    let view = bench.store.view(bench.model.revision).unwrap();
+    bench.drop_scope(*key.first_chunk().unwrap());
+    flush_only(&mut bench);
+    bench.settle().unwrap();
+    assert_eq!((verified(&bench), view.get(&key).unwrap()), (100, Some(value("kept"))));
+    drop(view);
+    bench.settle().unwrap();
+    finish(&mut bench);
+}
+
+#[test]
+fn a_stop_at_any_step_leaves_an_index_that_is_used() {
+    let (place, mut model) = killed();
+    let index = place.index();
+    for steps in 0..20 {
+        let mut bench = place.open(model);
+        write(&mut bench, steps * 50..steps * 50 + 80);
+        flush_only(&mut bench);
+        for _ in 0..steps {
+            bench.step(MERGER).unwrap();
+        }
+        bench.check_latest();
+        model = if steps % 2 == 0 { kill(bench) } else { bench.close().unwrap() };
+    }
+    finish(&mut place.open(model));
+    assert_eq!(place.index(), index);
+}
+
+#[test]
+fn what_the_index_has_lost_is_never_missed() {
+    let losses: [fn(&Place); 3] = [
+        |place| place.tamper(|pairs| drop(pairs.remove(key(5_000)).unwrap().unwrap())),
+        |place| fs::write(place.index().join("db"), vec![0xA5; 1 << 20]).unwrap(),
+        |place| fs::remove_dir_all(place.index()).unwrap(),
+    ];
+    for lose in losses {
+        let (place, model) = killed();
+        let index = place.index();
+        lose(&place);
+        let mut bench = place.open(model);
+        assert_eq!(verified(&bench), 0);
+        for _ in 0..30 {
+            assert!(bench.store.get_latest(&key(5_000)).unwrap().is_some());
+            bench.step(MERGER).unwrap();
+        }
+        finish(&mut bench);
+        assert_ne!(place.index(), index);
+    }
+}
+
+#[test]
+fn damage_that_is_found_later_fails_the_next_start() {
+    for by_reader in [false, true] {
+        let (place, model) = killed();
+        let path = &place.files()[0];
+        damage(path);
+        let mut bench = place.open(model);
+        let found = if by_reader { bench.store.range_latest(b"", None, usize::MAX).map(drop) } else { bench.settle() };
+        let (fault, named) = (found.unwrap_err(), format!("{} is damaged at offset", path.display()));
+        assert!(fault.asks_for_rebuild() && fault.to_string().starts_with(&named), "{fault}");
+        let fault = Bench::open(Arc::new(RealDisk), place.options.clone(), kill(bench)).err().unwrap();
+        assert!(fault.is_damage() && !fault.asks_for_rebuild() && fault.to_string().starts_with(&named), "{fault}");
+    }
+}
+
+#[test]
+fn a_map_that_is_missing_damaged_or_foreign_is_made_again() {
+    let mishaps: [fn(&Place); 3] = [
+        |place| fs::remove_file(map(place)).unwrap(),
+        |place| drop(damage(&map(place))),
+        |place| assert!(fs::copy(place.files()[1].with_extension("map"), map(place)).is_ok()),
+    ];
+    for mishap in mishaps {
+        let (place, model) = killed();
+        let whole = fs::read(map(&place)).unwrap();
+        mishap(&place);
+        let mut bench = place.open(model);
+        assert_eq!(verified(&bench), 99, "the index was verified first");
+        finish(&mut bench);
+        assert!(fs::read(map(&place)).unwrap() == whole);
+    }
+}
+
+#[test]
+fn a_snapshot_ends_the_verification_and_leaves_nothing_behind() {
+    let (mut place, model) = killed();
+    place.options.compact_runs = 2;
+    let (index, mut bench) = (place.index(), place.open(model));
+    bench.step(MERGER).unwrap();
+    let received = receive(&bench.store, &bytes_of(&bench.store.snapshot().unwrap())).unwrap();
+    drop(bench.store.install(bench.store.build(received).unwrap()));
+    finish(&mut bench);
+    assert_ne!(place.index(), index);
+    assert!(map(&place).exists());
+    assert_eq!(fs::read_dir(&place.options.directory).unwrap().count(), 4, "manifest, base, map and index");
+    for _ in 0..3 {
+        write(&mut bench, 0..10);
+        bench.flush().unwrap();
+    }
+    assert_eq!(bench.store.status().runs, 1, "files are joined again");
+}

@@ -5,7 +5,8 @@
 //! Nodes and clients share one process and its cores, so the ratios tell more than the rates: each row is compared with the same
 //! calls without the watchers, the leases, the index and so on, from the same run.
 //!
-//! `cargo bench --bench surfaces` measures all; `-- queries`, `-- watch`, `-- leases`, `-- audit`, `-- constraints` and `-- registry` a part.
+//! `cargo bench --bench surfaces` measures all; `-- queries`, `-- watch`, `-- leases`, `-- audit`, `-- constraints`,
+//! `-- registry` and `-- documents` a part.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -30,13 +31,17 @@ use std::{
 
 use meshstore::{
     Client,
-    client::{Declaration, Event, Filter, KeyFilter, Keys, Kv, Operator, Set, SortField, Target, Value},
+    client::{Declaration, Event, Filter, IndexSpec, KeyFilter, Keys, Kv, Operator, Set, SortField, Target, Value},
     registry::{ContractFilter, Push, Registry, StorageBackend},
 };
 use serde_json::{Value as Json, json};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 use self::nodes::Nodes;
+
+/// As in the command.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const VALUES: u64 = 100_000;
 const WATCHERS: usize = 1_000;
@@ -386,6 +391,50 @@ async fn registry(client: &Client) {
     }
 }
 
+/// Counts by an index, and a later page of a sorted list before and after its revision was flushed.
+async fn documents() {
+    let nodes = Nodes::start(1, "sled").await;
+    let client = nodes.client().deadline(Duration::from_secs(60)).connect().await.unwrap();
+    let orders = client.broker("bench").collection("orders");
+    orders.declare(Declaration::new().index(IndexSpec::ascending("n"))).await.unwrap();
+    let insert = async |numbers: std::ops::Range<u64>| {
+        for first in numbers.step_by(1_000) {
+            let order = |n: u64| json!({"n": n, "total": n * 61_803 % VALUES});
+            orders.insert_many((first..first + 1_000).map(order)).await.unwrap();
+        }
+    };
+    insert(0..VALUES).await;
+    head("documents, one node, one caller");
+    let sorted = || orders.find(&json!({})).unwrap().sort_by("total").limit(100);
+    let cursor = sorted().page().await.unwrap().next_cursor;
+    let second_page = async |when: &str| {
+        let page = async || assert_eq!(sorted().cursor(&cursor).page().await.unwrap().items.len(), 100);
+        five_times(page).await.row(&format!("second page of {VALUES}, sorted, {when} a flush"), "");
+    };
+    second_page("before").await;
+    insert(VALUES..VALUES + 1_000).await;
+    // A memtable is flushed after 30 s, and merged within some seconds more.
+    tokio::time::sleep(Duration::from_secs(45)).await;
+    second_page("after").await;
+    insert(VALUES + 1_000..10 * VALUES).await;
+    for matches in [10_000, 20_000, 200_000] {
+        let count = async || assert_eq!(orders.count(&json!({"n": {"$lt": matches}})).await.unwrap(), matches);
+        five_times(count).await.row(&format!("count of {matches} among {}", 10 * VALUES), "");
+    }
+    nodes.stop().await;
+}
+
+async fn five_times(call: impl AsyncFn()) -> Measured {
+    let mut sorted = Vec::new();
+    for _ in 0..5 {
+        let sent = Instant::now();
+        call().await;
+        sorted.push(sent.elapsed());
+    }
+    sorted.sort_unstable();
+    Measured { seconds: sorted.iter().sum::<Duration>().as_secs_f64(), sorted }
+}
+
 fn head(what: &str) {
     println!("\n| {what} | calls/s | p50 | p99 | |\n|---|---|---|---|---|");
 }
@@ -396,6 +445,9 @@ async fn main() {
     let wanted = |part: &str| only.as_deref().is_none_or(|only| only == part);
     if wanted("audit") {
         audit().await;
+    }
+    if wanted("documents") {
+        documents().await;
     }
     let nodes = Nodes::start(3, "sled").await;
     let client = nodes.client().deadline(Duration::from_secs(60)).connect().await.unwrap();

@@ -1,5 +1,5 @@
-//! Benchmarks meshstore, etcd and PostgreSQL, one after another, each as three processes on this machine. They get the same load
-//! on the same disk, and are configured for the same durability: a write is acknowledged after a quorum has synced it.
+//! Benchmarks meshstore, etcd, NATS and PostgreSQL, one after another, each as three processes on this machine. They get the same
+//! load on the same disk. All but NATS have the same durability: a write is acknowledged after a quorum has synced it.
 //! `scripts/bench` installs what is missing, and runs this program.
 
 mod chart;
@@ -28,7 +28,7 @@ use self::{
     timeline::Timeline,
 };
 
-/// Compare the speed of meshstore, etcd and PostgreSQL on this machine
+/// Compare the speed of meshstore, etcd, NATS and PostgreSQL on this machine
 #[derive(Debug, Parser)]
 #[command(
     name = "scripts/bench",
@@ -63,6 +63,9 @@ struct Shared {
     /// Path of the etcd binary
     #[arg(long, global = true, env = "ETCD_BINARY", default_value = "etcd")]
     etcd: PathBuf,
+    /// Path of the NATS server
+    #[arg(long, global = true, env = "NATS_BINARY", default_value = "nats-server")]
+    nats: PathBuf,
     /// Directory with PostgreSQL's binaries
     #[arg(long, global = true, env = "POSTGRES_BIN", default_value = "/usr/lib/postgresql/15/bin")]
     postgres: PathBuf,
@@ -85,7 +88,7 @@ impl Shared {
 #[derive(Debug, Args)]
 struct Speed {
     /// Systems to measure
-    #[arg(long, value_delimiter = ',', default_value = "etcd,unary,stream,postgres")]
+    #[arg(long, value_delimiter = ',', default_value = "etcd,unary,stream,postgres,nats")]
     systems: Vec<Kind>,
     /// Operations to measure
     #[arg(
@@ -106,6 +109,9 @@ struct Speed {
     /// Duration of each measurement in seconds, after a warm-up of a fifth of it
     #[arg(long, default_value_t = 5)]
     seconds: u64,
+    /// Pause between filling a system and measuring it, in seconds. Without one it may still work on what it was filled with
+    #[arg(long, default_value_t = 0)]
+    rest: u64,
     /// Number of rounds. Each round measures everything again, with newly started systems in another order
     #[arg(long, default_value_t = 3)]
     rounds: u32,
@@ -181,11 +187,14 @@ async fn system(shared: &Shared, speed: &Speed, (kind, value_bytes, round): (Kin
     eprintln!("round {}: {kind}, values of {value_bytes} bytes", round + 1);
     let system = System::start(kind, shared, home.path()).await.with_context(|| format!("cannot start {kind}"))?;
     let value = load::value(value_bytes);
-    system.fill(speed.keys, &value).await.with_context(|| format!("cannot fill {kind}"))?;
+    if ops.iter().any(|op| Kind::Etcd.does(*op)) {
+        system.fill(speed.keys, &value).await.with_context(|| format!("cannot fill {kind}"))?;
+    }
     if ops.iter().any(|op| op.is_of_documents()) {
         let text = value_bytes as usize;
         system.fill_documents(speed.keys, text).await.with_context(|| format!("cannot fill {kind} with documents"))?;
     }
+    tokio::time::sleep(Duration::from_secs(speed.rest)).await;
     let mut rows = Vec::new();
     for op in ops {
         for clients in &speed.clients {

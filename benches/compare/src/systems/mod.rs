@@ -2,6 +2,7 @@
 
 mod etcd;
 mod meshstore;
+mod nats;
 mod postgres;
 
 use std::{fmt, path::Path, time::Duration};
@@ -20,7 +21,7 @@ use crate::{
     processes::{Nodes, PATIENCE, Usage},
 };
 
-/// Number of connections that the clients of meshstore and etcd share.
+/// Number of connections that the clients of meshstore, etcd and NATS share.
 const CONNECTIONS: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
@@ -36,6 +37,8 @@ pub enum Kind {
     Lease,
     /// PostgreSQL with two standbys; each commit waits for one of them
     Postgres,
+    /// NATS JetStream with three replicas, for puts and stale gets. It does not sync before it acknowledges
+    Nats,
 }
 
 impl Kind {
@@ -46,6 +49,7 @@ impl Kind {
             Self::Stream => "meshstore",
             Self::Lease => "meshstore, lease reads",
             Self::Postgres => "PostgreSQL",
+            Self::Nats => "NATS, not synced",
         }
     }
 
@@ -54,7 +58,8 @@ impl Kind {
         match self {
             Self::Etcd => op != Op::Message && !op.is_of_documents(),
             Self::Unary | Self::Stream => true,
-            Self::Lease => op == Op::Get,
+            Self::Lease => matches!(op, Op::Get | Op::Find),
+            Self::Nats => matches!(op, Op::Put | Op::Stale),
             Self::Postgres => op == Op::Message || op.is_of_documents(),
         }
     }
@@ -86,6 +91,7 @@ pub trait Events: Send {
 enum Target {
     Etcd(etcd::Etcd),
     Meshstore(meshstore::Meshstore),
+    Nats(nats::Nats),
     Postgres(postgres::Postgres),
 }
 
@@ -107,6 +113,10 @@ impl System {
                 let setup = Setup { nodes: 3, stream: kind != Kind::Unary, lease_reads: kind == Kind::Lease };
                 return Self::meshstore(&setup, options, home).await;
             }
+            Kind::Nats => {
+                let (nodes, nats) = nats::start(&options.nats, home).await?;
+                (nodes, Target::Nats(nats))
+            }
             Kind::Postgres => {
                 let (nodes, postgres) = postgres::start(&options.postgres, home).await?;
                 (nodes, Target::Postgres(postgres))
@@ -126,6 +136,7 @@ impl System {
         Ok(match &self.target {
             Target::Etcd(etcd) => Box::new(etcd.client(number)?),
             Target::Meshstore(meshstore) => Box::new(meshstore.client(number)?),
+            Target::Nats(nats) => Box::new(nats.client(number)?),
             Target::Postgres(postgres) => Box::new(postgres.client(number).await?),
         })
     }
@@ -135,6 +146,7 @@ impl System {
         match &self.target {
             Target::Etcd(etcd) => etcd.fill(keys, value).await,
             Target::Meshstore(meshstore) => meshstore.fill(keys, value).await,
+            Target::Nats(nats) => nats.fill(keys, value).await,
             Target::Postgres(_) => Ok(()),
         }
     }
@@ -142,7 +154,7 @@ impl System {
     /// Creates the indexes, and then inserts `count` documents in batches.
     pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
         match &self.target {
-            Target::Etcd(_) => Ok(()),
+            Target::Etcd(_) | Target::Nats(_) => Ok(()),
             Target::Meshstore(meshstore) => meshstore.fill_documents(count, text).await,
             Target::Postgres(postgres) => postgres.fill_documents(count, text).await,
         }
@@ -153,6 +165,7 @@ impl System {
         let syncs = match &self.target {
             Target::Etcd(etcd) => etcd.syncs().await?,
             Target::Meshstore(meshstore) => meshstore.syncs().await?,
+            Target::Nats(_) => 0,
             Target::Postgres(postgres) => postgres.syncs().await?,
         };
         self.nodes.usage(syncs)
@@ -179,7 +192,7 @@ impl System {
         match &self.target {
             Target::Etcd(etcd) => etcd.endpoints(),
             Target::Meshstore(meshstore) => meshstore.endpoints(),
-            Target::Postgres(_) => &[],
+            Target::Nats(_) | Target::Postgres(_) => &[],
         }
     }
 

@@ -114,6 +114,7 @@ fn node_json((address, answer): &(String, meshstore_api::Result<NodeStatus>)) ->
         "flushed_index": status.flushed_index, "purged_index": status.purged_index,
         "log_time_ms": status.log_time_ms, "sessions": status.sessions, "state_hash": status.state_hash,
         "without_quorum": status.without_quorum,
+        "verifying_percent": status.verifying_percent,
         "feature_level": status.feature_level, "known_feature_level": status.known_feature_level,
         "members": members, "keyspaces": keyspaces, "disk": status.disk.as_ref().map(disk_json),
         "divergence": Some(&status.divergence).filter(|reason| !reason.is_empty()),
@@ -182,6 +183,16 @@ fn alarms(answers: &Answers) -> Vec<String> {
     lines
 }
 
+/// How far the nodes are that still verify their storage.
+fn verifying(answers: &Answers) -> Option<String> {
+    let line = |status: &NodeStatus| {
+        let (node, percent) = (status.node_id, status.verifying_percent?);
+        Some(format!("node {node} has verified {percent} % of its storage, and is slower until it is done"))
+    };
+    let lines: Vec<String> = alive(answers).filter_map(line).collect();
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
 /// The versions that the nodes run, if these differ because the cluster is being upgraded.
 fn programs(answers: &Answers) -> Option<String> {
     let program = |status: &NodeStatus| (status.version.clone(), status.known_feature_level);
@@ -234,6 +245,7 @@ fn text(answers: &Answers, hash: Option<&Comparison>) -> String {
     if !alarms.is_empty() {
         parts.push(alarms.join("\n"));
     }
+    parts.extend(verifying(answers));
     parts.extend(programs(answers));
     parts.extend(best(answers).map(cluster_text));
     parts.extend(hash.map(|comparison| match comparison {

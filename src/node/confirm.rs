@@ -12,7 +12,12 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use meshstore_raft::{consensus::Consensus, log::Log, network::Peers, state_machine::Progress};
+use meshstore_raft::{
+    consensus::Consensus,
+    log::Log,
+    network::{Follows, Peers},
+    state_machine::Progress,
+};
 use tokio::{sync::watch, time::Instant};
 
 /// How long followers may take beyond twice the time in which they usually answer.
@@ -23,6 +28,7 @@ const REST: Duration = Duration::from_secs(1);
 /// Confirms that this node leads.
 pub(super) struct Confirm {
     peers: Arc<Peers>,
+    follows: Arc<Follows>,
     log: Log,
     progress: watch::Receiver<Progress>,
     /// No follower is asked before this moment.
@@ -31,7 +37,7 @@ pub(super) struct Confirm {
 
 impl Confirm {
     pub(super) fn new(peers: Arc<Peers>, log: Log, progress: watch::Receiver<Progress>) -> Self {
-        Self { peers, log, progress, rests_until: Mutex::default() }
+        Self { follows: Follows::new(Arc::clone(&peers)), peers, log, progress, rests_until: Mutex::default() }
     }
 
     /// The leader's index that covers every write acknowledged before the call; `None` if openraft must find it.
@@ -45,7 +51,7 @@ impl Confirm {
         }
         let nearest = consensus.nearest_quorum()?;
         let time = consensus.quorum_distance().unwrap_or_default() * 2 + LATE;
-        let answers = join_all(nearest.into_iter().map(|node| self.peers.follows(node, term, time))).await;
+        let answers = join_all(nearest.into_iter().map(|node| self.follows.ask(node, term, time))).await;
         let confirmed = answers.into_iter().all(|follows| follows == Some(true));
         if !confirmed {
             *self.rests_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + REST);

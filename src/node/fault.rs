@@ -39,6 +39,15 @@ impl Faults {
         self.0.borrow().clone()
     }
 
+    /// Waits for `work`. Errors: the first fault, as soon as there is one; that of the work.
+    pub(super) async fn unless_reported<T>(&self, work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+        tokio::select! {
+            biased;
+            done = work => done.map_err(|fault| self.first().unwrap_or(fault)),
+            fault = self.wait() => Err(fault),
+        }
+    }
+
     /// Resolves with the first fault.
     pub async fn wait(&self) -> Fault {
         let mut watch = self.0.subscribe();

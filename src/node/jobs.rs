@@ -68,6 +68,9 @@ pub(super) async fn advance_snapshot(shared: Arc<Shared>) {
             waiting = is_behind.then(|| waiting.unwrap_or(written)).filter(|before| written < before + most);
             if waiting.is_none() {
                 shared.consensus.snapshot_advanced().await;
+                if let Some(index) = shared.log.excess(shared.places.keep_bytes) {
+                    shared.consensus.purge(index, answers_within).await;
+                }
             }
         }
         tokio::select! {
@@ -180,7 +183,7 @@ pub(super) async fn watch_lead(shared: Arc<Shared>) {
 pub(super) async fn watch_raft(shared: Arc<Shared>) {
     let mut watch = shared.consensus.watch();
     loop {
-        if let Err(fault) = shared.consensus.status() {
+        if let Err(fault) = shared.consensus.check_running() {
             return shared.faults.report(fault);
         }
         if shared.consensus.changed(&mut watch).await.is_err() {

@@ -54,6 +54,8 @@ pub(super) struct Places {
     pub(super) log: PathBuf,
     /// Size of a segment of the log, in bytes.
     pub(super) segment_bytes: u64,
+    /// How long the log may be for the sake of entries that are flushed, in bytes.
+    pub(super) keep_bytes: u64,
     /// How much has to stay free besides, in bytes.
     pub(super) reserve: u64,
 }
@@ -291,7 +293,14 @@ mod tests {
     fn places() -> Places {
         let (storage, log) = ("storage".into(), "log".into());
         let held = Reserve::new(Arc::new(RealDisk), "reserve".into(), 256 * MIB);
-        Places { held: Arc::new(held), storage, log, segment_bytes: 64 * MIB, reserve: 256 * MIB }
+        Places {
+            held: Arc::new(held),
+            storage,
+            log,
+            segment_bytes: 64 * MIB,
+            keep_bytes: 128 * MIB,
+            reserve: 256 * MIB,
+        }
     }
 
     #[test]

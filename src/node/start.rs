@@ -103,15 +103,16 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     machine.with_state(|_, meta| watches.skipped(meta));
     let room = Arc::new(Space::new(Arc::clone(&environment.clock), &config.data_dir));
     let network = Peers::new(Arc::clone(&environment.net), directory.identity(), Arc::clone(&freshness), room);
-    let consensus = Consensus::build(
+    let replay = Consensus::build(
         config.node.id,
         (&config.cluster.name, timing(&config.cluster.raft)),
         random_seed(&environment),
         LogStore::new(log.clone()),
         machine.clone(),
-        PeerNetwork::new(&environment, Arc::clone(&network)),
-    )
-    .await?;
+        PeerNetwork::new(&environment, Arc::clone(&network)).paced_by(log.clone()),
+    );
+    // The replay may wait for a worker of the store that has ended with a fault.
+    let consensus = faults.unless_reported(replay).await?;
     let (asked, progress) = (consensus.clone(), machine.progress());
     freshness.set_lead(move || asked.lead(|| progress.borrow().position));
 
@@ -143,7 +144,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         environment,
     });
     let node = Node { shared: Arc::clone(&shared) };
-    node.check_known_features()?;
+    node.check_known_features().map_err(|fault| shared.faults.first().unwrap_or(fault))?;
     watch_space(&shared);
     let listener = listen(&node, calls(&node), &config).await?;
     run_raft(&node, &config, formed).await?;
@@ -189,6 +190,7 @@ fn places(config: &Config, log: &Log, held: Arc<Reserve>) -> space::Places {
         storage: config.data_dir.join(STORAGE),
         log: config.data_dir.join(LOG),
         segment_bytes: log.segment_bytes(),
+        keep_bytes: config.cluster.raft.keep_bytes,
         reserve: config.cluster.storage.reserve_bytes,
     }
 }

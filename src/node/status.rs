@@ -49,6 +49,8 @@ pub struct Status {
     pub divergence: Option<String>,
     /// The feature level that the cluster has reached; `None` if that cannot be read, since the node ends.
     pub feature_level: Option<u32>,
+    /// How far the verification of the storage is, in per cent; `None` when it is done.
+    pub verifying_percent: Option<u8>,
     /// Number, records and bytes of each keyspace that holds records.
     pub keyspaces: Vec<(u8, u64, u64)>,
 }
@@ -134,6 +136,7 @@ impl Node {
             without_quorum: leads && shared.consensus.quorum_age_ms().is_some_and(|age| u128::from(age) > longest),
             divergence: shared.divergence(),
             feature_level: self.feature_level().ok(),
+            verifying_percent: Some(shared.machine.store().status().verified_percent).filter(|percent| *percent < 100),
             keyspaces,
         }
     }

@@ -277,10 +277,22 @@ impl Consensus {
     /// On the leader: whether some member lacks entries that would be purged if there was a snapshot up to `index`, so that
     /// it would need that snapshot. Only members that have answered within the last `within` count.
     pub fn holds_up(&self, index: u64, within: Duration) -> bool {
+        self.is_lacked(index.saturating_sub(self.raft.config().max_in_snapshot_log_to_keep), within)
+    }
+
+    /// Purges the log up to `index`, as far as a snapshot covers it, unless a member that has answered within the last `within`
+    /// lacks that entry.
+    pub async fn purge(&self, index: u64, within: Duration) {
+        if !self.is_lacked(index, within) {
+            // An error means that Raft has stopped.
+            let _ = self.raft.trigger().purge_log(index).await;
+        }
+    }
+
+    fn is_lacked(&self, needed: u64, within: Duration) -> bool {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         let (Some(replication), Some(heard)) = (&metrics.replication, &metrics.heartbeat) else { return false };
-        let needed = index.saturating_sub(self.raft.config().max_in_snapshot_log_to_keep);
         replication.iter().any(|(id, matched)| {
             let answers = heard.get(id).and_then(Option::as_ref).is_some_and(|heard| heard.elapsed() <= within);
             answers && matched.as_ref().map_or(0, |matched| matched.index) < needed
@@ -331,15 +343,19 @@ impl Consensus {
         MetricsWatch(self.raft.metrics())
     }
 
+    /// Errors: Raft has stopped, and why.
+    pub fn check_running(&self) -> Result<(), Fault> {
+        let running = self.raft.metrics().borrow_watched().running_state.clone();
+        running.map_err(|fatal| Fault::new(format!("Raft has stopped: {fatal}")))
+    }
+
     /// Raft's state on this node.
     ///
     /// Errors: Raft has stopped, and why.
     pub fn status(&self) -> Result<RaftStatus, Fault> {
+        self.check_running()?;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        if let Err(fatal) = &metrics.running_state {
-            return Err(Fault::new(format!("Raft has stopped: {fatal}")));
-        }
         let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
         let members = metrics.membership_config.membership().nodes();
         Ok(RaftStatus {

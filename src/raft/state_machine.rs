@@ -266,7 +266,9 @@ impl Machine {
             EntryPayload::Normal(Command(sealed)) => {
                 let batch = batch::decode(sealed)
                     .map_err(|error| Fault::new(format!("log entry {} cannot be applied: {error}", log_id.index)))?;
-                let applied = apply(&mut core.state, &mut base, batch, log_id.index)?;
+                let applied = apply(&mut core.state, &mut base, batch, log_id.index);
+                // After a fault the memtable may hold a part of this entry, so it must never be frozen.
+                let applied = applied.inspect_err(|_| core.frozen = core.applied)?;
                 self.forget_dropped(&applied.commits);
                 self.inner.checks.committed(&applied.commits);
                 if let Some(observer) = &self.inner.observer {

@@ -225,7 +225,7 @@ async fn start_damaged(cluster: &mut Cluster) -> Result<Option<String>, String> 
     node.start();
     let ended = within(super::cluster::LIMIT, async || match node.has_ended() {
         true => Some(true),
-        false => node.is_ready().await.then_some(false),
+        false => node.is_whole().await.then_some(false),
     });
     match ended.await {
         Some(true) => Ok(Some(cluster.nodes[0].last_words())),

@@ -232,6 +232,11 @@ impl Node {
         http_get(&self.http, "/readyz").await.is_some_and(|(code, _)| code == 200)
     }
 
+    /// Whether it is ready, and has verified all of its storage.
+    pub async fn is_whole(&self) -> bool {
+        self.is_ready().await && self.status(false).await.is_some_and(|status| status.verifying_percent.is_none())
+    }
+
     pub fn whole_log(&self) -> String {
         fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }

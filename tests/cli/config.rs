@@ -77,17 +77,17 @@ fn unknown_and_missing_keys_are_named_by_line() {
         "[rafts]",
         "13: unknown field `rafts`, expected one of `cluster`, `storage`, `raft`, `limits`, `audit`, `backup`, `tls`, `auth`, `node`",
     );
-    refused(23, "", "22: missing field `id`");
-    refused(25, "", "22: missing field `peer`");
+    refused(24, "", "23: missing field `id`");
+    refused(26, "", "23: missing field `peer`");
     refused(4, "", "3: missing field `name`");
 }
 
 #[test]
 fn ids_and_addresses_must_be_sound() {
-    refused(23, "id = 0", "23: a node id must be at least 1");
-    refused(29, "id = 1", "29: node id 1 is used here and in line 23");
-    refused(30, "client = \"127.0.0.1:7601\"", "30: address 127.0.0.1:7601 is used here and in line 26");
-    refused(26, "http = \"127.0.0.1:7501\"", "26: address 127.0.0.1:7501 is used here and in line 25");
+    refused(24, "id = 0", "24: a node id must be at least 1");
+    refused(30, "id = 1", "30: node id 1 is used here and in line 24");
+    refused(31, "client = \"127.0.0.1:7601\"", "31: address 127.0.0.1:7601 is used here and in line 27");
+    refused(27, "http = \"127.0.0.1:7501\"", "27: address 127.0.0.1:7501 is used here and in line 26");
     for (address, why) in [
         ("127.0.0.1", "it has no port"),
         ("127.0.0.1:", "its port is not a number from 1 to 65535"),
@@ -101,9 +101,9 @@ fn ids_and_addresses_must_be_sound() {
         ("0.0.0.0:7401", "others cannot connect to an unspecified address"),
     ] {
         refused(
-            24,
+            25,
             &format!("client = \"{address}\""),
-            &format!("24: \"{address}\" is not an address: {why}; write it like 127.0.0.1:7401"),
+            &format!("25: \"{address}\" is not an address: {why}; write it like 127.0.0.1:7401"),
         );
     }
 }
@@ -127,12 +127,13 @@ fn values_must_be_in_range() {
         "16: election_max_ms (300) must be more than election_min_ms (300): each node waits for a random time between the two",
     );
     refused(18, "keep_entries = 10000001", "18: keep_entries must be from 0 to 10000000 (given: 10000001)");
-    refused(19, "segment_mib = 0", "19: segment_mib must be from 1 to 1024 (given: 0)");
-    refused(20, "check_entries = 0", "20: check_entries must be from 1 to 1000000 (given: 0)");
-    refused(41, "calls_per_principal = 0", "41: calls_per_principal must be from 1 to 1000000 (given: 0)");
-    refused(46, "reads = \"late\"", "46: reads = \"late\": must be \"sync\", \"batched\" or \"off\"");
-    refused(47, "keep_days = 0", "47: keep_days must be from 1 to 36500 (given: 0)");
-    refused(42, "watch_mib = 0", "42: watch_mib must be from 1 to 16384 (given: 0)");
+    refused(19, "keep_mib = 0", "19: keep_mib must be from 1 to 1048576 (given: 0)");
+    refused(20, "segment_mib = 0", "20: segment_mib must be from 1 to 1024 (given: 0)");
+    refused(21, "check_entries = 0", "21: check_entries must be from 1 to 1000000 (given: 0)");
+    refused(42, "calls_per_principal = 0", "42: calls_per_principal must be from 1 to 1000000 (given: 0)");
+    refused(47, "reads = \"late\"", "47: reads = \"late\": must be \"sync\", \"batched\" or \"off\"");
+    refused(48, "keep_days = 0", "48: keep_days must be from 1 to 36500 (given: 0)");
+    refused(43, "watch_mib = 0", "43: watch_mib must be from 1 to 16384 (given: 0)");
     refused(4, "name = \"\"", "4: the cluster's name must have 1 to 64 printable characters");
 }
 
@@ -219,7 +220,7 @@ fn the_data_directory_comes_from_the_flag_or_the_file() {
     let twice = with.replace("id = 2\n", "id = 2\ndata_dir = \"one\"\n");
     assert_eq!(
         parse(&twice, &flags()).unwrap_err(),
-        "some/cluster.toml:31: data_dir one on 127.0.0.1 is used here and in line 24"
+        "some/cluster.toml:32: data_dir one on 127.0.0.1 is used here and in line 25"
     );
     let empty = parse(FILE, &Flags { data_dir: Some("".into()), ..flags() }).unwrap_err();
     assert_eq!(empty, "the data directory must not be an empty path");
@@ -229,7 +230,7 @@ fn the_data_directory_comes_from_the_flag_or_the_file() {
 fn a_node_without_tls_stays_on_loopback_unless_told_otherwise() {
     let open = FILE.replace("127.0.0.1:7501", "10.0.0.1:7501");
     let error = parse(&open, &flags()).unwrap_err();
-    assert!(error.starts_with("some/cluster.toml:25: 10.0.0.1:7501 can be reached by other machines"), "{error}");
+    assert!(error.starts_with("some/cluster.toml:26: 10.0.0.1:7501 can be reached by other machines"), "{error}");
     assert!(parse(&open, &Flags { insecure: true, ..flags() }).is_ok());
     assert!(parse(&open, &Flags { node: Some(2), ..flags() }).is_ok(), "another node's address is not this one's risk");
     for loopback in ["localhost:7501", "[::1]:7501", "127.9.9.9:7501"] {
@@ -275,7 +276,7 @@ fn a_node_with_tls_may_be_reached_but_for_what_stays_in_plain_text() {
     let open = |http: &str| format!("{}{TLS}{http}", FILE.replace("127.0.0.1", "10.0.0.1"));
     let error = parse(&open(""), &flags()).unwrap_err();
     assert!(
-        error.starts_with("some/cluster.toml:26: 10.0.0.1:7601 can be reached by other machines, but health"),
+        error.starts_with("some/cluster.toml:27: 10.0.0.1:7601 can be reached by other machines, but health"),
         "{error}"
     );
     assert!(parse(&open("http = true\n"), &flags()).unwrap().tls.unwrap().http);

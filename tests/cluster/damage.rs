@@ -94,6 +94,7 @@ async fn a_damaged_run_is_named_with_the_offset() {
     assert!(named <= at && at < named + (128 << 10), "{at} was damaged: {said}");
     // With the restored file, the node rebuilds the index, and no data is missing.
     cluster.start_all().await;
+    cluster.nodes[0].verified().await;
     let log = cluster.nodes[0].log();
     assert!(log.contains("built the index") || log.contains("scanned the index"), "{log}");
     prove(&cluster, &ledger, BYTES).await;

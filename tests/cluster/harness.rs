@@ -380,6 +380,12 @@ impl Node {
         self.pinned().with_deadline(Duration::from_secs(2)).cluster().status(with_hash).await.ok()
     }
 
+    /// Waits until it has verified all of its storage.
+    pub async fn verified(&self) {
+        let verified = async || self.status(false).await.filter(|status| status.verifying_percent.is_none());
+        until("the verification of the storage", verified).await;
+    }
+
     /// A value of `/metrics`.
     pub async fn metric(&self, name: &str) -> Option<u64> {
         let (_, text) = http_get(&self.http, "/metrics").await?;

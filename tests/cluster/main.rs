@@ -36,6 +36,7 @@
 mod audit;
 mod backup;
 mod bucket;
+mod bursts;
 mod copies;
 mod damage;
 mod disk;
@@ -52,6 +53,7 @@ mod load;
 mod membership;
 mod migrations;
 mod proof;
+mod quick_start;
 mod recover;
 mod refusals;
 mod released;

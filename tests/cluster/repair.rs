@@ -60,7 +60,6 @@ async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
             flip(&path, |_| 20);
             path
         }),
-        // After a clean stop, the middle of a file is not read at the start, so this node is killed.
         ("the middle of a file", false, |storage| {
             let path = data_file(storage);
             flip(&path, |length| length / 2);
@@ -100,6 +99,7 @@ async fn damaged_storage_is_had_from_a_peer_and_the_node_keeps_its_id() {
         load.more(100).await;
         let node = cluster.node(id);
         node.start();
+        node.verified().await;
         node.ready().await;
         let log = node.log();
         let named = format!("{} is damaged at offset ", path.display());

@@ -76,6 +76,7 @@ async fn after_a_stop_in_order_and_after_a_kill_the_index_is_counted_and_kept() 
     cluster.terminate_all().await;
     cluster.start_all().await;
     for node in &cluster.nodes {
+        node.verified().await;
         let log = node.log();
         assert!(log.contains(SCANNED) && !log.contains(KILLED) && !log.contains(BUILT), "node {}: {log}", node.id);
     }
@@ -83,6 +84,7 @@ async fn after_a_stop_in_order_and_after_a_kill_the_index_is_counted_and_kept() 
     cluster.kill_all();
     cluster.start_all().await;
     for node in &cluster.nodes {
+        node.verified().await;
         let log = node.log();
         assert!(
             log.contains(SCANNED) && log.contains(KILLED) && !log.contains("may be damaged"),

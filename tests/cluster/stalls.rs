@@ -21,9 +21,9 @@ use meshstore::{
     state::Commit,
 };
 use tokio::{
-    runtime::{Builder, Runtime},
+    runtime::{Builder, Handle, Runtime},
     sync::oneshot,
-    task::JoinHandle,
+    task::{JoinHandle, JoinSet},
 };
 
 use crate::{
@@ -203,7 +203,15 @@ async fn stands_still(inside: Inside, gate: &Gate, reason: &str) {
         async move { client.state().put("meanwhile", "2").await }
     });
     inside.says(503, reason).await;
+    // These wait for apply. They must not hold up the threads that answer health checks.
+    let mut asking = JoinSet::new();
+    for _ in 0..Handle::current().metrics().num_workers() {
+        let (cluster, http) = (inside.cluster.client().cluster(), inside.cluster.nodes[0].http.clone());
+        asking.spawn(async move { drop(tokio::join!(cluster.status(false), http_get(&http, "/metrics"))) });
+        inside.says(503, reason).await;
+    }
     gate.set(false);
+    asking.join_all().await;
     write.await.unwrap().unwrap();
     inside.says(200, "ready").await;
     drop(client);

@@ -71,6 +71,7 @@ struct RaftTable {
     election_max_ms: Option<Spanned<u64>>,
     lease_reads: Option<bool>,
     keep_entries: Option<Spanned<u64>>,
+    keep_mib: Option<Spanned<u64>>,
     segment_mib: Option<Spanned<u64>>,
     check_entries: Option<Spanned<u64>>,
 }
@@ -220,6 +221,7 @@ fn raft(source: &Source<'_>, table: &RaftTable) -> Result<Raft, Invalid> {
         return Err(blame([&table.election_max_ms, &table.election_min_ms], rule));
     }
     let keep_entries = source.number("keep_entries", table.keep_entries.as_ref(), 50_000, 0..10_000_001)?;
+    let keep_mib = source.number("keep_mib", table.keep_mib.as_ref(), 128, 1..1_048_577)?;
     let segment_mib = source.number("segment_mib", table.segment_mib.as_ref(), 64, 1..1_025)?;
     let check_entries = source.number("check_entries", table.check_entries.as_ref(), 4_096, 1..1_000_001)?;
     let ms = Duration::from_millis;
@@ -229,6 +231,7 @@ fn raft(source: &Source<'_>, table: &RaftTable) -> Result<Raft, Invalid> {
         election_max: ms(max),
         lease_reads: table.lease_reads.unwrap_or(false),
         keep_entries,
+        keep_bytes: keep_mib << 20,
         segment_bytes: segment_mib << 20,
         check_entries,
     })

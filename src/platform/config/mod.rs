@@ -114,6 +114,8 @@ pub struct Raft {
     pub lease_reads: bool,
     /// How many flushed entries stay in the log for followers that lag. One that lags further gets a snapshot.
     pub keep_entries: u64,
+    /// Fewer of them stay if the log would be longer than this, in bytes. A start reads the whole log.
+    pub keep_bytes: u64,
     /// Size of a file of the log, in bytes. The next one is always prepared ahead, so the log takes at least two on disk.
     pub segment_bytes: u64,
     /// The replicas compare their states at every log index divisible by this.

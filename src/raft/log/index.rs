@@ -119,6 +119,12 @@ impl Index {
         self.segments.pop_front().map(|segment| segment.path)
     }
 
+    /// The last entry before the newest `segments`.
+    pub(super) fn last_before(&self, segments: usize) -> Option<u64> {
+        let mut older = self.segments.iter().rev().skip(segments);
+        older.find(|segment| !segment.offsets.is_empty()).map(|segment| segment.end() - 1)
+    }
+
     /// The sequence number of the oldest segment.
     pub(super) fn oldest_sequence(&self) -> Option<u64> {
         self.segments.front().map(|segment| segment.sequence)

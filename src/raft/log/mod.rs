@@ -90,6 +90,7 @@ struct Shared {
     options: Options,
     state: Mutex<State>,
     signal: Signal,
+    appended: watch::Sender<u64>,
     durable: watch::Sender<u64>,
     /// Notifies when the purge floor rises, and when the log ends.
     floor: watch::Sender<()>,
@@ -135,6 +136,7 @@ impl Log {
             options,
             state: Mutex::new(State::new(recovered.checkpoint, recovered.index, recovered.terms)),
             signal: Signal::default(),
+            appended: watch::Sender::new(durable),
             durable: watch::Sender::new(durable),
             floor: watch::Sender::new(()),
             statistics: Counters::default(),
@@ -237,7 +239,11 @@ impl Log {
             done(Ok(()));
             return Ok(());
         }
-        self.change(|state| state.append(entries, Box::new(done)))
+        self.change(|state| {
+            state.append(entries, Box::new(done))?;
+            self.0.appended.send_replace(index_of(state.checkpoint.last).unwrap_or(0));
+            Ok(())
+        })
     }
 
     /// Saves a vote; durable when this returns.
@@ -320,9 +326,20 @@ impl Log {
         self.0.durable.subscribe()
     }
 
+    /// A watch on the index of the entry that was appended last.
+    pub(crate) fn appended_index(&self) -> watch::Receiver<u64> {
+        self.0.appended.subscribe()
+    }
+
     /// The size of new segments, in bytes.
     pub fn segment_bytes(&self) -> u64 {
         self.0.options.segment_bytes
+    }
+
+    /// Up to which index the log must be purged to keep about `bytes` of full segments; `None` if it has no more than that.
+    pub fn excess(&self, bytes: u64) -> Option<u64> {
+        let full = usize::try_from(bytes.div_ceil(self.segment_bytes())).ok()?;
+        self.0.state().index.last_before(full.saturating_add(1))
     }
 
     /// What the log has done since it was opened.

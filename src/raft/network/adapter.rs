@@ -33,6 +33,7 @@ use super::{
 };
 use crate::{
     followers::Followers,
+    log::Log,
     runtime::PATIENCE,
     types::{Member, NodeId, TypeConfig, Vote},
     wire::{self, Append, Appended, Ballot, Balloted, Installed, Snapshot, Transfer, Transferred},
@@ -53,6 +54,7 @@ const LEARNER_REST_MAX: Duration = Duration::from_millis(100);
 pub struct PeerNetwork<D> {
     peers: Arc<Peers>,
     executor: Arc<dyn Executor>,
+    log: Option<Log>,
     transfers: u64,
     data: PhantomData<fn() -> D>,
 }
@@ -60,7 +62,12 @@ pub struct PeerNetwork<D> {
 impl<D> PeerNetwork<D> {
     /// Uses these connections. Snapshots are read by a worker of the environment's executor.
     pub fn new(environment: &Environment, peers: Arc<Peers>) -> Self {
-        Self { peers, executor: environment.executor.clone(), transfers: 0, data: PhantomData }
+        Self { peers, executor: environment.executor.clone(), log: None, transfers: 0, data: PhantomData }
+    }
+
+    /// [Paces](super::pacing) appends by what happens in this node's log.
+    pub fn paced_by(self, log: Log) -> Self {
+        Self { log: Some(log), ..self }
     }
 
     /// What is known of the other nodes by their answers.
@@ -76,6 +83,7 @@ impl<D> PeerNetwork<D> {
             node,
             member: member.clone(),
             appends,
+            log: self.log.clone(),
             clients: BTreeMap::new(),
             transfer: self.transfers << 16,
             aside: Arc::default(),
@@ -105,6 +113,8 @@ pub struct PeerConnection<D> {
     pub(super) node: NodeId,
     member: Member,
     pub(super) appends: Lane,
+    /// See [`PeerNetwork::paced_by`].
+    pub(super) log: Option<Log>,
     clients: BTreeMap<Lane, Client>,
     transfer: u64,
     pub(super) aside: Arc<Aside>,

@@ -7,13 +7,16 @@
 //! again.
 
 pub mod adapter;
+mod follows;
 pub mod identity;
 pub mod member_addresses;
+mod pacing;
 pub mod peers;
 mod pipeline;
 pub mod snapshot;
 
 pub use adapter::{PeerConnection, PeerNetwork};
+pub use follows::Follows;
 pub use identity::Identity;
 pub use peers::{Lane, Peers};
 

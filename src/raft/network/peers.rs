@@ -204,9 +204,18 @@ impl Peers {
     ///
     /// Errors: its address is not `host:port`.
     pub fn client(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Client> {
+        Ok(self.client_over(self.channel(node, member, lane)?, node, member))
+    }
+
+    /// Like [`Peers::client`], on a connection of its own, which runs on the current runtime.
+    pub(super) fn client_apart(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Client> {
+        let channel = net::channel(&self.net, &self.places.now(node, member).peer_address, &options(lane))?;
+        Ok(self.client_over(channel, node, member))
+    }
+
+    fn client_over(&self, channel: Channel, node: NodeId, member: &Member) -> Client {
         let introduction = self.identity.introduce(node, Some(member.directory));
-        let client = PeerClient::with_interceptor(self.channel(node, member, lane)?, introduction);
-        Ok(client.max_decoding_message_size(limits::PEER_DECODE_BYTES))
+        PeerClient::with_interceptor(channel, introduction).max_decoding_message_size(limits::PEER_DECODE_BYTES)
     }
 
     /// Asks a node for the hash of its state at a log index; `None` if it has not applied that index yet, or does not answer.

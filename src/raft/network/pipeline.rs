@@ -31,7 +31,10 @@ use tokio::{
 };
 use tonic::{Code, Response, Streaming};
 
-use super::adapter::{Aside, PeerConnection, Result, append_limit, unreachable};
+use super::{
+    adapter::{Aside, PeerConnection, Result, append_limit, unreachable},
+    pacing::{self, Pacing},
+};
 use crate::{
     network::Peers,
     types::{LogId, NodeId, TypeConfig},
@@ -84,6 +87,8 @@ struct UnderWay {
     sent: VecDeque<Sent>,
     /// Whether openraft has an answer that it may not have processed yet. Until it has, no append is made.
     handed_on: bool,
+    /// Whether the last entries that the follower acknowledged were committed without it.
+    is_spare: bool,
     /// The task that waits to make the next append.
     asking: Option<Waker>,
 }
@@ -95,7 +100,15 @@ impl Flow {
     }
 
     /// The next append, once the window has room for it. A learner has only one under way.
-    async fn next(&self, input: &mut (impl Stream<Item = Append> + Unpin)) -> Option<AppendRequest> {
+    async fn next(
+        &self,
+        input: &mut (impl Stream<Item = Append> + Unpin),
+        pacing: &mut Option<Pacing>,
+    ) -> Option<AppendRequest> {
+        if let Some(pacing) = pacing {
+            let is_needed = !self.under_way().is_spare;
+            pacing.due(is_needed).await;
+        }
         let learns = self.peers.members().is_learner(self.node);
         let takes = if learns { WINDOW } else { 1 };
         let room = self.room.acquire_many(takes).await.ok()?;
@@ -115,6 +128,9 @@ impl Flow {
         let append = append.await?;
         if learns && !append.entries.is_empty() {
             self.aside.rest().await;
+        }
+        if let (Some(pacing), Some(last)) = (pacing, append.entries.last()) {
+            pacing.sent(last.log_id().index);
         }
         room.forget();
         let (request, bytes) = self.aside.request(&self.peers, call, append);
@@ -191,9 +207,10 @@ async fn open<D>(
         under_way: Mutex::default(),
     });
     let (open, ended) = oneshot::channel();
-    let outgoing = stream::unfold((input, flow.clone()), |(mut input, flow)| async move {
-        let request = flow.next(&mut input).await?;
-        Some((request, (input, flow)))
+    let pacing = connection.log.as_ref().map(|log| Pacing::new(log.appended_index()));
+    let outgoing = stream::unfold((input, pacing, flow.clone()), |(mut input, mut pacing, flow)| async move {
+        let request = flow.next(&mut input, &mut pacing).await?;
+        Some((request, (input, pacing, flow)))
     });
     let outgoing = outgoing.take_until(ended);
     let opening = async {
@@ -269,6 +286,9 @@ impl<D> Incoming<'_, D> {
             }
             refused => return Ok(Some((refused.into_stream_result(sent.previous, sent.last), false))),
         };
+        if let (Some(log), Some(last)) = (&self.connection.log, last.filter(|_| sent.bytes > 0)) {
+            self.flow.under_way().is_spare = !pacing::is_needed(log, last.index);
+        }
         let wholly = last == sent.last;
         let handed_on = !wholly || self.flow.hand_on(last);
         Ok(handed_on.then_some((Ok(last), wholly)))

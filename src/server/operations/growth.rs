@@ -35,7 +35,7 @@ async fn look(node: &Node) -> Result<()> {
     }
     let all = growth::all(&view)?;
     let scopes: Vec<_> = all.iter().map(|(_, scope)| *scope).collect();
-    let (_, accounts) = node.accounts(&scopes);
+    let (_, accounts) = super::apart(|| node.accounts(&scopes));
     let sizes = all.into_iter().zip(accounts).filter_map(|((name, _), account)| Some((name, account?)));
     let write = growth::sample(&view, now_ms, sizes.collect())?;
     // If another node was faster, its sample is there.

@@ -225,8 +225,8 @@ pub fn made_but(revision: u64, error: &Error) -> Error {
     if error.is_retryable() { Error::Unknown(told) } else { Error::Unexpected(told) }
 }
 
-/// Runs long work without holding up other tasks of the same thread.
-fn apart<T>(work: impl FnOnce() -> T) -> T {
+/// Runs long work, or what waits for apply, without holding up other tasks of the same thread.
+pub(crate) fn apart<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),

@@ -22,7 +22,10 @@ use meshstore_node::{Asked, MemberStatus, NewAddresses, Node, backup};
 use tonic::{Request, Response, Status};
 
 use super::{Call, handlers};
-use crate::{backup::Backups, operations::permissions::relied_on};
+use crate::{
+    backup::Backups,
+    operations::{apart, permissions::relied_on},
+};
 
 /// The `Cluster` service.
 pub(super) struct Cluster {
@@ -64,7 +67,7 @@ fn given(node_id: u64) -> Answer<u64> {
 
 impl handlers::Cluster for Cluster {
     async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let mut status = status_message(self.node.status(request.into_inner().with_hash));
+        let mut status = status_message(apart(|| self.node.status(request.into_inner().with_hash)));
         status.backups = self.backups.ledger(&self.node).map(|ledger| backups::told(ledger, self.node.wall_ms()));
         Ok(Response::new(status))
     }
@@ -211,6 +214,7 @@ pub fn status_message(status: node::Status) -> StatusResponse {
         keyspaces: status.keyspaces.into_iter().map(keyspace_status).collect(),
         backups: None,
         without_quorum: status.without_quorum,
+        verifying_percent: status.verifying_percent.map(u32::from),
     }
 }
 

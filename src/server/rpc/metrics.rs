@@ -5,11 +5,11 @@ use meshstore_node::{Counts, Node, Status, WatchCounts};
 use meshstore_platform::metrics::Text;
 
 use super::http::Shown;
-use crate::backup::Backups;
+use crate::{backup::Backups, operations::apart};
 
 /// The text of `/metrics`.
 pub(super) fn text(node: &Node, Shown { calls, backups }: &Shown) -> String {
-    let (status, counts, mut text) = (node.status(false), node.counts(), Text::default());
+    let (status, counts, mut text) = (apart(|| node.status(false)), node.counts(), Text::default());
     of_node(node, &status, &mut text);
     of_storage(node, &status, &counts, &mut text);
     of_log(node, &status, &counts, &mut text);

@@ -170,7 +170,7 @@ async fn start_damaged(world: &mut World, id: u64) -> Option<String> {
     node.may_end = true;
     let ended = within(Duration::from_secs(20), async || match node.has_ended() {
         true => Some(true),
-        false => node.is_ready().await.then_some(false),
+        false => node.is_whole().await.then_some(false),
     })
     .await;
     (ended == Some(true)).then(|| world.cluster.node(id).last_words())

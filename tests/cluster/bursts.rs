@@ -1,0 +1,44 @@
+//! Writes that follow each other without a pause: what the leader saves then costs neither durability nor freshness.
+
+use crate::harness::{Cluster, Settings};
+
+const PUTS: u64 = 500;
+
+async fn syncs(cluster: &Cluster) -> u64 {
+    let mut syncs = 0;
+    for node in &cluster.nodes {
+        syncs += node.metric("log_syncs_total").await.unwrap();
+    }
+    syncs
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_put_of_a_single_caller_is_synced_by_two_of_three_nodes() {
+    let cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
+    let (state, before) = (cluster.client().state(), syncs(&cluster).await);
+    for number in 1..=PUTS {
+        state.put("key", number.to_string()).await.unwrap();
+        for node in cluster.nodes.iter().filter(|_| number % 100 == 0) {
+            assert_eq!(node.pinned().state().get("key").await.unwrap().value, number.to_string());
+        }
+    }
+    // A put begins after the one before it was acknowledged, so no sync can count towards the quorums of two.
+    let made = syncs(&cluster).await - before;
+    assert!(made >= 2 * PUTS, "{made} syncs for {PUTS} puts");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn either_follower_may_stand_still_in_a_burst() {
+    let mut cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
+    let (state, leader) = (cluster.client().state(), cluster.leader().await);
+    for follower in (1..=3).filter(|id| *id != leader) {
+        for number in 0..100 {
+            if number == 50 {
+                cluster.node(follower).pause();
+            }
+            state.put("key", number.to_string()).await.unwrap();
+            assert_eq!(state.get("key").await.unwrap().value, number.to_string());
+        }
+        cluster.node(follower).resume();
+    }
+}

@@ -1,6 +1,7 @@
 //! Starts and stops the processes of a system, and measures their use of processor time, memory and disk.
 
 use std::{
+    collections::BTreeSet,
     fs,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
@@ -13,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    sync::Mutex,
     time::{Instant, sleep},
 };
 
@@ -162,9 +164,15 @@ fn spawn(home: &Path, name: &str, command: &mut Command) -> Result<Child> {
     command.spawn().with_context(|| format!("cannot run {program}"))
 }
 
-/// A port that is free at the moment.
+/// A port that is free at the moment, and that was not given out before: its process may not have bound it yet.
 pub async fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0").await?.local_addr()?.port())
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::const_new(BTreeSet::new());
+    loop {
+        let port = TcpListener::bind("127.0.0.1:0").await?.local_addr()?.port();
+        if GIVEN.lock().await.insert(port) {
+            return Ok(port);
+        }
+    }
 }
 
 /// Gets a page by HTTP, with its status line and headers.

@@ -61,6 +61,12 @@ struct Measured {
 }
 
 impl Measured {
+    /// Of calls that were made one after another.
+    fn of(mut sorted: Vec<Duration>) -> Self {
+        sorted.sort_unstable();
+        Self { seconds: sorted.iter().sum::<Duration>().as_secs_f64(), sorted }
+    }
+
     fn rate(&self) -> f64 {
         self.sorted.len() as f64 / self.seconds
     }
@@ -389,6 +395,15 @@ async fn registry(client: &Client) {
         let ratio = searched.rate() / *rare.get_or_insert(searched.rate());
         searched.row(what, &format!("{ratio:.3} of the first"));
     }
+    // The node keeps the matches of a frequent word until the index changes.
+    let mut sorted = Vec::new();
+    for n in CONTRACTS..CONTRACTS + 50 {
+        registry.contracts().push(&contract(n), Push::default()).await.unwrap();
+        let sent = Instant::now();
+        assert_eq!(registry.contracts().search("customers", ContractFilter::default(), 20).await.unwrap().len(), 20);
+        sorted.push(sent.elapsed());
+    }
+    Measured::of(sorted).row("a word that all have, first search after a push", "");
 }
 
 /// Counts by an index, and a later page of a sorted list before and after its revision was flushed.
@@ -431,8 +446,7 @@ async fn five_times(call: impl AsyncFn()) -> Measured {
         call().await;
         sorted.push(sent.elapsed());
     }
-    sorted.sort_unstable();
-    Measured { seconds: sorted.iter().sum::<Duration>().as_secs_f64(), sorted }
+    Measured::of(sorted)
 }
 
 fn head(what: &str) {

@@ -3,7 +3,7 @@
 //! This package shows what the crates of the workspace have for programs, under names that stay when the crates change
 //! (`ARCHITECTURE.md`). Without the feature `server` it is the client library.
 
-pub use meshstore_api::{Error, Result, error, limits, model, proto};
+pub use meshstore_api::{Error, Result, error, limits, model, proto, telemetry};
 #[cfg(feature = "cli")]
 pub use meshstore_cli as cli;
 pub use meshstore_client::{self as client, Client, repositories as registry, storage as contract, storage::Storage};

@@ -26,7 +26,10 @@ const HOMES: &[(&str, &[&str])] = &[
     ("bincode", &["src/store/codec.rs"]),
     // The command line reads the files of its user, and writes those for TLS. The configuration reads its own file. sled opens its
     // files itself.
-    ("std::fs", &["src/platform/", "src/cli/", "src/main.rs", "src/store/sled", "src/api/build.rs"]),
+    (
+        "std::fs",
+        &["src/platform/", "src/cli/", "src/main.rs", "src/store/sled", "src/api/build.rs", "src/etcd/build.rs"],
+    ),
     ("object_store", &["src/server/backup/bucket.rs", "src/server/backup/place.rs"]),
     ("age", &["src/server/backup/key.rs"]),
     ("rcgen", &["src/platform/security/"]),

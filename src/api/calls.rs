@@ -5,6 +5,7 @@
 //! * `needs.rs`, for `src/server/rpc/needs.rs`: the permissions that each request needs.
 //! * `handlers.rs`, for `src/server/rpc/handlers.rs`: a trait for each service, and the registration of its handlers.
 //! * `requests.rs`, for `src/client/rpc.rs`: how a client makes each call.
+//! * `paths.rs`, for `src/client/by_path.rs`: the same as a table, for calls with encoded messages.
 //!
 //! So a call is declared once, and a call without its option does not compile. To add one, write its `rpc` and messages, its
 //! handler, and its function in a layer.
@@ -100,9 +101,10 @@ fn has(message: &MessageDescriptor, field: &str) -> bool {
 }
 
 /// The names of the generated files, with their content.
-pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 4], Box<dyn Error>> {
+pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 5], Box<dyn Error>> {
     let (mut methods, mut needs, mut handlers, mut requests) =
         (String::from("&["), String::new(), String::new(), String::new());
+    let mut paths = String::from("&[");
     for service in pool.services().filter(|service| service.parent_file().package_name() == PACKAGE) {
         let calls = calls(&service)?;
         for call in &calls {
@@ -111,13 +113,20 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 4],
         if !APART.contains(&service.name()) {
             for call in &calls {
                 need(call, &mut needs)?;
-                request(call, &mut requests)?;
+                request(call, &mut requests, &mut paths)?;
             }
             handler(&service, &calls, &mut handlers)?;
         }
     }
     methods.push(']');
-    Ok([("methods.rs", methods), ("needs.rs", needs), ("handlers.rs", handlers), ("requests.rs", requests)])
+    paths.push(']');
+    Ok([
+        ("methods.rs", methods),
+        ("needs.rs", needs),
+        ("handlers.rs", handlers),
+        ("requests.rs", requests),
+        ("paths.rs", paths),
+    ])
 }
 
 fn method(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
@@ -172,7 +181,7 @@ fn need(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
 }
 
 /// How a client makes a call. Generates nothing for streams, which `src/client/rpc.rs` defines.
-fn request(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
+fn request(call: &Call, into: &mut String, paths: &mut String) -> Result<(), Box<dyn Error>> {
     if call.is_streaming() {
         return Ok(());
     }
@@ -180,18 +189,32 @@ fn request(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
     let changes = call.is("leader") && !call.is("repeatable");
     let reads = !call.is("leader");
     let is_fenced = call.is("leader") && matches!(call.choice("needs").as_deref(), Some("Write" | "Admin"));
-    writeln!(
-        into,
-        "rpc!({:?}, {}({}) -> {}, Kind {{ changes: {changes}, fenced: {is_fenced}, reads: {reads} }});",
-        call.path(),
-        call.function(),
-        request.name(),
-        answer.name()
-    )?;
-    if changes && has(&request, "attempt") {
+    let (path, name) = (call.path(), call.function());
+    let kind = format!("Kind {{ changes: {changes}, fenced: {is_fenced}, reads: {reads} }}");
+    writeln!(into, "rpc!({path:?}, {name}({}) -> {}, {kind});", request.name(), answer.name())?;
+    let way = if changes && let Some(attempt) = request.get_field_by_name("attempt") {
+        check_first_fields(&answer, &["revision", "leader_id"])?;
         writeln!(into, "write!({} -> {});", request.name(), answer.name())?;
-    } else if has(&request, "read") && has(&answer, "header") {
+        format!("Write({})", attempt.number())
+    } else if has(&answer, "header")
+        && let Some(read) = request.get_field_by_name("read")
+    {
+        check_first_fields(&answer, &["header"])?;
         writeln!(into, "read!({} -> {});", request.name(), answer.name())?;
+        format!("Read({})", read.number())
+    } else {
+        "Ask".into()
+    };
+    writeln!(paths, "Method {{ path: {path:?}, name: {name:?}, kind: {kind}, way: Way::{way} }},")?;
+    Ok(())
+}
+
+/// Checks that an answer has these fields under the numbers from 1 on. A client reads them without knowing its type.
+fn check_first_fields(answer: &MessageDescriptor, names: &[&str]) -> Result<(), Box<dyn Error>> {
+    for (number, name) in (1..).zip(names) {
+        if answer.get_field(number).is_none_or(|field| field.name() != *name) {
+            return Err(format!("field {number} of {} must be `{name}`", answer.name()).into());
+        }
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ pub mod error;
 pub mod limits;
 pub mod model;
 pub mod proto;
+pub mod telemetry;
 pub mod uptime;
 
 pub use error::{Error, Result};

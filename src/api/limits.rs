@@ -47,6 +47,8 @@ pub const QUERIES_PER_PRINCIPAL: usize = 16;
 pub const SORT_FIELDS: usize = 8;
 /// Most bytes of keys that a query sorts in memory.
 pub const SORT_BYTES: usize = 16 << 20;
+/// Most bytes in which a node keeps the matches of text searches for frequent words.
+pub const SEARCH_CACHE_BYTES: usize = 32 << 20;
 /// Most indexes of a namespace.
 pub const INDEXES: usize = 16;
 /// Most fields of an index.
@@ -88,6 +90,8 @@ pub const TRANSACTION_TIMEOUT_MAX_MS: u64 = 300_000;
 pub const PEER_DECODE_BYTES: usize = 16 << 20;
 /// Largest message accepted from a client, in bytes.
 pub const CLIENT_DECODE_BYTES: usize = TRANSACTION_BYTES + (64 << 10);
+/// Largest message of the Connect protocol, in bytes. JSON needs more room than protobuf for the same message.
+pub const HTTP_MESSAGE_BYTES: usize = 12 << 20;
 /// Largest piece of a snapshot on the wire, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Most concurrent streams (calls) on one client connection.
@@ -150,6 +154,16 @@ pub const LEASES: usize = 1_000;
 pub const LEASE_KEYS: usize = 400;
 /// Largest value that can be attached to a lease, in bytes.
 pub const LEASED_VALUE_BYTES: usize = 56 << 10;
+/// Most bytes of a request to etcd's API, as in etcd.
+pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
+/// Most operations or compares of one of its transactions, as in etcd.
+pub const ETCD_OPERATIONS: usize = 128;
+/// Most bytes of the keys and values that one of its ranges returns.
+pub const ETCD_RANGE_BYTES: usize = 128 << 20;
+/// Most keys that it attaches to one lease.
+pub const ETCD_LEASE_KEYS: usize = 2_000;
+/// A key counts against that limit once for each so many bytes of it and its value.
+pub const ETCD_LEASE_UNIT_BYTES: usize = 16 << 10;
 
 const _: () = assert!(VALUE_BYTES < TRANSACTION_BYTES);
 const _: () = assert!(MANY_BYTES + KEYS * KEY_BYTES <= CLIENT_DECODE_BYTES);

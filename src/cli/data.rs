@@ -7,15 +7,16 @@ mod files;
 mod generate;
 mod migrate;
 mod retention;
-mod rust;
 mod suggest;
 mod trial;
+mod types;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use meshstore_client::Migrations;
 
+use self::types::{Language, Print};
 use super::{failure::Failure, options::Session, output};
 
 /// The arguments of `meshstore data`.
@@ -163,7 +164,19 @@ enum Command {
     },
     /// Print Rust types for all collections that have a schema
     #[command(after_help = "Example:\n  meshstore data rust > src/accounts.rs --service accounts")]
-    Rust,
+    Rust(Print),
+    /// Print TypeScript types for all collections that have a schema
+    #[command(after_help = "\
+            Examples:\n  \
+            meshstore data typescript --service accounts > src/accounts.ts\n  \
+            meshstore data typescript --service accounts --check src/accounts.ts")]
+    Typescript(Print),
+    /// Print Python dataclasses for all collections that have a schema
+    #[command(after_help = "\
+            Examples:\n  \
+            meshstore data python --service accounts > accounts.py\n  \
+            meshstore data python --service accounts --check accounts.py")]
+    Python(Print),
     /// Show slow queries, unused indexes and growing collections, with suggestions
     Analyze(analyze::Analyze),
     /// Limit how long the documents of a collection are kept
@@ -211,7 +224,9 @@ impl Group {
             Command::TestMigration { directory, room } => {
                 trial::run(session, service, (directory.existing()?, &room)).await
             }
-            Command::Rust => rust::run(session, service).await,
+            Command::Rust(print) => print.run(session, service, Language::Rust).await,
+            Command::Typescript(print) => print.run(session, service, Language::TypeScript).await,
+            Command::Python(print) => print.run(session, service, Language::Python).await,
         }
     }
 }

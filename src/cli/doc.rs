@@ -237,8 +237,8 @@ enum Command {
         place: In,
         /// ID of the document
         id: String,
-        /// New content, a JSON object
-        document: String,
+        /// New content, a JSON object [default: standard input]
+        document: Option<String>,
         /// Insert the document if it does not exist
         #[arg(long)]
         upsert: bool,
@@ -322,7 +322,7 @@ impl Doc {
                 }
             }
             Command::Replace { place, id, document, upsert, if_revision } => {
-                let document = given(&document)?;
+                let document = given(&super::input::or_piped(document)?)?;
                 session.out.written(write(place)?.replace_text(&id, document, (if_revision, upsert)).await?)
             }
             Command::Delete { place, filter, limit, if_revision, batches } => {

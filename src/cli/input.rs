@@ -5,7 +5,7 @@
 use std::{
     fmt::Display,
     fs::File,
-    io::{BufReader, Cursor, Read},
+    io::{BufRead, BufReader, Cursor, IsTerminal, Read},
     path::Path,
 };
 
@@ -33,6 +33,24 @@ pub(super) fn bytes_up_to(argument: &str, most: usize) -> Result<Vec<u8>, Failur
         Some(path) => file(path, most),
         None => Ok(itself(argument).into()),
     }
+}
+
+/// The argument for a value that may be left out: then it is `-`, if something comes on standard input.
+///
+/// Errors: `Usage` at a terminal, and if standard input is empty. Otherwise a script with an unset variable would store nothing
+/// over a value.
+pub(super) fn or_piped(argument: Option<String>) -> Result<String, Failure> {
+    if let Some(argument) = argument {
+        return Ok(argument);
+    }
+    let mut input = std::io::stdin().lock();
+    if !input.is_terminal() && input.fill_buf().is_ok_and(|first| !first.is_empty()) {
+        return Ok("-".into());
+    }
+    Err(Failure::usage(
+        "the value is missing: pass it as the last argument, or pipe it in. Write '' for an empty value, and -- before one that \
+         looks like an option",
+    ))
 }
 
 /// The file that an argument names, if any; `-` is standard input. Errors: `Usage` if the file does not exist.

@@ -1,10 +1,15 @@
 //! `meshstore lease`.
 
-use std::time::Duration;
+use std::{
+    io::{self, IsTerminal},
+    time::Duration,
+};
 
 use clap::Subcommand;
+use meshstore_api::Error;
 use meshstore_client::{AttachedKey, Kept, Lease};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{
     failure::{Failure, NOT_FOUND},
@@ -31,11 +36,17 @@ pub(super) enum Command {
         id: Option<u64>,
     },
     /// Renew leases for their full time; exits with 3 if one has expired
-    #[command(after_help = "Example:\n  meshstore lease keep-alive 7 8")]
+    #[command(after_help = "Examples:\n  meshstore lease keep-alive 7 8\n  meshstore lease keep-alive 7 --forever &")]
     KeepAlive {
         /// IDs of the leases, up to 1,000
         #[arg(required = true)]
         ids: Vec<u64>,
+        /// Renew them again and again until interrupted, also through an outage of the cluster. They then expire by themselves
+        #[arg(long)]
+        forever: bool,
+        /// Renew them once, and exit; this is the default
+        #[arg(long, conflicts_with = "forever")]
+        once: bool,
     },
     /// End a lease, and delete all keys attached to it
     #[command(after_help = "Example:\n  meshstore lease revoke 7")]
@@ -65,7 +76,17 @@ impl Command {
                 let id = session.writer()?.leases().grant_only(ttl, id).await?;
                 out.answer(&json!({ "id": id, "ttl_ms": ms(ttl) }), || id.to_string())
             }
-            Self::KeepAlive { ids } => keep_alive(session, ids).await,
+            Self::KeepAlive { ids, forever: true, .. } => tokio::select! {
+                failure = keep_alive_forever(session, ids) => Err(failure),
+                ended = tokio::signal::ctrl_c() => Ok(ended?),
+            },
+            Self::KeepAlive { ids, once, .. } => {
+                keep_alive(session, ids).await?;
+                if !once && !out.json && io::stderr().is_terminal() {
+                    out.note("renewed once; --forever goes on until you interrupt it");
+                }
+                Ok(())
+            }
             Self::Revoke { id } => out.written(session.writer()?.leases().revoke(id).await?),
             Self::Show { id } => {
                 let (lease, keys) = session.reader()?.leases().show(id).await?;
@@ -85,7 +106,41 @@ impl Command {
     }
 }
 
-async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<(), Failure> {
+/// The pause after a renewal that has failed.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// Renews leases after a third of the shortest one's time. Returns when one has ended, or the cluster refuses.
+async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
+    loop {
+        let began = Instant::now();
+        let pause = match keep_alive(session, ids.clone()).await {
+            Ok(shortest) => shortest / 3,
+            // The time of a lease stands still while the cluster has no leader.
+            Err(Failure::Answer(error)) if may_pass(&error) => {
+                session
+                    .out
+                    .note(&format!("the renewal has failed, trying again: {}", output::visible(&error.to_string())));
+                AGAIN
+            }
+            Err(failure) => return failure,
+        };
+        tokio::time::sleep_until(began + pause).await;
+    }
+}
+
+fn may_pass(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Unavailable { .. }
+            | Error::DeadlineExceeded { .. }
+            | Error::ResourceExhausted { .. }
+            | Error::Unknown(_)
+            | Error::SessionExpired { .. }
+    )
+}
+
+/// Renews leases once. Returns the time of the shortest.
+async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<Duration, Failure> {
     let Kept { kept, missing } = session.writer()?.leases().keep_all_alive(ids).await?;
     let json = json!({
         "kept": kept.iter().map(|(id, ttl_ms)| json!({ "id": id, "ttl_ms": ttl_ms })).collect::<Vec<_>>(),
@@ -96,7 +151,8 @@ async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<(), Failure> {
         let missing = missing.iter().map(|id| format!("lease not found: {id}"));
         kept.chain(missing).collect::<Vec<_>>().join("\n")
     })?;
-    if missing.is_empty() { Ok(()) } else { Err(Failure::Said(NOT_FOUND)) }
+    let shortest = kept.iter().map(|(_, ttl_ms)| *ttl_ms).min().filter(|_| missing.is_empty());
+    shortest.map(Duration::from_millis).ok_or(Failure::Said(NOT_FOUND))
 }
 
 fn ms(time: Duration) -> u64 {

@@ -17,9 +17,14 @@ mod config;
 mod data;
 mod digits;
 mod doc;
+mod doctor;
+mod etcd;
 mod explained;
 mod failure;
 mod fill;
+mod follow;
+mod grammar;
+mod init;
 mod input;
 mod keys;
 mod kv;
@@ -41,6 +46,8 @@ mod serve;
 mod sorted;
 mod state;
 mod status;
+mod studio;
+mod traces;
 mod txn;
 mod verify;
 mod watch;
@@ -49,15 +56,17 @@ mod words;
 
 use std::{
     io::{self, Write},
+    path::PathBuf,
     process::ExitCode,
 };
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{FromArgMatches, Parser, Subcommand};
+use opentelemetry::trace::FutureExt;
 
 use self::{
     failure::Failure,
     options::{Options, Session, TRANSACTION, Within},
-    output::Output,
+    traces::Traces,
 };
 
 const EXIT_CODES: &str = "\
@@ -72,10 +81,11 @@ Exit codes:
 
 Environment variables: MESHSTORE_ENDPOINTS, MESHSTORE_CA, MESHSTORE_CERT, MESHSTORE_KEY, MESHSTORE_TOKEN_FILE, \
 MESHSTORE_TOKEN and MESHSTORE_TRANSACTION; for `serve` also MESHSTORE_CONFIG, MESHSTORE_NODE, MESHSTORE_DATA, \
-MESHSTORE_ENGINE, MESHSTORE_INSECURE and MESHSTORE_LOG. Options on the command line take precedence.
+MESHSTORE_ENGINE, MESHSTORE_INSECURE and MESHSTORE_LOG. Options on the command line take precedence. \
+OTEL_EXPORTER_OTLP_ENDPOINT turns on traces.
 
 Examples:
-  meshstore serve --config cluster.toml --node 1 --data data/1
+  meshstore serve
   meshstore status
   meshstore state put greeting hello
   meshstore state get greeting
@@ -95,8 +105,14 @@ struct Cli {
 enum Command {
     /// Run a node
     Serve(serve::Serve),
+    /// Write cluster.toml and certificates for a new cluster
+    Init(init::Init),
     /// Show the nodes: roles, log positions, members and record counts
     Status(status::Status),
+    /// Check clocks, disks, ports, limits, versions and distances, and say what to change
+    Doctor(doctor::Doctor),
+    /// Open the console of the cluster in a browser
+    Studio(studio::Studio),
     /// Add, remove, promote and move nodes, or transfer the leadership
     #[command(subcommand)]
     Member(member::Command),
@@ -127,7 +143,7 @@ enum Command {
     Lease(lease::Command),
     Lock(lock::Lock),
     #[command(hide = true)]
-    Follow(lock::Follow),
+    Follow(follow::Follow),
     /// Run a command as the elected leader, or show who is elected
     #[command(subcommand)]
     Election(lock::Command),
@@ -135,7 +151,7 @@ enum Command {
     NodeState(Within<node_state::Command>),
     /// Read and write the routing table: JSON by destination
     Route(Within<route::Command>),
-    /// Read and write runtime configuration: JSON by key
+    /// Read and write runtime configuration: JSON by key; check cluster.toml
     Config(Within<config::Command>),
     /// Read and append to the Raft log and logs of consensus groups
     Log(Within<log::Command>),
@@ -149,6 +165,9 @@ enum Command {
     /// Create, check, restore and prune backups of the whole cluster
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Copy keys and leases from an etcd cluster, or back to one
+    #[command(subcommand)]
+    Etcd(etcd::Command),
     /// Check the data directories of stopped nodes
     Verify(verify::Verify),
     /// Recover from lost disks or a lost majority (works on stopped nodes)
@@ -161,6 +180,12 @@ enum Command {
     Completions {
         /// Shell to print the script for
         shell: clap_complete::Shell,
+    },
+    /// Write the manual pages into a directory
+    #[command(after_help = "Example:\n  meshstore manual /usr/local/share/man/man1")]
+    Manual {
+        /// Directory for meshstore.1 and a page for each command
+        dir: PathBuf,
     },
     /// Create certificates and tokens for nodes and clients
     #[command(subcommand)]
@@ -197,21 +222,20 @@ impl Command {
 pub fn main() -> ExitCode {
     // Known before the rest is understood, so that a wrong command line is answered in JSON, too.
     let json = std::env::args_os().skip(1).take_while(|argument| argument != "--").any(|argument| argument == "--json");
-    let command = Cli::command();
-    let arguments = words::arranged(&command, std::env::args_os());
-    let parsed = command.try_get_matches_from(arguments).and_then(|matches| Cli::from_arg_matches(&matches));
+    let matches = grammar::parse(std::env::args_os());
+    let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, grammar::name(&matches))));
     let done = match parsed {
-        Ok(cli) => run(cli),
+        Ok((cli, name)) => run(cli, name),
         Err(error) if !error.use_stderr() => {
             // Help or version; nobody is left to be told if it cannot be printed.
             let _ = error.print();
             return ExitCode::SUCCESS;
         }
-        Err(error) if json => Err(Failure::usage(format!("{error}{}", way_out(&error)))),
+        Err(error) if json => Err(Failure::usage(format!("{error}{}", grammar::way_out(&error)))),
         Err(error) => {
             let _ = error.print();
             // As above.
-            let _ = write!(io::stderr(), "{}", way_out(&error));
+            let _ = write!(io::stderr(), "{}", grammar::way_out(&error));
             return ExitCode::from(failure::USAGE);
         }
     };
@@ -221,26 +245,16 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// A tip for a missing value that was taken for an option because it begins with `--`.
-fn way_out(error: &clap::Error) -> String {
-    let option =
-        std::env::args().skip(1).take_while(|argument| argument != "--").find(|argument| argument.starts_with("--"));
-    match (error.kind(), option) {
-        (clap::error::ErrorKind::MissingRequiredArgument, Some(option)) => {
-            format!("\n  tip: to pass '{option}' as a value, use '-- {option}' after all options\n")
-        }
-        _ => String::new(),
-    }
-}
-
-fn run(cli: Cli) -> Result<(), Failure> {
+fn run(cli: Cli, name: String) -> Result<(), Failure> {
     let Cli { options, command } = cli;
     let command = match command {
         Command::Serve(serve) => return serve.run(),
         Command::Follow(follow) => return follow.run(),
         Command::Recover(recover) => return recover.run(options.json),
         Command::Verify(verify) => return verify.run(options.json),
-        Command::Completions { shell } => return completions(shell),
+        Command::Completions { shell } => return grammar::completions(shell),
+        Command::Manual { dir } => return grammar::manual(&dir, options.json),
+        Command::Init(init) => return init.run(options.json),
         Command::Security(security) => return security.run(options.json),
         other => other,
     };
@@ -251,46 +265,55 @@ fn run(cli: Cli) -> Result<(), Failure> {
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = runtime.enable_all().build()?;
-    runtime.block_on(async {
+    let traces = Traces::start("meshstore-cli", Vec::new());
+    let span = traces.as_ref().map(|traces| traces.command(name)).unwrap_or_default();
+    let work = async {
         let session = Session::new(options, transaction);
-        let done = match command {
-            Command::Serve(_)
-            | Command::Follow(_)
-            | Command::Recover(_)
-            | Command::Verify(_)
-            | Command::Completions { .. }
-            | Command::Security(_) => Ok(()),
-            Command::Backup(command) => command.run(&session).await,
-            Command::Status(status) => status.run(&session).await,
-            Command::Member(command) => command.run(&session).await,
-            Command::Mesh(within) => within.command.run(&session).await,
-            Command::Message(within) => within.command.run(&session).await,
-            Command::State(within) => within.command.run(&session).await,
-            Command::Kv(within) => within.command.run(&session).await,
-            Command::Doc(doc) => doc.run(&session).await,
-            Command::Broker(broker) => broker.run(&session).await,
-            Command::Data(group) => group.run(&session).await,
-            Command::Registry(group) => group.run(&session).await,
-            Command::Audit(command) => command.run(&session).await,
-            Command::Policy(command) => command.run(&session).await,
-            Command::Lease(command) => command.run(&session).await,
-            Command::Lock(lock) => lock.run(&session).await,
-            Command::Election(command) => command.run(&session).await,
-            Command::NodeState(within) => within.command.run(&session).await,
-            Command::Route(within) => within.command.run(&session).await,
-            Command::Config(within) => within.command.run(&session).await,
-            Command::Log(within) => within.command.run(&session).await,
-            Command::Txn(txn) => txn.run(&session).await,
-            Command::Watch(command) => command.run(&session).await,
-            Command::Bench(bench) => bench.run(&session).await,
-        };
+        let done = call(command, &session).await;
         session.end().await;
         done
-    })
+    };
+    let done = runtime.block_on(work.with_context(span.clone()));
+    traces::end(&span, &done);
+    done
 }
 
-fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "meshstore", &mut script);
-    Output::new(false).raw(&script)
+/// Runs a command that talks to a cluster.
+async fn call(command: Command, session: &Session) -> Result<(), Failure> {
+    match command {
+        Command::Serve(_)
+        | Command::Follow(_)
+        | Command::Recover(_)
+        | Command::Verify(_)
+        | Command::Completions { .. }
+        | Command::Manual { .. }
+        | Command::Init(_)
+        | Command::Security(_) => Ok(()),
+        Command::Backup(command) => command.run(session).await,
+        Command::Status(status) => status.run(session).await,
+        Command::Doctor(doctor) => doctor.run(session).await,
+        Command::Studio(studio) => studio.run(session).await,
+        Command::Etcd(command) => command.run(session).await,
+        Command::Member(command) => command.run(session).await,
+        Command::Mesh(within) => within.command.run(session).await,
+        Command::Message(within) => within.command.run(session).await,
+        Command::State(within) => within.command.run(session).await,
+        Command::Kv(within) => within.command.run(session).await,
+        Command::Doc(doc) => doc.run(session).await,
+        Command::Broker(broker) => broker.run(session).await,
+        Command::Data(group) => group.run(session).await,
+        Command::Registry(group) => group.run(session).await,
+        Command::Audit(command) => command.run(session).await,
+        Command::Policy(command) => command.run(session).await,
+        Command::Lease(command) => command.run(session).await,
+        Command::Lock(lock) => lock.run(session).await,
+        Command::Election(command) => command.run(session).await,
+        Command::NodeState(within) => within.command.run(session).await,
+        Command::Route(within) => within.command.run(session).await,
+        Command::Config(within) => within.command.run(session).await,
+        Command::Log(within) => within.command.run(session).await,
+        Command::Txn(txn) => txn.run(session).await,
+        Command::Watch(command) => command.run(session).await,
+        Command::Bench(bench) => bench.run(session).await,
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsString,
-    os::unix::process::{CommandExt, ExitStatusExt},
+    os::unix::process::ExitStatusExt,
     process::{Child, ExitStatus},
     time::Duration,
 };
@@ -18,8 +18,9 @@ use tokio::{
 
 use super::{
     failure::Failure,
+    follow,
     options::{Session, duration},
-    output,
+    output::{self, Output},
 };
 
 const ENVIRONMENT: &str = "\
@@ -65,19 +66,20 @@ impl Lock {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { name, held } = self;
         let lock = session.writer()?.lock(&name).with_ttl(held.ttl);
-        held.run(lock, &format!("the lock {name}")).await
+        held.run(&session.out, lock, &format!("the lock {name}")).await
     }
 }
 
 impl While {
     /// Takes the lock and runs the command.
-    async fn run(self, lock: meshstore_client::Lock, what: &str) -> Result<(), Failure> {
+    async fn run(self, out: &Output, lock: meshstore_client::Lock, what: &str) -> Result<(), Failure> {
         // From here on no signal ends this process before it has let go of the lock, or of its place.
         let mut signals = Signals::listen()?;
         let guard = if self.wait.is_zero() {
             let guard = lock.try_acquire().await?;
             guard.ok_or_else(|| Failure::Unmet(format!("{what} is held, or others are already waiting for it")))?
         } else {
+            tell_of_waiting(out, &lock, what).await;
             let mut told = None;
             let given_up = async { told = Some(signals.next().await) };
             match lock.acquire_unless(self.wait, given_up).await? {
@@ -86,6 +88,22 @@ impl While {
             }
         };
         under(guard, (what, &self.command), self.grace, signals).await
+    }
+}
+
+/// Says who has the lock, if somebody has. The notice is not worth a long wait, or an error.
+async fn tell_of_waiting(out: &Output, lock: &meshstore_client::Lock, what: &str) {
+    if out.json {
+        return;
+    }
+    if let Ok(Ok((Some(holder), waiting))) = tokio::time::timeout(Duration::from_secs(2), lock.show()).await {
+        let (by, since) = (output::visible(&holder.principal), output::time(holder.since_ms));
+        let queue = if waiting == 0 { String::new() } else { format!(", behind {waiting} more") };
+        out.note(&format!(
+            "waiting for {}{queue}: {by} holds it since {since}, with lease {}",
+            output::visible(what),
+            holder.lease
+        ));
     }
 }
 
@@ -135,7 +153,7 @@ impl Command {
         match self {
             Self::Campaign { name, value, held } => {
                 let candidate = session.writer()?.election(&name).with_ttl(held.ttl).candidate(value);
-                held.run(candidate, &format!("the election {name}")).await
+                held.run(out, candidate, &format!("the election {name}")).await
             }
             Self::Leader { name } => {
                 let (holder, waiting) = session.reader()?.lock(&name).show().await?;
@@ -193,35 +211,6 @@ fn line(holder: Option<&Holder>) -> String {
     }
 }
 
-/// The hidden command that runs [`Follow`].
-const FOLLOW: &str = "follow";
-
-/// Replaces itself with a command that is killed when the parent process ends.
-#[derive(Args, Debug)]
-pub(super) struct Follow {
-    parent: u32,
-    #[arg(last = true, required = true)]
-    command: Vec<OsString>,
-}
-
-impl Follow {
-    pub(super) fn run(self) -> Result<(), Failure> {
-        let Some((program, arguments)) = self.command.split_first() else {
-            return Err(Failure::usage("COMMAND is missing"));
-        };
-        #[cfg(target_os = "linux")]
-        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
-            .map_err(|error| Failure::Failed(format!("cannot follow process {}: {error}", self.parent)))?;
-        // It may have gone before that counted.
-        let parent = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().get());
-        if parent.and_then(|parent| u32::try_from(parent).ok()) != Some(self.parent) {
-            return Err(Failure::Failed("the lock was lost before the command began".into()));
-        }
-        let error = std::process::Command::new(program).args(arguments).exec();
-        Err(Failure::usage(format!("cannot run {}: {error}", program.display())))
-    }
-}
-
 /// Runs a command while a lock is held.
 async fn under(
     guard: LockGuard,
@@ -229,14 +218,9 @@ async fn under(
     grace: Duration,
     signals: Signals,
 ) -> Result<(), Failure> {
-    let mut child = std::process::Command::new(std::env::current_exe()?);
-    // By way of a process that sees to it that the command does not outlive this one, which alone keeps the lock.
-    child
-        .arg(FOLLOW)
-        .arg(std::process::id().to_string())
-        .arg("--")
-        .args(command)
-        .env("MESHSTORE_LOCK", &guard.fence().lock);
+    // Only this process keeps the lock, so the command must not outlive it.
+    let mut child = follow::command(command)?;
+    child.env("MESHSTORE_LOCK", &guard.fence().lock);
     child.env("MESHSTORE_FENCING_TOKEN", guard.token().to_string()).env("MESHSTORE_LEASE", guard.lease().to_string());
     let ended = match child.spawn() {
         Ok(child) => accompany(child, &guard, grace, signals).await,

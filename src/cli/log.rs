@@ -28,9 +28,9 @@ pub(super) enum Command {
         /// Index of the entry; required with --group
         #[arg(long, requires = "group")]
         index: Option<u64>,
-        /// JSON text, up to 1 MiB; stored unchanged
+        /// JSON text, up to 1 MiB; stored unchanged [default: standard input]
         #[arg(value_name = "JSON", allow_hyphen_values = true)]
-        entry: String,
+        entry: Option<String>,
     },
     /// Show one entry of the Raft log (decoded) or of a group's log
     #[command(after_help = "Examples:\n  meshstore log get 17\n  meshstore log get --group shard-7 42 --json")]
@@ -80,7 +80,9 @@ pub(super) struct Group {
 impl Command {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
-            Self::Append { group, term, index, entry } => append(session, group.group, term, index, &entry).await,
+            Self::Append { group, term, index, entry } => {
+                append(session, group.group, term, index, &input::or_piped(entry)?).await
+            }
             Self::Get { group, index, term } => match group.group {
                 Some(group) => {
                     let entry = session.reader()?.group_log(&group).get(index, term).await?;

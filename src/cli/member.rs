@@ -66,6 +66,9 @@ pub(super) enum Command {
         /// Id of the new leader [default: the voter with the most complete log]
         id: Option<u64>,
     },
+    /// Turn on all features of the new program after an upgrade; the old one cannot run the cluster after that
+    #[command(after_help = "Example:\n  meshstore member finish-upgrade")]
+    FinishUpgrade,
 }
 
 impl Command {
@@ -83,6 +86,7 @@ impl Command {
             Self::Remove { id } => cluster.remove(id).await?,
             Self::Promote { id } => cluster.promote(id).await?,
             Self::Update { id, peer, client } => cluster.update(id, peer, client).await?,
+            Self::FinishUpgrade => cluster.finish_upgrade().await?,
             Self::Transfer { id } => {
                 let done = cluster.transfer_leadership(id.unwrap_or_default()).await?;
                 let json = json!({ "leader_id": done.leader_id, "revision": done.revision });

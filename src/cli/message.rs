@@ -72,8 +72,8 @@ pub(super) struct Store {
     /// Read the content from this file; - is standard input
     #[arg(long, value_name = "FILE", conflicts_with = "content")]
     file: Option<String>,
-    /// Content of the message, at most 64 MiB
-    #[arg(allow_hyphen_values = true, required_unless_present = "file")]
+    /// Content of the message, at most 64 MiB [default: standard input]
+    #[arg(allow_hyphen_values = true)]
     content: Option<String>,
 }
 
@@ -134,7 +134,7 @@ impl Store {
         let Self { id, from, to, timestamp, file, content } = self;
         let content = match file {
             Some(file) => input::file(&file, limits::LARGE_MESSAGE_BYTES)?,
-            None => input::bytes_up_to(&content.unwrap_or_default(), limits::LARGE_MESSAGE_BYTES)?,
+            None => input::bytes_up_to(&input::or_piped(content)?, limits::LARGE_MESSAGE_BYTES)?,
         };
         let id = id.unwrap_or_else(|| format!("{:032x}", RealClock.random()));
         let timestamp = timestamp.unwrap_or_else(|| i64::try_from(RealClock.wall_ms()).unwrap_or(i64::MAX));

@@ -18,9 +18,9 @@ pub(super) enum Command {
     Save {
         /// Id of the mesh node, at most 255 bytes
         node_id: String,
-        /// State as JSON, at most 1 MiB; stored unchanged
+        /// State as JSON, at most 1 MiB; stored unchanged [default: standard input]
         #[arg(value_name = "JSON", allow_hyphen_values = true)]
-        value: String,
+        value: Option<String>,
         #[command(flatten)]
         with: Attached,
     },
@@ -54,7 +54,7 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Save { node_id, value, with } => {
-                let value = input::json(&value)?;
+                let value = input::json(&input::or_piped(value)?)?;
                 out.written(with.writer(session)?.node_state().save_json(&node_id, &value).await?)
             }
             Self::Get { node_id, raw } => {

@@ -21,6 +21,9 @@ use super::{failure::Failure, output::Output};
 /// everybody on the machine could read that.
 const TOKEN: &str = "MESHSTORE_TOKEN";
 
+/// The nodes that a command calls unless others are named.
+pub(super) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
+
 #[derive(Args, Clone, Debug)]
 pub(super) struct Options {
     /// Addresses of nodes; one is enough to find the others. Or a connection string, such as
@@ -31,7 +34,7 @@ pub(super) struct Options {
         env = "MESHSTORE_ENDPOINTS",
         value_name = "HOST:PORT,...",
         value_delimiter = ',',
-        default_value = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403",
+        default_value = DEFAULT_ENDPOINTS,
         hide_env_values = true,
         help_heading = "Global options"
     )]
@@ -116,21 +119,21 @@ impl Options {
             (None, None) => {}
             _ => return Err(Failure::usage("--cert and --key belong together: pass both")),
         }
-        let token = match &self.token_file {
-            Some(path) => Some(
-                text_file::text(file("--token-file", path)?)
-                    .map_err(|why| Failure::usage(format!("--token-file: {}: {why}", path.display())))?,
-            ),
-            None => std::env::var(TOKEN).ok(),
-        };
-        if let Some(token) = token {
+        if let Some(token) = self.token()? {
             builder = builder.token(token);
         }
         Ok(builder.tls(tls))
     }
+
+    /// The token that identifies the user, if there is one.
+    pub(super) fn token(&self) -> Result<Option<String>, Failure> {
+        let Some(path) = &self.token_file else { return Ok(std::env::var(TOKEN).ok()) };
+        let text = text_file::text(file("--token-file", path)?);
+        text.map(Some).map_err(|why| Failure::usage(format!("--token-file: {}: {why}", path.display())))
+    }
 }
 
-fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
+pub(super) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))
 }
 

@@ -18,9 +18,9 @@ pub(super) enum Command {
     Save {
         /// Destination, such as 10.0.0.0/8; at most 1,024 bytes
         destination: String,
-        /// Route as JSON, at most 1 MiB; stored unchanged
+        /// Route as JSON, at most 1 MiB; stored unchanged [default: standard input]
         #[arg(value_name = "JSON", allow_hyphen_values = true)]
-        value: String,
+        value: Option<String>,
         #[command(flatten)]
         with: Attached,
     },
@@ -59,7 +59,7 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Save { destination, value, with } => {
-                let value = input::json(&value)?;
+                let value = input::json(&input::or_piped(value)?)?;
                 out.written(with.writer(session)?.routes().save_json(&destination, &value).await?)
             }
             Self::Get { destination, raw } => {

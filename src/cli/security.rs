@@ -34,6 +34,8 @@ const CA_CERT: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
 const TOKENS: &str = "tokens.toml";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a certificate lasts by default.
+const DAYS: u32 = 365;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -124,7 +126,7 @@ pub(super) struct Client {
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct Lasts {
     /// Days until a certificate expires, up to 3650
-    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     days: u32,
 }
 
@@ -224,6 +226,16 @@ fn init(out: &Output, dir: &Path, config: &Path, nodes: Vec<Node>, lasts: Lasts,
             "node {id} is given twice: list all its hosts in one --node, with commas between them"
         )));
     }
+    let names = create(dir, &nodes, lasts, now_ms)?;
+    out.answer(&json!({ "files": names, "nodes": ids }), || next_steps(dir, &ids))
+}
+
+/// Creates what `security init` does, for the nodes of a cluster. Returns the paths of the files.
+pub(super) fn create_for(cluster: &Cluster, dir: &Path) -> Result<Vec<String>, Failure> {
+    create(dir, &nodes_of(cluster), Lasts { days: DAYS }, Environment::real().clock.wall_ms())
+}
+
+fn create(dir: &Path, nodes: &[Node], lasts: Lasts, now_ms: u64) -> Result<Vec<String>, Failure> {
     match fs::read_dir(dir).map(|mut entries| entries.next().is_none()) {
         Ok(true) => {}
         Ok(false) => {
@@ -244,7 +256,7 @@ fn init(out: &Output, dir: &Path, config: &Path, nodes: Vec<Node>, lasts: Lasts,
     let list = tokens.text();
     let lasts = lasts.days * DAY;
     let mut issued = Vec::new();
-    for Node { id, hosts } in &nodes {
+    for Node { id, hosts } in nodes {
         issued.push((format!("node-{id}"), authority.node(*id, hosts, now_ms, lasts).map_err(failed)?));
     }
     issued.push(("admin".into(), authority.client(&admin, now_ms, lasts).map_err(failed)?));
@@ -256,8 +268,7 @@ fn init(out: &Output, dir: &Path, config: &Path, nodes: Vec<Node>, lasts: Lasts,
     ];
     files.extend(issued.iter().flat_map(|(name, issued)| pair(dir, name, issued)));
     write_all(&files, false)?;
-    let names: Vec<_> = files.iter().map(|file| file.path.display().to_string()).collect();
-    out.answer(&json!({ "files": names, "nodes": ids }), || next_steps(dir, &ids))
+    Ok(files.iter().map(|file| file.path.display().to_string()).collect())
 }
 
 fn nodes_of(cluster: &Cluster) -> Vec<Node> {

@@ -17,13 +17,13 @@ const VALUES: &str = "Pass VALUE as text, @FILE to read a file, or - to read sta
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Create or overwrite a value
-    #[command(after_help = format!("{VALUES}\n\nExamples:\n  meshstore state put greeting hello\n  meshstore state put logo @logo.png\n  date | meshstore state put now -"))]
+    #[command(after_help = format!("{VALUES}\n\nExamples:\n  meshstore state put greeting hello\n  meshstore state put logo @logo.png\n  date | meshstore state put now"))]
     Put {
         /// Key, at most 1,024 bytes
         key: String,
-        /// Value, at most 1 MiB
+        /// Value, at most 1 MiB [default: standard input]
         #[arg(allow_hyphen_values = true)]
-        value: String,
+        value: Option<String>,
         #[command(flatten)]
         with: Attached,
     },
@@ -66,7 +66,7 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Put { key, value, with } => {
-                let value = input::bytes(&value)?;
+                let value = input::bytes(&input::or_piped(value)?)?;
                 out.written(with.writer(session)?.state().put(&key, value).await?)
             }
             Self::Get { key, raw } => {

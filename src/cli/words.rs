@@ -71,16 +71,13 @@ fn takes_next(path: &[&Command], text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
-    use crate::Cli;
 
     #[test]
     fn options_behind_words_are_options() {
         let arranged = |line: &str| {
             let line = line.split(' ').map(OsString::from);
-            let all = arranged(&Cli::command(), line);
+            let all = arranged(&crate::grammar::command(), line);
             all.iter().map(|one| one.to_str().unwrap()).collect::<Vec<_>>().join(" ")
         };
         for (typed, meant) in [

@@ -90,12 +90,16 @@ impl Client {
 
     /// Like [`read`](Self::read). With `keep`, the node that answers keeps the revision readable for the next request.
     pub(super) async fn read_as<R: Read>(&self, request: R, keep: bool) -> Result<R::Reply> {
-        let preference = match self.mode {
+        self.read_from(self.read_preference(), v1::ReadOptions { keep, ..self.mode.into() }, request).await
+    }
+
+    /// The node to ask for a read in this client's read mode.
+    pub(super) fn read_preference(&self) -> Preference {
+        match self.mode {
             // The leader answers without asking another node for its index.
             ReadMode::Linearizable => Preference::Leader,
             ReadMode::AtLeast(_) | ReadMode::Stale(_) => Preference::Any,
-        };
-        self.read_from(preference, v1::ReadOptions { keep, ..self.mode.into() }, request).await
+        }
     }
 
     /// Reads at a revision that an earlier answer has shown. The node that answers keeps it readable for the next request.
@@ -172,7 +176,7 @@ impl Client {
 }
 
 /// The revision that a node must have applied to answer this read.
-fn least(options: &v1::ReadOptions) -> u64 {
+pub(super) fn least(options: &v1::ReadOptions) -> u64 {
     let of_mode = match options.mode {
         Some(Mode::AtLeastRevision(revision)) => revision,
         _ => 0,

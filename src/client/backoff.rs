@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::model::trace::TraceParent;
+use meshstore_api::{model::trace::TraceParent, telemetry};
 
 const FIRST: Duration = Duration::from_millis(20);
 const LONGEST: Duration = Duration::from_secs(1);
@@ -32,9 +32,10 @@ impl Jitter {
         mixed ^ (mixed >> 31)
     }
 
-    /// The trace id of a new call.
+    /// The trace of a new call: that of the caller's span, or else a new one.
     pub(super) fn trace(&self) -> TraceParent {
-        TraceParent::new(u128::from(self.next()) << 64 | u128::from(self.next()), self.next())
+        let callers = telemetry::current().and_then(|context| telemetry::header_of(&context));
+        callers.unwrap_or_else(|| TraceParent::without_span(u128::from(self.next()) << 64 | u128::from(self.next())))
     }
 
     /// The wait after `failures` failed attempts (at least 1): between half of a step and the whole, and the step doubles each

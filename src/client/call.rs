@@ -23,6 +23,11 @@ use meshstore_api::{
         lease::{FENCE, fence_header},
         status::{CA, ENDPOINT, is_of_address},
     },
+    telemetry,
+};
+use opentelemetry::{
+    Context, KeyValue,
+    trace::{self, SpanBuilder, SpanKind, TraceContextExt},
 };
 use prost::Message;
 use tokio::time::Instant;
@@ -110,7 +115,18 @@ impl<'a> Call<'a> {
 
     /// Makes the next attempt.
     pub(super) async fn attempt<R: Rpc>(&mut self, message: R) -> Result<R::Reply> {
-        let size = message.encoded_len();
+        let time = self.time_for(message.encoded_len())?;
+        message.attempt(self, time).await
+    }
+
+    /// Makes the next attempt of a unary call whose message is encoded.
+    pub(super) async fn attempt_encoded(&mut self, kind: Kind, path: &'static str, message: Bytes) -> Result<Bytes> {
+        let time = self.time_for(message.len())?;
+        self.exchange_bytes(kind, path, message, time).await
+    }
+
+    /// The timeout of the next attempt, whose message has `size` bytes. Errors: the message is too large; no time is left.
+    fn time_for(&self, size: usize) -> Result<Duration> {
         if size > limits::CLIENT_DECODE_BYTES {
             let rule = format!("must be at most {} bytes (it has {size})", limits::CLIENT_DECODE_BYTES);
             return Err(Error::invalid("request", "", rule));
@@ -119,7 +135,7 @@ impl<'a> Call<'a> {
         if time.is_zero() {
             return Err(self.too_late("the deadline leaves no time for another attempt"));
         }
-        message.attempt(self, time).await
+        Ok(time)
     }
 
     /// Makes the next attempt of a unary call.
@@ -129,10 +145,7 @@ impl<'a> Call<'a> {
         message: R,
         time: Duration,
     ) -> Result<R::Reply> {
-        let message = message.encode_to_vec();
-        let names_ids = || message.windows(ID.len()).any(|part| part == ID);
-        self.searches = SEARCHING.contains(&path) && !names_ids();
-        let answer = self.exchange_bytes(R::KIND, path, message.into(), time).await?;
+        let answer = self.exchange_bytes(R::KIND, path, message.encode_to_vec().into(), time).await?;
         R::Reply::decode(answer).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
     }
 
@@ -143,6 +156,8 @@ impl<'a> Call<'a> {
         message: Bytes,
         time: Duration,
     ) -> Result<Bytes> {
+        let names_ids = || message.windows(ID.len()).any(|part| part == ID);
+        self.searches = SEARCHING.contains(&path) && !names_ids();
         let searches = self.searches;
         let send = |request, line: Line| async move {
             match searches {
@@ -171,6 +186,7 @@ impl<'a> Call<'a> {
         let began = Instant::now();
         let work = self.work(kind, &endpoint);
         let most = if work.is_some() { self.deadline.saturating_duration_since(began) } else { time };
+        let recorded = self.record(&endpoint);
         let request = self.request(kind, message, most);
         let (call, trace) = (self.name, self.trace.trace_id());
         let span = tracing::debug_span!("attempt", call, %trace, endpoint = endpoint.address, attempt = self.attempts);
@@ -204,10 +220,26 @@ impl<'a> Call<'a> {
             }
         };
         let error = of_address(error, &endpoint.address);
+        if let Some(recorded) = recorded {
+            recorded.span().set_status(trace::Status::error("the attempt failed"));
+        }
         tracing::debug!(call, %trace, endpoint = endpoint.address, attempt = self.attempts, %error, "attempt failed");
         self.tried.note(&endpoint.address, &error, ended);
         self.note(&endpoint, &error, kind.changes);
         Err(error)
+    }
+
+    /// Starts the OpenTelemetry span of an attempt, if the caller has one, and makes it the parent of the node's span.
+    fn record(&mut self, endpoint: &Endpoint) -> Option<Context> {
+        let caller = telemetry::current()?;
+        let span = SpanBuilder::from_name(self.name).with_kind(SpanKind::Client).with_attributes([
+            KeyValue::new("rpc.system", "grpc"),
+            KeyValue::new("server.address", endpoint.address.clone()),
+            KeyValue::new("meshstore.attempt", i64::from(self.attempts)),
+        ]);
+        let span = telemetry::start(span, &caller);
+        self.trace = telemetry::header_of(&span).unwrap_or(self.trace);
+        Some(span)
     }
 
     /// The work of an attempt at this endpoint that may go on for as long as the node is alive; `None` if it may not.

@@ -143,6 +143,21 @@ impl Cluster {
         self.change(v1::TransferLeadershipRequest { node_id }).await
     }
 
+    /// Raises the feature level to the highest one. The program from before an upgrade cannot run the cluster after that.
+    ///
+    /// Errors: `Refused` if a member still runs it.
+    pub async fn finish_upgrade(&self) -> Result<Written> {
+        self.change(v1::FinishUpgradeRequest {}).await
+    }
+
+    /// The clock, disk, limits and settings of the leader, or of the node to which this client is [pinned](Client::pin), and its
+    /// round trips to the other members.
+    ///
+    /// Errors: as for any call.
+    pub async fn examine(&self) -> Result<v1::ExamineResponse> {
+        self.client.ask(Preference::Leader, v1::ExamineRequest {}).await
+    }
+
     /// Makes a backup: all data of the cluster at one revision, as one file. Any node can provide it, at least as fresh as this
     /// client's read mode demands.
     ///

@@ -14,7 +14,6 @@ use bytes::{Bytes, BytesMut};
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        ReadMode,
         mesh::{Announced, Chunk, LargeContent},
         session::Attempt,
     },
@@ -99,12 +98,8 @@ impl Messages {
     /// Errors: as for [`get`](Self::get).
     pub async fn read_large(&self, id: &str) -> Result<LargeMessage> {
         let client = self.client();
-        let preference = match client.mode {
-            ReadMode::Linearizable => Preference::Leader,
-            ReadMode::AtLeast(_) | ReadMode::Stale(_) => Preference::Any,
-        };
         let request = v1::ReadLargeMessageRequest { read: Some(client.mode.into()), id: id.into() };
-        let (mut frames, line) = client.ask(preference, request).await?;
+        let (mut frames, line) = client.ask(client.read_preference(), request).await?;
         let first = next_frame(client, &line, &mut frames).await?;
         let (header, mut message) = large::first_frame(first.ok_or_else(|| broken_off("the node sent no answer"))?)?;
         client.shared.seen(header.revision);

@@ -33,7 +33,8 @@
 //!
 //! Layout: all calls go through `ask.rs`; `call.rs` makes one call with its retries, `endpoints.rs` chooses the node,
 //! `tried.rs` remembers which nodes failed, `session.rs` numbers the writes, `rpc.rs` ties each request type to its method.
-//! Each part of the API (messages, state, documents, ...) has a file of its own.
+//! `by_path.rs` makes any call with encoded messages, for bindings. Each part of the API (messages, state, documents, ...) has a
+//! file of its own.
 //!
 //! The client depends on nothing of the server, so it also builds without the feature `server`.
 
@@ -47,6 +48,7 @@ pub(crate) mod backoff;
 pub mod batches;
 mod broker;
 mod builder;
+mod by_path;
 mod cached;
 mod call;
 mod clock;

@@ -20,6 +20,7 @@
 pub mod apply;
 pub mod base;
 pub mod batch;
+pub mod cache;
 mod cascade;
 pub mod change;
 mod commit;

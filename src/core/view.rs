@@ -13,7 +13,7 @@ use meshstore_api::{
     },
 };
 
-use super::{derived, stored};
+use super::{cache::ScopeCache, derived, stored};
 
 /// Provides the stored pairs of a view. A source that meets a fault reports it to its node and returns `Unavailable`.
 pub trait Source: Send + Sync {
@@ -42,6 +42,12 @@ pub trait Source: Send + Sync {
 
     /// Receives the explanation of a search in a collection. Most sources ignore it.
     fn searched(&self, _collection: &str, _how: &Explanation) {}
+
+    /// Where to keep what is computed from the pairs of a scope; `None` if it must be computed each time. A transaction has no
+    /// cache: it must note what it reads, and shows its own writes.
+    fn cache(&self, _scope: ScopeId) -> Option<ScopeCache> {
+        None
+    }
 }
 
 /// All records as of one revision. Clones share the source.
@@ -127,6 +133,10 @@ impl Source for View {
 
     fn searched(&self, collection: &str, how: &Explanation) {
         self.source.searched(collection, how);
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.source.cache(scope)
     }
 }
 

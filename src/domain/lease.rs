@@ -11,12 +11,13 @@
 //! still to come.
 
 mod attached;
+mod weighed;
 
 use std::collections::BTreeSet;
 
+pub(super) use attached::counted;
 use attached::named;
-pub use attached::{Attachments, noted};
-pub(super) use attached::{counted, keys};
+pub use attached::{Attachments, keys, noted};
 use meshstore_api::{
     Error, Result,
     error::Fault,
@@ -31,6 +32,7 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
+pub(super) use weighed::weighed;
 
 use super::{
     Write,
@@ -75,7 +77,7 @@ pub(super) fn reference(lease: u64) -> Reference {
 }
 
 /// Checks that a lease exists. Errors: `InvalidArgument`, `NotFound`.
-pub(super) fn check_exists(view: &View, id: u64) -> Result<()> {
+pub fn check_exists(view: &View, id: u64) -> Result<()> {
     check_id("lease", id)?;
     if view.record(&key(id))?.is_some() { Ok(()) } else { Err(missing(id)) }
 }
@@ -209,8 +211,12 @@ fn shown(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease> {
 /// may be behind, so the remaining time is never too short.
 pub fn show(view: &View, id: u64, now_ms: u64) -> Result<(Lease, Vec<AttachedKey>)> {
     check_id("id", id)?;
-    let record = view.record(&key(id))?.ok_or_else(|| missing(id))?;
-    Ok((shown(view, id, &record, now_ms)?, named(view, id)?))
+    Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, named(view, id)?))
+}
+
+/// Like [`show`], without what is attached; `None` if there is no such lease.
+pub fn find(view: &View, id: u64, now_ms: u64) -> Result<Option<Lease>> {
+    view.record(&key(id))?.map(|record| shown(view, id, &record, now_ms)).transpose()
 }
 
 /// A request for a page of leases, in order of their ids.

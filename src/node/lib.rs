@@ -13,6 +13,7 @@ mod clock;
 mod confirm;
 mod divergence;
 mod elections;
+mod examine;
 mod fault;
 mod health;
 pub mod identity;
@@ -35,11 +36,13 @@ mod repair;
 mod request;
 mod sessions;
 mod space;
+mod spans;
 mod start;
 mod status;
 mod watch;
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -63,6 +66,7 @@ use meshstore_api::{
         transaction::Transaction,
     },
 };
+use meshstore_core::cache::Cache;
 use meshstore_platform::{Environment, executor};
 use meshstore_raft::{
     consensus::{Consensus, Leadership},
@@ -116,6 +120,7 @@ struct Shared {
     proposer: Mutex<Option<Proposer>>,
     read_index: ReadIndex,
     pages: PagedViews<storage::View>,
+    cache: Cache,
     watches: Arc<Hub>,
     network: Arc<Peers>,
     log_clock: Arc<LogClock>,
@@ -128,6 +133,10 @@ struct Shared {
     /// On the leader: why writes are refused because of the other nodes' disks.
     refusing: ArcSwapOption<String>,
     elections: Elections,
+    /// The settings that must be equal on all nodes.
+    settings: BTreeMap<String, String>,
+    /// Whether this process has started on an empty directory.
+    began_empty: bool,
     stopping: AtomicBool,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -160,7 +169,12 @@ impl Shared {
         self.check_state()?;
         let budget = deadline.saturating_duration_since(Instant::now());
         let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-        proposer.ok_or_else(stopping)?.propose(proposal, deadline, budget).await
+        let span = spans::start("propose");
+        let answer = proposer.ok_or_else(stopping)?.propose(proposal, deadline, budget).await;
+        if let Some(span) = span {
+            self.trace_proposal(&span, &answer);
+        }
+        answer
     }
 
     /// Proposes for the node itself.
@@ -220,8 +234,13 @@ impl Node {
 
     /// Whether this node leads and has applied an entry of its own term, and with it everything that was acknowledged before.
     pub fn is_current(&self) -> bool {
-        let applied = self.shared.machine.progress().borrow().position.term;
+        let applied = self.applied_term();
         self.leads() == Some(applied)
+    }
+
+    /// The term of the last entry that is applied here.
+    pub fn applied_term(&self) -> u64 {
+        self.shared.machine.progress().borrow().position.term
     }
 
     /// Whether the state here is known to differ from the majority's.

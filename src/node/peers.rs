@@ -14,8 +14,8 @@ use meshstore_raft::{
     freshness::Freshness,
     network::Peers,
     peer::{
-        Admission, Caller, Group, IdentityLayer, Joined, Newcomer, PeerParts, PeerService, Process, ReadIndexSource,
-        Scribe, SnapshotStock, Standing, Stocked, Unformed,
+        Addresses, Admission, Caller, Group, IdentityLayer, Joined, Newcomer, PeerParts, PeerService, Process,
+        ReadIndexSource, Scribe, SnapshotStock, Standing, Stocked, Unformed,
     },
     snapshot::Receiver,
     space::Space,
@@ -165,7 +165,7 @@ pub(super) fn unformed(
     environment: &Environment,
     directory: &Arc<Directory>,
     freshness: &Arc<Freshness>,
-    addresses: (String, String),
+    addresses: Addresses,
     closed: watch::Receiver<bool>,
 ) -> (IdentityLayer, Routes) {
     let identity = directory.identity();
@@ -251,7 +251,7 @@ pub(super) async fn flushed_up_to(machine: &Machine, index: u64) -> std::result:
 pub(super) fn formed(
     node: &Node,
     calls: Routes,
-    addresses: (String, String),
+    addresses: Addresses,
     closed: watch::Receiver<bool>,
 ) -> (IdentityLayer, Routes) {
     let (shared, peers) = (&node.shared, &node.shared.network);

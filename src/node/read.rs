@@ -1,6 +1,9 @@
 //! Reads: views of one revision that are as fresh as their callers ask.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use meshstore_api::{
@@ -9,6 +12,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     View,
+    cache::ScopeCache,
     scope::{Account, Scope},
     view::Source,
 };
@@ -18,7 +22,7 @@ use meshstore_store as storage;
 use meshstore_store::ViewError;
 use tokio::{sync::watch, time::Instant};
 
-use super::{Node, OWN_DEADLINE, fault::Faults, stopping};
+use super::{Node, OWN_DEADLINE, fault::Faults, spans, stopping};
 
 /// A node that waits until it can be read tries again after this time, if nothing wakes it earlier.
 const READ_RETRY: Duration = Duration::from_millis(50);
@@ -42,6 +46,7 @@ impl Node {
         let age_ms = match mode {
             ReadMode::Linearizable if sabotage::on(Sabotage::StaleRead) => 0,
             ReadMode::Linearizable => {
+                let _span = spans::start("wait for the read index");
                 let index = tokio::time::timeout_at(deadline, shared.read_index.get()).await;
                 let index = index.map_err(|_| read_deadline(budget))??;
                 applied(&mut progress, |progress| progress.position.index >= index, (deadline, budget)).await?;
@@ -125,7 +130,8 @@ impl Node {
             let revision = named.unwrap_or_else(|| self.shared.machine.progress().borrow().revision);
             match store.view(revision) {
                 Ok(view) => {
-                    let source = NodeView { view, faults: self.shared.faults.clone(), until };
+                    let (faults, node) = (self.shared.faults.clone(), Arc::downgrade(&self.shared));
+                    let source = NodeView { view, faults, node, until };
                     return Ok(View::new(revision, Box::new(source)));
                 }
                 // The newest revision moved on, and a merge began, in between.
@@ -185,6 +191,8 @@ async fn applied(
 pub(super) struct NodeView {
     pub(super) view: storage::View,
     pub(super) faults: Faults,
+    /// The running node, which has the cache. Weak, since the node keeps views, too.
+    pub(super) node: Weak<super::Shared>,
     /// The deadline of the call, after which reads fail, and how much time the call had.
     pub(super) until: Option<(Instant, Duration)>,
 }
@@ -223,6 +231,12 @@ impl Source for NodeView {
             });
         }
         Ok(())
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        let node = self.node.upgrade()?;
+        let newest = node.machine.with_state(|_, meta| meta.scopes.get(&scope).map(|scope| scope.account))?;
+        node.cache.of(scope, newest, self.view.revision())
     }
 }
 
@@ -274,7 +288,7 @@ mod tests {
         store.write(1, vec![(Bytes::from_static(b"key"), Some(Bytes::from_static(b"value")))]);
         let budget = Duration::from_secs(2);
         let until = Some((Instant::now() + budget, budget));
-        let source = NodeView { view: store.view(1).unwrap(), faults: Faults::default(), until };
+        let source = NodeView { view: store.view(1).unwrap(), faults: Faults::default(), node: Weak::new(), until };
         assert!(source.get(b"key").unwrap().is_some());
         assert_eq!(source.range(b"a", None, 10).unwrap().len(), 1);
         tokio::time::advance(budget).await;

@@ -11,7 +11,8 @@ use std::{
     time::Duration,
 };
 
-use meshstore_api::error::Fault;
+use meshstore_api::{error::Fault, limits};
+use meshstore_core::cache::Cache;
 use meshstore_platform::{
     Environment, Signal,
     config::{self, Config},
@@ -24,6 +25,7 @@ use meshstore_raft::{
     log::Log,
     log_store::LogStore,
     network::{PeerNetwork, Peers},
+    peer::Addresses,
     space::Space,
     state_machine::{Machine, Observer},
     types::NodeId,
@@ -39,6 +41,7 @@ use super::{
     confirm::Confirm,
     divergence,
     elections::{self, Elections},
+    examine,
     fault::Faults,
     identity::{self, Directory, Formed, Joining, form_cluster, join_cluster},
     jobs,
@@ -90,11 +93,10 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
     directory.identity().run_as(freshness.process());
     let formed = form(&environment, &config, &directory, &log, &freshness, &faults).await?;
+    let began_empty = log.last().is_none() && log.vote().is_none();
 
     let (store, workers) = open_or_repair(&environment, &config, &directory, &formed, &log).await?;
-    for worker in workers {
-        supervise(&environment, &faults, worker);
-    }
+    workers.into_iter().for_each(|worker| supervise(&environment, &faults, worker));
     let (report, checks) = (faults.clone(), Checks::new(config.cluster.raft.check_entries));
     let report = Arc::new(move |fault| report.report(fault));
     let watches = Hub::new(config.cluster.limits.watch_bytes, observer);
@@ -128,6 +130,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         proposer: Mutex::new(Some(proposer)),
         read_index: ReadIndex::default(),
         pages: PagedViews::default(),
+        cache: Cache::new(limits::SEARCH_CACHE_BYTES),
         watches,
         network,
         log_clock,
@@ -139,6 +142,8 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         ids: Default::default(),
         refusing: Default::default(),
         elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
+        settings: examine::settings(&config.cluster),
+        began_empty,
         stopping: false.into(),
         tasks: Mutex::default(),
         environment,
@@ -238,7 +243,7 @@ async fn form(
         return Err(identity::lost_log(directory));
     }
     let nodes = addresses(config);
-    let (peer, client) = own_addresses(config);
+    let Addresses { peer, client, .. } = own_addresses(config);
     let (own, members) = (identity::Address { peer, client }, join_addresses(config));
     let joining = Joining { directory, net: &environment.net, members, own, learner: config.learner };
     if !empty {
@@ -259,9 +264,9 @@ async fn form(
     formed
 }
 
-/// This node's addresses: for peers, for clients.
-fn own_addresses(config: &Config) -> (String, String) {
-    (config.node.peer.to_string(), config.node.client.to_string())
+fn own_addresses(config: &Config) -> Addresses {
+    let (peer, client) = (config.node.peer.to_string(), config.node.client.to_string());
+    Addresses { peer, client, console_url: config.console_url(&config.node) }
 }
 
 fn join_addresses(config: &Config) -> Vec<String> {

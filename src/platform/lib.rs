@@ -15,10 +15,12 @@ pub mod security;
 pub mod clock;
 pub mod disk;
 pub mod executor;
+pub mod listen_at;
 pub mod net;
 pub mod read_only_disk;
 pub mod reserve;
 pub mod sabotage;
+pub mod timeline;
 pub mod unread;
 
 use std::sync::Arc;

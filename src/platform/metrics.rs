@@ -35,6 +35,19 @@ impl Histogram {
         self.microseconds.fetch_add(microseconds, Relaxed);
     }
 
+    /// The bound of the first bucket up to which so many per cent of the durations are recorded; at most the highest bound.
+    pub fn quantile(&self, percent: u64) -> Duration {
+        let (wanted, mut seen) = ((self.count() * percent).div_ceil(100), 0);
+        let mut bound_us = 0;
+        for (bucket, bound) in self.buckets.iter().zip(BOUNDS_US) {
+            if seen >= wanted {
+                break;
+            }
+            (seen, bound_us) = (seen + bucket.load(Relaxed), bound);
+        }
+        Duration::from_micros(bound_us)
+    }
+
     /// The number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
@@ -62,6 +75,13 @@ impl UnderWay {
     pub fn since(&self) -> Option<Duration> {
         self.0.load(Relaxed).checked_sub(1).map(Duration::from_micros)
     }
+}
+
+/// The resident memory of this process, in bytes; `None` if the system does not tell.
+pub fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    size.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kib| kib << 10)
 }
 
 /// Builds a text in Prometheus' format. Names are given without `meshstore_`, which is added to all of them.

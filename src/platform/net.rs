@@ -30,6 +30,10 @@ pub trait Net: Send + Sync + 'static {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
     /// Opens a connection to `host:port`. There is no timeout; callers must add one.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Io>>;
+    /// When the certificate of this end expires, in milliseconds since 1970; `None` without TLS.
+    fn certificate_expires_at_ms(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Accepts connections.
@@ -199,10 +203,15 @@ pub fn raise_file_limit() {
     }
 }
 
+/// How many files and connections this process may have open; `None` if there is no limit.
+pub fn file_limit() -> Option<u64> {
+    getrlimit(Resource::Nofile).current
+}
+
 /// How many connections a listener may have open: a quarter of what the process may open. A node has three listeners, so at least
 /// a quarter remains for its files, which it cannot do without.
 fn connections() -> usize {
-    let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+    let files = file_limit().and_then(|files| usize::try_from(files).ok());
     (files.unwrap_or(usize::MAX) / 4).clamp(16, 1 << 20)
 }
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use meshstore_api::{error::Fault, limits};
+use meshstore_platform::timeline::Begun;
 use openraft::{
     OptionalSend,
     entry::RaftEntry,
@@ -108,9 +109,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (first, last) = (at(entries.first()), at(entries.last()));
         let _span = tracing::debug_span!("append", %first, %last).entered();
         tracing::debug!("appended to the log");
+        let traced = Begun::now().map(|begun| (self.log.clone(), begun));
         let done = move |result: Result<(), Fault>| {
             if result.is_ok() {
                 tracing::debug!(%first, %last, "synced");
+                if let Some((log, begun)) = traced {
+                    log.timeline().note(first.index..=last.index, begun);
+                }
             }
             callback.io_completed(result.map_err(failed));
         };

@@ -24,6 +24,7 @@ use meshstore_platform::{
     Environment,
     metrics::Histogram,
     sabotage::{self, Sabotage},
+    timeline::{Begun, Timeline},
 };
 use meshstore_store as storage;
 use meshstore_store::{Checkpoint, Store, codec};
@@ -103,6 +104,8 @@ struct Inner {
     observer: Option<Arc<dyn Observer>>,
     /// How long entries take to be applied.
     applies: Histogram,
+    /// When entries were applied.
+    timeline: Timeline,
     /// Told of a fault, which stops the node.
     fault: Arc<dyn Fn(Fault) + Send + Sync>,
 }
@@ -155,9 +158,9 @@ impl Machine {
         };
         let told = Told::new(core.progress(None));
         let core = Mutex::new(core);
-        let applies = Histogram::default();
+        let (applies, timeline) = Default::default();
         let installing = Mutex::default();
-        let inner = Inner { environment, core, installing, store, told, checks, observer, applies, fault };
+        let inner = Inner { environment, core, installing, store, told, checks, observer, applies, timeline, fault };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -169,6 +172,11 @@ impl Machine {
     /// How long it took to apply each entry, without the time that it waited.
     pub fn applies(&self) -> &Histogram {
         &self.inner.applies
+    }
+
+    /// When the newest entries were applied.
+    pub fn timeline(&self) -> &Timeline {
+        &self.inner.timeline
     }
 
     /// The hashes of the state at some log indexes.
@@ -242,10 +250,13 @@ impl Machine {
     /// Applies one entry, and returns the outcomes of its proposals.
     fn apply_entry(&self, entry: &LogEntry) -> Result<Applied, Fault> {
         let clock = &self.inner.environment.clock;
-        let began = clock.monotonic();
+        let (began, traced, index) = (clock.monotonic(), Begun::now(), entry.log_id().index);
         let _span = tracing::debug_span!("apply", entry = %position_of(entry.log_id())).entered();
         let applied = self.apply_to_core(entry)?;
         self.inner.applies.note(clock.monotonic().saturating_sub(began));
+        if let Some(begun) = traced {
+            self.inner.timeline.note(index..=index, begun);
+        }
         tracing::debug!(proposals = applied.outcomes.len(), "applied");
         Ok(applied)
     }

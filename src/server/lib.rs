@@ -7,8 +7,10 @@
 #![recursion_limit = "256"]
 
 pub mod backup;
+mod console;
 pub mod operations;
 pub mod rpc;
+mod supervisor;
 
 use std::{
     future::Future,
@@ -29,23 +31,31 @@ use meshstore_platform::{
     security::{Callers, Security},
 };
 use meshstore_raft::{consensus::Leadership, state_machine::Observer};
-use tokio::{runtime::Handle, sync::watch, task::JoinSet};
+use tokio::{
+    runtime::Handle,
+    sync::watch,
+    task::{JoinHandle, JoinSet},
+};
 use tonic::transport::Server;
-use tower::{ServiceBuilder, util::BoxCloneSyncService};
+use tower::{Layer as _, ServiceBuilder, util::BoxCloneSyncService};
 
+pub use self::supervisor::WhenReady;
 use crate::{
     backup::{Archives, Backups, Retirement, Schedule},
+    console::Console,
     operations::{audit::Trail, growth, permissions::Authority, searches::Searches, transactions::Transactions},
     rpc::{
         auth::{Authenticate, Authorise},
         call_metrics::{Calls, Count},
         direct::Direct,
         forward::{self, Forward, ForwardLayer, LeaderView},
+        http::Http,
         joined_writes::JoinedWrites,
         load_limits::{Bound, Pressure},
         query_stats::Remembered,
         trace::Trace,
         transaction::Belongs,
+        web::{Origins, Web},
     },
 };
 
@@ -59,6 +69,11 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// Runs a node until it is told to stop (SIGTERM, SIGINT) or is broken. After a fault that
 /// [`asks_for_rebuild`](Fault::asks_for_rebuild), the caller should run the node again in a new process.
 pub fn run(config: Config) -> Result<(), Fault> {
+    run_in(Environment::real(), config, Box::new(|_| {}))
+}
+
+/// The same in any environment. `when_ready` is called when the node is ready for the first time.
+pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -> Result<(), Fault> {
     net::raise_file_limit();
     let runtime = |name: &str, threads: usize| {
         tokio::runtime::Builder::new_multi_thread()
@@ -70,7 +85,13 @@ pub fn run(config: Config) -> Result<(), Fault> {
     };
     let raft = runtime("raft", 2)?;
     let clients = runtime("clients", std::thread::available_parallelism().map_or(2, usize::from))?;
-    let ended = clients.block_on(serve(Environment::real(), config, None, raft.handle().clone(), told_to_stop()));
+    let http = Http::new();
+    clients.spawn(supervisor::report(http.readiness(), raft.handle().clone(), when_ready));
+    let stop = async {
+        told_to_stop().await;
+        supervisor::stops();
+    };
+    let ended = clients.block_on(serve_with(http, environment, config, None, raft.handle().clone(), stop));
     clients.shutdown_timeout(Duration::from_secs(1));
     raft.shutdown_timeout(Duration::from_secs(1));
     ended
@@ -99,6 +120,17 @@ pub async fn serve(
     raft: Handle,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Fault> {
+    serve_with(Http::new(), environment, config, observer, raft, stop).await
+}
+
+async fn serve_with(
+    http: Http,
+    environment: Environment,
+    config: Config,
+    observer: Option<Arc<dyn Observer>>,
+    raft: Handle,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Fault> {
     let faults = Faults::default();
     let doors = Arc::new(Doors::open(&environment, &config)?);
     let backups = Backups::default();
@@ -108,7 +140,7 @@ pub async fn serve(
     if let Some(security) = doors.security.clone() {
         watching.spawn(security.watch());
     }
-    let http = rpc::http::Http::start(&doors.watchers, &config.node.http.to_string()).await?;
+    let http = http.listen(&doors.watchers, &config.node.http.to_string()).await?;
     tokio::pin!(stop);
     let transactions = Transactions::default();
     let trail = Trail::new(config.cluster.audit);
@@ -121,6 +153,8 @@ pub async fn serve(
         insight,
         backups: backups.clone(),
         searches: Searches::default(),
+        console_url: config.console_url(&config.node),
+        etcd: rpc::etcd::Kept::new(&config),
     };
     let (passed_on, keeper) = (kept.clone(), Arc::clone(&doors));
     let calls =
@@ -145,8 +179,10 @@ pub async fn serve(
     watching.spawn(trail.clone().keep(running.node.clone()));
     let (drain, drained) = watch::channel(false);
     let calls = Arc::new(Calls::new(config.log.slow_call, Pressure::new(config.cluster.limits.calls_per_principal)));
-    let clients = serve_clients(&doors, &config, (&running.node, &calls, kept), drained).await?;
-    http.serves(&running.node, rpc::http::Shown { calls, backups });
+    let (clients, api) = serve_clients(&doors, &config, (&running.node, &calls, kept), drained).await?;
+    let console = Arc::new(Console::new(&config, api, doors.security.clone(), environment.clock.random()));
+    watching.spawn(Arc::clone(&console).follow_members(running.node.clone()));
+    http.serves(&running.node, rpc::http::Shown { calls, backups }, console);
     let broken = tokio::select! {
         fault = faults.wait() => Some(fault),
         () = &mut stop => None,
@@ -178,7 +214,7 @@ async fn shut_down(
     (running, trail): (Running, Trail),
     raft: Handle,
     drain: watch::Sender<bool>,
-    clients: tokio::task::JoinHandle<()>,
+    clients: JoinHandle<()>,
 ) -> Result<(), Fault> {
     // Leadership goes first, so that new calls are forwarded to the next leader.
     running.hand_over().await;
@@ -232,12 +268,13 @@ impl Doors {
     }
 }
 
+/// Listens for clients. Returns the task that serves them, and the same checks and services for the console.
 async fn serve_clients(
     doors: &Doors,
     config: &Config,
     (node, calls, kept): (&Node, &Arc<Calls>, rpc::Kept),
     mut drain: watch::Receiver<bool>,
-) -> Result<tokio::task::JoinHandle<()>, Fault> {
+) -> Result<(JoinHandle<()>, rpc::Api), Fault> {
     let address = config.node.client.to_string();
     let listener = doors.clients.net.listen(&address).await;
     let listener = listener.map_err(|error| Fault::new(format!("cannot listen for clients on {address}: {error}")))?;
@@ -253,21 +290,27 @@ async fn serve_clients(
         .layer(Belongs::to(kept.transactions))
         .layer(forwarding(node))
         .into_inner();
-    let handlers = ServiceBuilder::new().layer(count.clone()).layer(rules.clone());
-    let handlers = handlers.service(Direct::new(called, routes.clone()));
+    let authenticate = Authenticate::new(doors.security.clone());
+    let ruled = rules.layer(Direct::new(called, routes.clone()));
+    let handlers = count.layer(ruled.clone());
+    let door = BoxCloneSyncService::new(count.layer(authenticate.layer(ruled)));
+    let etcd = rpc::etcd::Edge::new(node, kept.etcd, door, doors.security.clone(), calls.pressure(), drain.clone());
     let routes = routes.add_service(rpc::multiplexed(BoxCloneSyncService::new(handlers), drain.clone()));
     let routes = routes.add_service(health);
     let routes = routes.add_service(rpc::reflection::service()?).add_service(rpc::reflection::first_service()?);
     let connections = net::incoming(listener).map_ok(rpc::authority_header::understood).map_ok(JoinedWrites::new);
+    let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.pressure()));
+    let checks = ServiceBuilder::new().layer(web).layer(count).layer(authenticate).layer(rules).into_inner();
+    let api = BoxCloneSyncService::new(checks.layer(routes.clone().prepare()));
     let server = Server::builder()
+        .accept_http1(true)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_ANSWER))
         // Handlers enforce the deadlines of calls. This limit is for requests whose message never ends.
         .timeout(Duration::from_millis(limits::DEADLINE_MAX_MS))
         .max_concurrent_streams(Some(limits::STREAMS_PER_CONNECTION))
-        .layer(count)
-        .layer(Authenticate::new(doors.security.clone()))
-        .layer(rules)
+        .layer(etcd)
+        .layer(checks)
         .add_routes(routes)
         .serve_with_incoming_shutdown(connections, async move {
             // A dropped sender means that the node has ended, too.
@@ -275,7 +318,7 @@ async fn serve_clients(
         });
     tracing::info!(%address, tls = doors.security.is_some(), "serving clients");
     let faults = node.faults().clone();
-    Ok(tokio::spawn(async move {
+    let serving = tokio::spawn(async move {
         let served = tokio::select! {
             served = server => served,
             () = keep_health => Ok(()),
@@ -283,7 +326,8 @@ async fn serve_clients(
         if let Err(error) = served {
             faults.report(Fault::new(format!("the client listener failed: {error}")));
         }
-    }))
+    });
+    Ok((serving, api))
 }
 
 fn forwarding(node: &Node) -> ForwardLayer {

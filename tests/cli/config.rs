@@ -75,7 +75,7 @@ fn unknown_and_missing_keys_are_named_by_line() {
     refused(
         13,
         "[rafts]",
-        "13: unknown field `rafts`, expected one of `cluster`, `storage`, `raft`, `limits`, `audit`, `backup`, `tls`, `auth`, `node`",
+        "13: unknown field `rafts`, expected one of `cluster`, `storage`, `raft`, `limits`, `audit`, `backup`, `tls`, `auth`, `cors`, `console`, `node`",
     );
     refused(24, "", "23: missing field `id`");
     refused(26, "", "23: missing field `peer`");
@@ -264,7 +264,11 @@ fn tls_that_cannot_be_meant_is_named_by_line() {
     let own = "each node needs its own cert: put {node} into the path, like tls/node-{node}.crt";
     refused(TLS.replace("-{node}", ""), 2, own);
     refused(TLS.replace("tls/ca.crt", ""), 1, "ca must not be empty");
-    refused(TLS.replace("ca = ", "cas = "), 1, "unknown field `cas`, expected one of `ca`, `cert`, `key`, `http`");
+    refused(
+        TLS.replace("ca = ", "cas = "),
+        1,
+        "unknown field `cas`, expected one of `ca`, `cert`, `key`, `http`, `allow_1_2`",
+    );
     refused(TLS.replace("ca = ", "http = 1\nca = "), 1, "must be true or false, is the number 1");
     let plain = "tokens need [tls]: in plain text, anybody who sees the traffic could steal them";
     refused("[auth]\ntokens = \"t\"\n".into(), 1, plain);

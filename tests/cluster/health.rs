@@ -135,8 +135,8 @@ async fn what_the_dashboard_and_the_documents_name_is_measured() {
     // Histograms are documented by their name without suffix.
     let is_shown = |name: &str| shown.contains(name) || shown.contains(format!("{name}_count").as_str());
     let document = include_str!("../../docs/operations.md");
-    // Metrics of backups exist only if the cluster makes backups; `schedule` tests that.
-    let always = |name: &&str| !name.starts_with("meshstore_backup_");
+    // Metrics of backups exist only if the cluster makes backups; `schedule` tests that. `first_steps` tests the one for TLS.
+    let always = |name: &&str| !name.starts_with("meshstore_backup_") && !name.starts_with("meshstore_certificate_");
     for name in metrics_in(document).into_iter().filter(always) {
         assert!(is_shown(name), "docs/operations.md names {name}, which no node shows");
     }

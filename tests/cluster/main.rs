@@ -16,6 +16,8 @@
 //! | `repair`, `recover` | storage restored from a peer, and the command `recover` |
 //! | `copies`, `membership`, `upgrade` | copied or moved data directories, members that join and leave, mixed versions |
 //! | `security`, `health`, `stalls` | TLS, monitoring, nodes that run but make no progress |
+//! | `first_steps`, `manners` | a node without a file, `init`, `config check`, `doctor`; commands that go on running |
+//! | `systemd`, `traces` | what a node tells systemd, and an OpenTelemetry collector |
 //! | `lease_reads` | reads that the leader answers without asking a quorum |
 //! | `watches`, `transactions`, `large`, `topology` | watches, held transactions, large messages and topology changes during faults |
 //! | `audit`, `indexes`, `migrations`, `retention` | background work of the data broker during faults |
@@ -43,6 +45,7 @@ mod disk;
 mod extract;
 mod faults;
 mod filled;
+mod first_steps;
 mod garbage;
 mod harness;
 mod health;
@@ -50,6 +53,7 @@ mod indexes;
 mod large;
 mod lease_reads;
 mod load;
+mod manners;
 mod membership;
 mod migrations;
 mod proof;
@@ -67,7 +71,9 @@ mod schedule;
 mod security;
 mod stalls;
 mod stores;
+mod systemd;
 mod topology;
+mod traces;
 mod transactions;
 mod transcripts;
 mod upgrade;

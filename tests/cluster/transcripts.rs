@@ -1,4 +1,5 @@
-//! Runs every command that `docs/cli/*.md` shows, on a new cluster for each page, and compares the output with the page.
+//! Runs every command that `docs/cli/*.md` and `docs/http.md` show, on a new cluster for each page, and compares the output
+//! with the page.
 //!
 //! In a `console` block, a line that begins with `$ ` is given to a shell (`> ` continues it). The lines after it are the
 //! expected output of stdout and stderr, and `(exit code N)` if it fails. Values that differ from run to run are replaced by
@@ -20,7 +21,7 @@ use regex::Regex;
 use crate::harness::{Cluster, Settings, binary};
 
 /// Patterns for values that differ from run to run, and the words that replace them.
-const DIFFERENT: [(&str, &str); 23] = [
+const DIFFERENT: [(&str, &str); 26] = [
     (r"\b\d{8}T\d{6}\.\d{3}Z-r\d+-[0-9a-f]{8}\b", "NAME"),
     (r"\b[0-9a-f]{64}\b", "SHA256"),
     (r"\b[0-9a-f]{32}\b", "HEX"),
@@ -29,9 +30,12 @@ const DIFFERENT: [(&str, &str); 23] = [
     (r"\b\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z| UTC)?", "TIME"),
     (r"\b\d{4}-\d\d-\d\d\b", "DATE"),
     (r#"("[a-z_]+_at_ms"|"[a-z_]*timestamp_ms"):\s*\d+"#, "$1:MS"),
+    (r"(holds it since TIME, with lease) \d+", "$1 ID"),
     (r"127\.0\.0\.1:\d+", "HOST:PORT"),
     (r#"("?revision"?:?) (\d+)"#, "$1 N"),
     (r#"("[a-z_]*revision"):\d+"#, "$1:N"),
+    (r#"("[a-zA-Z]*[rR]evision"):"\d+""#, r#"$1:"N""#),
+    (r#"("[a-z]+AtMs"):"\d+""#, r#"$1:"MS""#),
     (r"\b\d+ MiB", "N MiB"),
     (r"\b\d+ ms left", "MS ms left"),
     (r#"("remaining_ms"):\d+"#, "$1:MS"),
@@ -50,6 +54,10 @@ fn transcripts() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/cli");
     let mut found: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     found.sort();
+    match Command::new("curl").arg("--version").output() {
+        Ok(_) => found.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/http.md")),
+        Err(_) => println!("skipped: docs/http.md, since curl is not installed"),
+    }
     found
 }
 
@@ -76,6 +84,7 @@ impl Run {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(self.home.path()).stdin(Stdio::null());
         shell.env("PATH", path).env("MESHSTORE_ENDPOINTS", self.cluster.endpoints().join(","));
+        shell.env("NODE", &self.cluster.endpoints()[0]).env("no_proxy", "*");
         for node in &self.cluster.nodes {
             shell.env(format!("DATA_{}", node.id), &node.data).env(format!("PEER_{}", node.id), &node.peer);
         }

@@ -17,6 +17,7 @@
 )]
 
 mod cases;
+mod etcd;
 mod harness;
 #[path = "../support/nodes.rs"]
 mod nodes;
@@ -26,6 +27,7 @@ mod registry;
 mod rows;
 mod storage;
 mod told;
+mod web;
 
 use std::{pin::Pin, sync::Arc};
 

@@ -39,7 +39,7 @@ impl Entry {
 }
 
 /// The names of all operations that are recorded.
-pub const OPERATIONS: [&str; 49] = [
+pub const OPERATIONS: [&str; 53] = [
     "declare",
     "drop",
     "swap",
@@ -87,6 +87,10 @@ pub const OPERATIONS: [&str; 49] = [
     "search",
     "diff",
     "statistics",
+    "etcd-range",
+    "etcd-put",
+    "etcd-delete",
+    "etcd-txn",
     "left-out",
     "unreadable",
 ];

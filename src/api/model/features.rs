@@ -26,6 +26,7 @@ pub const LEVELS: &[(u32, &str)] = &[
     (MOMENTS, "indexes on moments"),
     (REQUESTS, "sessions that know what was asked for"),
     (LEASE_READS, "reads under the leader's lease"),
+    (ETCD, "etcd's API"),
 ];
 /// Messages with large content, and retention rules for messages.
 pub const LARGE_MESSAGES: u32 = 2;
@@ -58,8 +59,10 @@ pub const MOMENTS: u32 = 14;
 pub const REQUESTS: u32 = 15;
 /// Votes after a restart as reads under the leader's lease need them.
 pub const LEASE_READS: u32 = 16;
+/// Values whose keys are not UTF-8, as etcd's API writes them.
+pub const ETCD: u32 = 17;
 /// The highest level that this program supports.
-pub const LEVEL: u32 = LEASE_READS;
+pub const LEVEL: u32 = ETCD;
 
 /// A short description of what a level introduced.
 pub fn brought(level: u32) -> &'static str {

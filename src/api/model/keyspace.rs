@@ -66,6 +66,8 @@ pub const ATTRIBUTES: Keyspace = 0x42;
 /// The progress of building the indexes of namespaces, by the scope number of the index (u32 BE).
 pub const NAMESPACE_INDEXES: Keyspace = 0x44;
 
+/// `compacted`: the revision (u64 BE) before which clients of etcd's API may not read. Their keys are in [`VALUES`].
+pub const ETCD: Keyspace = 0x45;
 /// Collections of documents, by `service.collection`.
 pub const COLLECTIONS: Keyspace = 0x60;
 /// The documents of a collection, by id; a scope for each collection.
@@ -189,6 +191,7 @@ pub fn name(keyspace: Keyspace) -> Option<&'static str> {
         VALUES => Some("storage_values"),
         ATTRIBUTES => Some("storage_attributes"),
         NAMESPACE_INDEXES => Some("storage_indexes"),
+        ETCD => Some("etcd_compaction"),
         COLLECTIONS => Some("broker_collections"),
         DOCUMENTS => Some("broker_documents"),
         COLLECTION_INDEXES => Some("broker_indexes"),

@@ -1,6 +1,6 @@
 //! The trace of a call across nodes: the header `traceparent` of the W3C Trace Context.
 //!
-//! A caller creates a trace id for its call. Nodes pass it on unchanged, and include it in their log messages. As the standard
+//! A caller creates a trace id for its call. Nodes pass the id on, and include it in their log messages. As the standard
 //! demands, an invalid header is ignored, and the first node creates a new trace id.
 
 use std::fmt;
@@ -22,9 +22,22 @@ pub struct TraceParent {
 }
 
 impl TraceParent {
-    /// Creates it from two random numbers. The "sampled" flag is not set, since this program records no traces, only logs.
+    /// Creates it from two random numbers. The "sampled" flag is not set.
     pub fn new(trace: u128, parent: u64) -> Self {
         Self { trace: trace.max(1), parent: parent.max(1), flags: 0 }
+    }
+
+    /// The header of a caller that records no spans, from a random number. It only names the call. Its span id is the lower half
+    /// of the trace id, by which a node knows that there is no such span, and that it decides on sampling itself.
+    pub fn without_span(trace: u128) -> Self {
+        let trace = trace | u128::from(lower_half(trace) == 0);
+        Self::new(trace, lower_half(trace))
+    }
+
+    /// Sets the flag that says whether the caller records this trace.
+    #[must_use]
+    pub fn sampled(self, sampled: bool) -> Self {
+        Self { flags: sampled.into(), ..self }
     }
 
     /// Parses the header. `None` if it is invalid.
@@ -40,6 +53,21 @@ impl TraceParent {
         let (trace, parent) = (hex(trace)?, u64::try_from(hex(parent.strip_prefix(b"-")?)?).ok()?);
         let flags = u8::try_from(hex(&[*f1, *f2])?).ok()?;
         (trace != 0 && parent != 0).then_some(Self { trace, parent, flags })
+    }
+
+    /// Whether the caller records this trace.
+    pub fn is_sampled(&self) -> bool {
+        self.flags & 1 == 1
+    }
+
+    /// False for a header from [`Self::without_span`].
+    pub fn has_span(&self) -> bool {
+        self.is_sampled() || self.parent != lower_half(self.trace)
+    }
+
+    /// The id of the caller's span.
+    pub fn parent_id(&self) -> u64 {
+        self.parent
     }
 
     /// The trace id, which all calls of a trace share.
@@ -69,6 +97,10 @@ impl fmt::Display for TraceParent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace, self.parent, self.flags)
     }
+}
+
+fn lower_half(number: u128) -> u64 {
+    u64::try_from(number & u128::from(u64::MAX)).unwrap_or_default()
 }
 
 /// Parses up to 32 lower-case hexadecimal digits.

@@ -5,6 +5,7 @@
 //!   calls between nodes in `raft` and `node`.
 //! * [`convert`] and the other modules convert between model values and wire messages. Server and client use the same functions,
 //!   so a field cannot be written by one and ignored by the other.
+//! * `json` (a feature) converts encoded messages to JSON and back.
 //! * [`status`] converts an [`Error`](crate::Error) to a gRPC status with rich details, and back. The round trip is the identity,
 //!   and no other code maps errors to statuses.
 //!
@@ -16,6 +17,8 @@ pub mod consensus_log;
 pub mod convert;
 pub mod documents;
 pub mod insight;
+#[cfg(feature = "json")]
+pub mod json;
 pub mod kv;
 pub mod large;
 pub mod lease;

@@ -82,9 +82,9 @@ pub(super) enum Command {
     Set {
         /// Key, up to 1,024 bytes
         key: String,
-        /// Value, up to 1 MiB
+        /// Value, up to 1 MiB [default: standard input]
         #[arg(allow_hyphen_values = true)]
-        value: String,
+        value: Option<String>,
         #[command(flatten)]
         place: In,
         /// Store any bytes instead of JSON
@@ -218,9 +218,9 @@ pub(super) enum Command {
     SetMetadata {
         /// Key of the value
         key: String,
-        /// JSON object, up to 64 KiB; @FILE reads a file, - standard input
+        /// JSON object, up to 64 KiB; @FILE reads a file, - standard input [default: standard input]
         #[arg(value_name = "JSON")]
-        attributes: String,
+        attributes: Option<String>,
         #[command(flatten)]
         place: In,
         /// Replace all existing attributes instead of merging
@@ -301,6 +301,7 @@ impl Command {
         match self {
             Self::Get { key, place, as_of, raw } => get(session, &place, &key, (as_of, raw)).await,
             Self::Set { key, value, place, bytes, metadata, create, only, with } => {
+                let value = input::or_piped(value)?;
                 let value = match bytes {
                     true => Value::Bytes(input::bytes(&value)?.into()),
                     false => Value::Json(input::json(&value)?),
@@ -339,7 +340,7 @@ impl Command {
                 out.answer(&json, || output::fields(&show::metadata_lines(&metadata)))
             }
             Self::SetMetadata { key, attributes, place, replace, if_revision } => {
-                let (kv, attributes) = (place.write(session)?, input::json(&attributes)?);
+                let (kv, attributes) = (place.write(session)?, input::json(&input::or_piped(attributes)?)?);
                 out.written(match if_revision {
                     Some(revision) => kv.set_metadata_if(&key, &attributes, !replace, revision).await?,
                     None => kv.set_metadata(&key, &attributes, !replace).await?,

@@ -64,7 +64,12 @@ impl<'a> Walk<'a> {
                 transaction: None,
             };
             match self.storage.get_many(keys, options).await {
-                Ok((entries, _)) => {
+                Ok((entries, missing)) => {
+                    // Only etcd's API writes such keys. They are listed with replacement characters, and not found under these.
+                    if let Some(key) = missing.iter().find(|key| key.contains(char::REPLACEMENT_CHARACTER)) {
+                        let way = "only etcd's API can read it, and `meshstore etcd export` copy it";
+                        return Err(Error::Refused(format!("the key {key:?} is not UTF-8: {way}")));
+                    }
                     self.keys.drain(..part);
                     self.part = (part * 2).min(limits::KEYS);
                     return Ok(Some(entries));

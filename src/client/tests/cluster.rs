@@ -46,4 +46,6 @@ cluster! {
     promote_member(PromoteMemberRequest) -> MemberResponse;
     update_member(UpdateMemberRequest) -> MemberResponse;
     transfer_leadership(TransferLeadershipRequest) -> MemberResponse;
+    finish_upgrade(FinishUpgradeRequest) -> MemberResponse;
+    examine(ExamineRequest) -> ExamineResponse;
 }

@@ -60,6 +60,12 @@ impl Watching {
         Self { client, target, start: Start::Now, progress, previous: true, remember: REMEMBERED }
     }
 
+    pub(super) fn requested(client: Client, request: WatchRequest) -> Self {
+        let WatchRequest { target, start, mode, progress_ms, previous } = request;
+        let progress = Duration::from_millis(progress_ms);
+        Self { start, progress, previous, ..Self::of(client.with_read(mode), target) }
+    }
+
     /// Starts with the changes after this revision, instead of those from now on.
     pub fn after(self, revision: u64) -> Self {
         Self { start: Start::After(revision), ..self }

@@ -56,11 +56,11 @@ pub(super) fn record(entries: Vec<Entry>) -> Operation {
     Operation::PutStamped { prefix: RECORDS.key(b""), put: Put::value(value) }
 }
 
-/// How many documents and collections a transaction changes.
+/// How many documents, collections and values a transaction changes.
 pub(super) fn changed(operations: &[Operation]) -> u64 {
     let counts = |operation: &&Operation| match operation {
         Operation::Put { key, .. } | Operation::Delete { key } => {
-            matches!(key.scope().keyspace, keyspace::DOCUMENTS | keyspace::COLLECTIONS)
+            matches!(key.scope().keyspace, keyspace::DOCUMENTS | keyspace::COLLECTIONS | keyspace::VALUES)
         }
         _ => false,
     };

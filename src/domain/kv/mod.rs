@@ -15,6 +15,7 @@
 pub mod index;
 pub mod namespace;
 pub mod query;
+pub mod raw;
 pub mod read;
 pub mod swap;
 pub(super) mod watch;
@@ -36,7 +37,7 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use crate::{check, json, lease};
+use crate::{check, json};
 
 /// A value as it is stored. Frozen (kind `StoredValue`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +80,7 @@ fn open(view: &View, key: String, record: &Record) -> Result<Entry> {
         mod_revision: record.mod_revision,
         version: record.version,
         principal: stored.principal,
-        lease: record.references.iter().find_map(|reference| lease::id_of_key(&reference.key)),
+        lease: raw::lease(record),
         attributes: None,
         attributes_revision: 0,
     };
@@ -108,10 +109,9 @@ fn attributes_of(view: &View, record: &Record) -> Result<String> {
     String::from_utf8(record.value.to_vec()).map_err(broken)
 }
 
-/// The key of a value as a text.
-fn key_text(view: &View, key: &Key) -> Result<String> {
-    let broken = |error| view.fault(Fault::bug(format!("a stored key is not UTF-8: {error}")));
-    String::from_utf8(key.user_bytes().into()).map_err(broken)
+/// The key of a value or a namespace as a text. Bytes that are not UTF-8, which only [`raw`] writes, become U+FFFD.
+pub(crate) fn key_text(key: &Key) -> String {
+    String::from_utf8_lossy(&key.user_bytes()).into_owned()
 }
 
 /// Checks a key. Errors: `InvalidArgument`.

@@ -259,7 +259,7 @@ impl Namespace {
     }
 }
 
-/// A namespace that a transaction creates, with the guards and operations for that.
+/// A namespace, with the guards and operations that a transaction needs to create it; no operations if it exists.
 pub(super) struct Creation {
     pub(super) namespace: Namespace,
     pub(super) guards: Vec<Compare>,
@@ -279,6 +279,14 @@ pub(super) fn creation(view: &View, name: &str, metadata: String, settings: Name
     let mut operations = namespace.set_scopes().to_vec();
     operations.extend([namespace.put(), scopes.operation()]);
     Ok(Creation { guards: vec![namespace.guard(), scopes.guard()], namespace, operations })
+}
+
+/// The namespace for a write of values, with its guard. If it does not exist, the write creates it. Errors: as for [`creation`].
+pub(super) fn for_writing(view: &View, name: &str) -> Result<Creation> {
+    match Namespace::find(view, name)? {
+        Some(namespace) => Ok(Creation { guards: vec![namespace.guard()], operations: vec![], namespace }),
+        None => creation(view, name, "{}".into(), NamespaceSettings::default()),
+    }
 }
 
 fn check_settings(settings: NamespaceSettings) -> Result<NamespaceSettings> {
@@ -383,7 +391,7 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
                 for (key, record) in records {
                     start = successor(&key.user_bytes());
                     any = true;
-                    if clear(open(view, &text_of(&key), record)?)? > CLEARED {
+                    if clear(open(view, &super::key_text(&key), record)?)? > CLEARED {
                         let text = "there are too many namespaces to clear at once; clear them one by one";
                         return Err(Error::Refused(text.into()));
                     }
@@ -399,10 +407,6 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
     }
     operations.push(scopes.operation());
     Ok(Some(Write::guarded(guards, operations)))
-}
-
-fn text_of(key: &Key) -> String {
-    String::from_utf8_lossy(&key.user_bytes()).into_owned()
 }
 
 /// A namespace without its size, and the scope of its values, from which the caller gets the size. Errors: `InvalidArgument`,
@@ -430,7 +434,7 @@ pub(crate) fn names_of(view: &View, mut wanted: BTreeSet<ScopeId>) -> Result<BTr
         let ended = records.len() < CHUNK;
         for (key, record) in records {
             start = successor(&key.user_bytes());
-            let namespace = open(view, &text_of(&key), record)?;
+            let namespace = open(view, &super::key_text(&key), record)?;
             if wanted.remove(&namespace.values()) {
                 names.insert(namespace.values(), namespace.name);
             }

@@ -261,7 +261,7 @@ impl List {
         };
         let mut left_out = self.offset;
         self.walk.read_some(view, fetch, |_, key| {
-            let key = String::from_utf8_lossy(&key.user_bytes()).into_owned();
+            let key = super::key_text(&key);
             if !self.glob.matches(&key) {
                 return Ok(None);
             }

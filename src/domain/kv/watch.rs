@@ -110,7 +110,7 @@ impl Values {
             return self.moves(view, (old, new), commit);
         }
         let Some(now) = &self.now else { return Ok(None) };
-        let (before, name) = (if previous { old } else { &None }, super::key_text(view, key)?);
+        let (before, name) = (if previous { old } else { &None }, super::key_text(key));
         if key.scope() == now.values() {
             let attributes = now.attributes().key(&key.user_bytes());
             let attributes = changed(commit, &attributes).filter(|_| self.attributes);
@@ -159,7 +159,7 @@ impl Values {
     pub(crate) fn part(&self, view: &View, filter: &Filter, from: &[u8]) -> Result<Part> {
         let Some(namespace) = &self.now else { return Ok(Part::default()) };
         filter.part(view, namespace.values(), from, |key, record| {
-            let mut entry = open(view, super::key_text(view, &key)?, &record)?;
+            let mut entry = open(view, super::key_text(&key), &record)?;
             if self.attributes {
                 let found = view.record(&namespace.attributes().key(&key.user_bytes()))?;
                 entry = with_attributes(view, entry, found.as_ref())?;

@@ -6,7 +6,7 @@ use meshstore_api::{
     Error, Result, limits,
     model::{
         Key, OperationResult, Outcome, Record, Reference, ReferenceMode, keyspace, kind,
-        kv::{DeleteResult, Deletion, NamespaceSettings, Set, SetResult},
+        kv::{DeleteResult, Deletion, Set, SetResult},
         mesh::Condition,
         transaction::{Compare, Operation, Put},
     },
@@ -16,7 +16,7 @@ use meshstore_core::View;
 use super::{
     super::{Write, json},
     attributes_of, check_key, check_value, holds, index, missing, named,
-    namespace::{Creation, Namespace, creation, name_of},
+    namespace::{Creation, Namespace, for_writing, name_of},
     read, seal, unchanged,
 };
 use crate::{check, lease::Attachments};
@@ -36,17 +36,7 @@ pub struct Sets {
 /// `AlreadyExists` and `ConditionFailed`.
 pub fn set(view: &View, principal: &str, namespace: &str, sets: Vec<Set>, per_key: bool) -> Result<Sets> {
     check::check_some("sets", sets.len(), limits::CHANGES)?;
-    let (namespace, mut guards, mut operations) = match Namespace::find(view, namespace)? {
-        Some(found) => {
-            let guard = found.guard();
-            (found, vec![guard], vec![])
-        }
-        None => {
-            let created = creation(view, namespace, "{}".into(), NamespaceSettings::default())?;
-            let Creation { namespace, guards, operations } = created;
-            (namespace, guards, operations)
-        }
-    };
+    let Creation { namespace, mut guards, mut operations } = for_writing(view, namespace)?;
     let (mut keys, mut any, mut bytes, mut attached) = (Vec::new(), false, 0, Attachments::default());
     for set in last_of_each(sets, |set| &set.key) {
         let name = set.key.clone();

@@ -27,7 +27,7 @@ use meshstore_api::{
 };
 use meshstore_core::{View, constants};
 
-use super::{check_exists, key, reference};
+use super::{check_exists, key, reference, weighed};
 use crate::{Write, kv, lock, query::order::KEPT};
 
 const LOADS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE);
@@ -87,7 +87,7 @@ impl Attachments {
         let (mut guards, mut operations) = (vec![], vec![]);
         for (lease, count) in self.0 {
             check_exists(view, lease)?;
-            let room = if view.is_uncommitted() { None } else { room(view, lease, count)? };
+            let room = if view.is_uncommitted() { None } else { room(view, lease, count, limits::LEASE_KEYS)? };
             let (more, operation) = match room {
                 Some(room) => room,
                 None => recounted(view, lease, writes)?,
@@ -115,11 +115,11 @@ fn number(count: usize) -> [u8; 8] {
     (count as u64).to_be_bytes()
 }
 
-/// Adds `more` to the counter blindly, guarded by there being room. `None` if the counter says that there is none, or does not
-/// exist yet.
-fn room(view: &View, lease: u64, more: usize) -> Result<Option<(Vec<Compare>, Operation)>> {
+/// Adds `more` to the counter blindly, with a guard that it stays within `limit`. `None` if it would not, or if there is no counter
+/// yet.
+pub(super) fn room(view: &View, lease: u64, more: usize, limit: usize) -> Result<Option<(Vec<Compare>, Operation)>> {
     let key = LOADS.key(&lease.to_be_bytes());
-    let Some(most) = limits::LEASE_KEYS.checked_sub(more) else { return Ok(None) };
+    let Some(most) = limit.checked_sub(more) else { return Ok(None) };
     // The numbers are not negative, so their big-endian bytes have the same order.
     if view.record(&key)?.is_none_or(|record| record.value.as_ref() > number(most).as_slice()) {
         return Ok(None);
@@ -130,7 +130,7 @@ fn room(view: &View, lease: u64, more: usize) -> Result<Option<(Vec<Compare>, Op
         key,
         delta: i64::try_from(more).unwrap_or(i64::MAX),
         min: 0,
-        max: i64::try_from(limits::LEASE_KEYS).unwrap_or(i64::MAX),
+        max: i64::try_from(limit).unwrap_or(i64::MAX),
     };
     Ok(Some((vec![guard], add)))
 }
@@ -160,8 +160,6 @@ pub(crate) fn counted(view: &View, lease: u64, more: usize) -> Result<(Vec<Compa
 }
 
 fn counted_among(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<(Vec<Compare>, Operation)> {
-    let key = LOADS.key(&lease.to_be_bytes());
-    let revision = view.record(&key)?.map_or(0, |record| record.mod_revision);
     let refused = |text: String| Err(Error::Refused(format!("{text}: take another lease")));
     let ever = all.len();
     if ever + more > REFERRERS {
@@ -170,7 +168,7 @@ fn counted_among(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<
              that were cleared or deleted"
         ));
     }
-    let mut there = ever;
+    let (mut there, oversized) = (ever, weighed::oversized(view, &all)?);
     if there + more > limits::LEASE_KEYS {
         there = named_of(view, lease, all)?.len();
     }
@@ -178,14 +176,20 @@ fn counted_among(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<
         let most = limits::LEASE_KEYS;
         return refused(format!("at most {most} keys can be attached to a lease, and lease {lease} has {there}"));
     }
-    let value = number(there + more).to_vec();
-    let put = Put { references: vec![reference(lease)], ..Put::value(value) };
+    set_counter(view, lease, there + more + oversized)
+}
+
+/// Sets the counter, guarded by its not having changed.
+pub(super) fn set_counter(view: &View, lease: u64, count: usize) -> Result<(Vec<Compare>, Operation)> {
+    let key = LOADS.key(&lease.to_be_bytes());
+    let revision = view.record(&key)?.map_or(0, |record| record.mod_revision);
+    let put = Put { references: vec![reference(lease)], ..Put::value(number(count).to_vec()) };
     let exists = Compare::Exists { key: self::key(lease), exists: true };
     Ok((vec![exists, Compare::written_at(key.clone(), revision)], Operation::Put { key, put }))
 }
 
 /// The keys of all records that refer to a lease, including those in dropped namespaces.
-pub(crate) fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
+pub fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
     // One more for the counter itself, and `LEASE_KEYS` for what was attached since the last count.
     let mut keys = view.referrers(&key(lease), REFERRERS + limits::LEASE_KEYS + 1)?;
     keys.retain(|key| key.scope() != LOADS);
@@ -211,7 +215,7 @@ fn named_of(view: &View, lease: u64, keys: Vec<Key>) -> Result<Vec<AttachedKey>>
             keyspace::ROUTING_TABLE => AttachedKey::Record(RecordId::Route(text()?)),
             keyspace::RUNTIME_CONFIG => AttachedKey::Record(RecordId::Config(text()?)),
             keyspace::VALUES => match namespaces.get(&key.scope()) {
-                Some(namespace) => AttachedKey::Value { namespace: namespace.clone(), key: text()? },
+                Some(namespace) => AttachedKey::Value { namespace: namespace.clone(), key: kv::key_text(&key) },
                 None => continue,
             },
             keyspace::LOCKS => lock::named(&key).ok_or_else(broken)?,
@@ -259,14 +263,14 @@ mod tests {
         };
         pairs.put(Write::always(vec![there(limits::LEASE_KEYS - 2)]));
         let view = pairs.view(1);
-        let (guards, add) = room(&view, 7, 2).unwrap().unwrap();
+        let (guards, add) = room(&view, 7, 2, limits::LEASE_KEYS).unwrap().unwrap();
         assert!(matches!(add, Operation::Add { delta: 2, min: 0, max: 400, .. }), "{add:?}");
         let Some(Compare::Value { relation: Relation::LessOrEqual, to, .. }) = guards.first() else {
             panic!("{guards:?}")
         };
         assert_eq!(to.as_ref(), number(limits::LEASE_KEYS - 2));
-        assert_eq!(room(&view, 7, 3).unwrap(), None);
-        assert_eq!(room(&view, 7, limits::LEASE_KEYS + 1).unwrap(), None);
-        assert_eq!(room(&view, 8, 1).unwrap(), None, "nothing is counted yet");
+        assert_eq!(room(&view, 7, 3, limits::LEASE_KEYS).unwrap(), None);
+        assert_eq!(room(&view, 7, limits::LEASE_KEYS + 1, limits::LEASE_KEYS).unwrap(), None);
+        assert_eq!(room(&view, 8, 1, limits::LEASE_KEYS).unwrap(), None, "nothing is counted yet");
     }
 }

@@ -192,7 +192,7 @@ impl Forming<'_> {
                     }
                     match others {
                         Some(cluster) => self.waiting.on(format_args!(
-                            "to be added to cluster {}, which exists already and does not know this node", hex(cluster)
+                            "cluster {}, which exists already and does not know this node, to add it", hex(cluster)
                         )),
                         None => self.waiting.on(format_args!("node {founder} to form the cluster; {}", silent.join("; "))),
                     }

@@ -73,6 +73,14 @@ impl Node {
         .await
     }
 
+    /// The id of the node at an address. Errors: `InvalidArgument`; `Refused` if none answers there.
+    pub async fn id_at(&self, peer_address: &str) -> Result<NodeId> {
+        let peer_address = address("peer_address", peer_address)?;
+        let how = "start the new node first, with `meshstore serve --node ID --peer ADDRESS ...`";
+        let silent = |why| Error::Refused(format!("no node waits at {peer_address} ({why}); {how}"));
+        Ok(self.ask_at(&peer_address).await.map_err(silent)?.0.node_id)
+    }
+
     /// Removes a member for good.
     pub async fn remove_member(&self, asked: Asked, id: NodeId) -> Result<()> {
         self.change(asked, move |node, asked| async move {

@@ -11,7 +11,8 @@
 //! feature needs only a majority, as any write. If that member comes back with an older program, it does not start.
 //!
 //! *Why a level is raised only when it is first needed*, not as soon as possible: a cluster that uses nothing new can go back
-//! to its old program.
+//! to its old program. The level that sessions would raise unasked waits for the operator, unless the cluster is new
+//! ([`Node::may_go_back`]).
 
 use std::{
     collections::BTreeMap,
@@ -23,6 +24,7 @@ use meshstore_api::{
     error::{Error, Fault, Result},
     model::{
         features::{self, brought},
+        keyspace,
         transaction::{Compare, Relation, ScopeField},
     },
     proto::v1::IdentifyResponse,
@@ -183,6 +185,17 @@ impl Node {
                 Err(Error::Unavailable { reason, leader: None })
             }
         }
+    }
+
+    /// Whether the cluster may have been upgraded from the first release, and has used nothing that keeps it from going back.
+    /// A cluster without data, and one that this process has formed, have nothing to go back to.
+    pub fn may_go_back(&self) -> bool {
+        let is_data =
+            |(keyspace, ..): &(u8, u64, u64)| !(keyspace::SECURITY..=keyspace::CLUSTER_BACKUPS).contains(keyspace);
+        let is_founder = self.shared.began_empty && self.shared.consensus.has_first_members();
+        !is_founder
+            && !self.has_reached(features::MOMENTS)
+            && self.shared.machine.with_state(|_, meta| crate::status::keyspaces(meta).iter().any(is_data))
     }
 
     /// Raises the level if every member has said that it knows it. For features that can wait.

@@ -1,5 +1,7 @@
 //! Lists the members, with what only the leader knows of them.
 
+use std::collections::BTreeMap;
+
 use meshstore_api::error::Result;
 use meshstore_raft::types::NodeId;
 
@@ -50,6 +52,17 @@ pub struct RemovedMember {
 }
 
 impl Node {
+    /// The URL of each member's console; `None` if it serves none. Members that are not in `known` are asked, and left out if
+    /// they do not answer. Any node can do this.
+    pub async fn consoles(&self, mut known: BTreeMap<NodeId, Option<String>>) -> BTreeMap<NodeId, Option<String>> {
+        let mut members = self.shared.consensus.members().all;
+        known.retain(|id, _| members.remove(id).is_some() || *id == self.id());
+        for (id, answer) in self.ask_members(&members).await {
+            known.extend(answer.ok().map(|answer| (id, Some(answer.console_url).filter(|url| !url.is_empty()))));
+        }
+        known
+    }
+
     /// The members. Errors: `Unavailable` if this node does not lead.
     pub async fn list_members(&self) -> Result<Listed> {
         self.check_leads()?;

@@ -167,7 +167,7 @@ impl Node {
         join_all(questions).await.into_iter().collect()
     }
 
-    async fn ask_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
+    pub(super) async fn ask_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
         let channel = self.shared.network.channel(id, member, Lane::Liveness).map_err(|error| error.to_string())?;
         let answer = tokio::time::timeout(QUESTION, identity::identify(channel)).await;
         let answer = answer.map_err(|_| "does not answer")??;

@@ -276,6 +276,9 @@ async fn replay(log: &Log, store: &Store, machine: &Machine) -> Result<(), Fault
 fn check_known(machine: &Machine, faults: &Faults) -> Result<(), Fault> {
     let revision = machine.progress().borrow().revision;
     let view = machine.store().view(revision).map_err(|error| Fault::new(error.to_string()))?;
-    let view = View::new(revision, Box::new(NodeView { view, faults: faults.clone(), until: None }));
+    let view = View::new(
+        revision,
+        Box::new(NodeView { view, faults: faults.clone(), node: std::sync::Weak::new(), until: None }),
+    );
     members::check_known_features(&view)
 }

@@ -11,9 +11,9 @@ use std::{
 };
 
 use meshstore_api::model::{
-    Record, ScopeId,
+    Record, Reference, ScopeId,
     keyspace::{
-        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, Keyspace, MESSAGES, NAMESPACES, NODE_STATE, ROUTING_TABLE,
+        ATTRIBUTES, COLLECTIONS, DOCUMENTS, GRANTS, Keyspace, LEASES, MESSAGES, NAMESPACES, NODE_STATE, ROUTING_TABLE,
         RUNTIME_CONFIG, STATE, TOPOLOGY_CHANGES, VALUES,
     },
 };
@@ -118,7 +118,9 @@ impl Group {
 /// Removes from a record what watchers are never shown. Returns the size of the rest.
 fn lighten(record: &mut Option<Record>) -> usize {
     let Some(record) = record else { return 0 };
-    (record.entries, record.references) = (Vec::new(), Vec::new());
+    let leases = record.references.iter().filter(|reference| reference.key.scope().keyspace == LEASES);
+    let leases = leases.map(|reference| Reference { key: reference.key.detached(), ..*reference }).collect();
+    (record.entries, record.references) = (Vec::new(), leases);
     record.value.len()
 }
 

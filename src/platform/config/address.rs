@@ -56,7 +56,7 @@ impl FromStr for Address {
 }
 
 /// Letters, digits, hyphens, dots; not all digits and dots, which would be a broken IP address.
-fn is_host_name(host: &str) -> bool {
+pub(super) fn is_host_name(host: &str) -> bool {
     let label = |label: &str| {
         !label.is_empty()
             && label.len() <= 63

@@ -13,8 +13,10 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::{
-    Address, Cluster, Engine, Invalid, Limits, Node, Raft, Storage, Tls,
+    Address, Cluster, Console, Engine, Invalid, Limits, Node, Raft, Storage, Tls,
     backup::{self, BackupTable},
+    console::{self, ConsoleTable},
+    cors::{self, CorsTable},
     tls::{self, AuthTable, TlsTable},
 };
 
@@ -22,6 +24,9 @@ use super::{
 pub(super) struct Checked {
     pub(super) cluster: Cluster,
     pub(super) tls: Option<Tls>,
+    pub(super) origins: Vec<String>,
+    pub(super) console: Console,
+    pub(super) audits_etcd: bool,
     pub(super) lines: AddressSpans,
 }
 
@@ -43,6 +48,10 @@ struct File {
     backup: Option<BackupTable>,
     tls: Option<TlsTable>,
     auth: Option<AuthTable>,
+    #[serde(default)]
+    cors: CorsTable,
+    #[serde(default)]
+    console: ConsoleTable,
     #[serde(default)]
     node: Vec<Spanned<NodeTable>>,
 }
@@ -90,6 +99,7 @@ struct AuditTable {
     reads: Option<Spanned<String>>,
     keep_days: Option<Spanned<u64>>,
     keep_mib: Option<Spanned<u64>>,
+    etcd: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -155,7 +165,10 @@ pub(super) fn read(text: &str, path: &Path) -> Result<Checked, Invalid> {
     let backup = file.backup.as_ref().map(|table| backup::read(&source, table)).transpose()?;
     let (nodes, lines) = nodes(&source, &file.node)?;
     let tls = tls::read(&source, file.tls.as_ref(), file.auth.as_ref(), nodes.len())?;
-    Ok(Checked { cluster: Cluster { name: name.clone(), storage, raft, limits, audit, backup, nodes }, tls, lines })
+    let origins = cors::read(&source, &file.cors)?;
+    let console = console::read(&source, &file.console)?;
+    let cluster = Cluster { name: name.clone(), storage, raft, limits, audit, backup, nodes };
+    Ok(Checked { cluster, tls, origins, console, audits_etcd: file.audit.etcd.unwrap_or(false), lines })
 }
 
 fn storage(source: &Source<'_>, table: &StorageTable) -> Result<Storage, Invalid> {

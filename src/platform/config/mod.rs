@@ -10,6 +10,8 @@
 
 mod address;
 mod backup;
+mod console;
+mod cors;
 mod file;
 mod tls;
 
@@ -22,6 +24,7 @@ use std::{
 
 pub use address::Address;
 pub use backup::Backup;
+pub use console::Console;
 use meshstore_api::model::{audit::Rules, text_file};
 pub use tls::Tls;
 
@@ -51,6 +54,12 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The files for TLS; `None`: the node knows nobody, and whoever reaches it may do everything.
     pub tls: Option<Tls>,
+    /// The origins of the web pages that may call this node, as browsers send them.
+    pub origins: Vec<String>,
+    /// Whether the audit trail records calls of etcd's API.
+    pub audits_etcd: bool,
+    /// What the console may do.
+    pub console: Console,
     /// What is logged, and how.
     pub log: Log,
 }
@@ -140,7 +149,7 @@ pub struct Node {
     pub client: Address,
     /// Where it listens for the other nodes.
     pub peer: Address,
-    /// Where it answers health checks and metrics.
+    /// Where it serves health checks, metrics and the console.
     pub http: Address,
     /// Where its data lies, if the file says so.
     pub data_dir: Option<PathBuf>,
@@ -242,6 +251,9 @@ impl Config {
             join,
             learner: flags.learner,
             moved: flags.moved,
+            origins: file.origins,
+            console: file.console,
+            audits_etcd: file.audits_etcd,
             retires: true,
             data_dir,
             tls,

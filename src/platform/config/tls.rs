@@ -26,6 +26,8 @@ pub struct Tls {
     pub tokens: Option<PathBuf>,
     /// Whether health and metrics are served over TLS, too.
     pub http: bool,
+    /// Whether clients may use TLS 1.2, as older ones of etcd must. Nodes among themselves never do.
+    pub allow_1_2: bool,
 }
 
 #[derive(Deserialize)]
@@ -35,6 +37,7 @@ pub(super) struct TlsTable {
     cert: Spanned<String>,
     key: Spanned<String>,
     http: Option<bool>,
+    allow_1_2: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -74,7 +77,7 @@ pub(super) fn read(
             return Err(source.invalid(&text.span(), rule));
         }
     }
-    Ok(Some(Tls { ca, cert, key, tokens, http: tls.http.unwrap_or(false) }))
+    Ok(Some(Tls { ca, cert, key, tokens, http: tls.http.unwrap_or(false), allow_1_2: tls.allow_1_2.unwrap_or(false) }))
 }
 
 impl Tls {
@@ -89,7 +92,7 @@ impl Tls {
             cert: named(self.cert),
             key: named(self.key),
             tokens: self.tokens.map(named),
-            http: self.http,
+            ..self
         }
     }
 }

@@ -1,23 +1,24 @@
 //! Certificates and keys: verifies them and creates the TLS configurations.
 //!
-//! Only TLS 1.3 is used, with the cipher suites of `ring`. Sessions are never resumed, because that would skip the verification
-//! of the certificate. Connections live long, so resumption would save nothing. The time comes from the node's clock.
+//! TLS 1.3 is used, and for clients 1.2 if that is allowed, with the cipher suites of `ring`. Sessions are never resumed, because
+//! that would skip the verification of the certificate. Connections live long, so resumption would save nothing. The time comes
+//! from the node's clock.
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use meshstore_api::model::Principal;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig,
-    SignatureScheme,
-    client::{Resumption, danger::HandshakeSignatureValid},
+    SignatureScheme, SupportedProtocolVersion,
+    client::{Resumption, danger::HandshakeSignatureValid, verify_server_name},
     crypto::{CryptoProvider, ring},
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::{
-        NoServerSessionStorage, WebPkiClientVerifier,
+        NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
     time_provider::TimeProvider,
-    version::TLS13,
+    version::{TLS12, TLS13},
 };
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 
@@ -51,11 +52,13 @@ pub(super) struct Credentials {
     pub(super) dial: Arc<ClientConfig>,
     /// When this node's certificate expires, in milliseconds since 1970.
     pub(super) until_ms: u64,
+    /// This node's certificate, and those of intermediate authorities.
+    chain: Vec<CertificateDer<'static>>,
 }
 
 impl Credentials {
     /// Checks that the files belong together, and to this node. Errors: what is wrong.
-    pub(super) fn new(pem: &Pem, node: u64, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub(super) fn new(pem: &Pem, node: u64, clock: &Arc<dyn Clock>, allow_1_2: bool) -> Result<Self, String> {
         let roots = roots(&pem.ca)?;
         let chain: Vec<CertificateDer<'static>> = certificates(&pem.cert)?;
         let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes())
@@ -70,21 +73,30 @@ impl Credentials {
         };
         let must = verifier(false)?;
         let until_ms = check_own(&chain, must.as_ref(), node, clock.wall_ms())?;
-        let server = |verifier: Option<Arc<dyn ClientCertVerifier>>, alpn: &[u8]| {
-            server(verifier, &chain, &key, &provider, &time, alpn).map_err(|error| unusable(&error))
+        let server = |verifier: Option<Arc<dyn ClientCertVerifier>>,
+                      alpn: &[&[u8]],
+                      versions: &[&'static SupportedProtocolVersion]| {
+            server(verifier, &chain, &key, &provider, &time, alpn, versions).map_err(|error| unusable(&error))
         };
-        let clients = server(Some(Arc::new(Hears(verifier(true)?))), b"h2")?;
-        let peers = server(Some(Arc::clone(&must)), b"h2")?;
-        let http = server(None, b"http/1.1")?;
+        let for_clients = if allow_1_2 { vec![&TLS13, &TLS12] } else { vec![&TLS13] };
+        let clients = server(Some(Arc::new(Hears(verifier(true)?))), &[b"h2", b"http/1.1"], &for_clients)?;
+        let peers = server(Some(Arc::clone(&must)), &[b"h2"], &[&TLS13])?;
+        let http = server(None, &[b"http/1.1"], &[&TLS13])?;
         let mut dial = ClientConfig::builder_with_details(provider, time)
             .with_protocol_versions(&[&TLS13])
             .map_err(|error| unusable(&error))?
             .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
+            .with_client_auth_cert(chain.clone(), key)
             .map_err(|error| unusable(&error))?;
         dial.alpn_protocols = vec![b"h2".to_vec()];
         dial.resumption = Resumption::disabled();
-        Ok(Self { clients, verifier: must, peers, http, dial: Arc::new(dial), until_ms })
+        Ok(Self { clients, verifier: must, peers, http, dial: Arc::new(dial), until_ms, chain })
+    }
+
+    /// Whether those who connect to this host accept the node's certificate.
+    pub(super) fn is_valid_for(&self, host: &str) -> bool {
+        let own = self.chain.first().and_then(|own| ParsedCertificate::try_from(own).ok());
+        own.zip(ServerName::try_from(host).ok()).is_some_and(|(own, name)| verify_server_name(&own, &name).is_ok())
     }
 
     /// What a client has proven with this certificate chain.
@@ -215,16 +227,17 @@ fn server(
     key: &PrivateKeyDer<'static>,
     provider: &Arc<CryptoProvider>,
     time: &Arc<Time>,
-    alpn: &[u8],
+    alpn: &[&[u8]],
+    versions: &[&'static SupportedProtocolVersion],
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
     let builder = ServerConfig::builder_with_details(Arc::clone(provider), Arc::clone(time) as _)
-        .with_protocol_versions(&[&TLS13])?;
+        .with_protocol_versions(versions)?;
     let builder = match verifier {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),
     };
     let mut server = builder.with_single_cert(chain.to_vec(), key.clone_key())?;
-    server.alpn_protocols = vec![alpn.to_vec()];
+    server.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
     Ok(Arc::new(server))

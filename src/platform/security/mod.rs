@@ -170,6 +170,16 @@ impl Security {
         }
     }
 
+    /// When this node's certificate expires, in milliseconds since 1970.
+    pub fn expires_at_ms(&self) -> u64 {
+        self.credentials().until_ms
+    }
+
+    /// Whether this node's certificate is valid for a host name or IP address.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        self.credentials().is_valid_for(host)
+    }
+
     /// Reads the files again, and replaces what has changed and is valid.
     pub fn reload(&self) -> Vec<Reloaded> {
         let (new, mut done) = (Seen::read(&self.files), Vec::new());
@@ -234,7 +244,7 @@ impl Security {
     }
 
     fn warn_of_the_end(&self) {
-        let until_ms = self.credentials().until_ms;
+        let until_ms = self.expires_at_ms();
         if until_ms.saturating_sub(self.clock.wall_ms()) < WARN_MS {
             let cert = self.files.cert.display();
             tracing::warn!("{cert} expires on {}: renew it, or all connections will fail then", tokens::date(until_ms));
@@ -278,7 +288,7 @@ fn credentials(
     clock: &Arc<dyn Clock>,
 ) -> std::result::Result<Credentials, String> {
     let pem = seen.pem.as_ref().map_err(Clone::clone)?;
-    Credentials::new(pem, node, clock).map_err(|rule| {
+    Credentials::new(pem, node, clock, files.allow_1_2).map_err(|rule| {
         let Tls { ca, cert, key, .. } = files;
         format!("{rule} (ca {}, cert {}, key {})", ca.display(), cert.display(), key.display())
     })

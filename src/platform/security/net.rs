@@ -69,6 +69,10 @@ pub(super) struct TlsNet {
 }
 
 impl Net for TlsNet {
+    fn certificate_expires_at_ms(&self) -> Option<u64> {
+        Some(self.security.expires_at_ms())
+    }
+
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let inner = self.inner.listen(address).await?;

@@ -89,6 +89,7 @@ impl Place {
             key: self.path(&format!("{name}.key")),
             tokens: Some(self.path("tokens.toml")),
             http: false,
+            allow_1_2: false,
         }
     }
 

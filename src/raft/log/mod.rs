@@ -40,6 +40,7 @@ use meshstore_platform::{
     Environment, Signal, Worker,
     metrics::{Histogram, UnderWay},
     sabotage::{self, Sabotage},
+    timeline::Timeline,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -97,6 +98,8 @@ struct Shared {
     statistics: Counters,
     /// How long syncs take.
     syncs: Histogram,
+    /// When entries were written and synced.
+    timeline: Timeline,
     /// Since when the writer has been busy, if it is.
     busy: UnderWay,
 }
@@ -141,6 +144,7 @@ impl Log {
             floor: watch::Sender::new(()),
             statistics: Counters::default(),
             syncs: Histogram::default(),
+            timeline: Timeline::default(),
             busy: UnderWay::default(),
         });
         let writer = writer::Writer {
@@ -356,6 +360,11 @@ impl Log {
     /// How long each sync of a batch took.
     pub fn syncs(&self) -> &Histogram {
         &self.0.syncs
+    }
+
+    /// When the newest entries were written and synced.
+    pub fn timeline(&self) -> &Timeline {
+        &self.0.timeline
     }
 
     /// Since when the writer has been busy with one step (writing, syncing, making a segment), on the monotonic clock; `None`

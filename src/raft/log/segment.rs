@@ -17,7 +17,6 @@ use super::format::{SPARE, SegmentHeader, segment_name};
 
 /// Zeros are written in pieces of this size, in bytes.
 const PIECE: u64 = 256 << 10;
-static ZEROS: [u8; PIECE as usize] = [0; PIECE as usize];
 
 /// The next segment while it is prepared: zeros up to `filled`, durable, under a name that recovery removes.
 pub(super) struct Spare {
@@ -102,9 +101,10 @@ impl Spare {
 
 /// Writes zeros from one offset up to another.
 pub(super) fn write_zeros(file: &dyn File, mut from: u64, to: u64) -> std::io::Result<()> {
+    let zeros = vec![0; usize::try_from(to.saturating_sub(from).min(PIECE)).unwrap_or(0)];
     while from < to {
         let piece = usize::try_from((to - from).min(PIECE)).unwrap_or(0);
-        file.write_all_at(ZEROS.get(..piece).unwrap_or_default(), from)?;
+        file.write_all_at(zeros.get(..piece).unwrap_or_default(), from)?;
         from += piece as u64;
     }
     Ok(())

@@ -62,6 +62,17 @@ const COMMIT_CHECKS: usize = 100;
 /// Snapshots that may be sent at once to peers that ask.
 const FETCHES: usize = 2;
 
+/// Where a node listens.
+#[derive(Default)]
+pub struct Addresses {
+    /// For other nodes, as `host:port`.
+    pub peer: String,
+    /// For clients, as `host:port`.
+    pub client: String,
+    /// `None` if it serves no console.
+    pub console_url: Option<String>,
+}
+
 /// What the service needs of Raft. Implemented for openraft ([`Group`]), for a node without a cluster ([`Unformed`]), and by
 /// tests.
 pub trait Consensus: Send + Sync + 'static {
@@ -239,8 +250,8 @@ pub struct PeerParts<C> {
     pub admission: Arc<dyn Admission>,
     /// Proposes transactions for other nodes.
     pub scribe: Arc<dyn Scribe>,
-    /// The configured addresses, for peers and for clients.
-    pub addresses: (String, String),
+    /// The configured addresses.
+    pub addresses: Addresses,
     /// Becomes true when the listener is closed: then streams end.
     pub closed: watch::Receiver<bool>,
 }
@@ -272,8 +283,9 @@ impl<C: Consensus> Peer for PeerService<C> {
             empty: standing.is_empty(),
             members: directories(standing.members()),
             removed: directories(standing.removed()),
-            peer_address: addresses.0.clone(),
-            client_address: addresses.1.clone(),
+            peer_address: addresses.peer.clone(),
+            client_address: addresses.client.clone(),
+            console_url: addresses.console_url.clone().unwrap_or_default(),
             version: env!("CARGO_PKG_VERSION").into(),
             feature_level: standing.feature_level(),
             process: identity.process(),

@@ -321,7 +321,7 @@ impl FakeNode {
             snapshots: Arc::new(NoSnapshots),
             admission: standing.clone(),
             scribe: standing.clone(),
-            addresses: (address.clone(), String::new()),
+            addresses: super::Addresses { peer: address.clone(), ..Default::default() },
             closed: raft.closed.subscribe(),
         };
         let service = PeerService::new(&Environment::real(), parts).into_server();

@@ -7,14 +7,19 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
+use futures_util::TryStreamExt as _;
 use meshstore_api::{
     Error, Result,
     error::Fault,
     model::{Outcome, ReadMode, features},
+    proto::v1::RunningBackup,
 };
 use meshstore_domain::{
     Write,
@@ -49,18 +54,44 @@ const TRIAL_ROOM: u64 = 3;
 /// What is known of the backups that were made. Before every member can read these records, the state has none; then the
 /// leader remembers here why the first backup waits.
 #[derive(Clone, Default)]
-pub struct Backups(Arc<Mutex<Option<Ledger>>>);
+pub struct Backups {
+    waiting: Arc<Mutex<Option<Ledger>>>,
+    /// Weak, so that it ends with the backup, however that ends.
+    running: Arc<Mutex<Weak<Progress>>>,
+}
+
+/// How far a backup has come.
+struct Progress {
+    every_ms: u64,
+    at_ms: u64,
+    bytes: AtomicU64,
+    about_bytes: u64,
+}
 
 impl Backups {
     /// The ledger in the newest state here; `None` if no backups are to be made, or it cannot be read now.
     pub fn ledger(&self, node: &Node) -> Option<Ledger> {
         let written = Ledger::read(&node.view_at_hand().ok()?).ok()?;
-        written.or_else(|| self.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        let waiting = || self.waiting.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let first =
+            |first: Arc<Progress>| Ledger { every_ms: first.every_ms, since_ms: first.at_ms, ..Ledger::default() };
+        written.or_else(waiting).or_else(|| self.progress().map(first))
+    }
+
+    /// The backup that this node is making now.
+    pub fn running(&self) -> Option<RunningBackup> {
+        let progress = self.progress()?;
+        let Progress { at_ms, ref bytes, about_bytes, .. } = *progress;
+        Some(RunningBackup { at_ms, bytes: bytes.load(Relaxed), about_bytes })
+    }
+
+    fn progress(&self) -> Option<Arc<Progress>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner).upgrade()
     }
 
     /// Notes what keeps the first backup from being made. Returns whether that is new.
     fn waits(&self, since: Ledger, failed: Failed) -> bool {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let before = known.take();
         let is_new =
             before.as_ref().and_then(|ledger| ledger.failed.as_ref()).is_none_or(|last| last.why != failed.why);
@@ -69,7 +100,7 @@ impl Backups {
     }
 
     fn goes_on(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
 
@@ -186,7 +217,17 @@ impl Schedule {
         let unavailable = |error: Error| Fault::new(error.to_string());
         let outgoing = node.backup(ReadMode::Linearizable, Instant::now() + PROPOSAL).await.map_err(unavailable)?;
         let outgoing = outgoing.await.map_err(unavailable)?;
-        let (name, description) = make(&place, &self.recipients, (at_ms, outgoing.bytes), outgoing.pieces).await?;
+        let progress = Arc::new(Progress {
+            every_ms: self.every_ms(),
+            at_ms,
+            bytes: AtomicU64::new(0),
+            about_bytes: outgoing.bytes,
+        });
+        *self.known.running.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&progress);
+        let pieces = outgoing.pieces.inspect_ok(move |piece| {
+            progress.bytes.fetch_add(piece.len() as u64, Relaxed);
+        });
+        let (name, description) = make(&place, &self.recipients, (at_ms, outgoing.bytes), pieces).await?;
         Ok((place, name, description))
     }
 

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use meshstore_api::{
     Result,
     error::{Error, Fault},
-    model::query::Explanation,
+    model::{ScopeId, query::Explanation},
 };
-use meshstore_core::{View, view::Source};
+use meshstore_core::{View, cache::ScopeCache, view::Source};
 use meshstore_platform::executor::{Executor, run_blocking};
 use tokio::time::{Instant, timeout_at};
 
@@ -114,5 +114,9 @@ impl Source for Allowance {
 
     fn searched(&self, collection: &str, how: &Explanation) {
         self.view.searched(collection, how);
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.view.cache(scope)
     }
 }

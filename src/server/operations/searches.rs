@@ -21,8 +21,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use meshstore_api::{Error, Result, error::Fault, limits, model::query::Explanation};
-use meshstore_core::{View, view::Source};
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{ScopeId, query::Explanation},
+};
+use meshstore_core::{View, cache::ScopeCache, view::Source};
 use tokio::time::Instant;
 
 use super::{
@@ -191,6 +196,10 @@ impl Source for Sliced {
 
     fn searched(&self, collection: &str, how: &Explanation) {
         self.view.searched(collection, how);
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.view.cache(scope)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Most of them send the whole list as the name of the server that they call (`:authority`). It is not a valid name, and the
 //! HTTP/2 library refuses such a call before any of our code sees it. So the incoming bytes are changed: after a comma in that
 //! field, each colon and bracket becomes a dot, which keeps the length. Nothing here uses the name. A connection whose first call
-//! names a single server is not examined any further.
+//! names a single server is not examined any further, nor is one that does not speak HTTP/2.
 
 use std::{
     io,
@@ -14,8 +14,8 @@ use std::{
 use meshstore_platform::net::Io;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Length of the preface that begins an HTTP/2 connection.
-const PREFACE: usize = 24;
+/// What an HTTP/2 connection begins with.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 0x4;
@@ -33,7 +33,7 @@ pub fn understood(connection: Io) -> Io {
 
 struct Understood {
     connection: Io,
-    /// `None` once the client has named a single server.
+    /// `None` once it is known that nothing has to be changed.
     frames: Option<Frames>,
 }
 
@@ -44,7 +44,7 @@ impl AsyncRead for Understood {
         if let Some(frames) = &mut self.frames {
             let new = buffer.filled_mut().get_mut(before..).unwrap_or_default();
             new.iter_mut().for_each(|byte| frames.pass(byte));
-            if frames.names_one {
+            if frames.is_fine {
                 self.frames = None;
             }
         }
@@ -82,12 +82,14 @@ impl AsyncWrite for Understood {
 struct Frames {
     at: Place,
     fields: Fields,
-    /// Whether a call has named a list, and whether the first call has named a single server.
+    /// Whether a call has named a list, and whether nothing has to be changed on this connection.
     lists: bool,
-    names_one: bool,
+    is_fine: bool,
 }
 
 enum Place {
+    /// The rest of the preface.
+    Preface(&'static [u8]),
     /// Bytes to skip.
     Skip(usize),
     /// The header of a frame, as far as it was read.
@@ -99,13 +101,15 @@ enum Place {
 
 impl Default for Frames {
     fn default() -> Self {
-        Self { at: Place::Skip(PREFACE), fields: Fields::default(), lists: false, names_one: false }
+        Self { at: Place::Preface(PREFACE), fields: Fields::default(), lists: false, is_fine: false }
     }
 }
 
 impl Frames {
     fn pass(&mut self, byte: &mut u8) {
         match &mut self.at {
+            _ if self.is_fine => {}
+            Place::Preface(rest) => self.is_fine = rest.split_off_first() != Some(byte),
             Place::Skip(left) => *left -= 1,
             Place::Head(head) => {
                 head.push(*byte);
@@ -144,12 +148,12 @@ impl Frames {
     /// Goes to the next part if the current one is at its end.
     fn step(&mut self) {
         match self.at {
-            Place::Skip(0) => self.at = Place::Head(Vec::with_capacity(9)),
+            Place::Preface([]) | Place::Skip(0) => self.at = Place::Head(Vec::with_capacity(9)),
             Place::Fields { left, last, .. } if left <= self.fields.padding => {
                 self.fields.padding = 0;
                 if last {
                     self.lists |= std::mem::take(&mut self.fields).lists;
-                    self.names_one = !self.lists;
+                    self.is_fine = !self.lists;
                 }
                 self.at = if left == 0 { Place::Head(Vec::with_capacity(9)) } else { Place::Skip(left) };
             }
@@ -278,17 +282,17 @@ mod tests {
     fn passed(bytes: &[u8]) -> (Vec<u8>, bool) {
         let (mut frames, mut bytes) = (Frames::default(), bytes.to_vec());
         bytes.iter_mut().for_each(|byte| frames.pass(byte));
-        (bytes, frames.names_one)
+        (bytes, frames.is_fine)
     }
 
     #[test]
     fn a_list_becomes_a_name_and_nothing_else_changes() {
-        let call = |authority: &str, kind: u8| {
+        let call = |authority: &str| {
             let padded = [[3, 0, 0, 0, 0, 9].as_slice(), &fields(authority), b"a:b"].concat();
             let call = frame(HEADERS, END_HEADERS | PADDED | PRIORITY, &padded);
             let data = frame(0, 1, b"\x41\x03a,:");
             let settings = frame(4, 0, &[0; 6]);
-            [[kind; PREFACE].as_slice(), &settings, &call, &data, &call].concat()
+            [PREFACE, &settings, &call, &data, &call].concat()
         };
         for (list, name) in [
             ("127.0.0.1:7401,127.0.0.1:7402", "127.0.0.1:7401,127.0.0.1.7402"),
@@ -296,16 +300,16 @@ mod tests {
         ] {
             assert_eq!(name.parse::<http::uri::Authority>().unwrap().as_str(), name);
             assert!(list.parse::<http::uri::Authority>().is_err());
-            assert_eq!(passed(&call(list, 0)), (call(name, 0), false));
+            assert_eq!(passed(&call(list)), (call(name), false));
         }
-        let one = call("127.0.0.1:7401", 0);
+        let one = call("127.0.0.1:7401");
         assert_eq!(passed(&one), (one, true));
     }
 
     #[test]
     fn the_name_may_be_one_of_the_table() {
         let call = |authority: &str| {
-            [vec![0; PREFACE], frame(HEADERS, END_HEADERS, &[vec![0x83, 0x41], text(authority)].concat())].concat()
+            [PREFACE.to_vec(), frame(HEADERS, END_HEADERS, &[vec![0x83, 0x41], text(authority)].concat())].concat()
         };
         assert_eq!(passed(&call("a:1,b:2")), (call("a:1,b.2"), false));
         assert_eq!(passed(&call("a:1")), (call("a:1"), true));
@@ -316,9 +320,16 @@ mod tests {
         let (list, name) = (fields("a:1,b:2"), fields("a:1,b.2"));
         let split = |fields: &[u8]| {
             let (first, rest) = fields.split_at(20);
-            [vec![0; PREFACE], frame(HEADERS, 0, first), frame(CONTINUATION, END_HEADERS, rest)].concat()
+            [PREFACE.to_vec(), frame(HEADERS, 0, first), frame(CONTINUATION, END_HEADERS, rest)].concat()
         };
         assert_eq!(passed(&split(&list)), (split(&name), false));
+    }
+
+    #[test]
+    fn http_1_stays_as_it_is() {
+        let request =
+            [b"POST /meshstore.v1.Mesh/".as_slice(), &frame(HEADERS, END_HEADERS, &fields("a:1,b:2"))].concat();
+        assert_eq!(passed(&request), (request, true));
     }
 
     #[test]
@@ -329,7 +340,7 @@ mod tests {
                 seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
                 (seed >> 24) as u8
             });
-            let bytes = [vec![0; PREFACE], frame(HEADERS, END_HEADERS, &bytes.collect::<Vec<u8>>())].concat();
+            let bytes = [PREFACE.to_vec(), frame(HEADERS, END_HEADERS, &bytes.collect::<Vec<u8>>())].concat();
             assert_eq!(passed(&bytes).0.len(), bytes.len());
         }
     }

@@ -18,6 +18,7 @@ use http::{HeaderValue, Request, Response};
 use meshstore_platform::{
     Clock,
     metrics::{Histogram, Text},
+    security::Access,
 };
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -50,12 +51,16 @@ impl About {
 pub struct Calls {
     of: BTreeMap<&'static str, Counters>,
     other: Counters,
+    reads: Histogram,
+    writes: Histogram,
     slow: Duration,
     pressure: Arc<Pressure>,
 }
 
 #[derive(Default)]
 struct Counters {
+    /// Whether the call writes; `None` if it neither reads nor writes data, or waits for an event.
+    writes: Option<bool>,
     times: Histogram,
     codes: [AtomicU64; CODES],
 }
@@ -63,8 +68,12 @@ struct Counters {
 impl Calls {
     /// Starts with empty metrics. Calls that take `slow` or longer are logged.
     pub fn new(slow: Duration, pressure: Pressure) -> Self {
-        let of = methods::of_clients().map(|method| (method.path, Counters::default())).collect();
-        Self { of, other: Counters::default(), slow, pressure: Arc::new(pressure) }
+        let writes =
+            |method: &methods::Method| (method.access != Access::Known && !method.waits).then_some(method.is_leaders);
+        let of =
+            counted().map(|method| (method.path, Counters { writes: writes(method), ..Counters::default() })).collect();
+        let (reads, writes) = Default::default();
+        Self { of, other: Counters::default(), reads, writes, slow, pressure: Arc::new(pressure) }
     }
 
     /// The calls under way.
@@ -78,6 +87,9 @@ impl Calls {
             counter.fetch_add(1, Relaxed);
         }
         counters.times.note(took);
+        if let Some(writes) = counters.writes.filter(|_| code != Code::Unavailable) {
+            (if writes { &self.writes } else { &self.reads }).note(took);
+        }
         if took >= self.slow && !methods::method(path).is_some_and(|method| method.waits) {
             let query = about.and_then(|about| about.0.get()).map(String::as_str);
             tracing::warn!(path, ?code, ms = took.as_millis(), trace = trace::id(name), query, "a slow call");
@@ -109,12 +121,23 @@ impl Calls {
         for (method, counters) in of().filter(|(_, counters)| counters.times.count() > 0) {
             text.histogram("call_seconds", &format!("method=\"{method}\""), &counters.times);
         }
+        text.head(
+            "access_seconds",
+            "histogram",
+            "How long reads and writes of clients took, if the cluster was available.",
+        );
+        text.histogram("access_seconds", "access=\"read\"", &self.reads);
+        text.histogram("access_seconds", "access=\"write\"", &self.writes);
     }
+}
+
+fn counted() -> impl Iterator<Item = &'static methods::Method> {
+    methods::of_clients().chain(super::etcd::METHODS)
 }
 
 /// For example `Mesh/PutState` for `/meshstore.v1.Mesh/PutState`.
 fn method(path: &'static str) -> &'static str {
-    path.trim_start_matches("/meshstore.v1.")
+    path.trim_start_matches("/meshstore.v1.").trim_start_matches('/')
 }
 
 /// The layer that measures calls.

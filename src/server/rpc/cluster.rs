@@ -31,12 +31,13 @@ use crate::{
 pub(super) struct Cluster {
     node: Arc<Node>,
     backups: Backups,
+    console_url: Option<String>,
 }
 
 impl Cluster {
     /// `backups` has the results of the cluster's scheduled backups.
-    pub(super) fn new(node: Arc<Node>, backups: Backups) -> Self {
-        Self { node, backups }
+    pub(super) fn new(node: Arc<Node>, backups: Backups, console_url: Option<String>) -> Self {
+        Self { node, backups, console_url }
     }
 
     /// The answer to a change of the membership.
@@ -68,8 +69,24 @@ fn given(node_id: u64) -> Answer<u64> {
 impl handlers::Cluster for Cluster {
     async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let mut status = status_message(apart(|| self.node.status(request.into_inner().with_hash)));
-        status.backups = self.backups.ledger(&self.node).map(|ledger| backups::told(ledger, self.node.wall_ms()));
+        let told = |ledger| backups::told(ledger, self.backups.running(), self.node.wall_ms());
+        status.backups = self.backups.ledger(&self.node).map(told);
+        status.console_url = self.console_url.clone().unwrap_or_default();
         Ok(Response::new(status))
+    }
+
+    async fn examine(self: Arc<Self>, request: Request<v1::ExamineRequest>) -> handlers::Answer<v1::ExamineResponse> {
+        Call::open(request).await?;
+        Ok(Response::new(self.node.examine().await))
+    }
+
+    async fn finish_upgrade(
+        self: Arc<Self>,
+        request: Request<v1::FinishUpgradeRequest>,
+    ) -> handlers::Answer<MemberResponse> {
+        let (call, v1::FinishUpgradeRequest {}) = Call::open(request).await?;
+        self.node.require(features::LEVEL, call.deadline).await?;
+        Ok(self.changed())
     }
 
     async fn list_members(
@@ -213,6 +230,7 @@ pub fn status_message(status: node::Status) -> StatusResponse {
         known_feature_level: features::LEVEL,
         keyspaces: status.keyspaces.into_iter().map(keyspace_status).collect(),
         backups: None,
+        console_url: String::new(),
         without_quorum: status.without_quorum,
         verifying_percent: status.verifying_percent.map(u32::from),
     }

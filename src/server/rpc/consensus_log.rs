@@ -3,7 +3,7 @@
 //! `AppendToRaft` takes no term and index, because they are known only when Raft appends the entry, which may hold other
 //! proposals, too. The answer says where the entry is.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error,
@@ -19,12 +19,16 @@ use meshstore_domain::{
     page_limit,
 };
 use meshstore_node::Node;
+use tokio::time::Instant;
 use tonic::{Request, Response};
 
 use super::{
     Call, check_fence,
     handlers::{self, Answer},
 };
+
+/// How long a read of the Raft log waits for entries that were acknowledged, and have not arrived here.
+const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// The `ConsensusLog` service.
 pub(super) struct ConsensusLog {
@@ -62,6 +66,14 @@ impl handlers::ConsensusLog for ConsensusLog {
             Err(Error::NotFound { .. }) => {
                 self.node.read(ReadMode::Linearizable, None, call.deadline).await?;
                 self.node.read_log(indexes, limit).await?
+            }
+            // So may the end of a range. A node without a quorum still shows what it has.
+            Ok(part) if part.committed_index < indexes.end() => {
+                let patience = (call.deadline.saturating_duration_since(Instant::now()) / 2).min(CATCH_UP);
+                match self.node.read(ReadMode::Linearizable, None, Instant::now() + patience).await {
+                    Ok(_) => self.node.read_log(indexes, limit).await?,
+                    Err(_) => part,
+                }
             }
             part => part?,
         };

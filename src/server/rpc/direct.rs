@@ -27,6 +27,10 @@ pub(super) struct Asked(pub(super) Bytes);
 #[derive(Clone)]
 pub(super) struct Answered(pub(super) Bytes);
 
+/// Lifts the limit on the answer of a direct call, which then does not share a message with others. An extension of the request.
+#[derive(Clone)]
+pub(super) struct Alone;
+
 type Answer = Result<http::Response<Body>, Infallible>;
 
 /// The handlers. Multiplexed calls are made directly where possible.
@@ -43,8 +47,10 @@ impl Direct {
     }
 }
 
-fn encoded(answer: &dyn Reply) -> Result<http::Response<Body>, Status> {
-    check_size("answer", answer.bytes())?;
+fn encoded(answer: &dyn Reply, alone: Option<Alone>) -> Result<http::Response<Body>, Status> {
+    if alone.is_none() {
+        check_size("answer", answer.bytes())?;
+    }
     let mut response = http::Response::new(Body::empty());
     response.extensions_mut().insert(Answered(answer.to_bytes()));
     Ok(response)
@@ -75,11 +81,12 @@ impl Service<http::Request<Body>> for Direct {
             if let Err(status) = check_size("request", message.len()) {
                 return Either::Left(ready(Ok(status.into_http())).boxed());
             }
-            let (parts, _) = request.into_parts();
+            let (mut parts, _) = request.into_parts();
+            let alone = parts.extensions.remove();
             let (path, metadata) = (parts.uri, MetadataMap::from_headers(parts.headers));
             let answer = self.handlers.call(path.path(), Request::from_parts(metadata, parts.extensions, message));
             let answer = answer.map(|answer| {
-                let answer = answer.and_then(|answer| encoded(answer.into_inner().as_ref()));
+                let answer = answer.and_then(|answer| encoded(answer.into_inner().as_ref(), alone));
                 Ok(answer.unwrap_or_else(Status::into_http))
             });
             return Either::Left(answer.boxed());

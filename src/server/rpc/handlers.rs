@@ -25,7 +25,7 @@ use tonic::{
     Request, Response, Status, Streaming,
     body::Body,
     codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    server::{ClientStreamingService, Grpc, ServerStreamingService, UnaryService},
+    server::{ClientStreamingService, Grpc, ServerStreamingService, StreamingService, UnaryService},
     service::Routes,
 };
 use tonic_prost::ProstCodec;
@@ -85,7 +85,7 @@ impl Handlers {
         }
     }
 
-    fn unary<S, Q, A, F>(&mut self, path: &'static str, service: &Arc<S>, call: fn(Arc<S>, Request<Q>) -> F)
+    pub(super) fn unary<S, Q, A, F>(&mut self, path: &'static str, service: &Arc<S>, call: fn(Arc<S>, Request<Q>) -> F)
     where
         S: Send + Sync + 'static,
         Q: Message + Default + 'static,
@@ -132,6 +132,27 @@ impl Handlers {
         let stream = move |request| {
             let called = Called(Arc::clone(&service), call);
             async move { opened(grpc(ProstCodec::<A, Q>::default()).server_streaming(called, request).await) }.boxed()
+        };
+        self.enter(path, Handler::Stream(Box::new(stream)));
+    }
+
+    /// Enters a call that streams both ways. Its handler limits the size of its answers.
+    pub(super) fn exchange<S, Q, A, F>(
+        &mut self,
+        path: &'static str,
+        service: &Arc<S>,
+        call: fn(Arc<S>, Request<Streaming<Q>>) -> F,
+    ) where
+        S: Send + Sync + 'static,
+        Q: Message + Default + 'static,
+        A: Message + Default + 'static,
+        F: Future<Output = Answer<BoxStream<'static, Result<A, Status>>>> + Send + 'static,
+    {
+        let service = Arc::clone(service);
+        let stream = move |request| {
+            let called = Called(Arc::clone(&service), call);
+            let mut grpc = grpc(ProstCodec::<A, Q>::default()).max_encoding_message_size(usize::MAX);
+            async move { grpc.streaming(called, request).await }.boxed()
         };
         self.enter(path, Handler::Stream(Box::new(stream)));
     }
@@ -223,6 +244,19 @@ where
     type Future = F;
 
     fn call(&mut self, request: Request<Q>) -> F {
+        self.1(Arc::clone(&self.0), request)
+    }
+}
+
+impl<S, Q, A, F> StreamingService<Q> for Called<S, fn(Arc<S>, Request<Streaming<Q>>) -> F>
+where
+    F: Future<Output = Answer<BoxStream<'static, Result<A, Status>>>>,
+{
+    type Response = A;
+    type ResponseStream = BoxStream<'static, Result<A, Status>>;
+    type Future = F;
+
+    fn call(&mut self, request: Request<Streaming<Q>>) -> F {
         self.1(Arc::clone(&self.0), request)
     }
 }

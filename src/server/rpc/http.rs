@@ -1,4 +1,4 @@
-//! Health and metrics over HTTP, for monitoring: `/livez`, `/readyz`, `/metrics`.
+//! The HTTP listener: `/livez`, `/readyz` and `/metrics` for monitoring. All other paths belong to the [console](crate::console).
 //!
 //! `/livez` says that the process serves; `/readyz` whether calls will be answered, and if not, why; `/metrics` uses Prometheus'
 //! text format. All of them are in plain text unless configured otherwise: they expose no data, and monitoring seldom has
@@ -9,17 +9,26 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use axum::{Router, extract::State, http::StatusCode, routing::get};
+use axum::{
+    Router,
+    extract::{ConnectInfo, Request, State, connect_info::Connected},
+    http::{StatusCode, header::ORIGIN},
+    middleware::{Next, from_fn_with_state},
+    response::{IntoResponse as _, Response},
+    routing::get,
+    serve::IncomingStream,
+};
 use meshstore_api::error::Fault;
-use meshstore_node::Node;
+use meshstore_node::{Node, Vitals};
 use meshstore_platform::{
     Environment,
-    net::{Io, Listener, next_connection},
+    net::{Connection, Io, Listener, next_connection},
 };
 use tokio::sync::{Semaphore, watch};
 
 use crate::{
     backup::Backups,
+    console::Console,
     rpc::{call_metrics::Calls, metrics},
 };
 
@@ -39,8 +48,13 @@ pub struct Shown {
 #[derive(Clone)]
 enum Phase {
     Starting,
-    /// With permits for requests for metrics.
-    Serving(Node, Shown, Arc<Semaphore>),
+    Serving {
+        node: Node,
+        shown: Shown,
+        /// Permits for requests for metrics.
+        looks: Arc<Semaphore>,
+        console: Arc<Console>,
+    },
     Stopping,
 }
 
@@ -49,27 +63,68 @@ pub struct Http {
     phase: watch::Sender<Phase>,
 }
 
+/// Tells whether the node of an HTTP listener is ready.
+pub(crate) struct Readiness(watch::Receiver<Phase>);
+
+impl Readiness {
+    /// Whether calls will be answered. Errors: why not.
+    pub(crate) fn check(&self) -> Result<Vitals, String> {
+        let phase = self.0.borrow().clone();
+        match phase {
+            Phase::Starting => Err("starting: recovering the log, or waiting for the other nodes".into()),
+            Phase::Stopping => Err("stopping".into()),
+            Phase::Serving { node, .. } => node.check_ready(),
+        }
+    }
+
+    /// The node, while it serves.
+    pub(crate) fn node(&self) -> Option<Node> {
+        match &*self.0.borrow() {
+            Phase::Serving { node, .. } => Some(node.clone()),
+            Phase::Starting | Phase::Stopping => None,
+        }
+    }
+}
+
 impl Http {
+    /// A listener that does not listen yet.
+    pub(crate) fn new() -> Self {
+        Self { phase: watch::Sender::new(Phase::Starting) }
+    }
+
+    /// What `/readyz` says, for others in this process.
+    pub(crate) fn readiness(&self) -> Readiness {
+        Readiness(self.phase.subscribe())
+    }
+
     /// Listens on `address`. Until told otherwise, it answers that the node is starting.
     ///
     /// Errors: cannot listen on the address.
     pub async fn start(environment: &Environment, address: &str) -> Result<Self, Fault> {
+        Self::new().listen(environment, address).await
+    }
+
+    pub(crate) async fn listen(self, environment: &Environment, address: &str) -> Result<Self, Fault> {
         let listener = environment.net.listen(address).await;
         let listener = listener.map_err(|error| Fault::new(format!("cannot listen for HTTP on {address}: {error}")))?;
-        let (phase, watch) = watch::channel(Phase::Starting);
+        let watch = self.phase.subscribe();
         let router = Router::new()
             .route("/livez", get(|| async { "ok\n" }))
             .route("/readyz", get(ready))
             .route("/metrics", get(show))
-            .with_state(watch);
+            .route_layer(from_fn_with_state(watch.clone(), for_consoles))
+            .fallback(console)
+            .with_state(watch)
+            .into_make_service_with_connect_info::<Caller>();
         // Runs until the end of the runtime. If it failed, the node would still work.
         tokio::spawn(async move { axum::serve(Accept(listener), router).await });
-        Ok(Self { phase })
+        Ok(self)
     }
 
     /// Switches to the state of a node that serves calls.
-    pub fn serves(&self, node: &Node, shown: Shown) {
-        self.phase.send_replace(Phase::Serving(node.clone(), shown, Arc::new(Semaphore::new(LOOKS))));
+    pub(crate) fn serves(&self, node: &Node, shown: Shown, console: Arc<Console>) {
+        let looks = Arc::new(Semaphore::new(LOOKS));
+        self.phase.send_replace(Phase::Serving { node: node.clone(), shown, looks, console });
     }
 
     /// Switches to the state of a node that is stopping.
@@ -79,25 +134,19 @@ impl Http {
 }
 
 async fn ready(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, String) {
-    let phase = phase.borrow().clone();
-    let reason = match phase {
-        Phase::Starting => "starting: recovering the log, or waiting for the other nodes".to_owned(),
-        Phase::Stopping => "stopping".to_owned(),
-        Phase::Serving(node, ..) => match node.check_ready() {
-            Ok(vitals) => {
-                let warnings = vitals.warnings().map(|warning| format!("but {warning}\n")).collect::<String>();
-                return (StatusCode::OK, format!("ready\n{warnings}"));
-            }
-            Err(reason) => reason,
-        },
-    };
-    (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"))
+    match Readiness(phase).check() {
+        Ok(vitals) => {
+            let warnings = vitals.warnings().map(|warning| format!("but {warning}\n")).collect::<String>();
+            (StatusCode::OK, format!("ready\n{warnings}"))
+        }
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+    }
 }
 
 async fn show(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, String) {
     let phase = phase.borrow().clone();
     let unavailable = |reason: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("# {reason}\n"));
-    let Phase::Serving(node, shown, looks) = phase else { return unavailable("the node does not serve") };
+    let Phase::Serving { node, shown, looks, .. } = phase else { return unavailable("the node does not serve") };
     // Metrics wait for the log entry that is being applied. If that hangs, the threads that answer `/livez` and `/readyz` must
     // not hang, too, and the number of threads that do must be limited.
     let Ok(look) = looks.try_acquire_owned() else { return unavailable("earlier requests have not finished") };
@@ -109,6 +158,38 @@ async fn show(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, Strin
     match node.run_blocking("metrics", text).await {
         Ok(text) => (StatusCode::OK, text),
         Err(error) => unavailable(&error.to_string()),
+    }
+}
+
+async fn console(
+    State(phase): State<watch::Receiver<Phase>>,
+    ConnectInfo(Caller(connection)): ConnectInfo<Caller>,
+    request: Request,
+) -> Response {
+    let current = phase.borrow().clone();
+    match current {
+        Phase::Serving { console, .. } => console.answer(request, connection).await,
+        _ => ([("refresh", "2")], ready(State(phase)).await).into_response(),
+    }
+}
+
+/// Lets the consoles of other members read health and metrics.
+async fn for_consoles(State(phase): State<watch::Receiver<Phase>>, request: Request, next: Next) -> Response {
+    let origin = request.headers().get(ORIGIN).cloned();
+    let mut answer = next.run(request).await;
+    if let (Some(origin), Phase::Serving { console, .. }) = (origin, &*phase.borrow()) {
+        console.share(origin, answer.headers_mut());
+    }
+    answer
+}
+
+/// The connection of a request.
+#[derive(Clone)]
+struct Caller(Connection);
+
+impl Connected<IncomingStream<'_, Accept>> for Caller {
+    fn connect_info(stream: IncomingStream<'_, Accept>) -> Self {
+        Self(tonic::transport::server::Connected::connect_info(stream.io()))
     }
 }
 

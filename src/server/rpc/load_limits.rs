@@ -56,6 +56,11 @@ impl Pressure {
         self.unread.load(Relaxed)
     }
 
+    /// Hands out an answer in pieces, and counts what is not read of it. For answers that an outer layer has translated.
+    pub(super) fn in_pieces(self: &Arc<Self>, answer: Body, connection: &Connection) -> Body {
+        Body::new(Pieces::new(answer, (Arc::clone(self), None), Arc::clone(&connection.unread)))
+    }
+
     /// Admits a call. Errors: `ResourceExhausted`.
     fn admit(self: &Arc<Self>, principal: Principal) -> Result<Place, Error> {
         let full = |reason: String| Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS };

@@ -28,7 +28,7 @@ pub struct Method {
 static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/methods.rs"));
 
 static BY_PATH: LazyLock<HashMap<&str, &Method>> =
-    LazyLock::new(|| METHODS.iter().map(|method| (method.path, method)).collect());
+    LazyLock::new(|| METHODS.iter().chain(super::etcd::METHODS).map(|method| (method.path, method)).collect());
 
 /// gRPC's reflection service, under both its names.
 const REFLECTION: [&str; 2] = [
@@ -41,7 +41,7 @@ pub fn method(path: &str) -> Option<&'static Method> {
     BY_PATH.get(path).copied()
 }
 
-/// All calls that clients may make.
+/// All calls of our own API that clients may make.
 pub fn of_clients() -> impl Iterator<Item = &'static Method> {
     METHODS.iter().filter(|method| method.access != Access::Peer)
 }
@@ -79,7 +79,7 @@ mod tests {
         let reads =
             ["Audit/List", "Audit/Verify", "Broker/ValidateCollection", "Cluster/Backup", "Insight/ShowQueries"]
                 .into_iter()
-                .chain(["Insight/ListArchives", "Insight/ReadArchive"]);
+                .chain(["Insight/ListArchives", "Insight/ReadArchive", "Cluster/Examine"]);
         let reads: Vec<String> = reads.map(|name| format!("/meshstore.v1.{name}")).collect();
         for method in of_clients() {
             let changes = match method.access {

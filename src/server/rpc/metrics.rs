@@ -2,7 +2,7 @@
 //! the dashboard in `docs/grafana.json` shows them.
 
 use meshstore_node::{Counts, Node, Status, WatchCounts};
-use meshstore_platform::metrics::Text;
+use meshstore_platform::metrics::{Text, resident_bytes};
 
 use super::http::Shown;
 use crate::{backup::Backups, operations::apart};
@@ -17,6 +17,9 @@ pub(super) fn text(node: &Node, Shown { calls, backups }: &Shown) -> String {
     of_reads(node, &counts, &mut text);
     of_watches(node, &mut text);
     of_backups(node, backups, &mut text);
+    if let Some(bytes) = resident_bytes() {
+        gauges(&mut text, [("memory_bytes", "Resident memory of the process.", bytes)]);
+    }
     calls.write(&mut text);
     text.into_text()
 }
@@ -57,6 +60,10 @@ fn of_node(node: &Node, status: &Status, text: &mut Text) {
     ];
     gauges(text, own);
     text.seconds("data_age_seconds", "How old the data here may be.", node.age_ms());
+    if let Some(at_ms) = node.certificate_expires_at_ms() {
+        let left_ms = at_ms.saturating_sub(node.wall_ms());
+        text.seconds("certificate_expiry_seconds", "Time until the certificate of this node expires.", left_ms);
+    }
 }
 
 fn of_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {

@@ -5,10 +5,10 @@
 //! Handlers know nothing of storage. There is a file for each service. Errors become statuses in `proto::status` and nowhere
 //! else.
 //!
-//! On the client listener, these layers come before the handlers, from the outside in: [`call_metrics`] counts and names calls,
-//! [`auth`] authenticates and authorises, [`load_limits`] limits, [`trace`] opens a span, [`transaction`] finds the open
-//! transaction of a call, and [`forward`] passes calls that only the leader can serve on to it. On the leader, such a call
-//! carries the principal that the first node verified ([`Forwarded`]).
+//! On the client listener, these layers come before the handlers, from the outside in: [`web`] turns calls of other protocols
+//! into gRPC, [`call_metrics`] counts and names calls, [`auth`] authenticates and authorises, [`load_limits`] limits, [`trace`]
+//! opens a span, [`transaction`] finds the open transaction of a call, and [`forward`] passes calls that only the leader can serve
+//! on to it. On the leader, such a call carries the principal that the first node verified ([`Forwarded`]).
 //!
 //! A *fence* makes a write depend on holding a lock. It is metadata instead of a field, so that it is read in one place for all
 //! calls. A write gets it as a guard and not as a compare: a false compare would be an outcome that the session remembers, while
@@ -22,6 +22,7 @@ mod cluster;
 mod consensus_log;
 pub mod direct;
 mod documents;
+pub mod etcd;
 pub mod forward;
 pub mod handlers;
 pub mod health;
@@ -51,6 +52,7 @@ mod topology;
 pub mod trace;
 pub mod transaction;
 mod watch;
+pub mod web;
 
 use std::{str::FromStr, sync::Arc, time::Duration};
 
@@ -79,6 +81,7 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 
+pub(crate) use self::services::Api;
 use self::{
     auth::Asked,
     forward::Forwarded,
@@ -103,7 +106,7 @@ const MARGIN: Duration = Duration::from_millis(20);
 
 /// Whether calls of this method last for as long as the caller wants.
 fn goes_on(path: &str) -> bool {
-    [watch::PATH, multiplex::PATH].contains(&path)
+    [watch::PATH, multiplex::PATH, meshstore_etcd::wire::path::WATCH].contains(&path)
 }
 
 /// The caller, as the node that received the call has verified it: this node, or the one that forwarded the call.

@@ -320,7 +320,7 @@ fn told(status: &Status) -> CallStatus {
 }
 
 /// Reads the single message of an answer. Errors: its status.
-async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> {
+pub(super) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> {
     let (mut head, mut body) = answer.into_parts();
     if let Some(Answered(message)) = head.extensions.remove() {
         return Ok(message);
@@ -362,13 +362,13 @@ fn has_more(answer: &[u8]) -> bool {
 }
 
 /// The body of a unary call: the header of the message, then the message.
-struct Framed {
+pub(super) struct Framed {
     headed: bool,
     message: Bytes,
 }
 
 impl Framed {
-    fn new(message: Bytes) -> Self {
+    pub(super) fn new(message: Bytes) -> Self {
         Self { headed: false, message }
     }
 

@@ -25,7 +25,7 @@ use meshstore_api::{
         trace::TRACEPARENT,
     },
 };
-use meshstore_core::{View, scope::Account, view::Source};
+use meshstore_core::{View, cache::ScopeCache, scope::Account, view::Source};
 use meshstore_domain::documents::query_shape;
 use meshstore_node as node;
 use tokio::time::Instant;
@@ -253,6 +253,10 @@ impl Source for Ear {
     fn searched(&self, collection: &str, how: &Explanation) {
         // A search may be repeated on another thread, or because of a conflict. The last report counts.
         *self.heard.lock() = Some((collection.into(), how.clone()));
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.view.cache(scope)
     }
 }
 

@@ -1,20 +1,24 @@
 //! Assembles the handlers of a node, for separate, multiplexed and forwarded calls.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
 use meshstore_api::{limits, proto::v1::calls_server::CallsServer};
 use meshstore_node::Node;
-use tonic::service::Routes;
+use tonic::{body::Body, service::Routes};
+use tower::util::BoxCloneSyncService;
 
 use super::{
-    audit, auth::Authorise, cluster, consensus_log, documents, forward::AcceptForwarded, handlers::Handlers, insight,
-    kv, large, lease, lock, mesh, migrations, multiplex, policy, registry, session, topology, trace::Trace,
+    audit, auth::Authorise, cluster, consensus_log, documents, etcd, forward::AcceptForwarded, handlers::Handlers,
+    insight, kv, large, lease, lock, mesh, migrations, multiplex, policy, registry, session, topology, trace::Trace,
     transaction::Belongs, watch,
 };
 use crate::{
     backup::Backups,
     operations::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
 };
+
+/// The checks and services of the client listener, for an edge that calls them from within the node.
+pub(crate) type Api = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
 
 /// State that the services share, however they are reached. Cheap to clone.
 #[derive(Clone)]
@@ -29,10 +33,15 @@ pub struct Kept {
     pub backups: Backups,
     /// Schedules searches.
     pub searches: Searches,
+    /// The URL of the console of this node, if it serves one.
+    pub console_url: Option<String>,
+    /// What the calls of etcd's API share.
+    pub etcd: etcd::Kept,
 }
 
 /// Creates the handlers of all calls.
-pub fn handlers(node: &Arc<Node>, Kept { transactions, trail, insight, backups, searches }: Kept) -> Handlers {
+pub fn handlers(node: &Arc<Node>, kept: Kept) -> Handlers {
+    let Kept { transactions, trail, insight, backups, searches, console_url, etcd } = kept;
     let node = || Arc::clone(node);
     let searches = || searches.clone();
     let auditor = audit::Auditor::new(node(), trail);
@@ -49,10 +58,11 @@ pub fn handlers(node: &Arc<Node>, Kept { transactions, trail, insight, backups, 
     handlers.audit(&Arc::new(audit::Audit::new(node(), searches())));
     handlers.lease(&Arc::new(lease::Lease::new(node())));
     handlers.lock(&Arc::new(lock::Lock::new(node())));
+    etcd::enter(&mut handlers, node(), auditor.clone(), etcd);
     handlers.watch(&Arc::new(watch::Watch(node(), auditor)));
     handlers.consensus_log(&Arc::new(consensus_log::ConsensusLog::new(node())));
     handlers.session(&Arc::new(session::Session::new(node())));
-    handlers.cluster(&Arc::new(cluster::Cluster::new(node(), backups)));
+    handlers.cluster(&Arc::new(cluster::Cluster::new(node(), backups, console_url)));
     handlers
 }
 

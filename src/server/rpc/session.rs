@@ -44,7 +44,9 @@ impl handlers::Session for Session {
             );
             return Err(Error::Refused(why).into());
         }
-        self.node.reach_if_known(features::REQUESTS, call.deadline).await;
+        if !self.node.has_reached(features::REQUESTS) && !self.node.may_go_back() {
+            self.node.reach_if_known(features::REQUESTS, call.deadline).await;
+        }
         let session = self.node.open_session(call.principal, ttl_ms, call.deadline).await?;
         Ok(Response::new(OpenSessionResponse { session, ttl_ms }))
     }

@@ -3,15 +3,27 @@
 //! The span has level debug, and costs one branch if that is not logged. Everything logged within it carries the trace id, for
 //! example which log entry a proposal became. So a call can be followed from the client through the node that it called to the
 //! leader. Followers replicate entries, which contain many calls, so they only log the entry.
+//!
+//! If [traces are on](telemetry), the call also gets an OpenTelemetry span, which ends when its answer begins. Its header then names
+//! that span as the parent, for the leader to which it may be forwarded.
 
 use std::task::{Context, Poll};
 
-use http::{HeaderMap, HeaderValue, Request};
-use meshstore_api::model::trace::{TRACEPARENT, TRACESTATE, TraceParent};
+use futures_util::future::{BoxFuture, Either};
+use http::{HeaderMap, HeaderValue, Request, Response};
+use meshstore_api::{
+    model::trace::{TRACEPARENT, TRACESTATE, TraceParent},
+    telemetry,
+};
+use opentelemetry::{
+    KeyValue,
+    trace::{self, FutureExt, SpanBuilder, SpanKind, TraceContextExt},
+};
+use tonic::{Code, Status};
 use tower::{Layer, Service};
 use tracing::{Instrument, Span, instrument::Instrumented};
 
-use super::principal_of;
+use super::{methods, multiplex, principal_of};
 
 /// Returns the trace header of a call. If it has none that is valid, adds one with an id from `name`.
 pub(super) fn named(headers: &mut HeaderMap, name: impl FnOnce() -> u128) -> Option<HeaderValue> {
@@ -21,10 +33,7 @@ pub(super) fn named(headers: &mut HeaderMap, name: impl FnOnce() -> u128) -> Opt
     {
         return Some(only.clone());
     }
-    let name = name();
-    // The lower half of the random trace id serves as span id.
-    let parent = TraceParent::new(name, u64::try_from(name & u128::from(u64::MAX)).unwrap_or_default());
-    let header = HeaderValue::try_from(parent.to_string()).ok()?;
+    let header = HeaderValue::try_from(TraceParent::without_span(name()).to_string()).ok()?;
     headers.remove(TRACESTATE);
     headers.insert(TRACEPARENT, header.clone());
     Some(header)
@@ -52,24 +61,74 @@ impl<S> Layer<S> for Trace {
 #[derive(Clone)]
 pub struct Traced<S>(S);
 
-impl<S, B> Service<Request<B>> for Traced<S>
+impl<S, B, R> Service<Request<B>> for Traced<S>
 where
-    S: Service<Request<B>>,
+    S: Service<Request<B>, Response = Response<R>>,
+    S::Future: Send + 'static,
 {
     type Response = S::Response;
     type Error = S::Error;
-    type Future = Instrumented<S::Future>;
+    type Future = Either<Instrumented<S::Future>, BoxFuture<'static, Result<Response<R>, S::Error>>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.0.poll_ready(cx)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let span = span(&request);
         // Anything done before the first poll belongs to the span, too.
         let _within = span.enter();
-        self.0.call(request).instrument(span.clone())
+        let recorded = telemetry::is_on().then(|| record(&mut request)).flatten();
+        let answer = self.0.call(request).instrument(span.clone());
+        let Some(recorded) = recorded else { return Either::Left(answer) };
+        Either::Right(Box::pin(async move {
+            let answer = answer.with_context(recorded.clone()).await;
+            let code = |answer: &Response<R>| {
+                Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code())
+            };
+            end(&recorded, answer.as_ref().map_or(Code::Unknown, code));
+            answer
+        }))
     }
+}
+
+/// Starts the OpenTelemetry span of a call of our API or etcd's. It has no keys and no values.
+fn record<B>(request: &mut Request<B>) -> Option<opentelemetry::Context> {
+    let method = methods::method(request.uri().path()).filter(|method| method.path != multiplex::PATH)?;
+    let header = TraceParent::parse(request.headers().get(TRACEPARENT)?.as_bytes())?;
+    let span =
+        SpanBuilder::from_name(method.path.trim_start_matches('/')).with_kind(SpanKind::Server).with_attributes([
+            KeyValue::new("rpc.system", "grpc"),
+            KeyValue::new("meshstore.principal", principal_of(request.extensions()).to_string()),
+        ]);
+    let span = if header.has_span() {
+        telemetry::start(span, &telemetry::context_of(header))
+    } else {
+        // The trace begins here, under the id that the logs show. The command's generator of ids looks for it.
+        let root = opentelemetry::Context::new().with_value(trace::TraceId::from(header.trace_id().number()));
+        let _attached = root.clone().attach();
+        telemetry::start(span, &root)
+    };
+    request.headers_mut().insert(TRACEPARENT, telemetry::header_of(&span)?.to_string().try_into().ok()?);
+    Some(span)
+}
+
+/// Records how a call has ended. A caller's mistake is no error of the node, as OpenTelemetry's conventions have it.
+fn end(call: &opentelemetry::Context, code: Code) {
+    let span = call.span();
+    span.set_attribute(KeyValue::new("rpc.grpc.status_code", code as i64));
+    if matches!(
+        code,
+        Code::Unknown
+            | Code::DeadlineExceeded
+            | Code::Unimplemented
+            | Code::Internal
+            | Code::Unavailable
+            | Code::DataLoss
+    ) {
+        span.set_status(trace::Status::error(code.description()));
+    }
+    span.end();
 }
 
 fn span<B>(request: &Request<B>) -> Span {

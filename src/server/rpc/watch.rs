@@ -91,17 +91,17 @@ impl Watch {
 }
 
 /// The caller of a watch, and what allows it.
-struct Reader {
-    principal: Principal,
+pub(super) struct Reader {
+    pub(super) principal: Principal,
     /// The caller's credentials; `None` if callers are not authenticated.
-    credentials: Option<Credentials>,
+    pub(super) credentials: Option<Credentials>,
     /// `None` if the caller may see everything.
-    permit: Option<Permit>,
+    pub(super) permit: Option<Permit>,
 }
 
 impl Reader {
     /// Checks that the caller may still receive messages. Errors: `PermissionDenied`; `Unauthenticated`; `Unavailable`.
-    fn may_go_on(&self) -> Result<()> {
+    pub(super) fn may_go_on(&self) -> Result<()> {
         if let Some(credentials) = &self.credentials
             && credentials.authenticate()? != self.principal
         {

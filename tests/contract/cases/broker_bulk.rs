@@ -139,3 +139,23 @@ pub async fn an_index_is_waited_for_and_its_end_is_told(client: &Client) {
         .await
         .unwrap();
 }
+
+/// A node keeps the matches of a frequent word. That must never show in an answer.
+pub async fn a_frequent_word_is_looked_up_once_until_its_index_changes(client: &Client) {
+    let (service, notes) = collection(client, Declaration::new().index(IndexSpec::text(["body"]))).await;
+    filled(&notes, (0..600).map(|n| json!({"_id": format!("n{n:03}"), "body": "on coffee"}))).await;
+    let filter = json!({"$text": {"$search": "coffee"}});
+    let search = async |notes: &Documents| {
+        let found = notes.find(&filter).unwrap().limit(1).explain().await.unwrap();
+        (found.documents[0].id.clone(), found.documents[0].score_millionths, found.explanation.keys_examined)
+    };
+    let member = client.cluster().members().await.unwrap().members.remove(0).member.unwrap();
+    let one_node = client.clone().pin(&member.client_address).unwrap();
+    let notes = one_node.broker(&service).collection("events");
+    let (best, score, examined) = search(&notes).await;
+    assert_eq!((best.as_str(), examined), ("n000", 600));
+    assert_eq!(search(&notes).await, (best, score, 0));
+    notes.insert(&json!({"_id": "new", "body": "coffee, coffee"})).await.unwrap();
+    let (best, _, examined) = search(&notes).await;
+    assert_eq!((best.as_str(), examined), ("new", 601));
+}

@@ -192,6 +192,7 @@ fn broker() -> Vec<(&'static str, Case)> {
         broker_watch::what_cannot_be_watched_of_documents_is_refused,
         broker_bulk::large_documents_are_all_found_and_all_taken,
         broker_bulk::documents_of_one_insert_are_in_its_order,
+        broker_bulk::a_frequent_word_is_looked_up_once_until_its_index_changes,
         broker_bulk::any_number_is_changed_and_deleted_in_batches,
         broker_bulk::large_documents_are_changed_in_smaller_batches,
         broker_bulk::an_index_is_waited_for_and_its_end_is_told,

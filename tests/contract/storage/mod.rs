@@ -4,6 +4,7 @@ mod backends;
 pub mod cases;
 mod example;
 mod indexes;
+mod javascript;
 mod moving;
 mod options;
 #[cfg(feature = "sqlite")]

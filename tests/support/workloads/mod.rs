@@ -12,6 +12,7 @@ mod bank;
 mod constraints;
 mod counter;
 mod documents;
+mod etcd;
 mod expiry;
 mod freshness;
 mod journal;
@@ -188,6 +189,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::<lease::Leases>::default(),
         Arc::<lock::Locks>::default(),
         Arc::<constraints::Constraints>::default(),
+        Arc::new(register::Register::through_etcd()),
     ]
 }
 

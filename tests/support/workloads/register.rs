@@ -1,4 +1,4 @@
-//! Registers: reads, writes, and compare-and-set of a few live keys.
+//! Registers: reads, writes, and compare-and-set of a few live keys. One workload uses our client, and one etcd's API.
 //!
 //! Every write has a unique value. So the revision of a key changes exactly when its value does, and a condition on the revision
 //! acts as a compare-and-set of the value.
@@ -8,7 +8,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use meshstore::{
     Client, Error, Result,
     client::{Condition, RecordId, Transaction},
@@ -20,7 +20,7 @@ use super::{
         Recorder, Verdict,
         linearizable::{self, Action, Call, Reply, Value},
     },
-    Seat, Workload, answered, lines, number,
+    Seat, Workload, answered, etcd, lines, number,
 };
 
 /// Keys in use at a time.
@@ -30,6 +30,7 @@ const OPERATIONS: u64 = 200;
 
 #[derive(Default)]
 pub struct Register {
+    through_etcd: bool,
     recorder: Recorder<Call, Reply>,
     begun: AtomicU64,
     written: AtomicU64,
@@ -37,6 +38,10 @@ pub struct Register {
 
 fn name(key: u64) -> String {
     format!("register/{key}")
+}
+
+fn connected(seat: &mut Seat) -> tonic::transport::Channel {
+    (seat.stage.channel)(&seat.somewhere())
 }
 
 async fn read(client: &Client, key: u64) -> Result<(Value, Condition)> {
@@ -48,6 +53,10 @@ async fn read(client: &Client, key: u64) -> Result<(Value, Condition)> {
 }
 
 impl Register {
+    pub fn through_etcd() -> Self {
+        Self { through_etcd: true, ..Self::default() }
+    }
+
     async fn step(&self, seat: &mut Seat) {
         let live = self.begun.fetch_add(1, Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE;
         let key = live + seat.rng.random_range(0..LIVE);
@@ -55,6 +64,16 @@ impl Register {
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
         match seat.rng.random_range(0..10) {
             0..4 => drop(self.read(seat, key).await),
+            choice @ 4..8 if self.through_etcd => {
+                let to = (choice < 7).then_some(to);
+                let write = etcd::write(connected(seat), name(key), to).map_ok(|()| Some(Reply::Written));
+                seat.record(&self.recorder, Call { key, action: Action::Write(to) }, write).await;
+            }
+            _ if self.through_etcd => {
+                let Ok(from) = etcd::read(connected(seat), name(key)).await else { return };
+                let swap = etcd::swap(connected(seat), name(key), from, to).map_ok(|done| Some(Reply::Swapped(done)));
+                seat.record(&self.recorder, Call { key, action: Action::Swap { from, to: Some(to) } }, swap).await;
+            }
             4..7 => {
                 let write =
                     async { client.state().put(&name(key), to.to_string()).await.map(|_| Some(Reply::Written)) };
@@ -78,15 +97,19 @@ impl Register {
         }
     }
 
-    async fn read(&self, seat: &Seat, key: u64) -> Option<Reply> {
-        let read = async { read(&seat.client, key).await.map(|(value, _)| Some(Reply::Read(value))) };
-        seat.record(&self.recorder, Call { key, action: Action::Read }, read).await
+    async fn read(&self, seat: &mut Seat, key: u64) -> Option<Reply> {
+        let read = match self.through_etcd {
+            true => etcd::read(connected(seat), name(key)).left_future(),
+            false => read(&seat.client, key).map_ok(|(value, _)| value).right_future(),
+        };
+        seat.record(&self.recorder, Call { key, action: Action::Read }, read.map_ok(|value| Some(Reply::Read(value))))
+            .await
     }
 }
 
 impl Workload for Register {
     fn name(&self) -> &'static str {
-        "register"
+        if self.through_etcd { "etcd" } else { "register" }
     }
 
     fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
@@ -97,11 +120,14 @@ impl Workload for Register {
         })
     }
 
-    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let keys = self.begun.load(Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE + LIVE;
             for key in 0..keys {
-                while self.read(&seat, key).await.is_none() {}
+                while self.read(&mut seat, key).await.is_none() {
+                    // A call at a removed node fails at once, and simulated time passes only while somebody waits.
+                    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                }
             }
             Ok(())
         })

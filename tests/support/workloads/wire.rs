@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshstore::{Error, Result, proto::error_from_status};
 use tonic::Request;
 
-const PATIENCE: Duration = Duration::from_secs(3);
+pub const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A request with a deadline.
 pub fn request<T>(message: T) -> Request<T> {

@@ -44,13 +44,18 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Etcd)> {
         nodes.spawn(&format!("etcd-{n}"), command)?;
     }
     nodes.ready(|| async { leader(&addresses).await.is_ok() }).await?;
+    Ok((nodes, connect(addresses).await?))
+}
+
+/// Connects to running nodes that speak etcd's API.
+pub async fn connect(addresses: Vec<String>) -> Result<Etcd> {
     let leader = leader(&addresses).await?;
     let mut etcd = Etcd { leader: Vec::new(), any: Vec::new(), addresses };
     for _ in 0..CONNECTIONS {
         etcd.leader.push(Etcd3::connect([&leader], None).await?);
         etcd.any.push(Etcd3::connect(&etcd.addresses, None).await?);
     }
-    Ok((nodes, etcd))
+    Ok(etcd)
 }
 
 async fn leader(addresses: &[String]) -> Result<String> {
@@ -77,8 +82,10 @@ impl Etcd {
     pub async fn fill(&self, keys: u64, value: &Bytes) -> Result<()> {
         let mut client = self.client(0)?.leader;
         for part in parts(keys, value.len()) {
-            let puts = part.map(|n| TxnOp::put(key(n), value.to_vec(), None));
-            client.txn(Txn::new().and_then(puts.collect::<Vec<_>>())).await?;
+            let puts: Vec<_> = part.map(|n| TxnOp::put(key(n), value.to_vec(), None)).collect();
+            for puts in puts.chunks(meshstore::limits::ETCD_OPERATIONS) {
+                client.txn(Txn::new().and_then(puts)).await?;
+            }
         }
         Ok(())
     }

@@ -35,6 +35,10 @@ pub enum Kind {
     Stream,
     /// The same, with `lease_reads`: the leader answers linearizable reads without asking a quorum
     Lease,
+    /// meshstore with three nodes, called by the client of etcd
+    #[value(name = "meshstore-etcd")]
+    #[serde(rename = "meshstore-etcd")]
+    AsEtcd,
     /// PostgreSQL with two standbys; each commit waits for one of them
     Postgres,
     /// NATS JetStream with three replicas, for puts and stale gets. It does not sync before it acknowledges
@@ -48,6 +52,7 @@ impl Kind {
             Self::Unary => "meshstore, unary",
             Self::Stream => "meshstore",
             Self::Lease => "meshstore, lease reads",
+            Self::AsEtcd => "meshstore, etcd's API",
             Self::Postgres => "PostgreSQL",
             Self::Nats => "NATS, not synced",
         }
@@ -57,6 +62,8 @@ impl Kind {
     pub fn does(self, op: Op) -> bool {
         match self {
             Self::Etcd => op != Op::Message && !op.is_of_documents(),
+            // A batch has more operations than etcd's API takes by default.
+            Self::AsEtcd => Self::Etcd.does(op) && op != Op::Batch,
             Self::Unary | Self::Stream => true,
             Self::Lease => matches!(op, Op::Get | Op::Find),
             Self::Nats => matches!(op, Op::Put | Op::Stale),
@@ -91,6 +98,7 @@ pub trait Events: Send {
 enum Target {
     Etcd(etcd::Etcd),
     Meshstore(meshstore::Meshstore),
+    AsEtcd(etcd::Etcd, meshstore::Meshstore),
     Nats(nats::Nats),
     Postgres(postgres::Postgres),
 }
@@ -113,6 +121,11 @@ impl System {
                 let setup = Setup { nodes: 3, stream: kind != Kind::Unary, lease_reads: kind == Kind::Lease };
                 return Self::meshstore(&setup, options, home).await;
             }
+            Kind::AsEtcd => {
+                let setup = Setup { nodes: 3, stream: false, lease_reads: false };
+                let (nodes, meshstore) = meshstore::start(&options.meshstore, home, &setup).await?;
+                (nodes, Target::AsEtcd(etcd::connect(meshstore.endpoints().to_vec()).await?, meshstore))
+            }
             Kind::Nats => {
                 let (nodes, nats) = nats::start(&options.nats, home).await?;
                 (nodes, Target::Nats(nats))
@@ -134,7 +147,7 @@ impl System {
     /// Creates the client with this number. Clients may share connections.
     pub async fn client(&self, number: u32) -> Result<Box<dyn Client>> {
         Ok(match &self.target {
-            Target::Etcd(etcd) => Box::new(etcd.client(number)?),
+            Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => Box::new(etcd.client(number)?),
             Target::Meshstore(meshstore) => Box::new(meshstore.client(number)?),
             Target::Nats(nats) => Box::new(nats.client(number)?),
             Target::Postgres(postgres) => Box::new(postgres.client(number).await?),
@@ -144,7 +157,7 @@ impl System {
     /// Writes `keys` keys, in batches.
     pub async fn fill(&self, keys: u64, value: &Bytes) -> Result<()> {
         match &self.target {
-            Target::Etcd(etcd) => etcd.fill(keys, value).await,
+            Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => etcd.fill(keys, value).await,
             Target::Meshstore(meshstore) => meshstore.fill(keys, value).await,
             Target::Nats(nats) => nats.fill(keys, value).await,
             Target::Postgres(_) => Ok(()),
@@ -154,7 +167,7 @@ impl System {
     /// Creates the indexes, and then inserts `count` documents in batches.
     pub async fn fill_documents(&self, count: u64, text: usize) -> Result<()> {
         match &self.target {
-            Target::Etcd(_) | Target::Nats(_) => Ok(()),
+            Target::Etcd(_) | Target::AsEtcd(..) | Target::Nats(_) => Ok(()),
             Target::Meshstore(meshstore) => meshstore.fill_documents(count, text).await,
             Target::Postgres(postgres) => postgres.fill_documents(count, text).await,
         }
@@ -164,7 +177,7 @@ impl System {
     pub async fn usage(&self) -> Result<Usage> {
         let syncs = match &self.target {
             Target::Etcd(etcd) => etcd.syncs().await?,
-            Target::Meshstore(meshstore) => meshstore.syncs().await?,
+            Target::Meshstore(meshstore) | Target::AsEtcd(_, meshstore) => meshstore.syncs().await?,
             Target::Nats(_) => 0,
             Target::Postgres(postgres) => postgres.syncs().await?,
         };
@@ -190,7 +203,7 @@ impl System {
     /// The addresses for clients.
     pub fn endpoints(&self) -> &[String] {
         match &self.target {
-            Target::Etcd(etcd) => etcd.endpoints(),
+            Target::Etcd(etcd) | Target::AsEtcd(etcd, _) => etcd.endpoints(),
             Target::Meshstore(meshstore) => meshstore.endpoints(),
             Target::Nats(_) | Target::Postgres(_) => &[],
         }

@@ -85,7 +85,8 @@ impl Documents<'_> {
             let name = self.collection.name();
             Error::Refused(format!("{name} has no text index, which $text needs; declare one on the fields to search"))
         })?;
-        let ranked = index.search(view, wanted, &|id| self.sees(view, id))?;
+        let sees = |id: &Bytes| self.sees(view, id);
+        let ranked = index.search(view, wanted, self.seen.map(|_| &sees as _))?;
         Ok(Some(Searched { index, ranked }))
     }
 

@@ -41,6 +41,8 @@ pub(super) struct Terms {
     without: BTreeSet<String>,
     /// The documents that have a word with one of the prefixes, by their complete keys.
     begun: BTreeMap<Bytes, Begun>,
+    /// The memory that they take.
+    bytes: usize,
 }
 
 /// A document that has words with some of the prefixes.
@@ -77,8 +79,8 @@ impl Terms {
             exact: wanted.phrases.iter().flat_map(|Phrase(words)| words).cloned().collect(),
             without: wanted.without.iter().map(|word| language.stem(word)).collect(),
             begun: BTreeMap::new(),
+            bytes: 0,
         };
-        let mut bytes = 0;
         for (term, beginning) in (terms.stems.len()..).zip(&terms.beginnings) {
             let Span { mut start, end } = Span::beginning(beginning.as_bytes());
             loop {
@@ -91,10 +93,10 @@ impl Terms {
                         |error| view.fault(Fault::bug(format!("a text index holds a malformed entry: {error}")));
                     let counts: Counts = codec::decode_payload(&entry.payload).map_err(broken)?;
                     if counts.word > 0 {
-                        bytes += begin(&mut terms.begun, (&entry.record_key, term), counts, seen)?;
+                        terms.bytes += begin(&mut terms.begun, (&entry.record_key, term), counts, seen)?;
                     }
                 }
-                if bytes > limits::SORT_BYTES {
+                if terms.bytes > limits::SORT_BYTES {
                     return Err(too_much());
                 }
                 if last {
@@ -103,6 +105,11 @@ impl Terms {
             }
         }
         Ok(terms)
+    }
+
+    /// Approximate memory use, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// How many terms there are.
@@ -143,7 +150,9 @@ fn begin(
         btree_map::Entry::Occupied(known) => known.into_mut(),
         btree_map::Entry::Vacant(new) => {
             let id = document.user_bytes();
-            if !seen(&id)? {
+            if let Some(seen) = seen
+                && !seen(&id)?
+            {
                 return Ok(0);
             }
             bytes += id.len() + OVERHEAD;

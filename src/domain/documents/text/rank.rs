@@ -6,13 +6,19 @@
 //! of documents that were not found is only estimated; it merely weighs the words against each other.
 //!
 //! So each search reads all entries of its words once, to measure them, and keeps a few bytes of each document ([`Table`]).
-//! Then it computes the scores, and looks up the keys of the documents that are asked for.
+//! Then it computes the scores, and looks up the keys of the documents that are asked for. The tables of frequent words stay in
+//! the node's cache until the index changes; later pages, and searches with other filters, use them, too.
 
-use std::{cell::Cell, cmp::Reverse, collections::BinaryHeap};
+use std::{cell::Cell, cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
 use bytes::Bytes;
-use meshstore_api::{Error, Result, error::Fault, limits};
-use meshstore_core::View;
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{ScopeId, keyspace},
+};
+use meshstore_core::{View, view::Source as _};
 
 use super::{
     Wanted,
@@ -32,17 +38,25 @@ const OTHERS: f64 = 100.0;
 pub(super) const OVERHEAD: usize = 64;
 /// Most documents of which a search returns the keys at once.
 const KEYS: usize = limits::SORT_BYTES / OVERHEAD;
+/// A search that reads at least so many entries is worth its place in the cache.
+const FREQUENT: u64 = 256;
 
-/// Whether the caller sees the document with this key. Others must not influence the scores either.
-pub(in super::super) type Seen<'v> = &'v dyn Fn(&Bytes) -> Result<bool>;
+/// Whether the caller sees the document with this key; `None` if all are visible. Others must not influence the scores either.
+pub(in super::super) type Seen<'v> = Option<&'v dyn Fn(&Bytes) -> Result<bool>>;
 
 /// The result of a search. It must only be asked with the view in which it was found.
 #[derive(Debug, Default)]
 pub(in super::super) struct Ranked {
+    matches: Arc<Matches>,
+    examined: Cell<u64>,
+}
+
+/// All documents that a search finds.
+#[derive(Debug, Default)]
+struct Matches {
     terms: Terms,
     table: Table,
     scale: Scale,
-    examined: Cell<u64>,
 }
 
 /// What scores are measured by.
@@ -91,22 +105,17 @@ impl Ranked {
         (wanted, seen): (&Wanted, Seen<'_>),
     ) -> Result<Self> {
         let examined = Cell::new(0);
-        let terms = Terms::new((view, &examined), (scope, language), (wanted, seen))?;
-        let (mut table, mut scale) = (Table::new(terms.count()), Scale::new(terms.count()));
-        let (mut candidates, mut occurs) = (terms.candidates((view, &examined), &[]), Vec::new());
-        while let Some(candidate) = candidates.next(&mut occurs)? {
-            let key = &candidate.key;
-            if !candidate.is_seen && !seen(&key.slice_ref(id(key)))? {
-                table.push(key, None)?;
-                continue;
-            }
-            scale.add(candidate.entries, &occurs);
-            let row = Row { entries: candidate.entries, is_left_out: candidates.is_left_out(key)? };
-            table.push(key, Some((row, occurs.as_slice())))?;
+        // What a caller with a row filter finds depends on the documents, too.
+        let cache = seen.is_none().then(|| view.cache(ScopeId::new(keyspace::ENTRIES, scope))).flatten();
+        let name = format!("{wanted:?}");
+        if let Some(matches) = cache.as_ref().and_then(|cache| cache.get(&name)) {
+            return Ok(Self { matches, examined });
         }
-        drop(candidates);
-        scale.finish();
-        Ok(Self { terms, table, scale, examined })
+        let matches = Arc::new(Matches::read((view, &examined), (scope, language), (wanted, seen))?);
+        if let Some(cache) = cache.filter(|_| examined.get() >= FREQUENT) {
+            cache.put(name, Arc::clone(&matches), matches.terms.bytes() + matches.table.bytes());
+        }
+        Ok(Self { matches, examined })
     }
 
     /// Entries that were read so far.
@@ -116,7 +125,7 @@ impl Ranked {
 
     /// How many words and prefixes of words were looked up.
     pub(in super::super) fn looked_up(&self) -> usize {
-        self.terms.looked_up()
+        self.matches.terms.looked_up()
     }
 
     /// A part of the documents that were found, in the requested order.
@@ -164,7 +173,7 @@ impl Ranked {
         let mut named: Vec<Scored> = places.iter().map(blank).collect();
         let (mut walk, mut bytes): (Option<Walk<'_>>, _) = (None, 0);
         for (at, to) in numbers {
-            let key = match self.table.before(at) {
+            let key = match self.matches.table.before(at) {
                 Some((kept, key)) if kept == at => key.clone(),
                 Some((kept, from)) => {
                     let near = walk.take().filter(|walk| walk.next >= kept);
@@ -184,12 +193,12 @@ impl Ranked {
     }
 
     fn walk<'r>(&'r self, view: &'r View, (next, from): (usize, &Bytes)) -> Walk<'r> {
-        Walk { view, candidates: self.terms.candidates((view, &self.examined), from), next, occurs: Vec::new() }
+        Walk { view, candidates: self.matches.terms.candidates((view, &self.examined), from), next, occurs: Vec::new() }
     }
 
     /// The number of candidates up to the one with this key, and whether there is such a one.
     fn up_to(&self, view: &View, last: &Bytes) -> Result<(usize, bool)> {
-        let Some((kept, from)) = self.table.before_id(last) else { return Ok((0, false)) };
+        let Some((kept, from)) = self.matches.table.before_id(last) else { return Ok((0, false)) };
         if id(from) == last {
             return Ok((kept + 1, true));
         }
@@ -218,11 +227,40 @@ impl Ranked {
     fn each_score(&self, mut show: impl FnMut(usize, u64)) {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a score is some ten at most")]
         let millionths = |score: f64| (score * 1e6).round() as u64;
-        self.table.each(|at, row, occurs| {
+        self.matches.table.each(|at, row, occurs| {
             if !row.is_left_out {
-                show(at, millionths(self.scale.score(row.entries, occurs)));
+                show(at, millionths(self.matches.scale.score(row.entries, occurs)));
             }
         });
+    }
+}
+
+impl Matches {
+    /// Reads all entries of the words.
+    fn read(
+        (view, examined): (&View, &Cell<u64>),
+        (scope, language): (u32, Language),
+        (wanted, seen): (&Wanted, Seen<'_>),
+    ) -> Result<Self> {
+        let terms = Terms::new((view, examined), (scope, language), (wanted, seen))?;
+        let (mut table, mut scale) = (Table::new(terms.count()), Scale::new(terms.count()));
+        let (mut candidates, mut occurs) = (terms.candidates((view, examined), &[]), Vec::new());
+        while let Some(candidate) = candidates.next(&mut occurs)? {
+            let key = &candidate.key;
+            if let Some(seen) = seen
+                && !candidate.is_seen
+                && !seen(&key.slice_ref(id(key)))?
+            {
+                table.push(key, None)?;
+                continue;
+            }
+            scale.add(candidate.entries, &occurs);
+            let row = Row { entries: candidate.entries, is_left_out: candidates.is_left_out(key)? };
+            table.push(key, Some((row, occurs.as_slice())))?;
+        }
+        drop(candidates);
+        scale.finish();
+        Ok(Self { terms, table, scale })
     }
 }
 

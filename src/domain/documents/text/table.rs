@@ -63,6 +63,11 @@ impl Table {
         if self.rows.len() > limits::SORT_BYTES { Err(too_much()) } else { Ok(()) }
     }
 
+    /// Approximate memory use, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.rows.capacity() + self.keys_bytes
+    }
+
     fn keep(&mut self, key: &Bytes) {
         let weight = |key: &Bytes| key.len() + OVERHEAD;
         self.keys.push(key.clone());

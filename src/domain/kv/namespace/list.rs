@@ -14,8 +14,11 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{CHUNK, SCOPE, open, text_of, unwritten};
-use crate::list::{Range, Walk, successor};
+use super::{CHUNK, SCOPE, open, unwritten};
+use crate::{
+    kv::key_text,
+    list::{Range, Walk, successor},
+};
 
 /// A namespace and its position in the list; no record: the default one before it is first written.
 type Found = (Bytes, (Key, Option<Record>));
@@ -49,7 +52,7 @@ impl List {
     pub fn read(&self, view: &View) -> Result<Page<(kv::Namespace, Option<ScopeId>)>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| records(view, start, end, limit);
         self.walk.read_some(view, fetch, |_, (key, record)| {
-            let name = text_of(&key);
+            let name = key_text(&key);
             if !self.glob.matches(&name) {
                 return Ok(None);
             }
@@ -73,7 +76,7 @@ impl List {
             let found = records(view, &start, end.as_deref(), CHUNK)?;
             let ended = found.len() < CHUNK;
             for (position, (key, _)) in found {
-                count += u64::from(self.glob.matches(&text_of(&key)));
+                count += u64::from(self.glob.matches(&key_text(&key)));
                 start = successor(&position);
             }
             if ended {

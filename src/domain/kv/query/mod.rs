@@ -236,8 +236,7 @@ impl Home for Values<'_> {
     }
 
     fn item(&self, view: &View, key: &Key, record: &Record) -> Result<(Entry, usize)> {
-        let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-        let mut entry = open(view, name, record)?;
+        let mut entry = open(view, super::key_text(key), record)?;
         if self.search.attributes {
             let attributes = view.record(&self.namespace.attributes_key(&entry.key))?;
             entry = with_attributes(view, entry, attributes.as_ref())?;

@@ -1,9 +1,9 @@
 //! Converts the results of scheduled backups for the answer to `Status`.
 
-use meshstore_api::proto::v1::{BackupFailure, BackupTrial, ScheduledBackup, ScheduledBackups};
+use meshstore_api::proto::v1::{BackupFailure, BackupTrial, RunningBackup, ScheduledBackup, ScheduledBackups};
 use meshstore_domain::backups::{Failed, Ledger, Made, Trial};
 
-pub(super) fn told(ledger: Ledger, now_ms: u64) -> ScheduledBackups {
+pub(super) fn told(ledger: Ledger, running: Option<RunningBackup>, now_ms: u64) -> ScheduledBackups {
     let alarm = ledger.alarm(now_ms).unwrap_or_default();
     let last = |Made { backup, at_ms, took_ms, revision, bytes, node: node_id }| ScheduledBackup {
         backup,
@@ -26,5 +26,6 @@ pub(super) fn told(ledger: Ledger, now_ms: u64) -> ScheduledBackups {
         failure: ledger.failed.map(failure),
         trial: ledger.trial.map(trial),
         alarm,
+        running,
     }
 }

@@ -88,6 +88,8 @@ impl Alone {
         let config = Config::parse(CLUSTER, Path::new("(test)"), &flags).unwrap();
         let environment = Environment { net: Arc::new(NoNetwork), ..Environment::real() };
         let kept = services::Kept {
+            console_url: None,
+            etcd: crate::rpc::etcd::Kept::default(),
             transactions: Transactions::default(),
             trail: Trail::new(config.cluster.audit),
             insight: insight::Kept { queries: Remembered::new(0, Duration::MAX), archives: None },

@@ -151,7 +151,7 @@ fn documents_that_a_caller_does_not_see_change_no_score() {
     for terms in searches() {
         let text: Vec<String> = terms.iter().map(Term::text).collect();
         let wanted = Wanted::parse(&json!({ "$search": text.join(" ") }).to_string(), "").unwrap();
-        let ranked = index::of_text(&collection).unwrap().search(&many.view, &wanted, &seen).unwrap();
+        let ranked = index::of_text(&collection).unwrap().search(&many.view, &wanted, Some(&seen)).unwrap();
         let part =
             |after: Option<&Bytes>| ranked.part(&many.view, Part { ranked: true, after, most: Some(100) }).unwrap();
         let (mut all, mut next) = (Vec::new(), part(None));

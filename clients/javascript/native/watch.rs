@@ -1,0 +1,66 @@
+//! A watch of the Rust client, as a sequence of encoded `WatchResponse` messages.
+
+use meshstore_api::{Error, Result, model::watch::Told, proto::v1};
+use meshstore_client::{Event, Watch, Watching};
+use napi::bindgen_prelude::{Buffer, Either};
+use napi_derive::napi;
+use prost::Message as _;
+use tokio::sync::{Mutex, watch};
+
+use crate::{Refusal, settled};
+
+/// A watch. It starts at the first [`next`](Self::next).
+#[napi]
+pub struct Watcher {
+    settings: Watching,
+    running: Mutex<Option<Watch>>,
+    closed: watch::Sender<bool>,
+}
+
+#[napi]
+impl Watcher {
+    /// Waits for the next message; `None` once the watch is closed.
+    #[napi]
+    pub async fn next(&self) -> Either<Option<Buffer>, Refusal> {
+        let mut closed = self.closed.subscribe();
+        let encoded = |told| Some(v1::WatchResponse::from(told).encode_to_vec().into());
+        tokio::select! {
+            biased;
+            _ = closed.wait_for(|closed| *closed) => Either::A(None),
+            told = self.told() => settled(told.map(encoded)),
+        }
+    }
+
+    /// Ends the watch, and a [`next`](Self::next) that waits.
+    #[napi]
+    pub async fn close(&self) {
+        self.closed.send_replace(true);
+        self.running.lock().await.take();
+    }
+}
+
+impl Watcher {
+    pub(crate) fn new(settings: Watching) -> Self {
+        Self { settings, running: Mutex::default(), closed: watch::Sender::new(false) }
+    }
+
+    async fn told(&self) -> Result<Told> {
+        let mut running = self.running.lock().await;
+        let Some(watch) = running.as_mut() else {
+            let watch = running.insert(self.settings.clone().start().await?);
+            return Ok(Told::Started { node_id: 0, revision: watch.revision() });
+        };
+        Ok(match watch.next().await? {
+            Event::Content { revision, records } => Told::Content { revision, records, last: false },
+            Event::Current { revision } => Told::Content { revision, records: Vec::new(), last: true },
+            Event::Changes { revision, changes, .. } => Told::Changes { revision, changes, more: false },
+            // After a complete reset the differences follow as changes, so the caller misses nothing.
+            Event::Progress { revision } | Event::Reset { after: revision, complete: true } => {
+                Told::Progress { revision, age_ms: 0 }
+            }
+            Event::Reset { after, complete: false } => {
+                return Err(Error::NoLongerCovered { revision: after, oldest: watch.revision() });
+            }
+        })
+    }
+}

@@ -1,0 +1,45 @@
+// Builds the package: code from the protos, JavaScript from TypeScript, and the native module for this machine.
+// MESHSTORE_LIBRARY names a library that cargo has built already; without it, cargo builds one.
+
+import { execFileSync } from 'node:child_process';
+import { copyFileSync, existsSync, mkdirSync, rmSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { fileURLToPath } from 'node:url';
+
+const home = fileURLToPath(new URL('..', import.meta.url));
+
+function run(command, ...parameters) {
+  // Standard output belongs to `npm pack`, which prints the name of the archive there.
+  execFileSync(command, parameters, { cwd: home, stdio: ['ignore', process.stderr, 'inherit'] });
+}
+
+function compileLibrary() {
+  const flags = ['--locked', '--release', '--package=meshstore-javascript', '--message-format=json-render-diagnostics'];
+  const messages = execFileSync('cargo', ['build', ...flags], {
+    cwd: home,
+    env: { CARGO_PROFILE_RELEASE_DEBUG: 'false', CARGO_PROFILE_RELEASE_STRIP: 'true', ...process.env },
+    encoding: 'utf8',
+    maxBuffer: Infinity,
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
+  const artifacts = messages
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line));
+  return artifacts.findLast(({ target }) => target?.name === 'meshstore_javascript').filenames[0];
+}
+
+const given = process.env.MESHSTORE_LIBRARY;
+const library = given ? resolve(process.env.INIT_CWD ?? '.', given) : compileLibrary();
+if (!existsSync(library)) {
+  console.error(`MESHSTORE_LIBRARY names ${library}, which does not exist; unset it to let cargo build the library`);
+  process.exit(1);
+}
+
+for (const built of ['dist', 'prebuilt']) rmSync(join(home, built), { recursive: true, force: true });
+run('npx', '--no', 'buf', 'generate');
+run('npx', '--no', 'tsc');
+for (const licence of ['LICENSE-APACHE', 'LICENSE-MIT'])
+  copyFileSync(join(home, '../..', licence), join(home, licence));
+mkdirSync(join(home, 'prebuilt'));
+copyFileSync(library, join(home, 'prebuilt', `${process.platform}-${process.arch}.node`));

@@ -1,0 +1,49 @@
+// The `{ success, ... }` answers of the storage contract.
+
+import { MeshstoreError, refused } from './errors.js';
+
+/** The fields of `Result` after a success. After a failure the error, and the fields that the contract demands all the same. */
+export type Answer<Result, Empty = object> =
+  | ({ success: true; error?: undefined } & Result)
+  | ({ success: false; error: MeshstoreError } & Empty & { [Field in Exclude<keyof Result, keyof Empty>]?: undefined });
+
+export type KeyAnswer = { success: true; error?: undefined } | { success: false; error: MeshstoreError };
+
+/** The answer to a write of several keys. It is a success only if each key is. */
+export interface BatchAnswer {
+  success: boolean;
+  results: Map<string, KeyAnswer>;
+  errors?: MeshstoreError[];
+  /** Why the whole call failed. */
+  error?: MeshstoreError;
+}
+
+/** Runs a call of the throwing form. Errors that are not the package's, such as those of a caller's getter, are thrown on. */
+export async function answer<Result, Empty>(call: () => Promise<Result>, empty: Empty): Promise<Answer<Result, Empty>> {
+  try {
+    return { success: true, ...(await call()) };
+  } catch (error) {
+    if (!(error instanceof MeshstoreError)) throw error;
+    return { success: false, ...empty, error } as Answer<Result, Empty>;
+  }
+}
+
+/** Makes the answer for several keys. `given` is the caller's argument, which names the keys if the whole call has failed. */
+export function batchAnswer(outcome: Answer<{ keys: { key: string; error?: string }[] }>, given: unknown): BatchAnswer {
+  if (!outcome.success) {
+    const { error } = outcome;
+    const results = new Map(keysOf(given).map((key) => [key, { success: false as const, error }]));
+    return { success: false, results, errors: [error], error };
+  }
+  const results = new Map<string, KeyAnswer>();
+  for (const { key, error } of outcome.keys) {
+    results.set(key, error === undefined ? { success: true } : { success: false, error: refused(error) });
+  }
+  const errors = [...results.values()].flatMap((result) => result.error ?? []);
+  return errors.length === 0 ? { success: true, results } : { success: false, results, errors };
+}
+
+function keysOf(given: unknown): string[] {
+  const items: (string | { key?: unknown } | null | undefined)[] = Array.isArray(given) ? given : [];
+  return items.map((item) => (typeof item === 'string' ? item : item?.key)).filter((key) => typeof key === 'string');
+}

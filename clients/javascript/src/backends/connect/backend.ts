@@ -1,0 +1,98 @@
+// A cluster, reached with `fetch`.
+
+import { toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
+
+import { PAGE_LIMIT, type Backend } from '../../backend.js';
+import { DeadlineExceeded, invalid, Unavailable } from '../../errors.js';
+import { Cluster, Session as Sessions } from '../../generated/meshstore/v1/cluster_pb.js';
+import type { WatchRequest, WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
+import type { ClusterOptions } from '../../options.js';
+import { endsSession, Nodes, type Call } from './nodes.js';
+import { Session } from './session.js';
+import { ResumingWatch } from './watch.js';
+
+/** How many sessions one write may find expired. */
+const MOST_SESSIONS = 3;
+/** The largest request that a node takes. It may close the connection on a larger one, which would look like a lost answer. */
+const REQUEST_BYTES = (4 << 20) + (64 << 10);
+
+export class ConnectBackend implements Backend {
+  readonly name = 'cluster';
+  readonly abilities = {
+    transactions: true,
+    indexes: true,
+    history: true,
+    watch: true,
+    collections: true,
+    durable: true,
+  };
+  readonly pageLimit = PAGE_LIMIT;
+  readonly #nodes: Nodes;
+  /** The first write opens it. No timer keeps it alive, since browsers stop timers; a write that finds it expired opens another. */
+  #session: Promise<Session> | undefined;
+
+  private constructor(nodes: Nodes) {
+    this.#nodes = nodes;
+  }
+
+  /** Returns once a node has answered. */
+  static async open(options: ClusterOptions): Promise<ConnectBackend> {
+    const nodes = new Nodes(options);
+    try {
+      await nodes.ask(Cluster.method.status, () => ({}), nodes.begin());
+    } catch (error) {
+      if (!(error instanceof DeadlineExceeded)) throw error;
+      // A browser does not tell a page why a request has failed.
+      const advice =
+        "check the addresses, their certificates, and that [cors] in cluster.toml names this page's origin";
+      throw new Unavailable(`unavailable: no node can be reached; ${advice} (${error.message})`);
+    }
+    return new ConnectBackend(nodes);
+  }
+
+  async call<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageShape<I>,
+    transactionId?: string,
+  ): Promise<MessageShape<O>> {
+    const bytes = toBinary(method.input, request).length;
+    if (bytes > REQUEST_BYTES) throw invalid('request', `must be at most ${REQUEST_BYTES} bytes (it has ${bytes})`);
+    const call = this.#nodes.begin({ writes: 'attempt' in method.input.field, transactionId });
+    if (!call.writes) return this.#nodes.ask(method, () => request, call);
+    for (let sessions = 1; ; sessions += 1) {
+      const opened = (this.#session ??= this.#openSession(call));
+      try {
+        return await (
+          await opened
+        ).run((attempt) => this.#nodes.ask(method, () => ({ ...request, attempt: attempt() }), call));
+      } catch (error) {
+        if (!endsSession(error)) throw error;
+        if (this.#session === opened) this.#session = undefined;
+        // Another session does not know whether an earlier attempt was executed.
+        if (call.mayHaveApplied || sessions === MOST_SESSIONS) throw error;
+      }
+    }
+  }
+
+  watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
+    return new ResumingWatch(this.#nodes, request).messages(signal);
+  }
+
+  async close(): Promise<void> {
+    const session = await this.#session;
+    if (!session) return;
+    // A session that cannot be closed expires by itself, so the caller has nothing to do about it.
+    const closing = this.#nodes.ask(Sessions.method.closeSession, () => ({ session: session.id }), this.#nodes.begin());
+    await closing.catch(() => undefined);
+  }
+
+  async #openSession({ deadlineAt }: Call): Promise<Session> {
+    try {
+      const call = { ...this.#nodes.begin(), deadlineAt };
+      return new Session((await this.#nodes.ask(Sessions.method.openSession, () => ({}), call)).session);
+    } catch (error) {
+      this.#session = undefined;
+      throw error;
+    }
+  }
+}

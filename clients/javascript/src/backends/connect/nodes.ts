@@ -1,0 +1,179 @@
+// The nodes of a cluster, as a browser reaches them: by the Connect protocol, one attempt after the other.
+//
+// Every node takes every call, so no leader is searched. Calls stay with one node until it fails, and then go to the next.
+
+import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from '@bufbuild/protobuf';
+import { Code, ConnectError, type Transport } from '@connectrpc/connect';
+import { createConnectTransport } from '@connectrpc/connect-web';
+
+import {
+  Conflict,
+  DeadlineExceeded,
+  fromStatus,
+  invalid,
+  InvalidArgument,
+  MeshstoreError,
+  OutcomeUnknown,
+  PermissionDenied,
+  QuotaExceeded,
+  Unauthenticated,
+  Unavailable,
+} from '../../errors.js';
+import type { ClusterOptions } from '../../options.js';
+
+const DEADLINE_MS = 10_000;
+/** The time for the first attempt, so that a silent node does not use up the deadline. It doubles each time it has passed. */
+const FIRST_ATTEMPT_MS = 2_500;
+const FIRST_WAIT_MS = 20;
+const LONGEST_WAIT_MS = 1_000;
+
+export interface Node {
+  url: string;
+  transport: Transport;
+}
+
+/** The progress of one call, over all its attempts. */
+export interface Call {
+  /** By `performance.now()`. */
+  deadlineAt: number;
+  /** Whether the call changes data. */
+  writes: boolean;
+  /** Whether an attempt that was not answered may have changed it. */
+  mayHaveApplied: boolean;
+  transactionId?: string;
+}
+
+export class Nodes {
+  readonly deadlineMs: number;
+  readonly #all: Node[];
+  readonly #token: string | undefined;
+  readonly #traceparent: ClusterOptions['traceparent'];
+  #current = 0;
+
+  constructor({ addresses = [], url, tls, token, traceparent, deadlineMs = DEADLINE_MS }: ClusterOptions) {
+    if (url !== undefined)
+      throw invalid('url', "needs the entry for Node.js; give addresses, like ['https://node-1:7401']");
+    if (tls)
+      throw invalid('tls', 'needs the entry for Node.js; give addresses with https://, and trust their authority');
+    this.#all = addresses.map(nodeAt);
+    if (token !== undefined && !this.#all.every((node) => node.url.startsWith('https://'))) {
+      throw invalid('token', 'needs addresses with https://, because it would be sent in plain text otherwise');
+    }
+    this.#token = token;
+    this.#traceparent = traceparent;
+    this.deadlineMs = deadlineMs;
+  }
+
+  get count(): number {
+    return this.#all.length;
+  }
+
+  get current(): Node {
+    return this.#all[this.#current] as Node;
+  }
+
+  /** Moves on from a node that has failed, unless another call has done so already. */
+  leave(node: Node): void {
+    if (node === this.current) this.#current = (this.#current + 1) % this.count;
+  }
+
+  headers(transactionId?: string): Record<string, string> {
+    const traceparent = this.#traceparent?.();
+    return {
+      ...(this.#token && { authorization: `Bearer ${this.#token}` }),
+      ...(transactionId && { 'meshstore-transaction': transactionId }),
+      ...(traceparent && { traceparent }),
+    };
+  }
+
+  begin(kind: Pick<Call, 'writes' | 'transactionId'> = { writes: false }): Call {
+    return { deadlineAt: performance.now() + this.deadlineMs, mayHaveApplied: false, ...kind };
+  }
+
+  /** Repeats a call until it is answered or its deadline has passed. `request` makes the message of each attempt. */
+  async ask<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: () => MessageInitShape<I>,
+    call: Call,
+  ): Promise<MessageShape<O>> {
+    const headers = this.headers(call.transactionId);
+    let attemptMs = FIRST_ATTEMPT_MS;
+    for (let failures = 0; ; failures += 1) {
+      const [node, sentAt] = [this.current, performance.now()];
+      const leftMs = call.deadlineAt - sentAt;
+      // Once an attempt has timed out, one that leaves too little time for a longer one gets all that is left.
+      const isLast = attemptMs > FIRST_ATTEMPT_MS && leftMs < 2 * attemptMs;
+      const timeoutMs = Math.max(1, Math.ceil(isLast ? leftMs : Math.min(attemptMs, leftMs)));
+      try {
+        return (await node.transport.unary(method, undefined, timeoutMs, headers, request())).message;
+      } catch (thrown) {
+        const error = errorAt(node, thrown);
+        if (!isTransient(error)) throw finalError(error, call);
+        call.mayHaveApplied ||= call.writes && error.mayHaveApplied;
+        if (performance.now() - sentAt > attemptMs / 2) attemptMs *= 2;
+        if (!(error instanceof Conflict || error instanceof QuotaExceeded)) this.leave(node);
+        await this.#waitForNextAttempt(error, call, failures);
+      }
+    }
+  }
+
+  tooLate(call: Call, waitingFor: string): DeadlineExceeded {
+    const details = { waiting_for: waitingFor, may_have_applied: String(call.mayHaveApplied) };
+    return new DeadlineExceeded(`deadline of ${this.deadlineMs} ms passed, waiting for ${waitingFor}`, details);
+  }
+
+  async #waitForNextAttempt(error: MeshstoreError, call: Call, failures: number): Promise<void> {
+    const leftMs = call.deadlineAt - performance.now();
+    const waitMs = error instanceof QuotaExceeded ? error.retryAfterMs : backoffMs(failures);
+    if (waitMs < leftMs) return sleep(waitMs);
+    if (error instanceof QuotaExceeded && (!call.mayHaveApplied || waitMs === Infinity)) throw error;
+    throw this.tooLate(call, `an answer; the last attempt ended with: ${error.message}`);
+  }
+}
+
+/** Converts what a transport has thrown. Without the details of a node nobody knows whether the request has arrived. */
+export function errorAt({ url }: Node, thrown: unknown): MeshstoreError {
+  if (thrown instanceof MeshstoreError) return thrown;
+  const { code, rawMessage, details } = ConnectError.from(thrown);
+  const encoded = details.flatMap((detail) => ('type' in detail ? [[detail.type, detail.value] as const] : []));
+  if (encoded.length > 0) return fromStatus(rawMessage, encoded);
+  const message = `${url}: ${rawMessage}`;
+  // Size limits and proxies refuse a request before it reaches a handler.
+  if (code === Code.InvalidArgument || code === Code.OutOfRange) return invalid('request', message);
+  if (code === Code.Unauthenticated) return new Unauthenticated(message);
+  if (code === Code.PermissionDenied) return new PermissionDenied(message);
+  return new OutcomeUnknown(message);
+}
+
+/** Whether the same request may succeed later, or at another node. */
+export function isTransient(error: MeshstoreError): boolean {
+  const kinds = [Unavailable, OutcomeUnknown, DeadlineExceeded, Conflict, QuotaExceeded];
+  return kinds.some((kind) => error instanceof kind) && !endsSession(error);
+}
+
+export function endsSession(error: unknown): boolean {
+  return error instanceof MeshstoreError && error.details['reason'] === 'SESSION_EXPIRED';
+}
+
+export function backoffMs(failures: number): number {
+  return Math.min(FIRST_WAIT_MS * 2 ** failures, LONGEST_WAIT_MS) * (0.5 + Math.random() / 2);
+}
+
+export function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+/** Some refusals come before the session is asked, so they say nothing about an earlier attempt. */
+function finalError(error: MeshstoreError, call: Call): MeshstoreError {
+  const early = [Unauthenticated, PermissionDenied, InvalidArgument].some((kind) => error instanceof kind);
+  if (!early || !call.mayHaveApplied) return error;
+  return new OutcomeUnknown(`the answer to an earlier attempt was lost, and a later one was refused: ${error.message}`);
+}
+
+function nodeAt(address: string, index: number): Node {
+  const url = address.includes('://') ? address : `http://${address}`;
+  if (!/^https?:\/\//.test(url) || !URL.canParse(url)) {
+    throw invalid(`addresses[${index}]`, 'must be host:port, or begin with http:// or https://');
+  }
+  return { url, transport: createConnectTransport({ baseUrl: url, useBinaryFormat: true }) };
+}

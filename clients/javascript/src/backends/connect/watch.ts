@@ -1,0 +1,116 @@
+// A watch that goes on at another node when its own stops, falls silent or is cut off from the others.
+//
+// It continues after the last revision that it has passed on completely. So the parts of a transaction, and those of the current
+// content, are held back until the last one has arrived: nothing is missing, and nothing comes twice.
+
+import { createClient } from '@connectrpc/connect';
+
+import { NoLongerCovered, QuotaExceeded, Unavailable, ViewTooOld, type MeshstoreError } from '../../errors.js';
+import { Watch, type WatchRequest, type WatchResponse } from '../../generated/meshstore/v1/watch_pb.js';
+import { backoffMs, errorAt, isTransient, sleep, type Node, type Nodes } from './nodes.js';
+
+/** How often the node is asked to report its progress. */
+const PROGRESS_MS = 1_000;
+/** A node that says nothing for so long, or whose data is so old, is left. */
+const PATIENCE_MS = 5_000;
+const LONGEST_PATIENCE_MS = 300_000;
+
+export class ResumingWatch {
+  readonly #nodes: Nodes;
+  readonly #request: WatchRequest;
+  #started = false;
+  /** The failures since the last message. */
+  #failures = 0;
+  /** The nodes that no longer have the changes which this watch needs. */
+  readonly #lacking = new Set<Node>();
+  #lackingSince = 0;
+  /** Doubles each time it has passed, since a large message may need longer on a slow link. A report of progress resets it. */
+  #patienceMs = PATIENCE_MS;
+
+  constructor(nodes: Nodes, request: WatchRequest) {
+    this.#nodes = nodes;
+    this.#request = { ...request, progressMs: BigInt(PROGRESS_MS) };
+  }
+
+  /** The start has the deadline of a call. After it, the watch waits for as long as the cluster cannot be reached. */
+  async *messages(signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
+    const start = this.#nodes.begin();
+    while (!signal.aborted) {
+      const node = this.#nodes.current;
+      try {
+        yield* this.#whole(this.#stream(node, signal));
+      } catch (thrown) {
+        if (signal.aborted) return;
+        const error = errorAt(node, thrown);
+        if (!this.#goesOnAfter(error, node)) throw error;
+        if (!this.#started && performance.now() > start.deadlineAt) {
+          throw error instanceof QuotaExceeded ? error : this.#nodes.tooLate(start, `a watch; ${error.message}`);
+        }
+      }
+      this.#nodes.leave(node);
+      await sleep(backoffMs(this.#failures++));
+    }
+  }
+
+  #goesOnAfter(error: MeshstoreError, node: Node): boolean {
+    if (error instanceof NoLongerCovered) {
+      if (this.#lacking.size === 0) this.#lackingSince = performance.now();
+      this.#lacking.add(node);
+      // Nodes that do not answer may have the changes. They are waited for as long as a call may take.
+      return this.#lacking.size < this.#nodes.count && performance.now() - this.#lackingSince < this.#nodes.deadlineMs;
+    }
+    return isTransient(error) || error instanceof ViewTooOld;
+  }
+
+  /** Passes on what is complete, and notes where to continue. */
+  async *#whole(stream: AsyncIterable<WatchResponse>): AsyncGenerator<WatchResponse, void> {
+    const parts: WatchResponse[] = [];
+    for await (const message of stream) {
+      const { told } = message;
+      if (told.case === 'started') {
+        if (this.#request.start.case === undefined) this.#continueAfter(told.value.revision);
+        if (!this.#started) yield message;
+        this.#started = true;
+        continue;
+      }
+      this.#failures = 0;
+      this.#lacking.clear();
+      if (told.case === 'progress' && told.value.ageMs > PATIENCE_MS) throw new Unavailable('the node is cut off');
+      if (told.case === undefined || (told.case === 'progress' && parts.length > 0)) continue;
+      parts.push(message);
+      if ((told.case === 'content' && !told.value.last) || (told.case === 'changes' && told.value.more)) continue;
+      this.#continueAfter(told.value.revision);
+      yield* parts.splice(0);
+    }
+  }
+
+  #continueAfter(revision: bigint): void {
+    const { start } = this.#request;
+    if (start.case === 'afterRevision' && start.value > revision) return;
+    this.#request.start = { case: 'afterRevision', value: revision };
+  }
+
+  /** The messages of one node. The timer runs only while a message is awaited, so a slow reader is not taken for a silent node. */
+  async *#stream(node: Node, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
+    const stream = new AbortController();
+    const end = (): void => stream.abort();
+    signal.addEventListener('abort', end, { signal: stream.signal });
+    const giveUp = (): void => {
+      this.#patienceMs = Math.min(2 * this.#patienceMs, LONGEST_PATIENCE_MS);
+      end();
+    };
+    let timer = setTimeout(giveUp, this.#patienceMs);
+    try {
+      const options = { signal: stream.signal, headers: this.#nodes.headers() };
+      for await (const message of createClient(Watch, node.transport).watch(this.#request, options)) {
+        clearTimeout(timer);
+        if (message.told.case === 'progress') this.#patienceMs = PATIENCE_MS;
+        yield message;
+        timer = setTimeout(giveUp, this.#patienceMs);
+      }
+    } finally {
+      clearTimeout(timer);
+      end();
+    }
+  }
+}

@@ -1,0 +1,142 @@
+// Filters and sorts, with the meaning that they have on a node. One difference: numbers are compared as JavaScript's.
+
+import { expected, invalid } from '../../errors.js';
+import {
+  FilterOperator as Operator,
+  type FieldCondition,
+  type Filter,
+  type SortField,
+  type StorageEntry,
+} from '../../generated/meshstore/v1/storage_pb.js';
+import { isPlainObject } from '../../input.js';
+import { compareTexts, parsed, split } from './rules.js';
+
+/** A value with its JSON parsed. Bytes have no `$value`. */
+export interface Row {
+  entry: StorageEntry;
+  $key: string;
+  $value: unknown;
+  $metadata: unknown;
+}
+
+type Test<T> = (subject: T) => boolean;
+
+export function rowOf(entry: StorageEntry): Row {
+  const { value } = expected(entry.value);
+  const $metadata: unknown = JSON.parse(entry.metadata?.attributesJson ?? '{}');
+  return { entry, $key: entry.key, $value: value.case === 'json' ? JSON.parse(value.value) : undefined, $metadata };
+}
+
+/** Checks a filter, and returns its test. Without a filter everything matches. */
+export function testOf(given: Filter | undefined, place = 'filter'): Test<Row> {
+  const filter = given?.filter;
+  switch (filter?.case) {
+    case 'all': {
+      const tests = filter.value.filters.map((part, index) => testOf(part, `${place}.and[${index}]`));
+      return (row) => tests.every((test) => test(row));
+    }
+    case 'any': {
+      if (filter.value.filters.length === 0) throw invalid(`${place}.or`, 'must not be empty');
+      const tests = filter.value.filters.map((part, index) => testOf(part, `${place}.or[${index}]`));
+      return (row) => tests.some((test) => test(row));
+    }
+    case 'not': {
+      const test = testOf(filter.value, `${place}.not`);
+      return (row) => !test(row);
+    }
+    case 'field': {
+      const [read, test] = [
+        readerOf(filter.value.field, `${place}.field`),
+        conditionOf(filter.value, `${place}.value`),
+      ];
+      return (row) => read(row) !== undefined && test(read(row));
+    }
+    default:
+      return () => true;
+  }
+}
+
+/** Checks sort fields, and returns their order. Values without a field come last in both directions. */
+export function orderOf(fields: SortField[]): (left: Row, right: Row) => number {
+  const readers = fields.map(({ field, descending }, index) => ({
+    read: readerOf(field, `sort[${index}]`),
+    descending,
+  }));
+  return (left, right) => {
+    for (const { read, descending } of readers) {
+      const [one, other] = [read(left), read(right)];
+      const missing = Number(one === undefined) - Number(other === undefined);
+      const order = missing || (descending ? compare(other, one) : compare(one, other));
+      if (order !== 0) return order;
+    }
+    return compareTexts(left.$key, right.$key);
+  };
+}
+
+function readerOf(field: string, place: string): (row: Row) => unknown {
+  const steps = split(field, '.', place);
+  if (steps.includes('')) throw invalid(place, 'must be a path without empty names, like address.city');
+  const [root = ''] = steps;
+  if (field === '$key') return (row) => row.$key;
+  if (root === '$value' || root === '$metadata') return (row) => steps.slice(1).reduce(memberOf, row[root]);
+  if (root.startsWith('$')) throw invalid(place, 'may begin with $ only as $key, $value or $metadata');
+  return (row) => steps.reduce(memberOf, row.$value);
+}
+
+function memberOf(value: unknown, step: string): unknown {
+  if (Array.isArray(value)) return /^\d+$/.test(step) ? value[Number(step)] : undefined;
+  return isPlainObject(value) && Object.hasOwn(value, step) ? value[step] : undefined;
+}
+
+function conditionOf({ operator, valueJson }: FieldCondition, place: string): Test<unknown> {
+  const operand = parsed(place, valueJson);
+  switch (operator) {
+    case Operator.EQ:
+    case Operator.NE:
+      return (value) => equal(value, operand) === (operator === Operator.EQ);
+    case Operator.IN:
+    case Operator.NIN:
+      if (!Array.isArray(operand)) throw invalid(place, 'must be a list');
+      return (value) => operand.some((item) => equal(value, item)) === (operator === Operator.IN);
+    case Operator.STARTS_WITH:
+    case Operator.ENDS_WITH: {
+      if (typeof operand !== 'string') throw invalid(place, 'must be a string');
+      const method = operator === Operator.STARTS_WITH ? 'startsWith' : 'endsWith';
+      return (value) => typeof value === 'string' && value[method](operand);
+    }
+    case Operator.CONTAINS:
+      if (typeof operand === 'object' && operand !== null) throw invalid(place, 'must not be a list or an object');
+      return (value) =>
+        Array.isArray(value)
+          ? value.includes(operand)
+          : typeof value === 'string' && typeof operand === 'string' && value.includes(operand);
+    default: {
+      if (typeof operand === 'object') throw invalid(place, 'must be a number, a string, true or false');
+      const sign = operator === Operator.GT || operator === Operator.GTE ? 1 : -1;
+      const orEqual = operator === Operator.GTE || operator === Operator.LTE;
+      return (value) =>
+        typeof value === typeof operand && (sign * compare(value, operand) > 0 || (orEqual && value === operand));
+    }
+  }
+}
+
+function equal(left: unknown, right: unknown): boolean {
+  if (Array.isArray(left) && Array.isArray(right)) {
+    return left.length === right.length && left.every((item, index) => equal(item, right[index]));
+  }
+  if (!isPlainObject(left) || !isPlainObject(right)) return left === right;
+  const names = Object.keys(left);
+  return names.length === Object.keys(right).length && names.every((name) => equal(left[name], memberOf(right, name)));
+}
+
+/** null, booleans, numbers, strings, lists, objects. Lists are equal to each other, and so are objects. */
+function compare(left: unknown, right: unknown): number {
+  if (rankOf(left) !== rankOf(right)) return rankOf(left) - rankOf(right);
+  if (typeof left === 'string' && typeof right === 'string') return compareTexts(left, right);
+  return typeof left === 'object' || left === right ? 0 : Number(left) - Number(right);
+}
+
+function rankOf(value: unknown): number {
+  const type = value === null ? 'null' : Array.isArray(value) ? 'list' : typeof value;
+  return ['null', 'boolean', 'number', 'string', 'list', 'object'].indexOf(type);
+}

@@ -1,0 +1,74 @@
+// The backends of Node.js: the Rust client, and the Rust stores in memory, in a directory and in an SQLite file.
+
+import { fromBinary, toBinary, type DescMessage, type DescMethodUnary, type MessageShape } from '@bufbuild/protobuf';
+
+import { PAGE_LIMIT, type Abilities, type Backend } from '../backend.js';
+import { fromStatus } from '../errors.js';
+import { StatusSchema } from '../generated/google/rpc/details_pb.js';
+import {
+  WatchRequestSchema,
+  WatchResponseSchema,
+  type WatchRequest,
+  type WatchResponse,
+} from '../generated/meshstore/v1/watch_pb.js';
+import type { ClusterOptions, Options } from '../options.js';
+import { addon, type NativeStore, type Refusal } from './addon.js';
+
+export async function openNative(options: Options): Promise<Backend> {
+  const settings = options.backend === 'cluster' ? { ...options, ...options.tls } : options;
+  return new NativeBackend(options, accepted(await addon().open(settings)));
+}
+
+class NativeBackend implements Backend {
+  readonly name: string;
+  readonly abilities: Abilities;
+  readonly pageLimit = PAGE_LIMIT;
+  readonly #store: NativeStore;
+  readonly #traceparent: ClusterOptions['traceparent'];
+
+  constructor(options: Options, store: NativeStore) {
+    const isCluster = options.backend === 'cluster';
+    this.name = options.backend;
+    this.abilities = {
+      transactions: true,
+      indexes: true,
+      history: true,
+      watch: isCluster,
+      collections: isCluster,
+      durable: options.backend !== 'memory',
+    };
+    this.#store = store;
+    this.#traceparent = isCluster ? options.traceparent : undefined;
+  }
+
+  async call<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageShape<I>,
+    transactionId?: string,
+  ): Promise<MessageShape<O>> {
+    const path = `/${method.parent.typeName}/${method.name}`;
+    const answer = await this.#store.call(path, toBinary(method.input, request), transactionId, this.#traceparent?.());
+    return fromBinary(method.output, accepted(answer));
+  }
+
+  async *watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
+    if (signal.aborted) return;
+    const watcher = accepted(this.#store.watch(toBinary(WatchRequestSchema, request)));
+    signal.addEventListener('abort', () => void watcher.close());
+    for (let message; (message = accepted(await watcher.next()));) yield fromBinary(WatchResponseSchema, message);
+  }
+
+  async close(): Promise<void> {
+    accepted(await this.#store.close());
+  }
+}
+
+/** Returns an answer of the native module, or throws it if it is an error. */
+function accepted<T extends object | null | undefined>(answer: T | Refusal): T {
+  if (!answer || !('status' in answer)) return answer;
+  const { details } = fromBinary(StatusSchema, answer.status);
+  throw fromStatus(
+    answer.message,
+    details.map(({ typeUrl, value }) => [typeUrl, value]),
+  );
+}

@@ -1,0 +1,191 @@
+// Watches for the stores inside this process, which have no stream of changes.
+//
+// Such a store is open only once, so all its writes pass through here. While a watch is open they are made one after the other,
+// and the watched keys that a write names are read before and after it. So a watch sees each change once and in order, and
+// nothing of a write that was refused. Without a watch, writes run side by side as usual.
+
+import {
+  create,
+  isMessage,
+  type DescMessage,
+  type DescMethodUnary,
+  type Message,
+  type MessageInitShape,
+  type MessageShape,
+} from '@bufbuild/protobuf';
+
+import type { Abilities, Backend } from '../backend.js';
+import { expected, InvalidArgument, NotFound, refused, unlessMissing } from '../errors.js';
+import * as v1 from '../generated/meshstore/v1/storage_pb.js';
+import type { WatchRequest, WatchResponse } from '../generated/meshstore/v1/watch_pb.js';
+import { pages, type PageRequest } from '../pages.js';
+import { page } from '../results.js';
+import type { Page } from '../types.js';
+import { Observer, type Touched } from './observer.js';
+
+const { method: calls } = v1.Storage;
+
+/** How long the keys of a transaction are kept if it is never ended, in milliseconds. The store aborts it in half the time. */
+const TRANSACTION_KEPT_MS = 600_000;
+
+export class Observed implements Backend {
+  readonly name: string;
+  readonly abilities: Abilities;
+  readonly pageLimit: number;
+  readonly #store: Backend;
+  readonly #observers = new Set<Observer>();
+  /** The writes that began while no watch was open. A new watch waits for them. */
+  readonly #unobserved = new Set<Promise<unknown>>();
+  /** What each open transaction has written to, the oldest transaction first. */
+  readonly #transactions = new Map<string, { sinceMs: number; touched: Touched[] }>();
+  #lastTurn: Promise<unknown> = Promise.resolve();
+
+  constructor(store: Backend) {
+    this.name = store.name;
+    this.abilities = { ...store.abilities, watch: true };
+    this.pageLimit = store.pageLimit;
+    this.#store = store;
+  }
+
+  async call<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageShape<I>,
+    transactionId?: string,
+  ): Promise<MessageShape<O>> {
+    const call = (): Promise<MessageShape<O>> => this.#store.call(method, request, transactionId);
+    if (isMessage(request, v1.RollbackTransactionRequestSchema))
+      return call().finally(() => this.#end(request.transaction));
+    if (isMessage(request, v1.CommitTransactionRequestSchema)) {
+      const answer = await this.#write(call, () => this.#transactions.get(request.transaction)?.touched ?? []);
+      this.#end(request.transaction);
+      return answer;
+    }
+    const touched = touchedBy(request);
+    if (touched.length === 0) return call();
+    if (transactionId === undefined) return this.#write(call, () => touched);
+    this.#note(transactionId, touched);
+    // A commit that is being observed has already read its keys, so a late write must not slip into it.
+    return this.#write(call, () => []);
+  }
+
+  async *watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
+    if (request.what.case !== 'values' || request.start.case === 'afterRevision') {
+      throw refused(`the backend ${this.name} keeps no past changes: watch with current instead of after`);
+    }
+    if (signal.aborted) return;
+    const observer = new Observer(request.what.value, signal);
+    this.#observers.add(observer);
+    signal.addEventListener('abort', () => this.#observers.delete(observer));
+    await this.#inTurn(async () => {
+      await Promise.allSettled(this.#unobserved);
+      // This read also checks the name of the namespace.
+      await unlessMissing(this.#ask(calls.count, { namespace: observer.namespace }));
+      const content = request.start.case === 'current' ? await unlessMissing(this.#content(observer)) : undefined;
+      observer.start(await this.#revision(), content ?? []);
+    });
+    yield* observer.messages();
+  }
+
+  async close(): Promise<void> {
+    await this.#lastTurn;
+    await this.#store.close();
+  }
+
+  #write<R>(call: () => Promise<R>, touched: () => Touched[]): Promise<R> {
+    if (this.#observers.size > 0) return this.#inTurn(() => this.#observe(call, touched()));
+    const answer = call();
+    this.#unobserved.add(answer);
+    return answer.finally(() => this.#unobserved.delete(answer));
+  }
+
+  async #observe<R>(call: () => Promise<R>, touched: Touched[]): Promise<R> {
+    const observers = [...this.#observers].filter((observer) => touched.some((one) => observer.covers(one)));
+    const covered = touched.filter((one) => observers.some((observer) => observer.covers(one)));
+    if (covered.length === 0) return call();
+    const distinct = [...new Map(covered.map((one) => [JSON.stringify([one.namespace, one.key]), one])).values()];
+    const before = await Promise.all(distinct.map((one) => this.#read(one)));
+    const answer = await call();
+    try {
+      const now = await Promise.all(distinct.map((one) => this.#read(one)));
+      const revision = await this.#revision();
+      const changes = distinct.map((one, index) => ({ ...one, before: before[index], now: now[index] }));
+      for (const observer of observers) observer.tell(revision, changes);
+    } catch (error) {
+      // The write was made, so its caller gets the answer. The watches would miss it, so they end.
+      for (const observer of observers) observer.fail(error);
+    }
+    return answer;
+  }
+
+  #inTurn<R>(work: () => Promise<R>): Promise<R> {
+    const result = this.#lastTurn.then(work);
+    this.#lastTurn = result.catch(() => undefined);
+    return result;
+  }
+
+  #note(transactionId: string, touched: Touched[]): void {
+    const nowMs = performance.now();
+    for (const [id, { sinceMs }] of this.#transactions) {
+      if (nowMs - sinceMs < TRANSACTION_KEPT_MS) break;
+      this.#end(id);
+    }
+    const transaction = this.#transactions.get(transactionId) ?? { sinceMs: nowMs, touched: [] };
+    transaction.touched.push(...touched);
+    this.#transactions.set(transactionId, transaction);
+  }
+
+  #end(transactionId: string): void {
+    this.#transactions.delete(transactionId);
+  }
+
+  /** A key that is missing or invalid has no value. The write itself decides what that means. */
+  async #read({ namespace, key }: Touched): Promise<v1.StorageEntry | undefined> {
+    if (key === undefined) return undefined;
+    try {
+      return (await this.#ask(calls.get, { namespace, key })).entry;
+    } catch (error) {
+      if (error instanceof NotFound || error instanceof InvalidArgument) return undefined;
+      throw error;
+    }
+  }
+
+  async #content(observer: Observer): Promise<v1.StorageEntry[]> {
+    const read = async (part: PageRequest): Promise<Page<v1.StorageEntry>> => {
+      const answer = await this.#ask(calls.query, { namespace: observer.namespace, ...part });
+      return page(answer.entries, answer);
+    };
+    const content: v1.StorageEntry[] = [];
+    for await (const entries of pages(read, { pageLimit: this.pageLimit })) {
+      content.push(...entries.filter(({ key }) => observer.selects(key)));
+    }
+    return content;
+  }
+
+  async #revision(): Promise<bigint> {
+    return expected((await this.#ask(calls.list, { limit: 0 })).header).revision;
+  }
+
+  #ask<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+  ): Promise<MessageShape<O>> {
+    return this.#store.call(method, create(method.input, request));
+  }
+}
+
+/** The values that a request may change. */
+function touchedBy(request: Message): Touched[] {
+  const at = (namespace: string, keys: string[]): Touched[] => keys.map((key) => ({ namespace, key }));
+  if (isMessage(request, v1.StorageSetRequestSchema)) return at(request.namespace, [expected(request.set).key]);
+  if (isMessage(request, v1.StorageSetManyRequestSchema))
+    return at(
+      request.namespace,
+      request.sets.map(({ key }) => key),
+    );
+  if (isMessage(request, v1.StorageDeleteRequestSchema)) return at(request.namespace, [request.key]);
+  if (isMessage(request, v1.StorageDeleteManyRequestSchema)) return at(request.namespace, request.keys);
+  if (isMessage(request, v1.StorageRestoreRequestSchema)) return at(request.namespace, [request.key]);
+  if (isMessage(request, v1.StorageClearRequestSchema)) return [{ namespace: request.namespace }];
+  if (isMessage(request, v1.DeleteNamespaceRequestSchema)) return [{ namespace: request.name }];
+  return [];
+}

@@ -1,0 +1,91 @@
+// One watch on a store inside this process: what it selects, and the messages that its reader has not taken yet.
+
+import { create, type MessageInitShape } from '@bufbuild/protobuf';
+
+import { NoLongerCovered } from '../errors.js';
+import type { StorageEntry } from '../generated/meshstore/v1/storage_pb.js';
+import {
+  NamespaceChange_Kind,
+  WatchResponseSchema,
+  type WatchChangeSchema,
+  type WatchResponse,
+  type WatchValues,
+} from '../generated/meshstore/v1/watch_pb.js';
+
+/** The most writes that may wait for a reader. */
+const BACKLOG = 10_000;
+
+/** What a write may change. Without a key it deletes all values of the namespace, and without a namespace those of all. */
+export interface Touched {
+  namespace: string | undefined;
+  key?: string;
+}
+
+type Outcome = Touched & { before?: StorageEntry; now?: StorageEntry };
+type WireChange = MessageInitShape<typeof WatchChangeSchema>;
+
+export class Observer {
+  readonly namespace: string;
+  readonly #keys: WatchValues['keys'];
+  readonly #signal: AbortSignal;
+  readonly #waiting: WatchResponse[] = [];
+  #state: 'starting' | 'running' | { error: unknown } = 'starting';
+  #wake: (() => void) | undefined;
+
+  constructor({ namespace, keys }: WatchValues, signal: AbortSignal) {
+    this.namespace = namespace;
+    this.#keys = keys;
+    this.#signal = signal;
+    signal.addEventListener('abort', () => this.#wake?.());
+  }
+
+  selects(key: string): boolean {
+    const keys = this.#keys?.keys;
+    return keys?.case === 'key' ? key === keys.value : key.startsWith(keys?.value ?? '');
+  }
+
+  /** Whether the watch is running, and must be told of this. */
+  covers({ namespace = this.namespace, key }: Touched): boolean {
+    return this.#state === 'running' && namespace === this.namespace && (key === undefined || this.selects(key));
+  }
+
+  start(revision: bigint, content: StorageEntry[]): void {
+    this.#state = 'running';
+    const records = content.map((now): WireChange => ({ change: { case: 'value', value: { key: now.key, now } } }));
+    this.#push({ case: 'started', value: { revision } });
+    this.#push({ case: 'content', value: { revision, records, last: true } });
+  }
+
+  tell(revision: bigint, outcomes: Outcome[]): void {
+    const changes = outcomes.filter((outcome) => this.covers(outcome)).flatMap(changeOf);
+    if (changes.length === 0) return;
+    if (this.#waiting.length < BACKLOG) return this.#push({ case: 'changes', value: { revision, changes } });
+    this.fail(new NoLongerCovered(`the watch is ${BACKLOG} writes behind; watch again with current, and read faster`));
+  }
+
+  /** Ends the watch, after the messages that are waiting. */
+  fail(error: unknown): void {
+    this.#state = { error };
+    this.#wake?.();
+  }
+
+  async *messages(): AsyncGenerator<WatchResponse, void> {
+    while (!this.#signal.aborted) {
+      const message = this.#waiting.shift();
+      if (message) yield message;
+      else if (typeof this.#state === 'object') throw this.#state.error;
+      else await new Promise<void>((resolve) => (this.#wake = resolve));
+    }
+  }
+
+  #push(told: MessageInitShape<typeof WatchResponseSchema>['told']): void {
+    this.#waiting.push(create(WatchResponseSchema, { told }));
+    this.#wake?.();
+  }
+}
+
+function changeOf({ key, before, now }: Outcome): WireChange[] {
+  if (key === undefined) return [{ change: { case: 'namespace', value: { kind: NamespaceChange_Kind.CLEARED } } }];
+  if (before?.metadata?.modRevision === now?.metadata?.modRevision) return [];
+  return [{ change: { case: 'value', value: { key, before, now } } }];
+}

@@ -1,0 +1,22 @@
+// The entry for browsers, and for other runtimes that have `fetch`. Nothing that it imports needs Node.js.
+
+import { ConnectBackend } from './backends/connect/backend.js';
+import { IndexedDbBackend } from './backends/indexeddb/backend.js';
+import { invalid } from './errors.js';
+import { checked, type Options } from './options.js';
+import { Storage } from './storage.js';
+
+export * from './exports.js';
+
+/** Opens a store. Throws `InvalidArgument`, `Unauthenticated`, or `Unavailable` if it cannot be opened or reached. */
+export async function open(given: Options): Promise<Storage> {
+  const options = checked(given);
+  switch (options.backend) {
+    case 'cluster':
+      return new Storage(await ConnectBackend.open(options), options);
+    case 'indexeddb':
+      return new Storage(await IndexedDbBackend.open(options.name ?? 'meshstore'), options);
+    default:
+      throw invalid('backend', `${options.backend} exists only in Node.js; browsers have indexeddb and cluster`);
+  }
+}

@@ -1,0 +1,180 @@
+// The errors of the package: one class for each thing that a caller does next, the same on every backend.
+
+import { fromBinary } from '@bufbuild/protobuf';
+
+import { BadRequestSchema, ErrorInfoSchema, ResourceInfoSchema } from './generated/google/rpc/details_pb.js';
+
+/** The parts of an error, for programs: `field`, `rule`, `kind`, `name`, `retry_after_ms` and others. */
+export type Details = Readonly<Record<string, string>>;
+
+/** The base class of all errors of this package. */
+export class MeshstoreError extends Error {
+  readonly details: Details;
+
+  constructor(message: string, details: Details = {}) {
+    super(message);
+    this.details = details;
+  }
+
+  /** Whether the write may have been made although the call failed. */
+  get mayHaveApplied(): boolean {
+    return false;
+  }
+}
+
+/** The call breaks a rule, and will do so again. `details.field` names the argument. */
+export class InvalidArgument extends MeshstoreError {
+  override readonly name = 'InvalidArgument';
+}
+
+/** The value, namespace, document or collection does not exist. `details.kind` says which. */
+export class NotFound extends MeshstoreError {
+  override readonly name = 'NotFound';
+}
+
+/** The key, the name, or a value that must be unique is taken. */
+export class AlreadyExists extends MeshstoreError {
+  override readonly name = 'AlreadyExists';
+}
+
+/** The condition of the write is false. Read again, then decide. */
+export class ConditionFailed extends MeshstoreError {
+  override readonly name = 'ConditionFailed';
+}
+
+/** The stored data or the backend does not allow the call. */
+export class Refused extends MeshstoreError {
+  override readonly name = 'Refused';
+}
+
+/** Others changed data that the call relied on. Try again. */
+export class Conflict extends MeshstoreError {
+  override readonly name = 'Conflict';
+}
+
+/** The transaction has ended without writing anything. Begin a new one. */
+export class TransactionAborted extends MeshstoreError {
+  override readonly name = 'TransactionAborted';
+}
+
+/** The token or certificate is missing, wrong or expired. */
+export class Unauthenticated extends MeshstoreError {
+  override readonly name = 'Unauthenticated';
+}
+
+/** The caller lacks a permission, which the message names. */
+export class PermissionDenied extends MeshstoreError {
+  override readonly name = 'PermissionDenied';
+}
+
+/** The revision of a cursor is no longer kept. Start the list again. */
+export class ViewTooOld extends MeshstoreError {
+  override readonly name = 'ViewTooOld';
+}
+
+/** The changes that a watch needs are no longer kept. Watch again with `current`. */
+export class NoLongerCovered extends MeshstoreError {
+  override readonly name = 'NoLongerCovered';
+}
+
+/** The store cannot be opened or reached, or is closed. Nothing was written. */
+export class Unavailable extends MeshstoreError {
+  override readonly name = 'Unavailable';
+}
+
+/** A quota, a namespace, a queue or a disk is full. */
+export class QuotaExceeded extends MeshstoreError {
+  override readonly name = 'QuotaExceeded';
+
+  /** When to try again, in milliseconds; `Infinity` if somebody must make room first. */
+  get retryAfterMs(): number {
+    const afterMs = Number(this.details['retry_after_ms']);
+    return afterMs < LONGEST_DEADLINE_MS ? afterMs : Infinity;
+  }
+}
+
+/** The deadline has passed. `mayHaveApplied` says whether the outcome of a write is unknown. */
+export class DeadlineExceeded extends MeshstoreError {
+  override readonly name = 'DeadlineExceeded';
+
+  override get mayHaveApplied(): boolean {
+    return this.details['may_have_applied'] !== 'false';
+  }
+}
+
+/** The answer was lost or cannot be read. Read the data to learn whether the write was made. */
+export class OutcomeUnknown extends MeshstoreError {
+  override readonly name = 'OutcomeUnknown';
+
+  override get mayHaveApplied(): boolean {
+    return true;
+  }
+}
+
+export const LONGEST_DEADLINE_MS = 300_000;
+
+/** The classes by `ErrorInfo.reason`. All other reasons leave the outcome open. */
+const CLASSES = new Map<string, typeof MeshstoreError>([
+  ['INVALID_ARGUMENT', InvalidArgument],
+  ['NOT_FOUND', NotFound],
+  ['ALREADY_EXISTS', AlreadyExists],
+  ['CONDITION_FAILED', ConditionFailed],
+  ['REFUSED', Refused],
+  ['CONFLICT', Conflict],
+  ['TRANSACTION_ABORTED', TransactionAborted],
+  ['UNAUTHENTICATED', Unauthenticated],
+  ['PERMISSION_DENIED', PermissionDenied],
+  ['VIEW_TOO_OLD', ViewTooOld],
+  ['NO_LONGER_COVERED', NoLongerCovered],
+  ['NOT_APPLIED', Unavailable],
+  ['TOO_STALE', Unavailable],
+  ['TOO_BUSY', QuotaExceeded],
+  ['DEADLINE_EXCEEDED', DeadlineExceeded],
+]);
+
+/** Makes the error that a store has sent, from its message and its encoded details by type name. */
+export function fromStatus(message: string, encoded: Iterable<readonly [string, Uint8Array]>): MeshstoreError {
+  const details: Record<string, string> = {};
+  for (const [type, bytes] of encoded) {
+    if (type.endsWith(ErrorInfoSchema.typeName)) {
+      const { reason, metadata } = fromBinary(ErrorInfoSchema, bytes);
+      Object.assign(details, metadata, { reason });
+    } else if (type.endsWith(BadRequestSchema.typeName)) {
+      const [violation] = fromBinary(BadRequestSchema, bytes).fieldViolations;
+      Object.assign(details, violation && { field: violation.field, rule: violation.description });
+    } else if (type.endsWith(ResourceInfoSchema.typeName)) {
+      const { resourceType, resourceName } = fromBinary(ResourceInfoSchema, bytes);
+      Object.assign(details, { kind: resourceType, name: resourceName });
+    }
+  }
+  return new (CLASSES.get(details['reason'] ?? '') ?? OutcomeUnknown)(message, details);
+}
+
+/** The error for an argument that breaks a rule. It never shows the value, which may be a secret. */
+export function invalid(field: string, rule: string): InvalidArgument {
+  return new InvalidArgument(`invalid ${field}: ${rule}`, { field, rule });
+}
+
+export function notFound(kind: string, name: string): NotFound {
+  return new NotFound(`${kind} not found: ${name}`, { kind, name });
+}
+
+export function refused(text: string): Refused {
+  return new Refused(`refused: ${text}`, { text });
+}
+
+/** A field that every answer has. */
+export function expected<T>(field: T | undefined): T {
+  if (field === undefined) throw new OutcomeUnknown('unexpected answer: a required field is missing');
+  return field;
+}
+
+/** The result of a read, or `undefined` if what it reads does not exist. */
+export async function unlessMissing<T>(reading: Promise<T>): Promise<T | undefined> {
+  try {
+    return await reading;
+  } catch (error) {
+    if (error instanceof NotFound) return undefined;
+    throw error;
+  }
+}

@@ -1,0 +1,31 @@
+// What the entries for Node.js and for browsers export besides `open`.
+
+export {
+  AlreadyExists,
+  ConditionFailed,
+  Conflict,
+  DeadlineExceeded,
+  InvalidArgument,
+  MeshstoreError,
+  NoLongerCovered,
+  NotFound,
+  OutcomeUnknown,
+  PermissionDenied,
+  QuotaExceeded,
+  Refused,
+  TransactionAborted,
+  Unauthenticated,
+  Unavailable,
+  ViewTooOld,
+} from './errors.js';
+export { JsonText } from './json.js';
+
+export type { Answer, BatchAnswer, KeyAnswer } from './answers.js';
+export type * from './collection.js';
+export type { Namespace, WatchKeysOptions } from './namespace.js';
+export type { Namespaces } from './namespaces.js';
+export type { ClusterOptions, Config, Options, Tls } from './options.js';
+export type { Place, Storage } from './storage.js';
+export type { Transactions } from './transactions.js';
+export type * from './types.js';
+export type { Change, Watch, WatchOptions } from './watch.js';

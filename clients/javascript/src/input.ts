@@ -1,0 +1,120 @@
+// Checks of arguments. Types do not bind callers in plain JavaScript, and a misspelled option must not be ignored.
+//
+// Only the type of an argument is checked here. Lengths, names and other rules are the store's to check.
+
+import { invalid } from './errors.js';
+
+/** Returns the value as a `T`, or throws `InvalidArgument` that names the place. */
+export type Check<T> = (value: unknown, place: string) => T;
+
+type Checked<Checks> = { [Name in keyof Checks]?: Checks[Name] extends Check<infer T> ? T : never };
+
+/** Names the type of a value, without showing its content. */
+export function kindOf(value: unknown): string {
+  if (value === null || value === undefined) return String(value);
+  if (typeof value === 'number' && !Number.isFinite(value)) return String(value);
+  if (typeof value !== 'object') return `a ${typeof value}`;
+  if (isPlainObject(value)) return 'an object';
+  const name: unknown = value.constructor?.name;
+  return `an instance of ${typeof name === 'string' && name ? name : 'a class'}`;
+}
+
+/** Whether the value is an object without a class. It may come from another realm, such as a frame or a test runner. */
+export function isPlainObject(value: unknown): value is Record<string, unknown> {
+  if (typeof value !== 'object' || value === null) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+export function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && Object.prototype.toString.call(value) === '[object Uint8Array]';
+}
+
+export const text: Check<string> = (value, place) => {
+  if (typeof value !== 'string') throw invalid(place, `must be a string, not ${kindOf(value)}`);
+  // UTF-8 would replace the surrogate, and two different keys would become one.
+  if (!value.isWellFormed()) throw invalid(place, 'must not contain half of a surrogate pair');
+  return value;
+};
+
+export const name: Check<string> = (value, place) => {
+  if (value === '') throw invalid(place, 'must not be empty');
+  return text(value, place);
+};
+
+/** A text that is sent as an HTTP header. */
+export const header: Check<string> = (value, place) => {
+  const given = name(value, place);
+  if (!/^[!-~]+$/.test(given)) throw invalid(place, 'must consist of visible ASCII characters');
+  return given;
+};
+
+export const flag: Check<boolean> = (value, place) => {
+  if (typeof value !== 'boolean') throw invalid(place, `must be true or false, not ${kindOf(value)}`);
+  return value;
+};
+
+export function between(least: number, most: number): Check<number> {
+  return (value, place) => {
+    if (typeof value === 'number' && Number.isInteger(value) && value >= least && value <= most) return value;
+    throw invalid(place, `must be a whole number from ${least} to ${most}`);
+  };
+}
+
+export const uint32: Check<number> = between(0, 2 ** 32 - 1);
+
+export const uint64: Check<bigint> = (value, place) => {
+  const whole = typeof value === 'number' && Number.isSafeInteger(value) ? BigInt(value) : value;
+  if (typeof whole === 'bigint' && BigInt.asUintN(64, whole) === whole) return whole;
+  throw invalid(place, 'must be a whole number from 0 to 2^64 - 1');
+};
+
+export const signal: Check<AbortSignal> = (value, place) => {
+  if (value instanceof AbortSignal) return value;
+  throw invalid(place, `must be an AbortSignal, not ${kindOf(value)}`);
+};
+
+/** Leaves the check to the function that gets the value next. */
+export const later: Check<unknown> = (value) => value;
+
+/** Takes one of the keys of the table, and returns its value. */
+export function oneOf<T>(table: Readonly<Record<string, T>>): Check<T> {
+  return (value, place) => {
+    if (typeof value === 'string' && Object.hasOwn(table, value)) return table[value] as T;
+    throw invalid(place, `must be one of ${Object.keys(table).join(', ')}`);
+  };
+}
+
+export function listOf<T>(check: Check<T>): Check<T[]> {
+  return (value, place) => {
+    if (!Array.isArray(value)) throw invalid(place, `must be an array, not ${kindOf(value)}`);
+    return Array.from(value, (item, index) => check(item, `${place}[${index}]`));
+  };
+}
+
+export const object: Check<Record<string, unknown>> = (value, place) => {
+  if (!isPlainObject(value)) throw invalid(place, `must be an object, not ${kindOf(value)}`);
+  return value;
+};
+
+/** Checks an object whose members are all optional. Members that are `undefined` count as absent; unknown ones are refused. */
+export function members<Checks extends Record<string, Check<unknown>>>(
+  given: unknown,
+  checks: Checks,
+  place?: string,
+): Checked<Checks> {
+  const checked: Record<string, unknown> = {};
+  for (const [member, value] of Object.entries(object(given, place ?? 'options'))) {
+    const check = Object.hasOwn(checks, member) ? checks[member] : undefined;
+    const field = place ? `${place}.${member}` : member;
+    if (!check) throw invalid(field, `is unknown here; known are: ${Object.keys(checks).join(', ') || 'none'}`);
+    if (value !== undefined) checked[member] = check(value, field);
+  }
+  return checked as Checked<Checks>;
+}
+
+/** A member that must be given. */
+export function required<T>(value: T | undefined, place: string): T {
+  if (value === undefined) throw invalid(place, 'must be given');
+  return value;
+}

@@ -1,0 +1,68 @@
+// Writes values as JSON, and refuses those that `JSON.stringify` would change or drop without a word.
+
+import { invalid } from './errors.js';
+import { isPlainObject, kindOf, text, type Check } from './input.js';
+
+/** The deepest nesting that a store takes. */
+const DEPTH = 64;
+
+/**
+ * A JSON text that is stored and read byte for byte, for example because it has numbers beyond 2^53. It can stand for a whole
+ * value, for metadata or for a document. With the option `raw`, reads return these.
+ */
+export class JsonText {
+  readonly text: string;
+
+  constructor(json: string) {
+    this.text = text(json, 'text');
+  }
+}
+
+/** Converts a value to JSON. The error names the type and the place of the first part that JSON does not have. */
+export const json: Check<string> = (value, place) => {
+  if (value instanceof JsonText) return value.text;
+  const flaw = flawOf(value, []);
+  if (flaw) throw invalid(place + flaw.path, flaw.rule);
+  return JSON.stringify(value);
+};
+
+/** Like `json`, for what must be an object. */
+export const jsonObject: Check<string> = (value, place) => {
+  if (value instanceof JsonText || isPlainObject(value)) return json(value, place);
+  throw invalid(place, `must be an object, not ${kindOf(value)}`);
+};
+
+interface Flaw {
+  path: string;
+  rule: string;
+}
+
+function flawOf(value: unknown, parents: object[]): Flaw | undefined {
+  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return;
+  if (!Array.isArray(value) && !isPlainObject(value)) {
+    return { path: '', rule: `is ${kindOf(value)}, which JSON does not have; ${adviceFor(value)}` };
+  }
+  if (parents.includes(value)) return { path: '', rule: 'contains itself, which JSON cannot express' };
+  if (parents.length === DEPTH) return { path: '', rule: `is nested more than ${DEPTH} levels deep` };
+  if (Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))) {
+    return { path: '', rule: 'has a symbol as a key, which JSON does not have' };
+  }
+  parents.push(value);
+  for (const [key, member] of Array.isArray(value) ? value.entries() : Object.entries(value)) {
+    const flaw = flawOf(member, parents);
+    if (flaw) return { path: step(key) + flaw.path, rule: flaw.rule };
+  }
+  parents.pop();
+  return undefined;
+}
+
+function step(key: string | number): string {
+  return typeof key === 'string' && /^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`;
+}
+
+function adviceFor(value: unknown): string {
+  if (value === undefined) return 'leave it out, or use null';
+  if (value instanceof Date) return 'store its toISOString()';
+  if (typeof value === 'bigint') return 'store it as a string, or the whole value as a JsonText';
+  return 'convert it to plain objects, arrays, strings, finite numbers, booleans or null';
+}

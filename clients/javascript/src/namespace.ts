@@ -1,0 +1,265 @@
+// The throwing, typed form of the calls for values.
+
+import { expected, invalid, unlessMissing } from './errors.js';
+import { Storage as Service, type StorageQueryResponse } from './generated/meshstore/v1/storage_pb.js';
+import { NamespaceChange_Kind, type WatchChange } from './generated/meshstore/v1/watch_pb.js';
+import { flag, listOf, members, name, text, uint64 } from './input.js';
+import { jsonObject, type JsonText } from './json.js';
+import { allPages, type PageRequest } from './pages.js';
+import * as requests from './requests.js';
+import * as results from './results.js';
+import type { Scope } from './scope.js';
+import type * as t from './types.js';
+import { changeOf, Watch, WATCH, type Change, type WatchOptions } from './watch.js';
+
+const { method } = Service;
+const { condition, RANGE, SET } = requests;
+const LIST = { pattern: text, ...RANGE };
+const QUERY = { sort: requests.sort, includeMetadata: flag, ...RANGE };
+
+export interface WatchKeysOptions extends WatchOptions {
+  /** Only this key. */
+  key?: string;
+  /** Only keys that begin with this. */
+  prefix?: string;
+}
+
+/**
+ * The values of a namespace: JSON, or bytes as a `Uint8Array`. `T` is your word for what is stored; it is not checked at run time.
+ *
+ * The first write creates the namespace. Until then all calls but `tryGet`, `clear` and `watch` throw `NotFound`.
+ */
+export class Namespace<T = unknown> {
+  readonly name: string;
+  readonly #scope: Scope;
+
+  /** @internal */
+  constructor(scope: Scope, namespace: string) {
+    this.name = name(namespace, 'namespace');
+    this.#scope = scope;
+  }
+
+  /** Reads a value. Throws `NotFound` if there is none. */
+  async get(key: string): Promise<T> {
+    const { entry } = await this.#scope.call(method.get, this.#at(key));
+    return results.value(entry, this.#scope.parse);
+  }
+
+  /** Reads a value, or returns `undefined` if there is none. */
+  tryGet(key: string): Promise<T | undefined> {
+    return unlessMissing(this.get(key));
+  }
+
+  /** Reads a value with its version, times and revisions. */
+  async getEntry(key: string, options: t.GetOptions = {}): Promise<t.Entry<T>> {
+    const checked = members(options, { includeMetadata: flag, asOfRevision: uint64 });
+    const { entry } = await this.#scope.call(method.get, { ...this.#at(key), ...checked });
+    return results.entry(expected(entry), this.#scope.parse);
+  }
+
+  /** Creates or overwrites a value. Throws `AlreadyExists` or `ConditionFailed` if the options forbid that. */
+  async set(key: string, value: T | JsonText, options: t.SetOptions = {}): Promise<t.Saved> {
+    const { metadata: metadataJson, ...rules } = members(options, SET);
+    const set = { key: text(key, 'key'), value: requests.value(value, 'value'), metadataJson, ...rules };
+    return results.saved(await this.#scope.call(method.set, { namespace: this.name, set }));
+  }
+
+  /** Deletes a value, and returns whether it existed. */
+  async delete(key: string, options: t.ConditionOptions = {}): Promise<boolean> {
+    return (await this.#scope.call(method.delete, { ...this.#at(key), ...members(options, { condition }) })).deleted;
+  }
+
+  async has(key: string): Promise<boolean> {
+    return (await this.#scope.call(method.has, this.#at(key))).exists;
+  }
+
+  /** Reads up to 1,000 values at one revision. Keys without a value are left out. */
+  async getMany(keys: readonly string[]): Promise<Map<string, T>> {
+    return new Map((await this.getEntries(keys)).entries.map(({ key, value }) => [key, value]));
+  }
+
+  /** Like `getMany`, with versions, times and revisions. */
+  async getEntries(
+    keys: readonly string[],
+    options: t.GetManyOptions = {},
+  ): Promise<{ entries: t.Entry<T>[]; missing: string[] }> {
+    const { includeMetadata, revision } = members(options, { includeMetadata: flag, revision: uint64 });
+    const { entries, missing } = await this.#scope.call(method.getMany, {
+      namespace: this.name,
+      keys: listOf(text)(keys, 'keys'),
+      includeMetadata,
+      read: revision === undefined ? undefined : { revision, keep: true },
+    });
+    return { entries: entries.map((entry) => results.entry(entry, this.#scope.parse)), missing };
+  }
+
+  /** Writes 1 to 1,024 values at one revision. */
+  async setMany(entries: readonly t.SetEntry<T | JsonText>[], options: t.SetManyOptions = {}): Promise<t.SetResult[]> {
+    const { metadata, overwrite, perKey } = members(options, { metadata: jsonObject, overwrite: flag, perKey: flag });
+    const sets = listOf(requests.setEntry)(entries, 'entries');
+    for (const set of sets) {
+      set.metadataJson ??= metadata;
+      set.overwrite ??= overwrite;
+    }
+    const answer = await this.#scope.call(method.setMany, { namespace: this.name, sets, perKey });
+    return answer.results.map(({ key, version, error }) => ({
+      key,
+      version: Number(version),
+      ...(error && { error }),
+    }));
+  }
+
+  /** Deletes 1 to 1,024 values at one revision. */
+  async deleteMany(keys: readonly t.Deletion[], options: t.BatchOptions = {}): Promise<t.DeleteResult[]> {
+    const deletions = listOf(requests.deletion)(keys, 'keys');
+    const answer = await this.#scope.call(method.deleteMany, {
+      namespace: this.name,
+      keys: deletions.map((deletion) => deletion.key),
+      conditions: deletions.map((deletion) => deletion.condition ?? {}),
+      ...members(options, { perKey: flag }),
+    });
+    return answer.results.map(({ key, deleted, error }) => ({ key, deleted, ...(error && { error }) }));
+  }
+
+  /** The keys of all pages, at one revision, ordered by their bytes. */
+  async list(options: t.ListOptions = {}): Promise<string[]> {
+    const { pattern, ...range } = members(options, LIST);
+    return allPages((page) => this.listPage({ pattern, ...page }), { pageLimit: this.#scope.pageLimit, ...range });
+  }
+
+  /** One page of `list`. With `keepRevision`, `getEntries` can read at its revision for some seconds. */
+  async listPage(options: t.ListOptions & t.Cursor & { keepRevision?: boolean } = {}): Promise<t.Page<string>> {
+    const { keepRevision: keep, ...request } = members(options, { ...LIST, cursor: text, keepRevision: flag });
+    const read = keep ? { keep } : undefined;
+    const answer = await this.#scope.call(method.list, { namespace: this.name, read, ...request });
+    return results.page(answer.keys, answer);
+  }
+
+  /** The matching values of all pages, at one revision. */
+  async query(filter: t.Filter, options: t.QueryOptions = {}): Promise<t.Entry<T>[]> {
+    const { limit, offset, ...rest } = members(options, QUERY);
+    const request = { namespace: this.name, filter: requests.filter(filter, 'filter'), ...rest };
+    const read = async (page: PageRequest): Promise<t.Page<t.Entry<T>>> => {
+      const answer = await this.#scope.call(method.query, { ...request, ...page });
+      return results.page(this.#entries(answer), answer);
+    };
+    return allPages(read, { pageLimit: this.#scope.pageLimit, limit, offset });
+  }
+
+  /** One page of `query`. */
+  async queryPage(filter: t.Filter, options: t.QueryOptions & t.Cursor = {}): Promise<t.Page<t.Entry<T>>> {
+    const answer = await this.#query(filter, options, { explain: false });
+    return results.page(this.#entries(answer), answer);
+  }
+
+  /** One page of `query`, and how its values were found. */
+  async explain(
+    filter: t.Filter,
+    options: t.QueryOptions & t.Cursor = {},
+  ): Promise<Omit<t.Page<t.Entry<T>>, 'revision'> & { explanation: t.Explanation }> {
+    this.#scope.connection.need('indexes');
+    const answer = await this.#query(filter, options, { explain: true });
+    const explanation = results.explanation(expected(answer.explanation));
+    return { items: this.#entries(answer), explanation, ...(answer.nextCursor && { nextCursor: answer.nextCursor }) };
+  }
+
+  /** Counts all values, or those that match. */
+  async count(filter?: t.Filter): Promise<number> {
+    const checked = filter === undefined ? undefined : requests.filter(filter, 'filter');
+    return Number((await this.#scope.call(method.count, { namespace: this.name, filter: checked })).count);
+  }
+
+  async getMetadata(key: string): Promise<{ metadata: t.Metadata; info: t.Info }> {
+    const answer = await this.#scope.call(method.getMetadata, this.#at(key));
+    const { metadata, info } = results.described(expected(answer.metadata), this.#scope.parse);
+    return { metadata: expected(metadata), info };
+  }
+
+  /** Merges or replaces the metadata of a value, and returns the revision of the change. */
+  async setMetadata(key: string, metadata: t.Metadata | JsonText, options: t.SetMetadataOptions = {}): Promise<bigint> {
+    const { merge, ifMetadataRevision } = members(options, { merge: flag, ifMetadataRevision: uint64 });
+    const metadataJson = jsonObject(metadata, 'metadata');
+    const request = { ...this.#at(key), metadataJson, merge, ifAttributesRevision: ifMetadataRevision };
+    return (await this.#scope.call(method.setMetadata, request)).revision;
+  }
+
+  /** The versions of a value that the namespace keeps, the newest first. */
+  async history(key: string): Promise<t.Version<T>[]> {
+    this.#scope.connection.need('history');
+    const versions: t.Version<T>[] = [];
+    let before: bigint | undefined;
+    do {
+      const answer = await this.#scope.call(method.history, { ...this.#at(key), before });
+      versions.push(...answer.versions.map((version) => results.version<T>(version, this.#scope.parse)));
+      before = answer.moreBefore;
+    } while (before !== undefined);
+    return versions;
+  }
+
+  /** Writes a value and its metadata again as they were at a revision. */
+  async restore(key: string, revision: bigint, options: t.ConditionOptions = {}): Promise<t.Saved> {
+    this.#scope.connection.need('history');
+    const request = {
+      ...this.#at(key),
+      asOfRevision: uint64(revision, 'revision'),
+      ...members(options, { condition }),
+    };
+    return results.saved(await this.#scope.call(method.restore, request));
+  }
+
+  /** Deletes all values, and returns the revision of the change. The namespace stays. */
+  async clear(): Promise<bigint> {
+    return (await this.#scope.call(method.clear, { namespace: this.name })).revision;
+  }
+
+  /** Creates an index on 1 to 4 fields, which is built in the background. Returns the revision of the change. */
+  async createIndex(index: string, fields: t.Sort): Promise<bigint> {
+    this.#scope.connection.need('indexes');
+    const request = { namespace: this.name, name: text(index, 'name'), fields: requests.sort(fields, 'fields') };
+    return (await this.#scope.call(method.createIndex, request)).revision;
+  }
+
+  async dropIndex(index: string): Promise<bigint> {
+    this.#scope.connection.need('indexes');
+    return (await this.#scope.call(method.dropIndex, { namespace: this.name, name: text(index, 'name') })).revision;
+  }
+
+  async listIndexes(): Promise<t.Index[]> {
+    this.#scope.connection.need('indexes');
+    return (await this.#scope.call(method.listIndexes, { namespace: this.name })).indexes.map(results.index);
+  }
+
+  /** Streams the changes of values, in the order of their revisions. */
+  watch(options: WatchKeysOptions = {}): Watch<T> {
+    const { key, prefix, ...start } = members(options, { key: text, prefix: text, ...WATCH });
+    if (key !== undefined && prefix !== undefined) throw invalid('prefix', 'cannot be combined with key');
+    const byKey = key === undefined ? undefined : { keys: { case: 'key' as const, value: key } };
+    const keys = prefix ? { keys: { case: 'prefix' as const, value: prefix } } : byKey;
+    return new Watch(this.#scope.watching(), {
+      what: { case: 'values', value: { namespace: this.name, keys } },
+      convert: (change, revision) => this.#change(change, revision),
+      ...start,
+    });
+  }
+
+  #at(key: string): { namespace: string; key: string } {
+    return { namespace: this.name, key: text(key, 'key') };
+  }
+
+  #query(filter: t.Filter, options: object, { explain }: { explain: boolean }): Promise<StorageQueryResponse> {
+    const request = { filter: requests.filter(filter, 'filter'), ...members(options, { ...QUERY, cursor: text }) };
+    return this.#scope.call(method.query, { namespace: this.name, explain, ...request });
+  }
+
+  #entries({ entries }: StorageQueryResponse): t.Entry<T>[] {
+    return entries.map((entry) => results.entry(entry, this.#scope.parse));
+  }
+
+  #change(change: WatchChange['change'], revision: bigint): Change<T> | undefined {
+    if (change.case === 'value') {
+      return changeOf({ ...change.value, revision }, (entry) => results.value<T>(entry, this.#scope.parse));
+    }
+    const emptied = change.case === 'namespace' && change.value.kind !== NamespaceChange_Kind.CREATED;
+    return emptied ? { type: 'clear', revision } : undefined;
+  }
+}

@@ -1,0 +1,116 @@
+// The options of `open`.
+
+import { invalid, LONGEST_DEADLINE_MS } from './errors.js';
+import {
+  between,
+  header,
+  isBytes,
+  kindOf,
+  later,
+  listOf,
+  members,
+  name,
+  object,
+  oneOf,
+  required,
+  type Check,
+} from './input.js';
+
+/** Certificates and keys in PEM: their content, not their paths. */
+export interface Tls {
+  /** The certificate of the cluster's authority. */
+  ca: string | Uint8Array;
+  /** Your certificate, instead of a token. Needs `key`. */
+  cert?: string | Uint8Array;
+  key?: string | Uint8Array;
+}
+
+export interface ClusterOptions {
+  backend: 'cluster';
+  /** The client addresses of nodes: `host:port`, `http://host:port` or `https://host:port`. */
+  addresses?: readonly string[];
+  /** Instead of `addresses`: a connection string like `meshstore://node-1,node-2/?read=stale`. Not in browsers. */
+  url?: string;
+  /** How long a call may take with all its attempts, at most 300,000. Default: 10,000. */
+  deadlineMs?: number;
+  /** Your token. It is sent only over TLS. */
+  token?: string;
+  /** Not in browsers, which have their own trusted authorities. */
+  tls?: Tls;
+  /** The service whose collections are meant by names without a dot. Default: the one that your token or certificate names. */
+  service?: string;
+  /** Returns the W3C header `traceparent` of your current span, if there is one. The nodes' spans then appear below it. */
+  traceparent?: () => string | undefined;
+}
+
+/** Node.js has `memory`, `file`, `sqlite` and `cluster`. Browsers have `indexeddb` and `cluster`. */
+export type Options =
+  | { backend: 'memory' }
+  | { backend: 'file' | 'sqlite'; path: string }
+  | { backend: 'indexeddb'; name?: string }
+  | ClusterOptions;
+
+export interface Config {
+  readonly backend: Options['backend'];
+  readonly options: Readonly<Record<string, unknown>>;
+}
+
+/** Errors about an address quote it, so it must not hold a secret. */
+const address: Check<string> = (value, place) => {
+  const given = name(value, place);
+  if (/@|token=/i.test(given)) throw invalid(place, 'must not contain credentials; use the option token');
+  return given;
+};
+
+const pem: Check<string> = (value, place) => (isBytes(value) ? new TextDecoder().decode(value) : name(value, place));
+
+const tls: Check<Tls> = (value, place) => {
+  const { ca, cert, key } = members(value, { ca: pem, cert: pem, key: pem }, place);
+  if ((cert === undefined) !== (key === undefined)) throw invalid(place, 'must have both cert and key, or neither');
+  return { ca: required(ca, `${place}.ca`), cert, key };
+};
+
+/** A token is usually read from a file, which ends with a line break. */
+const token: Check<string> = (value, place) => header(name(value, place).trim(), place);
+
+/** As the standard demands, a header that is not valid is left out. It does not fail the call. */
+const traceparent: Check<() => string | undefined> = (value, place) => {
+  if (typeof value !== 'function') throw invalid(place, `must be a function, not ${kindOf(value)}`);
+  return () => {
+    const given = (value as () => unknown)();
+    return typeof given === 'string' && /^[-0-9a-f]+$/.test(given) ? given : undefined;
+  };
+};
+
+function cluster(given: unknown): ClusterOptions {
+  const deadlineMs = between(1, LONGEST_DEADLINE_MS);
+  const checks = { backend: later, addresses: listOf(address), url: address, deadlineMs, token, tls, service: name };
+  const options = members(given, { ...checks, traceparent });
+  if (options.url !== undefined && options.addresses) throw invalid('url', 'cannot be combined with addresses');
+  if (options.url === undefined && !options.addresses?.length) {
+    throw invalid('addresses', "must name at least one node, like ['127.0.0.1:7401']");
+  }
+  return { ...options, backend: 'cluster' };
+}
+
+function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
+  return (given) => ({ backend, path: required(members(given, { backend: later, path: name }).path, 'path') });
+}
+
+const readerOf = oneOf<(given: unknown) => Options>({
+  memory: (given) => ({ ...members(given, { backend: later }), backend: 'memory' }),
+  file: onDisk('file'),
+  sqlite: onDisk('sqlite'),
+  indexeddb: (given) => ({ ...members(given, { backend: later, name }), backend: 'indexeddb' }),
+  cluster,
+});
+
+export function checked(given: unknown): Options {
+  return readerOf(object(given, 'options')['backend'], 'backend')(given);
+}
+
+/** The options without secrets and functions. */
+export function shown({ backend, ...options }: Options): Config {
+  const visible = Object.entries(options).filter(([option]) => !['token', 'tls', 'traceparent'].includes(option));
+  return { backend, options: Object.fromEntries(visible) };
+}

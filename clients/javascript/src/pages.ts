@@ -1,0 +1,40 @@
+// Walks over the pages of a list.
+
+import type { Page } from './types.js';
+
+export interface PageRequest {
+  limit: number;
+  offset?: bigint;
+  cursor?: string;
+}
+
+interface Walk {
+  /** The most items on one page. */
+  pageLimit: number;
+  /** The most items on all pages together. */
+  limit?: number;
+  offset?: bigint;
+}
+
+type Read<T> = (request: PageRequest) => Promise<Page<T>>;
+
+/** Yields the items of each page. A page may be shorter than its limit, so only the cursor says whether it is the last. */
+export async function* pages<T>(
+  read: Read<T>,
+  { pageLimit, limit = Infinity, offset }: Walk,
+): AsyncGenerator<T[], void> {
+  let left = limit;
+  let start: Omit<PageRequest, 'limit'> = { offset };
+  do {
+    const { items, nextCursor } = await read({ limit: Math.min(left, pageLimit), ...start });
+    yield items;
+    left -= items.length;
+    start = { cursor: nextCursor };
+  } while (start.cursor && left > 0);
+}
+
+export async function allPages<T>(read: Read<T>, walk: Walk): Promise<T[]> {
+  const all: T[][] = [];
+  for await (const items of pages(read, walk)) all.push(items);
+  return all.flat();
+}

@@ -1,0 +1,93 @@
+// Converts parts of answers to what callers get.
+
+import { expected } from './errors.js';
+import type { ReadHeader, Version as WireVersion } from './generated/meshstore/v1/common_pb.js';
+import type * as v1 from './generated/meshstore/v1/storage_pb.js';
+import { JsonText } from './json.js';
+import type { Entry, Explanation, Index, Info, Metadata, NamespaceInfo, Page, Saved, Version } from './types.js';
+
+/** Reads a stored JSON text. Its type is what the caller has declared. */
+export type Parse = <T>(json: string) => T;
+
+export function parser(raw = false): Parse {
+  return <T>(json: string): T => (raw ? new JsonText(json) : JSON.parse(json)) as T;
+}
+
+export function value<T>(wire: v1.StorageEntry | undefined, parse: Parse): T {
+  const stored = expected(wire?.value).value;
+  // The copy is a plain Uint8Array on every backend, and does not hold on to the whole answer.
+  return stored.case === 'json' ? parse(stored.value) : (new Uint8Array(expected(stored.value)) as T);
+}
+
+export function entry<T>(stored: v1.StorageEntry, parse: Parse): Entry<T> {
+  return { key: stored.key, value: value(stored, parse), ...described(expected(stored.metadata), parse) };
+}
+
+export function described(stored: v1.StorageMetadata, parse: Parse): { metadata?: Metadata; info: Info } {
+  const info = { ...times(stored), metadataRevision: stored.attributesRevision, principal: stored.principal };
+  return stored.attributesJson === undefined ? { info } : { metadata: parse(stored.attributesJson), info };
+}
+
+export function version<T>({ version: stored }: v1.StorageVersion, parse: Parse): Version<T> {
+  if (stored.case !== 'deletion') return { deleted: false, ...entry<T>(expected(stored.value), parse) };
+  return { deleted: true, revision: stored.value.revision, deletedAt: date(stored.value.deletedAtMs) };
+}
+
+export function saved(answer: v1.StorageSetResponse): Saved {
+  return { revision: answer.revision, version: Number(answer.version) };
+}
+
+export function page<T>(items: T[], { header, nextCursor }: { header?: ReadHeader; nextCursor: string }): Page<T> {
+  return { items, revision: expected(header).revision, ...(nextCursor && { nextCursor }) };
+}
+
+export function explanation(plan: v1.QueryExplanation): Explanation {
+  const { access, sorted, building } = plan;
+  const cost = {
+    sorted,
+    building,
+    keysExamined: Number(plan.keysExamined),
+    valuesExamined: Number(plan.valuesExamined),
+  };
+  if (access.case !== 'index') return { access: access.case === 'keyRange' ? 'keys' : 'scan', ...cost };
+  const { name, fields, ranges, ordered } = access.value;
+  return { access: 'index', index: { name, fields, ranges, ordered }, ...cost };
+}
+
+export function index({ name, fields, ready, built }: v1.IndexInfo): Index {
+  return {
+    name,
+    fields: fields.map(({ field, descending }) => ({ field, order: descending ? 'desc' : 'asc' })),
+    ready,
+    built: Number(built),
+  };
+}
+
+export function namespace(stored: v1.NamespaceInfo, parse: Parse): NamespaceInfo {
+  const { history, maxEntries, maxBytes } = expected(stored.settings);
+  return {
+    name: stored.name,
+    metadata: parse(stored.metadataJson),
+    history,
+    maxEntries: Number(maxEntries),
+    maxBytes: Number(maxBytes),
+    entries: Number(stored.entries),
+    bytes: Number(stored.bytes),
+    indexes: stored.indexes.map(index),
+    info: times(expected(stored.version)),
+  };
+}
+
+export function date(sinceEpochMs: bigint): Date {
+  return new Date(Number(sinceEpochMs));
+}
+
+function times(stored: WireVersion | v1.StorageMetadata): NamespaceInfo['info'] {
+  return {
+    createdAt: date(stored.createdAtMs),
+    updatedAt: date(stored.updatedAtMs),
+    createRevision: stored.createRevision,
+    revision: stored.modRevision,
+    version: Number(stored.version),
+  };
+}

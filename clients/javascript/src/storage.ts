@@ -1,0 +1,277 @@
+// An open store: the facade of the storage contract, whose calls answer with `{ success, ... }`, and the way to the throwing form.
+//
+// Each method of the facade is a call of the throwing form, with its result or its error put into an answer.
+
+import { answer, batchAnswer, type Answer, type BatchAnswer } from './answers.js';
+import { Connection, type Backend } from './backend.js';
+import { Collection } from './collection.js';
+import { type MeshstoreError, notFound, refused } from './errors.js';
+import { flag, later, members, object, text } from './input.js';
+import type { JsonText } from './json.js';
+import { Namespace } from './namespace.js';
+import { Namespaces } from './namespaces.js';
+import { shown, type Config, type Options } from './options.js';
+import { Scope } from './scope.js';
+import { Transactions } from './transactions.js';
+import type * as t from './types.js';
+
+/** Where a call of the facade takes place. */
+export interface Place extends t.ScopeOptions {
+  /** Default: `default`. */
+  namespace?: string;
+}
+
+type Values<T> = { data: Map<string, T>; metadata?: Map<string, t.Metadata>; errors?: Map<string, MeshstoreError> };
+
+export class Storage {
+  readonly supportsQuery = true;
+  readonly supportsMetadata = true;
+  readonly supportsTransactions: boolean;
+  readonly supportsIndexes: boolean;
+  readonly supportsHistory: boolean;
+  readonly supportsWatch: boolean;
+  readonly supportsCollections: boolean;
+  /** Whether acknowledged writes survive the end of the process. */
+  readonly isDurable: boolean;
+  /** The backend. Its methods are internal. */
+  readonly _storageBackend: object;
+  /** The options of `open`, without token and certificates. */
+  readonly _config: Config;
+  /** The throwing form of `beginTransaction`, `commit` and `rollback`. */
+  readonly transactions: Transactions;
+
+  readonly #connection: Connection;
+  readonly #service: string;
+  /** The first failed write of each open transaction. An answer is easy to overlook, so `commit` asks. */
+  readonly #failedWrites = new Map<string, MeshstoreError>();
+
+  /** @internal */
+  constructor(backend: Backend, options: Options) {
+    this.#connection = new Connection(backend);
+    this.#service = (options.backend === 'cluster' && options.service) || '';
+    this.supportsTransactions = backend.abilities.transactions;
+    this.supportsIndexes = backend.abilities.indexes;
+    this.supportsHistory = backend.abilities.history;
+    this.supportsWatch = backend.abilities.watch;
+    this.supportsCollections = backend.abilities.collections;
+    this.isDurable = backend.abilities.durable;
+    this._storageBackend = backend;
+    this._config = shown(options);
+    this.transactions = new Transactions(this.#connection);
+  }
+
+  /** The throwing, typed form of the calls for the values of a namespace. */
+  namespace<T = unknown>(name = 'default', options: t.ScopeOptions = {}): Namespace<T> {
+    return new Namespace(new Scope(this.#connection, options), name);
+  }
+
+  /** The throwing form of the calls for namespaces. */
+  namespaces(options: t.ScopeOptions = {}): Namespaces {
+    return new Namespaces(new Scope(this.#connection, options));
+  }
+
+  /** A collection of documents: `service.collection`, or the name alone for one of your service. Only on a cluster. */
+  collection<T extends object = Record<string, unknown>>(name: string, options: t.ScopeOptions = {}): Collection<T> {
+    return new Collection(new Scope(this.#connection, options), { service: this.#service, collection: name });
+  }
+
+  /** Ends all watches, waits for the calls in progress, and closes files or the session. Later calls fail. */
+  close(): Promise<void> {
+    return this.#connection.close();
+  }
+
+  /** Reads a value. A key without one is a failure with `NotFound`. */
+  get<T = unknown>(
+    key: string,
+    options: Place & t.GetOptions = {},
+  ): Promise<Answer<{ data: T; metadata?: t.Metadata; info: t.Info }>> {
+    return answer(async () => {
+      const [values, rest] = this.#at<T, t.GetOptions>(options);
+      const { value: data, metadata, info } = await values.getEntry(key, rest);
+      return { data, ...(metadata && { metadata }), info };
+    }, {});
+  }
+
+  set(key: string, value: unknown, options: Place & t.SetOptions = {}): Promise<Answer<t.Saved>> {
+    return this.#write(options, (values, rest) => values.set(key, value, rest));
+  }
+
+  /** Deletes a value. It is no failure if there is none. */
+  delete(key: string, options: Place & t.ConditionOptions = {}): Promise<Answer<{ deleted: boolean }>> {
+    return this.#write(options, async (values, rest) => ({ deleted: await values.delete(key, rest) }));
+  }
+
+  has(key: string, options: Place = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
+    return answer(async () => ({ exists: await this.#only(options).has(key) }), { exists: false });
+  }
+
+  /** Reads up to 1,000 values at one revision. Keys without a value are in `errors`, and the call is still a success. */
+  getMany<T = unknown>(
+    keys: readonly string[],
+    options: Place & t.GetManyOptions = {},
+  ): Promise<Answer<Values<T>, { data: Map<string, T> }>> {
+    const read = async (): Promise<Values<T>> => {
+      const [values, rest] = this.#at<T, t.GetManyOptions>(options);
+      const { entries, missing } = await values.getEntries(keys, rest);
+      const found: Values<T> = { data: new Map(entries.map(({ key, value }) => [key, value])) };
+      if (rest.includeMetadata) found.metadata = new Map(entries.map(({ key, metadata = {} }) => [key, metadata]));
+      if (missing.length > 0) {
+        found.errors = new Map(missing.map((key) => [key, notFound('value', `${key} in namespace ${values.name}`)]));
+      }
+      return found;
+    };
+    return answer(read, { data: new Map<string, T>() });
+  }
+
+  /** Writes 1 to 1,024 values at one revision: all or none, or with `perKey` those that can be written. */
+  async setMany(entries: readonly t.SetEntry<unknown>[], options: Place & t.SetManyOptions = {}): Promise<BatchAnswer> {
+    const outcome = await this.#write(options, async (values, rest) => ({ keys: await values.setMany(entries, rest) }));
+    return batchAnswer(outcome, entries);
+  }
+
+  /** Deletes 1 to 1,024 values at one revision: all or none, or with `perKey` those that can be deleted. */
+  async deleteMany(keys: readonly t.Deletion[], options: Place & t.BatchOptions = {}): Promise<BatchAnswer> {
+    const outcome = await this.#write(options, async (values, rest) => ({ keys: await values.deleteMany(keys, rest) }));
+    return batchAnswer(outcome, keys);
+  }
+
+  /** Lists all keys, or `limit` of them, ordered by their bytes. */
+  list(options: Place & t.ListOptions = {}): Promise<Answer<{ keys: string[] }, { keys: string[] }>> {
+    const read = async (): Promise<{ keys: string[] }> => {
+      const [values, rest] = this.#at<unknown, t.ListOptions>(options);
+      return { keys: await values.list(rest) };
+    };
+    return answer(read, { keys: [] as string[] });
+  }
+
+  query<T = unknown>(
+    filter: t.Filter,
+    options: Place & t.QueryOptions = {},
+  ): Promise<Answer<{ results: t.Entry<T>[] }, { results: t.Entry<T>[] }>> {
+    const read = async (): Promise<{ results: t.Entry<T>[] }> => {
+      const [values, rest] = this.#at<T, t.QueryOptions>(options);
+      return { results: await values.query(filter, rest) };
+    };
+    return answer(read, { results: [] as t.Entry<T>[] });
+  }
+
+  count(options: Place & { filter?: t.Filter } = {}): Promise<Answer<{ count: number }, { count: number }>> {
+    const read = async (): Promise<{ count: number }> => {
+      const [values, rest] = this.#at<unknown, { filter?: t.Filter }>(options);
+      members(rest, { filter: later });
+      return { count: await values.count(rest.filter) };
+    };
+    return answer(read, { count: 0 });
+  }
+
+  createNamespace(
+    name: string,
+    options: t.NamespaceSettings & Pick<Place, 'transactionId'> = {},
+  ): Promise<Answer<{ revision: bigint }>> {
+    return this.#noteFailure(options, async () => {
+      object(options, 'options');
+      const { transactionId, ...settings } = options;
+      return { revision: await this.namespaces({ transactionId }).create(name, settings) };
+    });
+  }
+
+  deleteNamespace(name: string, options: { recursive?: boolean } = {}): Promise<Answer<{ revision: bigint }>> {
+    return answer(async () => ({ revision: await this.namespaces().delete(name, options) }), {});
+  }
+
+  listNamespaces(
+    options: Record<string, never> = {},
+  ): Promise<Answer<{ namespaces: string[] }, { namespaces: string[] }>> {
+    const read = async (): Promise<{ namespaces: string[] }> => {
+      members(options, {});
+      return { namespaces: (await this.namespaces().list()).map(({ name }) => name) };
+    };
+    return answer(read, { namespaces: [] as string[] });
+  }
+
+  beginTransaction(options: t.TransactionOptions = {}): Promise<Answer<t.Begun>> {
+    return answer(() => this.transactions.begin(options), {});
+  }
+
+  /** Commits a transaction. If one of its writes has failed, rolls it back instead, unless `despiteFailures` is set. */
+  commit(transactionId: string, options: { despiteFailures?: boolean } = {}): Promise<Answer<{ revision: bigint }>> {
+    return answer(async () => {
+      const { despiteFailures } = members(options, { despiteFailures: flag });
+      const failure = this.#failedWrites.get(transactionId);
+      if (failure && !despiteFailures) {
+        await this.rollback(transactionId);
+        throw refused(`the transaction was not committed, because one of its writes has failed: ${failure.message}`);
+      }
+      this.#failedWrites.delete(transactionId);
+      return { revision: await this.transactions.commit(transactionId) };
+    }, {});
+  }
+
+  rollback(transactionId: string, options: Record<string, never> = {}): Promise<Answer<object>> {
+    return answer(async () => {
+      members(options, {});
+      await this.transactions.rollback(transactionId);
+      this.#failedWrites.delete(transactionId);
+      return {};
+    }, {});
+  }
+
+  /** Reads the metadata that callers have set, and in `info` what the store knows. */
+  getMetadata(key: string, options: Place = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
+    return answer(() => this.#only(options).getMetadata(key), {});
+  }
+
+  setMetadata(
+    key: string,
+    metadata: t.Metadata | JsonText,
+    options: Place & t.SetMetadataOptions = {},
+  ): Promise<Answer<{ revision: bigint }>> {
+    return this.#write(options, async (values, rest) => ({ revision: await values.setMetadata(key, metadata, rest) }));
+  }
+
+  /** Deletes the values of one namespace, or without the option those of all namespaces. */
+  clear(options: { namespace?: string } = {}): Promise<Answer<{ revision: bigint }>> {
+    return answer(async () => {
+      members(options, { namespace: later });
+      // `{ namespace: undefined }` is most likely a variable that was not set, and must not cost all data.
+      const target = 'namespace' in options ? this.namespace(text(options.namespace, 'namespace')) : undefined;
+      return { revision: await (target ? target.clear() : this.namespaces().clearAll()) };
+    }, {});
+  }
+
+  getStatus(options: Record<string, never> = {}): Promise<Answer<{ status: t.Status }, { status: Partial<t.Status> }>> {
+    const read = async (): Promise<{ status: t.Status }> => {
+      members(options, {});
+      return { status: await this.namespaces().status() };
+    };
+    return answer(read, { status: { healthy: false } });
+  }
+
+  /** Splits options into the namespace that they name, and the rest. */
+  #at<T, Rest>(options: Place & Rest): [Namespace<T>, Rest] {
+    object(options, 'options');
+    const { namespace, transactionId, raw, ...rest } = options;
+    return [this.namespace<T>(namespace, { transactionId, raw }), rest as Rest];
+  }
+
+  /** The namespace of a call that has no further options. */
+  #only(options: Place): Namespace {
+    const [values, rest] = this.#at<unknown, object>(options);
+    members(rest, {});
+    return values;
+  }
+
+  #write<Rest, Result>(
+    options: Place & Rest,
+    write: (values: Namespace, rest: Rest) => Promise<Result>,
+  ): Promise<Answer<Result>> {
+    return this.#noteFailure(options, () => write(...this.#at<unknown, Rest>(options)));
+  }
+
+  async #noteFailure<Result>(options: Place | null, write: () => Promise<Result>): Promise<Answer<Result>> {
+    const outcome = await answer(write, {});
+    const id = options?.transactionId;
+    if (outcome.error && id !== undefined && !this.#failedWrites.has(id)) this.#failedWrites.set(id, outcome.error);
+    return outcome;
+  }
+}

@@ -1,0 +1,219 @@
+// The arguments and results of calls for values and namespaces.
+
+import type { JsonText } from './json.js';
+
+/** The attributes that callers attach to a value or a namespace: any JSON object. */
+export type Metadata = Record<string, unknown>;
+
+/** What the store knows about a value. */
+export interface Info {
+  createdAt: Date;
+  updatedAt: Date;
+  /** The revision that created the value. */
+  createRevision: bigint;
+  /** The revision that last wrote the value. */
+  revision: bigint;
+  /** The revision that last wrote the metadata; 0 if there is none, or it was not asked for. */
+  metadataRevision: bigint;
+  /** 1 after the creation; each further write adds 1. */
+  version: number;
+  /** The caller that last wrote the value. */
+  principal: string;
+}
+
+export interface Entry<T> {
+  key: string;
+  value: T;
+  /** Only with `includeMetadata`. */
+  metadata?: Metadata;
+  info: Info;
+}
+
+/** A stored version of a value, or its deletion. */
+export type Version<T> = ({ deleted: false } & Entry<T>) | { deleted: true; revision: bigint; deletedAt: Date };
+
+export interface Saved {
+  revision: bigint;
+  /** 0 in a transaction, and if only the fact of an earlier attempt is known. */
+  version: number;
+}
+
+/** A condition on the present value. Version and revision 0 mean that there is none. */
+export type Condition = { exists: boolean } | { version: number } | { revision: bigint };
+
+export type Operator =
+  'eq' | 'ne' | 'gt' | 'gte' | 'lt' | 'lte' | 'contains' | 'startsWith' | 'endsWith' | 'in' | 'nin';
+
+/** Selects values. `field` is a path like `address.city`, or `$key`, `$value`, `$metadata.PATH`. `{ and: [] }` selects all. */
+export type Filter =
+  | { field: string; operator: Operator; value: unknown }
+  | { and: readonly Filter[] }
+  | { or: readonly Filter[] }
+  | { not: Filter };
+
+export interface SortField {
+  field: string;
+  /** Default: `asc`. */
+  order?: 'asc' | 'desc';
+}
+
+export type Sort = SortField | readonly SortField[];
+
+export interface ScopeOptions {
+  /** Makes the calls part of this transaction. */
+  transactionId?: string | undefined;
+  /** Returns JSON values and metadata as `JsonText`, instead of parsing them. */
+  raw?: boolean;
+}
+
+export interface GetOptions {
+  includeMetadata?: boolean;
+  /** Reads the version that was current at this revision, if the namespace keeps it. */
+  asOfRevision?: bigint;
+}
+
+export interface GetManyOptions {
+  includeMetadata?: boolean;
+  /** Reads at the revision of a page that was listed with `keepRevision` some seconds ago. */
+  revision?: bigint;
+}
+
+export interface ConditionOptions {
+  condition?: Condition;
+}
+
+export interface SetOptions extends ConditionOptions {
+  /** Is merged into the metadata that the value has. */
+  metadata?: Metadata | JsonText;
+  /** Default: true. */
+  overwrite?: boolean;
+}
+
+/** One of several values to write. What it says wins over the options of the call. */
+export interface SetEntry<T> extends SetOptions {
+  key: string;
+  value: T;
+}
+
+export interface BatchOptions {
+  /** Changes the keys that can be changed, and returns an error for each of the others. Default: all or none. */
+  perKey?: boolean;
+}
+
+export interface SetManyOptions extends BatchOptions, Omit<SetOptions, 'condition'> {}
+
+export type Deletion = string | ({ key: string } & ConditionOptions);
+
+export interface SetResult {
+  key: string;
+  version: number;
+  /** Why the value was not written. */
+  error?: string;
+}
+
+export interface DeleteResult {
+  key: string;
+  deleted: boolean;
+  /** Why the value was not deleted. */
+  error?: string;
+}
+
+export interface Range {
+  /** Default: all, or 100 on a page. */
+  limit?: number;
+  offset?: number | bigint;
+}
+
+export interface ListOptions extends Range {
+  /** `*` stands for any characters, `\*` for a star. */
+  pattern?: string;
+}
+
+export interface QueryOptions extends Range {
+  sort?: Sort;
+  includeMetadata?: boolean;
+}
+
+export interface Cursor {
+  /** The `nextCursor` of the previous page. */
+  cursor?: string | undefined;
+}
+
+export interface Page<T> {
+  items: T[];
+  /** Absent on the last page. */
+  nextCursor?: string;
+  /** The revision that all pages of the list show. */
+  revision: bigint;
+}
+
+/** How the values of a page were found. */
+export interface Explanation {
+  access: 'scan' | 'keys' | 'index';
+  index?: { name: string; fields: number; ranges: number; ordered: boolean };
+  /** Whether the values were sorted in memory. */
+  sorted: boolean;
+  keysExamined: number;
+  valuesExamined: number;
+  /** Indexes that the query could not use, because they are still being built. */
+  building: string[];
+}
+
+export interface SetMetadataOptions {
+  /** Whether members that are not named stay. Default: true. */
+  merge?: boolean;
+  /** Writes only if this is the `metadataRevision` of the value. */
+  ifMetadataRevision?: bigint;
+}
+
+export interface Index {
+  name: string;
+  fields: Required<SortField>[];
+  /** Whether the index is complete, so that queries use it. */
+  ready: boolean;
+  /** How many values were read to build it. */
+  built: number;
+}
+
+export interface NamespaceSettings {
+  metadata?: Metadata | JsonText;
+  /** How many older versions of each value are kept, at most 64. */
+  history?: number;
+  /** 0: no limit. */
+  maxEntries?: number;
+  /** 0: no limit. */
+  maxBytes?: number;
+}
+
+export interface NamespaceInfo extends Required<NamespaceSettings> {
+  name: string;
+  metadata: Metadata;
+  entries: number;
+  bytes: number;
+  indexes: Index[];
+  info: Omit<Info, 'metadataRevision' | 'principal'>;
+}
+
+export interface Status {
+  healthy: boolean;
+  /** The number of values in all namespaces. */
+  size: number;
+  bytes: number;
+  namespaces: number;
+  /** How many values all namespaces may hold; absent if one of them has no limit. */
+  capacity?: number;
+}
+
+export interface TransactionOptions {
+  /** Default: `serializable`. */
+  isolation?: 'serializable' | 'read-committed' | 'read-uncommitted';
+  /** The transaction is aborted after this time, at most 300,000. Default: 30,000. */
+  timeoutMs?: number;
+}
+
+export interface Begun {
+  transactionId: string;
+  /** The revision at which the transaction began. */
+  revision: bigint;
+  expiresInMs: number;
+}

@@ -1,0 +1,105 @@
+// A stream of changes, for `for await`.
+
+import { create, type MessageInitShape } from '@bufbuild/protobuf';
+
+import type { Connection } from './backend.js';
+import { invalid } from './errors.js';
+import {
+  WatchRequestSchema,
+  type WatchChange,
+  type WatchRequest,
+  type WatchResponse,
+} from './generated/meshstore/v1/watch_pb.js';
+import { flag, signal, uint64 } from './input.js';
+
+/**
+ * A change of a value or a document. `previous` is absent if there was none, or if the watch had to catch up by comparing.
+ * `clear` means that all values of the namespace were deleted.
+ */
+export type Change<T> =
+  | { type: 'set'; key: string; value: T; previous?: T; revision: bigint }
+  | { type: 'delete'; key: string; previous?: T; revision: bigint }
+  | { type: 'clear'; revision: bigint };
+
+export interface WatchOptions {
+  /** Begins with what is stored now, as changes of the type `set`. */
+  current?: boolean;
+  /** Begins with the changes after this revision. Only on a cluster. */
+  after?: bigint;
+  /** Ends the watch. */
+  signal?: AbortSignal;
+}
+
+export const WATCH = { current: flag, after: uint64, signal };
+
+interface Source<T> extends WatchOptions {
+  what: MessageInitShape<typeof WatchRequestSchema>['what'];
+  /** Returns `undefined` for what callers are not told. */
+  convert: (change: WatchChange['change'], revision: bigint) => Change<T> | undefined;
+}
+
+/** A watch. It starts at once, and ends with `close`, its signal, its store, or the loop that reads it. */
+export class Watch<T> implements AsyncIterable<Change<T>> {
+  /** Resolves when the watch has started: every later change will be seen. If it rejects, the loop throws the same error. */
+  readonly started: Promise<void>;
+  readonly #stop = new AbortController();
+  readonly #changes: AsyncGenerator<Change<T>, void>;
+
+  /** @internal */
+  constructor(connection: Connection, source: Source<T>) {
+    const request = create(WatchRequestSchema, { what: source.what, start: startOf(source) });
+    const messages = connection.watch(request, this.#stop);
+    source.signal?.addEventListener('abort', () => this.close(), { signal: this.#stop.signal });
+    if (source.signal?.aborted) this.close();
+    this.started = messages.next().then(() => undefined);
+    this.started.catch(() => this.close());
+    this.#changes = this.#read(messages, source.convert);
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<Change<T>, void> {
+    return {
+      next: () => this.#changes.next(),
+      return: () => {
+        // A generator does not return while it waits for a change, so the wait is ended first.
+        this.close();
+        return this.#changes.return();
+      },
+    };
+  }
+
+  /** Ends the watch. A loop that waits for a change ends without an error. */
+  close(): void {
+    this.#stop.abort();
+  }
+
+  async *#read(messages: AsyncIterable<WatchResponse>, convert: Source<T>['convert']): AsyncGenerator<Change<T>, void> {
+    try {
+      await this.started;
+      for await (const { told } of messages) {
+        if (told.case !== 'content' && told.case !== 'changes') continue;
+        for (const { change } of told.case === 'content' ? told.value.records : told.value.changes) {
+          if (this.#stop.signal.aborted) return;
+          const converted = convert(change, told.value.revision);
+          if (converted) yield converted;
+        }
+      }
+    } finally {
+      this.close();
+    }
+  }
+}
+
+/** The change of one record, from its two states. */
+export function changeOf<Stored, T>(
+  { key, now, before, revision }: { key: string; now?: Stored; before?: Stored; revision: bigint },
+  read: (stored: Stored) => T,
+): Change<T> {
+  const common = { key, revision, ...(before && { previous: read(before) }) };
+  return now ? { type: 'set', value: read(now), ...common } : { type: 'delete', ...common };
+}
+
+function startOf({ current, after }: WatchOptions): WatchRequest['start'] {
+  if (current && after !== undefined) throw invalid('after', 'cannot be combined with current');
+  if (after !== undefined) return { case: 'afterRevision', value: after };
+  return current ? { case: 'current', value: true } : { case: undefined };
+}

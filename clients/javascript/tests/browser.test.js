@@ -1,0 +1,137 @@
+// The browser entry in Chromium.
+
+import { open } from 'meshstore';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+
+import { bundle, executablePath, launch, serve } from './support/chromium.js';
+import { Cluster } from './support/cluster.js';
+import { against, examples } from './support/markdown.js';
+import { EXPECTED, PROTOCOLS } from './support/stock.js';
+import { tour } from './support/tour.js';
+
+if (!executablePath) console.log('skipped: the tests in a browser, since chromium is not on the PATH');
+
+test('the browser entry needs nothing of Node.js', async () => {
+  expect(await bundle("export * from 'meshstore'; export * from 'meshstore/keyv';")).toContain('IndexedDbBackend');
+});
+
+describe.skipIf(!executablePath)('in Chromium', () => {
+  let allowed, foreign, cluster, browser, context;
+  beforeAll(async () => {
+    [allowed, foreign] = [await serve(), await serve()];
+    [cluster, browser] = await Promise.all([Cluster.start({ origins: [allowed.origin] }), launch()]);
+    // The node with TLS has an authority of its own, which a user would install.
+    context = await browser.newContext({ ignoreHTTPSErrors: true });
+  });
+  afterAll(async () => {
+    await Promise.all([browser?.close(), cluster?.stop()]);
+    for (const server of [allowed, foreign]) server?.close();
+  });
+
+  async function inNewTab(script, argument, { origin } = allowed) {
+    const tab = await context.newPage();
+    await tab.goto(origin);
+    return tab.evaluate(script, argument).finally(() => tab.close());
+  }
+
+  test.each(['cluster', 'indexeddb'])('%s answers like the backend memory', async (backend) => {
+    const options = backend === 'cluster' ? { backend, addresses: cluster.addresses } : { backend, name: 'tour' };
+    // Only IndexedDB evaluates filters with code of its own.
+    const extent = { everyComparison: backend === 'indexeddb' };
+    const visit = async (given) => window.tour(await window.meshstore.open(given.options), given.extent);
+    expect(await inNewTab(visit, { options, extent })).toEqual(await tour(await open({ backend: 'memory' }), extent));
+  });
+
+  test('a page of another origin gets nothing, and changes nothing', async () => {
+    const attempts = async ([address]) => {
+      const opening = window.meshstore.open({ backend: 'cluster', addresses: [address], deadlineMs: 500 });
+      const body = JSON.stringify({ set: { key: 'planted', value: { json: '1' } } });
+      const url = `http://${address}/meshstore.v1.Storage/Set`;
+      await fetch(url, { method: 'POST', mode: 'no-cors', body }).catch(() => {});
+      await fetch(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body }).catch(() => {});
+      return opening.catch(String);
+    };
+    expect(await inNewTab(attempts, cluster.addresses, foreign)).toMatch(/^Unavailable: .*\[cors\]/);
+    const storage = await open({ backend: 'cluster', addresses: cluster.addresses });
+    expect(await storage.has('planted')).toEqual({ success: true, exists: false });
+    await storage.close();
+  });
+
+  test('a page with a token writes and watches over TLS', async () => {
+    const secure = await Cluster.start({ tls: true, origins: [allowed.origin] });
+    const visit = async (options) => {
+      const refusal = await window.meshstore.open({ ...options, token: 'wrong' }).catch(({ name }) => name);
+      const values = (await window.meshstore.open(options)).namespace();
+      const watch = values.watch();
+      await watch.started;
+      await values.set('k', 'seen');
+      const { value: change } = await watch[Symbol.asyncIterator]().next();
+      return [refusal, change.value, (await values.getEntry('k')).info.principal];
+    };
+    const options = {
+      backend: 'cluster',
+      addresses: [`https://${secure.addresses[0]}`],
+      token: secure.read('tls/admin.token'),
+    };
+    const seen = await inNewTab(visit, options).finally(() => secure.stop());
+    expect(seen).toEqual(['Unauthenticated', 'seen', 'person/admin']);
+  });
+
+  test('IndexedDB keeps its data, and loses no update of two tabs', async () => {
+    const increment = async (times) => {
+      const counters = (await window.meshstore.open({ backend: 'indexeddb', name: 'tabs' })).namespace();
+      await counters.set('n', 0, { overwrite: false }).catch(() => {});
+      for (let done = 0; done < times;) {
+        const { value, info } = await counters.getEntry('n');
+        done += await counters.set('n', value + 1, { condition: { revision: info.revision } }).then(
+          () => 1,
+          () => 0,
+        );
+      }
+      return counters.get('n');
+    };
+    await Promise.all([inNewTab(increment, 25), inNewTab(increment, 25)]);
+    expect(await inNewTab(increment, 0)).toBe(50);
+  });
+
+  test('IndexedDB says what it cannot do, and ends a list of pages at a write', async () => {
+    const visit = async () => {
+      const storage = await window.meshstore.open({ backend: 'indexeddb', name: 'limits' });
+      const values = storage.namespace();
+      await values.setMany(['a', 'b'].map((key) => ({ key, value: 1 })));
+      const { nextCursor: cursor } = await values.listPage({ limit: 1 });
+      const calls = [
+        () => storage.transactions.begin(),
+        () => values.watch(),
+        () => values.history('a'),
+        () => values.listIndexes(),
+        () => storage.collection('shop.orders'),
+        async () => (await values.listPage({ cursor })).items,
+        () => values.delete('a').then(() => values.listPage({ cursor })),
+      ];
+      const outcomes = [storage.supportsTransactions, storage.supportsWatch];
+      for (const call of calls)
+        outcomes.push(
+          await Promise.resolve()
+            .then(call)
+            .catch(({ name }) => name),
+        );
+      return outcomes;
+    };
+    expect(await inNewTab(visit)).toEqual([false, false, ...Array(5).fill('Refused'), ['b'], 'ViewTooOld']);
+  });
+
+  test.each(Object.keys(PROTOCOLS))('the stock client works with %s', async (protocol) => {
+    const target = { protocol, baseUrl: `http://${cluster.addresses[0]}` };
+    expect(await inNewTab((given) => window.stockCalls(given), target)).toEqual(EXPECTED);
+  });
+
+  test.each(examples().filter(({ words }) => words.includes('browser')))(
+    'the example $heading runs',
+    async ({ code }) => {
+      const module = `data:text/javascript,${encodeURIComponent(await bundle(against(cluster, code), 'ts'))}`;
+      // As text, because the test runner would rewrite an `import()` in a function.
+      expect(await inNewTab(`import(${JSON.stringify(module)}).then(() => 'done')`)).toBe('done');
+    },
+  );
+});

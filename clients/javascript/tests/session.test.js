@@ -1,0 +1,88 @@
+// The session of the Connect client, through a `fetch` that loses answers of a real node.
+
+import { fromBinary } from '@bufbuild/protobuf';
+import { open } from 'meshstore/browser';
+import { afterAll, afterEach, expect, test, vi } from 'vitest';
+
+import { StorageSetRequestSchema } from '../dist/generated/meshstore/v1/storage_pb.js';
+import { Cluster, until } from './support/cluster.js';
+
+const cluster = await Cluster.start();
+const realFetch = fetch;
+afterAll(() => cluster.stop());
+afterEach(() => vi.unstubAllGlobals());
+
+async function values(name, deadlineMs) {
+  return (await open({ backend: 'cluster', addresses: cluster.addresses, deadlineMs })).namespace(name);
+}
+
+/** Calls `after` with the attempt of each `Set` that the node has answered. If it throws, the answer is lost. */
+function afterEachSet(after) {
+  vi.stubGlobal('fetch', async (url, request) => {
+    const answer = await realFetch(url, request);
+    if (url.endsWith('/Set')) await after(fromBinary(StorageSetRequestSchema, request.body).attempt);
+    return answer;
+  });
+}
+
+function lose() {
+  throw new TypeError('Failed to fetch');
+}
+
+function endSession({ session }) {
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: `{"session":"${session}"}` };
+  return realFetch(`http://${cluster.addresses[0]}/meshstore.v1.Session/CloseSession`, request);
+}
+
+test('a write whose answers are lost is executed once', async () => {
+  const once = await values('once');
+  afterEachSet(({ attempt }) => attempt < 3 && lose());
+  await once.set('k', 1, { overwrite: false });
+  expect((await once.getEntry('k')).info.version).toBe(1);
+});
+
+test('writes that are far ahead of an unanswered one wait for it', async () => {
+  const many = await values('many', 60_000);
+  let farthest = 0n;
+  afterEachSet(async ({ sequence, answeredBelow }) => {
+    if (sequence - answeredBelow > farthest) farthest = sequence - answeredBelow;
+    if (sequence === 1n) await until('the last write of the window', () => farthest >= 999n);
+  });
+  await Promise.all(Array.from({ length: 1_100 }, (_, n) => many.set(`k${n}`, n, { overwrite: false })));
+  expect(farthest).toBe(999n);
+  expect(await many.count()).toBe(1_100);
+});
+
+test('a write that finds its session ended opens another', async () => {
+  const again = await values('again');
+  afterEachSet(endSession);
+  await again.set('k', 1);
+  expect((await again.set('k', 2)).version).toBe(2);
+});
+
+test('if the session ends after a lost answer, the outcome is unknown', async () => {
+  const unknown = await values('unknown');
+  afterEachSet((attempt) => attempt.attempt === 1 && endSession(attempt).then(lose));
+  await expect(unknown.set('k', 1)).rejects.toMatchObject({ name: 'OutcomeUnknown', mayHaveApplied: true });
+  expect((await unknown.getEntry('k')).info.version).toBe(1);
+});
+
+test('a write that is never answered may have been applied', async () => {
+  const late = await values('late', 2_000);
+  afterEachSet(lose);
+  await expect(late.set('k', 1)).rejects.toMatchObject({ name: 'DeadlineExceeded', mayHaveApplied: true });
+});
+
+test('an attempt that follows a timeout gets the rest of the deadline', async () => {
+  const slow = await values('slow');
+  const timeouts = [];
+  vi.stubGlobal('fetch', async (url, request) => {
+    if (url.endsWith('/Set') && timeouts.push(Number(request.headers.get('connect-timeout-ms'))) === 1) {
+      await new Promise((resolve) => request.signal.addEventListener('abort', resolve));
+    }
+    return realFetch(url, request);
+  });
+  await slow.set('k', 1);
+  expect(timeouts[0]).toBe(2_500);
+  expect(timeouts[1]).not.toBe(5_000);
+});

@@ -1,0 +1,45 @@
+// The backends that run in Node.js, for tests that hold on all of them.
+
+import { join } from 'node:path';
+
+import { open } from 'meshstore';
+import { open as openOverConnect } from 'meshstore/browser';
+import { afterAll, beforeAll, describe } from 'vitest';
+
+import { Cluster, scratch } from './cluster.js';
+
+/** The two ways to a cluster. */
+export const CLIENTS = { native: open, connect: openOverConnect };
+
+const BACKENDS = {
+  memory: () => open({ backend: 'memory' }),
+  file: ({ path }) => open({ backend: 'file', path }),
+  sqlite: ({ path }) => open({ backend: 'sqlite', path }),
+  native: ({ addresses }) => open({ backend: 'cluster', addresses, service: 'shop' }),
+  connect: ({ addresses }) => openOverConnect({ backend: 'cluster', addresses, service: 'shop' }),
+};
+
+/** Declares the tests of `suite` for each backend. They share one new store, which `suite` gets as a function. */
+export function onBackends(suite, names = Object.keys(BACKENDS)) {
+  describe.each(names)('%s', (name) => {
+    let home, cluster, storage;
+    beforeAll(async () => {
+      home = scratch();
+      cluster = name in CLIENTS ? await Cluster.start() : undefined;
+      storage = await BACKENDS[name]({ path: join(home.path, 'data'), addresses: cluster?.addresses });
+    });
+    afterAll(async () => {
+      await storage?.close();
+      await cluster?.stop();
+      home.remove();
+    });
+    suite(() => storage, name);
+  });
+}
+
+/** The first items of an async iterable. */
+export async function take(items, count = Infinity) {
+  const taken = [];
+  for await (const item of items) if (taken.push(item) === count) break;
+  return taken;
+}

@@ -1,0 +1,40 @@
+// A node's spans belong to the span of the program that has called it.
+
+import { AsyncLocalStorage } from 'node:async_hooks';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+
+import * as native from 'meshstore';
+import * as browser from 'meshstore/browser';
+import { afterAll, expect, test, vi } from 'vitest';
+
+import { Cluster, until } from './support/cluster.js';
+
+let exported = '';
+const collector = createServer((request, response) => {
+  request.on('data', (part) => (exported += part.toString('hex'))).on('end', () => response.end());
+}).listen(0, '127.0.0.1');
+await once(collector, 'listening');
+vi.stubEnv('OTEL_EXPORTER_OTLP_ENDPOINT', `http://127.0.0.1:${collector.address().port}`);
+vi.stubEnv('OTEL_BSP_SCHEDULE_DELAY', '50');
+vi.stubEnv('NO_PROXY', '*');
+const cluster = await Cluster.start();
+vi.unstubAllEnvs();
+afterAll(() => cluster.stop().then(() => collector.close()));
+
+test.for([
+  ['Node.js', native, 'a1'],
+  ['a browser', browser, 'b2'],
+])('calls from %s are traced below the current span', async ([, { open }, byte]) => {
+  const [span, options] = [new AsyncLocalStorage(), { backend: 'cluster', addresses: cluster.addresses }];
+  const storage = await open({ ...options, traceparent: () => span.getStore() });
+  const values = storage.namespace('traced');
+  for (const invalid of [undefined, 7, 'a\nb', '00-00']) await span.run(invalid, () => values.set('key', 1));
+
+  const [trace, parent] = [byte.repeat(16), `${byte}0f`.repeat(4)];
+  await span.run(`00-${trace}-${parent}-01`, () => values.set('key', 2));
+  await until('the span of the node', () => exported.includes(parent));
+  expect(exported).toContain(trace);
+  await storage.close();
+  await expect(open({ ...options, traceparent: 'text' })).rejects.toThrow('must be a function, not a string');
+});

@@ -1,0 +1,96 @@
+import { InvalidArgument, NoLongerCovered, open, Refused } from 'meshstore';
+import { expect, test } from 'vitest';
+
+import { onBackends, take } from './support/backends.js';
+
+onBackends((store, backend) => {
+  test('a watch shows the changes of its keys, and nothing of refused writes', async () => {
+    const users = store().namespace('users');
+    const watch = users.watch({ prefix: 'a' });
+    await watch.started;
+    const { revision } = await users.set('ada', 1);
+    await users.set('bob', 1);
+    await users.set('ada', 9, { overwrite: false }).catch(() => {});
+    await users.setMetadata('ada', { seen: true });
+    await users.delete('absent');
+    await users.set('ada', 2);
+    await users.delete('ada');
+    await users.set('abe', 3);
+    const cleared = await users.clear();
+    expect(await take(watch, 5)).toEqual([
+      { type: 'set', key: 'ada', value: 1, revision },
+      { type: 'set', key: 'ada', value: 2, previous: 1, revision: revision + 3n },
+      { type: 'delete', key: 'ada', previous: 2, revision: revision + 4n },
+      { type: 'set', key: 'abe', value: 3, revision: revision + 5n },
+      { type: 'clear', revision: cleared },
+    ]);
+  });
+
+  test('a watch that starts among writes shows each value once and in order', async () => {
+    const numbers = store().namespace('numbers');
+    const write = (from) => Array.from({ length: 100 }, (_, n) => numbers.set(`n${from + n}`, from + n));
+    const before = write(0);
+    const watch = numbers.watch({ current: true });
+    await Promise.all([...before, ...write(100)]);
+    await numbers.set('zz', 200);
+    const changes = await take(watch, 201);
+    expect(new Set(changes.map(({ value }) => value)).size).toBe(201);
+    expect(changes.every(({ revision }, n) => n === 0 || revision >= changes[n - 1].revision)).toBe(true);
+  });
+
+  test('a transaction appears at its commit, even if it began before the watch', async () => {
+    const storage = store();
+    const [kept, dropped] = [await storage.transactions.begin(), await storage.transactions.begin()];
+    const within = ({ transactionId }) => storage.namespace('default', { transactionId });
+    await within(kept).set('a', 1);
+    const watch = storage.namespace().watch();
+    await watch.started;
+    await within(dropped).set('x', 0);
+    await storage.transactions.rollback(dropped.transactionId);
+    await within(kept).set('b', 2);
+    expect(() => within(kept).watch()).toThrow(Refused);
+    const revision = await storage.transactions.commit(kept.transactionId);
+    expect(await take(watch, 2)).toEqual([
+      { type: 'set', key: 'a', value: 1, revision },
+      { type: 'set', key: 'b', value: 2, revision },
+    ]);
+  });
+
+  test('only a cluster begins after a revision', async () => {
+    const log = store().namespace('log');
+    const { revision } = await log.set('k', 1);
+    await log.set('k', 2);
+    const first = await take(log.watch({ key: 'k', after: revision }), 1).catch((error) => error);
+    const isCluster = backend === 'native' || backend === 'connect';
+    expect(first).toEqual(isCluster ? [expect.objectContaining({ value: 2 })] : expect.any(Refused));
+  });
+
+  test('a watch that cannot start throws in its loop', async () => {
+    await expect(take(store().namespace('a/b').watch())).rejects.toThrow(InvalidArgument);
+  });
+
+  test('close, a signal and the end of the store each end a loop that waits', async () => {
+    const [quiet, stop] = [store().namespace('quiet'), new AbortController()];
+    const watches = [quiet.watch(), quiet.watch({ signal: stop.signal }), quiet.watch()];
+    const loops = watches.map((watch) => take(watch));
+    await Promise.all(watches.map((watch) => watch.started));
+    for (const [n, end] of [() => watches[0].close(), () => stop.abort(), () => store().close()].entries()) {
+      await end();
+      expect(await loops[n]).toEqual([]);
+    }
+  });
+});
+
+test('a local watch that is not read ends with an error, after what it has kept', async () => {
+  const values = (await open({ backend: 'memory' })).namespace();
+  const watch = values.watch();
+  await watch.started;
+  for (let n = 0; n < 10_010; n += 1) await values.set('k', n);
+  const seen = [];
+  const reading = async () => {
+    for await (const { value } of watch) seen.push(value);
+  };
+  await expect(reading()).rejects.toThrow(NoLongerCovered);
+  expect(seen.length).toBeGreaterThan(9_990);
+  expect(seen.every((value, n) => value === n)).toBe(true);
+});

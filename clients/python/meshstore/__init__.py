@@ -1,0 +1,134 @@
+"""The Python client of meshstore.
+
+    import meshstore
+
+    db = meshstore.connect("meshstore://127.0.0.1:7401")
+    db.state.put("greeting", "hello mesh")
+
+`meshstore.aio` has the same names for asyncio.
+"""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, TypeVar
+
+try:
+    from . import _native
+except ImportError as error:
+    raise ImportError(
+        f"this copy of meshstore has no native module for {platform.system()} on {platform.machine()}; "
+        "install a wheel for this platform, or build one: pip install ./clients/python"
+    ) from error
+
+from . import _client, _connecting, _documents, _locks, _results, _values, _watch
+from . import aio as aio
+from ._arguments import text
+from ._contract import Contract
+from ._documents import Index, Updated
+from ._link import Link
+from ._locks import Holder
+from ._mesh import Message
+from ._modes import Blocking
+from ._results import Entry
+from ._watch import Change
+from .errors import (
+    AlreadyExists,
+    Closed,
+    ConditionFailed,
+    Conflict,
+    DeadlineExceeded,
+    DuplicateKey,
+    Error,
+    InvalidArgument,
+    LockLost,
+    Misfit,
+    NotFound,
+    OutcomeUnknown,
+    PermissionDenied,
+    QuotaExceeded,
+    Refused,
+    RevisionGone,
+    TransactionAborted,
+    Unauthenticated,
+    Unavailable,
+    UnsupportedType,
+)
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = [
+    "AlreadyExists",
+    "Change",
+    "Client",
+    "Closed",
+    "Collection",
+    "ConditionFailed",
+    "Conflict",
+    "Contract",
+    "DeadlineExceeded",
+    "DuplicateKey",
+    "Entry",
+    "Error",
+    "HeldLock",
+    "Holder",
+    "Index",
+    "InvalidArgument",
+    "Lease",
+    "Lock",
+    "LockLost",
+    "Message",
+    "Misfit",
+    "Namespace",
+    "NotFound",
+    "OutcomeUnknown",
+    "Pages",
+    "PermissionDenied",
+    "QuotaExceeded",
+    "Refused",
+    "RevisionGone",
+    "Store",
+    "Transaction",
+    "TransactionAborted",
+    "Unauthenticated",
+    "Unavailable",
+    "UnsupportedType",
+    "Updated",
+    "Watch",
+    "connect",
+]
+
+__version__ = _native.VERSION
+
+_T = TypeVar("_T")
+
+# For annotations.
+Client = _client.Client[Blocking]
+Store = _client.Store[Blocking]
+Transaction = _client.Transaction[Blocking]
+Collection = _documents.Collection[Blocking, _T]
+Namespace = _values.Namespace[Blocking]
+Lock = _locks.Lock[Blocking]
+HeldLock = _locks.HeldLock[Blocking]
+Lease = _locks.Lease[Blocking]
+Pages = _results.Pages[Blocking, _T]
+Watch = _watch.Watch[Blocking, _T]
+
+
+def connect(
+    url: str | None = None,
+    *,
+    service: str = "",
+    env: Mapping[str, str] | None = None,
+    **credentials: Unpack[_connecting.Credentials],
+) -> Client:
+    """Connects to a cluster, and returns once a node has answered.
+
+    `url` is like `meshstore://node-1,node-2:7402/?deadline=2s`; without it `MESHSTORE_ENDPOINTS` or `127.0.0.1:7401`.
+    `service` owns the collections that are named without a dot. With TLS give `ca`, and `token`, `token_file`, or `cert`
+    and `key`. `env` replaces `os.environ` as the source of what is not given.
+    """
+    settings, service = _connecting.settings(url, credentials, env), text("service", service)
+    return _client.Client(Link(Blocking(), _native.Connection.open(settings).wait(), service))

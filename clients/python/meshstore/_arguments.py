@@ -1,0 +1,90 @@
+"""Checks and converts the kinds of arguments that several parts of the API take."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import timedelta
+from typing import TypeVar, Union
+
+from ._link import Fields
+from .errors import invalid, wrong_type
+
+T = TypeVar("T")
+
+Seconds = Union[float, timedelta]
+Sort = Union[str, Sequence[str], Mapping[str, Union[str, int]]]
+"""`"-at"`, `["name", "-at"]` or `{"name": "asc", "at": "desc"}`."""
+
+FOREVER_MS = 2**40
+_DESCENDING = {"asc": False, "ascending": False, 1: False, "desc": True, "descending": True, -1: True}
+
+
+def milliseconds(name: str, time: Seconds) -> int:
+    """A duration in milliseconds. One that is not zero stays so, since zero often means "the default"."""
+    seconds = time.total_seconds() if isinstance(time, timedelta) else time
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        raise wrong_type(name, "seconds or a timedelta", time)
+    if not seconds >= 0:
+        raise invalid(name, "must be 0 seconds or more")
+    return max(round(min(seconds * 1000, FOREVER_MS)), 1) if seconds else 0
+
+
+def lifetime(name: str, time: Seconds | None) -> int:
+    """A duration for a field in which 0 means that there is none."""
+    if time is None:
+        return 0
+    ms = milliseconds(name, time)
+    if ms == 0:
+        raise invalid(name, "must be more than 0 seconds")
+    return ms
+
+
+def patience(timeout: Seconds | None) -> int:
+    """How many milliseconds to wait; None means without end."""
+    return FOREVER_MS if timeout is None else milliseconds("timeout", timeout)
+
+
+def natural(name: str, number: int) -> int:
+    if isinstance(number, bool) or not isinstance(number, int):
+        raise wrong_type(name, "an int", number)
+    if number < 0:
+        raise invalid(name, "must be 0 or more")
+    return number
+
+
+def text(name: str, value: str) -> str:
+    """A required str. In a request None would mean an absent field, which often selects everything."""
+    if not isinstance(value, str):
+        raise wrong_type(name, "a str", value)
+    return value
+
+
+def data(name: str, value: bytes | str) -> bytes:
+    """Bytes, or a str in UTF-8."""
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value)
+    if not isinstance(value, str):
+        raise wrong_type(name, "bytes or a str", value)
+    try:
+        return value.encode()
+    except UnicodeEncodeError:
+        raise invalid(name, "must be Unicode without lone surrogates") from None
+
+
+def listed(name: str, items: Iterable[T]) -> list[T]:
+    """The items of a collection. A str or a mapping is refused, since its letters or keys are never what was meant."""
+    if isinstance(items, (str, bytes, Mapping)) or not isinstance(items, Iterable):
+        raise wrong_type(name, "a list", items)
+    return list(items)
+
+
+def sort_fields(sort: Sort | None) -> list[Fields]:
+    if sort is None:
+        return []
+    if not isinstance(sort, Mapping):
+        names = [sort] if isinstance(sort, str) else [text("sort", name) for name in listed("sort", sort)]
+        return [{"field": name.removeprefix("-"), "descending": name.startswith("-")} for name in names]
+    for name, direction in sort.items():
+        if not isinstance(direction, (str, int)) or direction not in _DESCENDING:
+            raise invalid(f"sort.{name}", 'must be "asc", "desc", 1 or -1')
+    return [{"field": name, "descending": _DESCENDING[direction]} for name, direction in sort.items()]

@@ -1,0 +1,252 @@
+"""The client, its transactions, and the data that both give access to."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import random
+import time
+from collections.abc import Awaitable, Coroutine, Mapping
+from contextlib import suppress
+from typing import Any, Callable, Literal, TypeVar, overload
+
+from . import _json, _mesh, _typed
+from ._arguments import Seconds, lifetime, milliseconds, text
+from ._documents import Collection
+from ._link import Fields, Link, Part
+from ._locks import LeaseRequest, Lock
+from ._mesh import ListedRecords, Messages, Records
+from ._modes import Asyncio, Blocking, M, Scope, operation
+from ._repositories import Registry
+from ._results import Pages
+from ._topology import Topology
+from ._values import Namespace
+from .errors import Error, TransactionAborted, invalid, wrong_type
+
+T = TypeVar("T")
+
+Isolation = Literal["serializable", "read_committed"]
+
+_LONGEST_DEADLINE_MS = 300_000
+_CLOSING_MS = 2_000
+
+
+class Data(Part[M]):
+    """The data that can be used both in a transaction and outside."""
+
+    @overload
+    def collection(self, name: str, /) -> Collection[M, dict[str, Any]]: ...
+    @overload
+    def collection(self, model: type[T], /, name: str | None = None) -> Collection[M, T]: ...
+    def collection(self, model: str | type[T], /, name: str | None = None) -> Collection[M, Any]:
+        """A collection of dicts by its name, or of instances of a dataclass, which `name` or its `__collection__` names."""
+        if isinstance(model, str) and name is None:
+            return Collection(self._link, model, None)
+        if not (isinstance(model, type) and dataclasses.is_dataclass(model)):
+            raise wrong_type("collection", "a name alone, or a dataclass", model)
+        name = getattr(model, "__collection__", None) if name is None else name
+        if name is None:
+            raise invalid("name", f"is required, since {model.__name__} has no __collection__")
+        _typed.shape_of(model)
+        return Collection(self._link, name, model)
+
+    def namespace(self, name: str = "default") -> Namespace[M]:
+        """Values by key."""
+        return Namespace(self._link, name)
+
+    @property
+    def state(self) -> ListedRecords[M, bytes, bytes | str]:
+        """Shared state: bytes by key. A str is stored in UTF-8."""
+        return ListedRecords(self._link, _mesh.STATE)
+
+    @property
+    def node_states(self) -> ListedRecords[M, Any, object]:
+        """The runtime state of mesh nodes: JSON by node id."""
+        return ListedRecords(self._link, _mesh.NODE_STATES)
+
+    @property
+    def routes(self) -> ListedRecords[M, Any, object]:
+        """The routing table: JSON by destination."""
+        return ListedRecords(self._link, _mesh.ROUTES)
+
+    @property
+    def config(self) -> Records[M, Any, object]:
+        """Runtime configuration: JSON by key."""
+        return Records(self._link, _mesh.CONFIG)
+
+    @property
+    def messages(self) -> Messages[M]:
+        """Messages between mesh nodes."""
+        return Messages(self._link)
+
+    @property
+    def topology(self) -> Topology[M]:
+        """Meshes with their nodes, routes and regions."""
+        return Topology(self._link)
+
+    @operation
+    async def call(self, method: str, request: Fields | None = None) -> Fields:
+        """Makes any unary call of the protos, such as `Policy/PutQuota`, with retries, and a write exactly once."""
+        return await self._link.call(method, {} if request is None else request)
+
+
+class Transaction(Data[M]):
+    """Reads and writes that take effect together, or not at all. Others see nothing of them before the commit."""
+
+    revision: int | None = None
+    """The revision that contains the writes, once they are committed."""
+
+
+class TransactionRequest(Scope[M, Transaction[M]]):
+    """A transaction that `with` begins, and commits unless the block raises an exception."""
+
+    def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds) -> None:
+        if isolation not in ("serializable", "read_committed"):
+            raise invalid("isolation", "must be serializable or read_committed")
+        self._link, self._mode = link, link.mode
+        self._request = {"isolation": f"ISOLATION_{isolation.upper()}", "timeout_ms": lifetime("timeout", timeout)}
+        self._used = False
+
+    async def _enter(self) -> Transaction[M]:
+        if self._used:
+            raise invalid("transaction", "has been used; call client.transaction() for each `with`")
+        self._used = True
+        self._id: str = (await self._link.call("Storage/BeginTransaction", self._request))["transaction"]
+        self._transaction = Transaction(self._link.through(self._link.connection.inside(self._id)))
+        return self._transaction
+
+    async def _exit(self, *, failed: bool) -> None:
+        if failed:
+            # The block's own exception matters more, and the timeout ends the transaction anyway.
+            with suppress(Error):
+                await self._link.call("Storage/Rollback", {"transaction": self._id})
+        else:
+            # A call that was refused has raised an exception, which the block has chosen to handle.
+            request = {"transaction": self._id, "despite_refusals": True}
+            self._transaction.revision = await self._link.write("Storage/Commit", request)
+
+
+class Store(Data[M]):
+    """All that a cluster offers."""
+
+    def lock(
+        self, name: str, *, ttl: Seconds = 10, timeout: Seconds | None = None, value: bytes | str = b""
+    ) -> Lock[M]:
+        """A lock for `with`, which waits up to `timeout`.
+
+        If its holder vanishes, it is free after `ttl`. Others see `value` with the holder, which makes it an election.
+        """
+        return Lock(self._link, name, ttl=ttl, timeout=timeout, value=value)
+
+    def lease(self, ttl: Seconds) -> LeaseRequest[M]:
+        """A lease for `with`. If this process vanishes, it ends after `ttl`, and its keys are deleted."""
+        return LeaseRequest(self._link, ttl)
+
+    def transaction(self, *, isolation: Isolation = "serializable", timeout: Seconds = 30) -> TransactionRequest[M]:
+        """A transaction for `with`. It raises `TransactionAborted` after a conflict, or if it takes longer than `timeout`."""
+        return TransactionRequest(self._link, isolation, timeout)
+
+    @overload
+    def transact(self: Store[Blocking], body: Callable[[Transaction[Blocking]], T], *, timeout: Seconds = 30) -> T: ...
+    @overload
+    def transact(
+        self: Store[Asyncio], body: Callable[[Transaction[Asyncio]], Awaitable[T]], *, timeout: Seconds = 30
+    ) -> Coroutine[Any, Any, T]: ...
+    def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
+        """Runs `body` in a serializable transaction, and again after each abort until `timeout`. Returns its result."""
+        return self._mode.run(self._transact(body, timeout))
+
+    async def _transact(self, body: Callable[[Any], object], timeout: Seconds) -> object:
+        until, pause = time.monotonic() + milliseconds("timeout", timeout) / 1000, 0.005
+        while True:
+            try:
+                return await self._attempt(body, self.transaction(timeout=timeout))
+            except TransactionAborted:
+                pause = min(2 * pause, 0.5)
+                if time.monotonic() + pause >= until:
+                    raise
+            await self._mode.sleep(random.uniform(0, pause))
+
+    async def _attempt(self, body: Callable[[Any], object], request: TransactionRequest[M]) -> object:
+        transaction = await request._enter()
+        try:
+            result = body(transaction)
+            if inspect.isawaitable(result) != isinstance(self._mode, Asyncio):
+                raise invalid("body", "must be an async function with meshstore.aio, and an ordinary one without")
+            if inspect.isawaitable(result):
+                result = await result
+        except BaseException:
+            await request._exit(failed=True)
+            raise
+        await request._exit(failed=False)
+        return result
+
+    @property
+    def registry(self) -> Registry[M]:
+        """Data contracts, and what teams record about them."""
+        return Registry(self._link)
+
+    def collections(self) -> Pages[M, Fields]:
+        """The collections that you may read, with their indexes and sizes."""
+        request = {"service": self._link.service}
+        return Pages(self._link, "Broker/ListCollections", request, items="collections", read=dict)
+
+    def namespaces(self) -> Pages[M, str]:
+        """The names of the namespaces."""
+        return Pages(self._link, "Storage/ListNamespaces", {}, items="namespaces", read=lambda item: item["name"])
+
+    @operation
+    async def apply_manifest(self, manifest: str | Mapping[str, Any], *, dry_run: bool = False) -> Fields:
+        """Declares the collections of a manifest, in YAML or as a dict, and requests the access that it asks for.
+
+        The result has an item in `collections` or `requests` for each, with an `error` if it could not be done.
+        """
+        manifest = manifest if isinstance(manifest, str) else _json.dumps_object("manifest", manifest)
+        request = {"service": self._link.service, "manifest": manifest, "dry_run": dry_run}
+        return await self._link.call("Broker/ApplyManifest", request)
+
+    @operation
+    async def status(self) -> Fields:
+        """The status of the leader, or of another node while there is none."""
+        return await self._link.call("Cluster/Status", {})
+
+    def with_deadline(self, deadline: Seconds) -> Store[M]:
+        """The same client, with another time for each call, including its retries."""
+        ms = lifetime("deadline", deadline)
+        if not 0 < ms <= _LONGEST_DEADLINE_MS:
+            raise invalid("deadline", "must be from 1 ms to 5 minutes")
+        return Store(self._link.through(self._link.connection.with_deadline(ms)))
+
+    def as_service(self, service: str) -> Store[M]:
+        """The same client, which uses collections on behalf of another service."""
+        return Store(dataclasses.replace(self._link, service=text("service", service)))
+
+
+class Client(Store[M], Scope[M, "Client[M]"]):
+    """A connection to a cluster. Threads, tasks and event loops can share it."""
+
+    @operation
+    async def close(self) -> None:
+        """Ends the watches, releases the locks and leases, and closes the session."""
+        await self._exit(failed=False)
+
+    async def _enter(self) -> Client[M]:
+        return self
+
+    async def _exit(self, *, failed: bool) -> None:
+        resources = self._link.resources
+        resources.closed = True
+        # What cannot be ended now expires by itself. A client that was inherited through `fork` ends nothing.
+        with suppress(Error):
+            for watch in list(resources.watches):
+                watch.close()
+            # All stop being renewed first, in case the cluster does not answer.
+            releases = [hold.release() for hold in list(resources.holds)]
+            resources.holds.clear()
+            for release in releases:
+                await self._mode.wait(release)
+            await self._mode.wait(self._link.native.with_deadline(_CLOSING_MS).close_session())
+
+    def __repr__(self) -> str:
+        service = f" of {self._link.service!r}" if self._link.service else ""
+        return f"<meshstore client{service}, {'closed' if self._link.resources.closed else 'open'}>"

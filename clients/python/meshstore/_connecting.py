@@ -1,0 +1,93 @@
+"""Collects the settings of a connection from arguments, files and the environment. No error shows a secret."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypedDict, Union
+
+from ._arguments import text
+from .errors import invalid, wrong_type
+
+Pem = Union[str, "os.PathLike[str]", bytes]
+"""The path of a file, or its content as bytes."""
+
+_SCHEME = "meshstore://"
+_SECRET = re.compile(r"@|mst_[^_]+_|[?&](token|password)", re.IGNORECASE)
+_VARIABLES = ("ca", "cert", "key", "token", "token_file")
+
+
+class Credentials(TypedDict, total=False):
+    """Who the nodes are, and who you are. If none of it is given, the variables `MESHSTORE_CA` and so on are read."""
+
+    ca: Pem | None
+    cert: Pem | None
+    key: Pem | None
+    token: str | None
+    token_file: str | os.PathLike[str] | None
+
+
+@dataclass(frozen=True)
+class Settings:
+    """What the native module connects with."""
+
+    url: str
+    ca: bytes | None = field(repr=False)
+    identity: tuple[bytes, bytes] | None = field(repr=False)
+    token: str | None = field(repr=False)
+
+
+def settings(url: str | None, credentials: Credentials, env: Mapping[str, str] | None = None) -> Settings:
+    env = os.environ if env is None else env
+    for name in credentials.keys() - set(_VARIABLES):
+        raise invalid(name, f"is not an argument; credentials are {', '.join(_VARIABLES)}")
+    given: dict[str, object] = {name: value for name, value in credentials.items() if value is not None}
+    if not given:
+        given = {name: value for name in _VARIABLES if (value := env.get(f"MESHSTORE_{name.upper()}"))}
+    if given and "ca" not in given:
+        raise invalid("ca", "is required with a token or a certificate, since they are sent only over TLS")
+    if ("cert" in given) != ("key" in given):
+        raise invalid("key" if "cert" in given else "cert", "is missing; give both cert and key")
+    return Settings(
+        url=_url(env.get("MESHSTORE_ENDPOINTS") or "127.0.0.1" if url is None else url),
+        ca=_read("ca", given["ca"]) if given else None,
+        identity=(_read("cert", given["cert"]), _read("key", given["key"])) if "cert" in given else None,
+        token=_token(given.get("token"), given.get("token_file")),
+    )
+
+
+def _url(url: str) -> str:
+    if _SECRET.search(text("url", url)):
+        raise invalid("url", "must not contain credentials, since URLs end up in logs; pass token= or token_file=")
+    if not url.isascii():
+        raise invalid("url", "must be ASCII")
+    return url if "://" in url else _SCHEME + url
+
+
+def _token(token: object, file: object) -> str | None:
+    if file is not None:
+        if token is not None:
+            raise invalid("token", "cannot be combined with token_file")
+        token = _read("token_file", file).decode("utf-8-sig", errors="replace")
+    if token is not None and not isinstance(token, str):
+        raise wrong_type("token", "a str", token)
+    if token is not None and not token.isascii():
+        raise invalid("token", "must be as it was given: printable characters without spaces")
+    return token
+
+
+def _read(name: str, source: object) -> bytes:
+    if isinstance(source, bytes):
+        return source
+    if not isinstance(source, (str, os.PathLike)):
+        raise wrong_type(name, "a path or bytes", source)
+    try:
+        return Path(source).read_bytes()
+    except (OSError, ValueError) as error:
+        reason = getattr(error, "strerror", None) or "this is no path"
+    # Outside of the handler, so that the original error, which shows the path, is not attached: it may be the secret itself.
+    is_secret = name in ("key", "token_file") or _SECRET.search(str(source)) or "-----" in str(source)
+    raise invalid(name, f"the file {'' if is_secret else f'{source} '}cannot be read: {reason}")

@@ -1,0 +1,61 @@
+"""A data contract as an object."""
+
+from __future__ import annotations
+
+import uuid
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from ._results import time_of
+
+_API_VERSION = "v3.1.0"
+
+
+@dataclass
+class Contract:
+    """A contract of the Open Data Contract Standard."""
+
+    name: str = ""
+    version: str = "1.0.0"
+    id: str = field(default_factory=lambda: str(uuid.uuid4()))
+    status: str = "draft"
+    document: dict[str, Any] = field(default_factory=dict)
+    """The other sections, as the standard names them: `schema`, `description`, `team` and so on."""
+
+    # The registry sets these.
+    owner: str = field(default="", init=False)
+    compatibility: str = field(default="backward", init=False)
+    review: dict[str, Any] | None = field(default=None, init=False)
+    deprecation: dict[str, Any] | None = field(default=None, init=False)
+    created_at: datetime | None = field(default=None, init=False)
+    updated_at: datetime | None = field(default=None, init=False)
+
+    def to_dict(self) -> dict[str, Any]:
+        """The contract as the standard writes it."""
+        document = {"apiVersion": _API_VERSION, "kind": "DataContract", **self.document}
+        id_member, name_member = _members(document)
+        document.update({id_member: self.id, "version": self.version, "status": self.status})
+        return {**document, name_member: self.name} if self.name else document
+
+    @classmethod
+    def from_dict(cls, document: dict[str, Any]) -> Contract:
+        """The contract that a parsed file of the standard describes."""
+        rest = dict(document)
+        id_member, name_member = _members(rest)
+        members = {"id": id_member, "name": name_member, "version": "version", "status": "status"}
+        return cls(**{name: rest.pop(member) for name, member in members.items() if member in rest}, document=rest)
+
+
+def _members(document: dict[str, Any]) -> tuple[str, str]:
+    """What the version of the standard calls the id and the name."""
+    return ("uuid", "datasetName") if str(document.get("apiVersion")).startswith("v2") else ("id", "name")
+
+
+def stored_contract(item: dict[str, Any]) -> Contract:
+    """The contract in an answer of the registry."""
+    contract = Contract.from_dict(item["document"] or {})
+    for name in ("id", "name", "version", "status", "owner", "compatibility", "review", "deprecation"):
+        setattr(contract, name, item.get(name))
+    contract.created_at, contract.updated_at = time_of(item["created_at_ms"]), time_of(item["updated_at_ms"])
+    return contract

@@ -1,0 +1,188 @@
+r"""JSON in which `datetime`, `date`, `UUID` and `Decimal` keep their types.
+
+They are stored as the plain strings and numbers that schemas, filters, indexes and other languages expect. Their type is in
+their spelling, which nodes keep byte for byte, and which makes no difference to a JSON parser:
+
+    "2026\u002d01-31T12:00:00.000000Z"   "2026\u002d01-31"   "123e4567\u002de89b-..."   the first hyphen is escaped
+    19.90E-0                                                                            the exponent is -0
+
+No encoder spells a str or a float like that. So a str that looks like a date stays a str.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Mapping
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from json.encoder import encode_basestring
+from typing import Any, Callable
+from uuid import UUID
+
+from .errors import InvalidArgument, UnsupportedType, invalid, wrong_type
+
+_HYPHEN = r"\u002d"
+_EXPONENT = "E-0"
+_MOST_DIGITS = 1000
+_STORABLE = "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal or UUID"
+# Matches every string, so that a search never begins inside one. The group is set for marked strings that are not names.
+_STRING = re.compile(r'"([0-9a-f]{4,8}\\u002d[0-9a-fTZ:.-]{5,27})"(?!\s*:)|"[^"\\]*(?:\\.[^"\\]*)*"')
+_TIME = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d+))?(?:[Zz]|([+-]\d\d:\d\d))")
+
+
+class _Unfit(Exception):
+    """A value that cannot be written. Its place grows while the exception leaves the containers."""
+
+    def __init__(self, rule: str, kind: type[InvalidArgument] = InvalidArgument) -> None:
+        self.rule, self.kind, self.place = rule, kind, ""
+
+
+def dumps(name: str, value: object) -> str:
+    """Writes a value as JSON. An error calls it `name`, and gives the place in it."""
+    try:
+        return _write(value)
+    except _Unfit as unfit:
+        raise invalid(name + unfit.place, unfit.rule, unfit.kind) from None
+    except RecursionError:
+        raise invalid(name, "is nested too deeply, or contains itself") from None
+
+
+def dumps_object(name: str, value: object) -> str:
+    """Like `dumps`, for what must be a JSON object."""
+    if not isinstance(value, Mapping):
+        raise wrong_type(name, "a dict", value)
+    return dumps(name, value)
+
+
+def _write(value: Any) -> str:
+    write = _WRITERS.get(type(value))
+    if write is None:
+        write = next((write for kind, write in _WRITERS.items() if isinstance(value, kind)), None)
+    if write is None:
+        raise _Unfit(f"JSON has no {type(value).__name__}; use {_STORABLE}", UnsupportedType)
+    return write(value)
+
+
+def _object(members: Mapping[object, object]) -> str:
+    written = []
+    for name, value in members.items():
+        if not isinstance(name, str):
+            raise _Unfit(f"keys must be str, not {type(name).__name__}", UnsupportedType)
+        try:
+            written.append(f"{encode_basestring(name)}:{_write(value)}")
+        except _Unfit as unfit:
+            unfit.place = f".{name}{unfit.place}"
+            raise
+    return "{" + ",".join(written) + "}"
+
+
+def _array(items: list[object]) -> str:
+    written: list[str] = []
+    try:
+        for item in items:
+            written.append(_write(item))
+    except _Unfit as unfit:
+        unfit.place = f"[{len(written)}]{unfit.place}"
+        raise
+    return "[" + ",".join(written) + "]"
+
+
+def _integer(number: int) -> str:
+    if number.bit_length() > 3 * _MOST_DIGITS:
+        raise _Unfit(f"an int must have at most {3 * _MOST_DIGITS} bits")
+    return int.__repr__(number)
+
+
+def _float(number: float) -> str:
+    if not math.isfinite(number):
+        raise _Unfit(f"JSON has no {number}")
+    return float.__repr__(number)
+
+
+def _decimal(number: Decimal) -> str:
+    if not number.is_finite():
+        raise _Unfit(f"JSON has no {number}")
+    if abs(number.adjusted()) > _MOST_DIGITS:
+        raise _Unfit(f"a Decimal must have an exponent from -{_MOST_DIGITS} to {_MOST_DIGITS}")
+    return f"{number:f}{_EXPONENT}"
+
+
+def _datetime(time: datetime) -> str:
+    if time.utcoffset() is None:
+        raise _Unfit(
+            "a naive datetime is no point in time, since its zone is unknown; "
+            "use datetime.now(timezone.utc), or set tzinfo"
+        )
+    try:
+        in_utc = time.astimezone(timezone.utc).replace(tzinfo=None)
+    except OverflowError:
+        raise _Unfit("a datetime must be in the years 1 to 9999 in UTC") from None
+    # One zone and one length, so that times are also in order where they are compared as strings.
+    return _marked(in_utc.isoformat(timespec="microseconds") + "Z")
+
+
+def _marked(text: str) -> str:
+    return '"' + text.replace("-", _HYPHEN, 1) + '"'
+
+
+# A subclass comes before its base.
+_WRITERS: dict[type, Callable[[Any], str]] = {
+    str: encode_basestring,
+    bool: lambda value: "true" if value else "false",
+    int: _integer,
+    float: _float,
+    type(None): lambda _: "null",
+    dict: _object,
+    Mapping: _object,
+    list: _array,
+    tuple: _array,
+    datetime: _datetime,
+    date: lambda day: _marked(day.isoformat()),
+    Decimal: _decimal,
+    UUID: lambda uuid: _marked(str(uuid)),
+}
+
+
+def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
+    """Reads JSON. `parse_float` replaces the choice between float and Decimal."""
+    if _EXPONENT in text:
+        parse_float = parse_float or number
+    if _HYPHEN not in text:
+        return json.loads(text, parse_float=parse_float)
+    # The parser does not show escapes. So each marked string is replaced by NaN, which JSON cannot contain otherwise.
+    marked: list[object] = []
+
+    def take_out(string: re.Match[str]) -> str:
+        if string[1] is None:
+            return string[0]
+        marked.append(_unmarked(string[1].replace(_HYPHEN, "-")))
+        return "NaN"
+
+    plain = _STRING.sub(take_out, text)
+    marked.reverse()
+    return json.loads(plain, parse_float=parse_float, parse_constant=lambda _: marked.pop())
+
+
+def number(text: str) -> float | Decimal:
+    """Reads a number with a fraction or an exponent as the type that was written."""
+    return Decimal(text) if text.endswith(_EXPONENT) else float(text)
+
+
+def _unmarked(text: str) -> object:
+    try:
+        if len(text) == len("2026-01-31"):
+            return date.fromisoformat(text)
+        return read_datetime(text) if text.endswith("Z") else UUID(text)
+    except ValueError:
+        return text
+
+
+def read_datetime(text: str) -> datetime:
+    """Reads every form of RFC 3339, which `fromisoformat` does only from Python 3.11 on."""
+    parts = _TIME.fullmatch(text)
+    if parts is None:
+        raise ValueError("not a time with its zone")
+    day, time, fraction, offset = parts.groups("")
+    return datetime.fromisoformat(f"{day}T{time}.{fraction[:6]:0<6}{offset or '+00:00'}")

@@ -1,0 +1,80 @@
+"""What every part of the API calls through."""
+
+from __future__ import annotations
+
+import sys
+import weakref
+from collections.abc import Awaitable
+from dataclasses import dataclass, field, replace
+from typing import Any, Generic
+
+from . import _native
+from ._modes import Driven, M
+from .errors import Closed, NotFound
+
+Fields = dict[str, Any]
+"""A protobuf message, by the names of its fields."""
+
+
+def _traceparent() -> str | None:
+    """The header that names the current span, if the program uses OpenTelemetry."""
+    trace = sys.modules.get("opentelemetry.trace")
+    # Another thread may be in the middle of importing it.
+    if not (current_span := getattr(trace, "get_current_span", None)):
+        return None
+    span = current_span().get_span_context()
+    return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}" if span.is_valid else None
+
+
+@dataclass
+class Resources:
+    """What a client and the clients derived from it must end when they are closed."""
+
+    closed: bool = False
+    # Strong references: a lock must not be released because a variable went out of scope.
+    holds: set[_native.Hold] = field(default_factory=set)
+    watches: weakref.WeakSet[Any] = field(default_factory=weakref.WeakSet)
+
+
+@dataclass(frozen=True)
+class Link(Generic[M]):
+    """A connection, and how it is used."""
+
+    mode: M
+    native: _native.Connection
+    service: str
+    resources: Resources = field(default_factory=Resources)
+
+    @property
+    def connection(self) -> _native.Connection:
+        if self.resources.closed:
+            raise Closed("the client is closed; connect again")
+        return self.native
+
+    def through(self, native: _native.Connection) -> Link[M]:
+        return replace(self, native=native)
+
+    def call(self, method: str, request: Fields) -> Awaitable[Fields]:
+        return self.mode.wait(self.connection.call(method, request, _traceparent()))
+
+    async def call_if_found(self, method: str, request: Fields, *, kind: str | None = None) -> Fields | None:
+        """Like `call`, but returns None if the item does not exist. With `kind`, other missing items stay errors."""
+        try:
+            return await self.call(method, request)
+        except NotFound as error:
+            if kind not in (None, error.kind):
+                raise
+            return None
+
+    async def write(self, method: str, request: Fields) -> int:
+        """Makes a write, and returns its revision."""
+        revision: int = (await self.call(method, request))["revision"]
+        return revision
+
+
+class Part(Driven[M]):
+    """A part of the API."""
+
+    def __init__(self, link: Link[M]) -> None:
+        self._link = link
+        self._mode = link.mode

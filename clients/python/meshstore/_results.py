@@ -1,0 +1,102 @@
+"""What reads return: a value with its version, and an iterator over all pages."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any, Callable, Generic, TypeVar
+
+from ._arguments import natural
+from ._link import Fields, Link
+from ._modes import M, Stream, operation
+
+T = TypeVar("T")
+
+_PAGE = 1000
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+def time_of(ms: int) -> datetime:
+    return _EPOCH + timedelta(milliseconds=ms)
+
+
+@dataclass(frozen=True)
+class Entry(Generic[T]):
+    """A stored value, and when it was written."""
+
+    key: str
+    value: T
+    revision: int
+    """The revision that last wrote it. Pass it as `if_revision` to write only if nobody else has written since."""
+    version: int
+    """1 after the creation; each further write adds 1."""
+    created_at: datetime
+    updated_at: datetime
+
+
+def entry_of(key: str, value: T, version: Fields) -> Entry[T]:
+    return Entry(
+        key=key,
+        value=value,
+        revision=version["mod_revision"] if "mod_revision" in version else version["revision"],
+        version=version["version"],
+        created_at=time_of(version["created_at_ms"]),
+        updated_at=time_of(version["updated_at_ms"]),
+    )
+
+
+class Pages(Stream[M, T]):
+    """An iterator over all items of a list, as of one revision. It reads a page when it needs one."""
+
+    def __init__(
+        self,
+        link: Link[M],
+        method: str,
+        request: Fields,
+        *,
+        items: str,
+        read: Callable[[Any], T],
+        limit: int | None = None,
+        flat: bool = False,
+        optional: bool = False,
+        first: Fields | None = None,
+    ) -> None:
+        """`items` is the field of the answer that has them, and `read` converts one.
+
+        `flat`: limit and cursor are fields of the request, not of its `page`. `optional`: a list that does not exist is
+        empty. `first`: fields that only the request for the first page has.
+        """
+        self._mode, self._call = link.mode, link.call_if_found if optional else link.call
+        self._method, self._request, self._field, self._read, self._flat = method, request, items, read, flat
+        self._left = float("inf") if limit is None else natural("limit", limit)
+        self._first = first or {}
+        self._cursor: str | None = ""
+        self._items: deque[object] = deque()
+
+    @operation
+    async def to_list(self) -> list[T]:
+        """All remaining items."""
+        return await self._all()
+
+    async def _all(self) -> list[T]:
+        found: list[T] = []
+        while self._items or await self._fetch():
+            found.append(self._read(self._items.popleft()))
+        return found
+
+    async def _next(self) -> T:
+        if not self._items and not await self._fetch():
+            raise StopAsyncIteration
+        return self._read(self._items.popleft())
+
+    async def _fetch(self) -> bool:
+        """Reads pages until one has items, and returns whether one had."""
+        while not self._items and self._cursor is not None and self._left > 0:
+            page: Fields = {"limit": min(self._left, _PAGE), "cursor": self._cursor}
+            request = {**self._request, **self._first, **(page if self._flat else {"page": page})}
+            reply = await self._call(self._method, request) or {self._field: [], "next_cursor": ""}
+            self._items.extend(reply[self._field])
+            self._left -= len(self._items)
+            self._first, self._cursor = {}, reply["next_cursor"] or None
+        return bool(self._items)

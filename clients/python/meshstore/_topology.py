@@ -1,0 +1,233 @@
+"""Meshes with their nodes, routes and regions, and the history of their changes.
+
+Arguments and results have the names of `topology.proto`, which explains each field.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
+
+from ._arguments import Seconds, lifetime, listed, natural
+from ._link import Fields, Link, Part
+from ._modes import M, operation
+from ._results import Pages
+from ._watch import Watch
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class MeshFields(TypedDict, total=False):
+    mesh_name: str
+    mesh_description: str
+    allow_join: Literal["OPEN", "KEY_REQUIRED", "CLOSED"]
+    join_key: str
+    status: str
+
+
+class NodeFields(TypedDict, total=False):
+    node_name: str
+    node_description: str
+    node_platform: str
+    node_version: str
+    region_id: str
+    public_key: str
+    ip_address: str
+    port: int
+    status: str
+
+
+class RouteFields(TypedDict, total=False):
+    bidirectional: bool
+    latency: float
+    bandwidth: float
+    cost: int
+    status: str
+
+
+class RegionFields(TypedDict, total=False):
+    region_name: str
+    region_description: str
+    region_type: str
+    region_location: str
+    latitude: float
+    longitude: float
+    global_region: bool
+    status: str
+
+
+class Topology(Part[M]):
+    """The definition of meshes. Changes return the id of what they create, or else their revision."""
+
+    def __init__(self, link: Link[M], note: Fields | None = None) -> None:
+        super().__init__(link)
+        self._note = note
+
+    def because(self, reason: str, *, author: str = "") -> Topology[M]:
+        """The topology, with this reason in the history of each change that is made through it."""
+        return Topology(self._link, {"reason": reason, "author": author})
+
+    @operation
+    async def seed_mesh(self, mesh: MeshFields, node: NodeFields) -> tuple[str, str]:
+        """Creates a mesh with its first node, and returns both ids."""
+        reply = await self._change("SeedMesh", mesh=mesh, node=node)
+        return reply["mesh_id"], reply["node_id"]
+
+    @operation
+    async def modify_mesh(self, mesh_id: str, **fields: Unpack[MeshFields]) -> int:
+        """Changes the given fields of a mesh."""
+        return await self._write("ModifyMesh", mesh_id=mesh_id, fields=fields)
+
+    @operation
+    async def delete_mesh(self, mesh_id: str) -> int:
+        """Deletes a mesh with its nodes and routes."""
+        return await self._write("DeleteMesh", mesh_id=mesh_id)
+
+    @operation
+    async def join_mesh(self, mesh_id: str, *, join_key: str = "", **node: Unpack[NodeFields]) -> str:
+        """Adds a node to a mesh."""
+        return str((await self._change("JoinMesh", mesh_id=mesh_id, join_key=join_key, node=node))["id"])
+
+    @operation
+    async def modify_node(self, mesh_id: str, node_id: str, **fields: Unpack[NodeFields]) -> int:
+        """Changes the given fields of a node."""
+        return await self._write("ModifyNode", mesh_id=mesh_id, node_id=node_id, fields=fields)
+
+    @operation
+    async def leave_mesh(self, mesh_id: str, node_id: str) -> int:
+        """Removes a node with its routes."""
+        return await self._write("LeaveMesh", mesh_id=mesh_id, node_id=node_id)
+
+    @operation
+    async def evict_node(self, mesh_id: str, node_id: str, *, reason: str) -> int:
+        """Removes a node against its will."""
+        note = {**(self._note or {}), "reason": reason}
+        return await self._write("EvictNode", mesh_id=mesh_id, node_id=node_id, note=note)
+
+    @operation
+    async def add_route(self, mesh_id: str, source: str, target: str, **fields: Unpack[RouteFields]) -> str:
+        """Adds a route between the nodes with these ids."""
+        return str((await self._change("AddRoute", **_route(mesh_id, source, target), fields=fields))["id"])
+
+    @operation
+    async def modify_route(self, mesh_id: str, source: str, target: str, **fields: Unpack[RouteFields]) -> int:
+        """Changes the given fields of a route."""
+        return await self._write("ModifyRoute", **_route(mesh_id, source, target), fields=fields)
+
+    @operation
+    async def delete_route(self, mesh_id: str, source: str, target: str) -> int:
+        """Deletes a route."""
+        return await self._write("DeleteRoute", **_route(mesh_id, source, target))
+
+    @operation
+    async def add_region(self, **fields: Unpack[RegionFields]) -> str:
+        """Adds a region."""
+        return str((await self._change("AddRegion", fields=fields))["id"])
+
+    @operation
+    async def modify_region(self, region_id: str, **fields: Unpack[RegionFields]) -> int:
+        """Changes the given fields of a region."""
+        return await self._write("ModifyRegion", region_id=region_id, fields=fields)
+
+    @operation
+    async def delete_region(self, region_id: str) -> int:
+        """Deletes a region. Its nodes stay."""
+        return await self._write("DeleteRegion", region_id=region_id)
+
+    @operation
+    async def apply(
+        self,
+        spec: Mapping[str, Any],
+        *,
+        dry_run: bool = False,
+        confirm_within: Seconds | None = None,
+        keep_nodes: bool = False,
+        keep_routes: bool = False,
+    ) -> Fields:
+        """Makes a mesh match a `TopologySpec`, and returns `revision` and `edits`.
+
+        With `confirm_within` the change is rolled back unless you `confirm` it in time.
+        """
+        keep = {"keep_nodes": keep_nodes, "keep_routes": keep_routes}
+        confirm_within_ms = lifetime("confirm_within", confirm_within)
+        return await self._change("Apply", spec=spec, dry_run=dry_run, confirm_within_ms=confirm_within_ms, **keep)
+
+    @operation
+    async def confirm(self, revision: int) -> int:
+        """Keeps the change with this revision."""
+        return await self._write("Confirm", revision=natural("revision", revision))
+
+    @operation
+    async def rollback(self, revision: int, *, dry_run: bool = False) -> Fields:
+        """Restores all meshes as they were at a revision, and returns `revision` and `edits`."""
+        return await self._change("Rollback", revision=natural("revision", revision), dry_run=dry_run)
+
+    @operation
+    async def mesh(self, mesh_id: str = "", *, name: str = "") -> Fields | None:
+        """A mesh, by its id or its name."""
+        reply = await self._link.call_if_found("Topology/ShowMesh", {"mesh_id": mesh_id, "mesh_name": name})
+        return None if reply is None else reply["mesh"]
+
+    @operation
+    async def node(self, node_id: str = "", *, name: str = "") -> Fields | None:
+        """A node, by its id or its name."""
+        reply = await self._link.call_if_found("Topology/ShowNode", {"node_id": node_id, "node_name": name})
+        return None if reply is None else reply["node"]
+
+    @operation
+    async def show(self, mesh_id: str) -> Fields:
+        """`mesh`, `nodes`, `routes` and `regions` of a mesh, as of one revision."""
+        return await self._link.call("Topology/ShowTopology", {"mesh_id": mesh_id})
+
+    @operation
+    async def routes_of(self, node_id: str) -> list[Fields]:
+        """The routes that a node can use."""
+        return list((await self._link.call("Topology/GetRoutesForNode", {"node_id": node_id}))["routes"])
+
+    def meshes(self) -> Pages[M, Fields]:
+        """All meshes, in the order of their creation."""
+        return Pages(self._link, "Topology/ListMeshes", {}, items="meshes", read=dict)
+
+    def nodes(self, mesh_id: str) -> Pages[M, Fields]:
+        """The nodes of a mesh, ordered by name."""
+        return Pages(self._link, "Topology/ListNodes", {"mesh_id": mesh_id}, items="nodes", read=dict)
+
+    def regions(self) -> Pages[M, Fields]:
+        """All regions, in the order of their creation."""
+        return Pages(self._link, "Topology/ListRegions", {}, items="regions", read=dict)
+
+    def history(self, *, after: int = 0) -> Pages[M, Fields]:
+        """The changes after a revision, the oldest first."""
+        return Pages(self._link, "Topology/History", {"since_revision": after}, items="entries", read=dict)
+
+    @operation
+    async def diff(self, earlier: int, later: int | None = None) -> list[Fields]:
+        """Each item that differs between two revisions, `before` and `after`. Without `later`: the current one."""
+        reply = await self._link.call("Topology/Diff", {"from_revision": earlier, "to_revision": later})
+        return list(reply["edits"])
+
+    @operation
+    async def report_applied(self, node_id: str, revision: int) -> int:
+        """Records which revision a node has applied."""
+        return await self._link.write("Topology/ReportApplied", {"node_id": node_id, "revision": revision})
+
+    @operation
+    async def applied(self, mesh_id: str, *, node_ids: Iterable[str] = ()) -> Fields:
+        """Which revision the `nodes` have applied, and whether they have `converged` on the last change."""
+        nodes = {"mesh_id": mesh_id, "node_ids": listed("node_ids", node_ids)}
+        return await self._link.call("Topology/ShowApplied", {"nodes": nodes})
+
+    def watch(self, *, after: int | None = None) -> Watch[M, Fields]:
+        """The entries of the history, from now on or `after` a revision."""
+        return Watch(self._link, {"topology": {}}, dict, after=after, current=False)
+
+    async def _change(self, method: str, **request: object) -> Fields:
+        return await self._link.call(f"Topology/{method}", {"note": self._note, **request})
+
+    async def _write(self, method: str, **request: object) -> int:
+        return int((await self._change(method, **request))["revision"])
+
+
+def _route(mesh_id: str, source: str, target: str) -> dict[str, str]:
+    return {"mesh_id": mesh_id, "source_node_id": source, "target_node_id": target}

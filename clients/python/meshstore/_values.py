@@ -1,0 +1,183 @@
+"""Values by key, in namespaces."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from . import _json
+from ._arguments import Sort, listed, sort_fields, text
+from ._link import Fields, Link, Part
+from ._locks import Lease, lease_id
+from ._modes import M, operation
+from ._results import Entry, Pages, entry_of
+from ._watch import Watch, selected
+from .errors import invalid, wrong_type
+
+_OPERATORS = {
+    **{f"${name}": name.upper() for name in ("eq", "ne", "gt", "gte", "lt", "lte", "in", "nin", "contains")},
+    "$startsWith": "STARTS_WITH",
+    "$endsWith": "ENDS_WITH",
+}
+_FILTER_DEPTH = 16
+
+
+class Namespace(Part[M]):
+    """Values by key. A value is bytes, or anything that JSON can hold. The first write creates the namespace."""
+
+    def __init__(self, link: Link[M], name: str) -> None:
+        super().__init__(link)
+        self.name = text("namespace", name)
+
+    @operation
+    async def get(self, key: str, default: Any = None) -> Any:
+        """The value, or `default` if there is none."""
+        reply = await self._link.call_if_found("Storage/Get", {"namespace": self.name, "key": key})
+        return default if reply is None else _value(reply["entry"])
+
+    @operation
+    async def entry(self, key: str) -> Entry[Any] | None:
+        """The value with its revision and times."""
+        reply = await self._link.call_if_found("Storage/Get", {"namespace": self.name, "key": key})
+        return None if reply is None else _entry(reply["entry"])
+
+    @operation
+    async def has(self, key: str) -> bool:
+        """Whether there is a value."""
+        reply = await self._link.call_if_found("Storage/Has", {"namespace": self.name, "key": key})
+        return reply is not None and reply["exists"]
+
+    @operation
+    async def put(
+        self,
+        key: str,
+        value: object,
+        *,
+        overwrite: bool = True,
+        if_revision: int | None = None,
+        lease: Lease[M] | int | None = None,
+    ) -> int:
+        """Writes a value, and returns the revision.
+
+        Raises `DuplicateKey` without `overwrite` if there is one, and `ConditionFailed` unless `if_revision` last wrote it.
+        """
+        change = {
+            "key": key,
+            "value": _stored("value", value),
+            "overwrite": overwrite,
+            "condition": _condition(if_revision),
+            "lease": lease_id(lease),
+        }
+        return await self._link.write("Storage/Set", {"namespace": self.name, "set": change})
+
+    @operation
+    async def delete(self, key: str, *, if_revision: int | None = None) -> bool:
+        """Deletes a value, and returns whether there was one."""
+        request = {"namespace": self.name, "key": key, "condition": _condition(if_revision)}
+        reply = await self._link.call_if_found("Storage/Delete", request)
+        return reply is not None and reply["deleted"]
+
+    @operation
+    async def get_many(self, keys: Iterable[str]) -> dict[str, Any]:
+        """Those of up to 1,000 values that exist, as of one revision."""
+        request = {"namespace": self.name, "keys": listed("keys", keys)}
+        reply = await self._link.call_if_found("Storage/GetMany", request)
+        return {} if reply is None else {entry["key"]: _value(entry) for entry in reply["entries"]}
+
+    @operation
+    async def put_many(self, values: Mapping[str, object]) -> int:
+        """Writes 1 to 1,024 values, all or none, and returns the revision."""
+        if not isinstance(values, Mapping):
+            raise wrong_type("values", "a dict", values)
+        sets = [{"key": key, "value": _stored(f"values.{key}", value)} for key, value in values.items()]
+        return await self._link.write("Storage/SetMany", {"namespace": self.name, "sets": sets})
+
+    @operation
+    async def delete_many(self, keys: Iterable[str]) -> int:
+        """Deletes 1 to 1,024 values at once, and returns how many existed."""
+        request = {"namespace": self.name, "keys": listed("keys", keys)}
+        reply = await self._link.call_if_found("Storage/DeleteMany", request)
+        return 0 if reply is None else sum(result["deleted"] for result in reply["results"])
+
+    def keys(self, prefix: str = "") -> Pages[M, str]:
+        """The keys that begin with `prefix`, in order."""
+        pattern = text("prefix", prefix).replace("\\", "\\\\").replace("*", "\\*") + "*"
+        request = {"namespace": self.name, "pattern": pattern}
+        return Pages(self._link, "Storage/List", request, items="keys", read=str, flat=True, optional=True)
+
+    def find(
+        self, filter: Mapping[str, Any], *, sort: Sort | None = None, limit: int | None = None
+    ) -> Pages[M, Entry[Any]]:
+        """The entries whose values match, such as `{"age": {"$gte": 18}}`. `{}` matches all; `$key` is the key."""
+        request = {"namespace": self.name, "filter": _filter(filter), "sort": sort_fields(sort)}
+        return Pages(
+            self._link, "Storage/Query", request, items="entries", read=_entry, limit=limit, flat=True, optional=True
+        )
+
+    @operation
+    async def count(self, filter: Mapping[str, Any]) -> int:
+        """How many values match. `{}` counts all."""
+        request = {"namespace": self.name, "filter": None if filter == {} else _filter(filter)}
+        reply = await self._link.call_if_found("Storage/Count", request)
+        return 0 if reply is None else int(reply["count"])
+
+    @operation
+    async def clear(self) -> int:
+        """Deletes all values at once, and returns the revision."""
+        return await self._link.write("Storage/Clear", {"namespace": self.name})
+
+    def watch(
+        self, key: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
+    ) -> Watch[M, Any]:
+        """The changes from now on, or `after` a revision, or the `current` content and then its changes."""
+        target = {"values": {"namespace": self.name, "keys": selected(key, prefix)}}
+        return Watch(self._link, target, _value, after=after, current=current)
+
+    def __repr__(self) -> str:
+        return f"<Namespace {self.name!r}>"
+
+
+def _stored(name: str, value: object) -> Fields:
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return {"data": bytes(value)}
+    return {"json": _json.dumps(name, value)}
+
+
+def _value(entry: Fields) -> Any:
+    value = entry["value"]
+    return value["data"] if value["json"] is None else _json.loads(value["json"])
+
+
+def _entry(entry: Fields) -> Entry[Any]:
+    return entry_of(entry["key"], _value(entry), entry["metadata"])
+
+
+def _condition(revision: int | None) -> Fields | None:
+    return None if revision is None else {"mod_revision": revision}
+
+
+def _filter(filter: Mapping[str, Any], depth: int = 0) -> Fields:
+    """Translates the notation of document filters into the tree of conditions that namespaces take."""
+    if not isinstance(filter, Mapping):
+        raise wrong_type("filter", "a dict", filter)
+    if depth > _FILTER_DEPTH:
+        raise invalid("filter", "is nested too deeply, or contains itself")
+    parts: list[Fields] = []
+    for name, wanted in filter.items():
+        if name in ("$and", "$or"):
+            filters = [_filter(part, depth + 1) for part in listed(f"filter.{name}", wanted)]
+            parts.append({"all" if name == "$and" else "any": {"filters": filters}})
+        elif name == "$not":
+            parts.append({"not": _filter(wanted, depth + 1)})
+        elif isinstance(wanted, Mapping) and any(str(operator).startswith("$") for operator in wanted):
+            parts.extend(_comparison(name, operator, value) for operator, value in wanted.items())
+        else:
+            parts.append(_comparison(name, "$eq", wanted))
+    return parts[0] if len(parts) == 1 else {"all": {"filters": parts}}
+
+
+def _comparison(field: str, operator: str, value: object) -> Fields:
+    if operator not in _OPERATORS:
+        raise invalid(f"filter.{field}", f"{operator} is not one of {', '.join(_OPERATORS)}")
+    value_json = _json.dumps(f"filter.{field}", value)
+    return {"field": {"field": field, "operator": f"FILTER_OPERATOR_{_OPERATORS[operator]}", "value_json": value_json}}

@@ -1,0 +1,132 @@
+"""The names of `meshstore`, for asyncio.
+
+    async with meshstore.aio.connect("meshstore://127.0.0.1:7401") as db:
+        await db.state.put("greeting", "hello mesh")
+
+Cancelling a task cancels its call. A write that was sent may still be applied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from . import _client, _connecting, _documents, _locks, _native, _results, _values, _watch
+from ._arguments import text
+from ._contract import Contract
+from ._documents import Index, Updated
+from ._link import Link
+from ._locks import Holder
+from ._mesh import Message
+from ._modes import Asyncio
+from ._results import Entry
+from ._watch import Change
+from .errors import (
+    AlreadyExists,
+    Closed,
+    ConditionFailed,
+    Conflict,
+    DeadlineExceeded,
+    DuplicateKey,
+    Error,
+    InvalidArgument,
+    LockLost,
+    Misfit,
+    NotFound,
+    OutcomeUnknown,
+    PermissionDenied,
+    QuotaExceeded,
+    Refused,
+    RevisionGone,
+    TransactionAborted,
+    Unauthenticated,
+    Unavailable,
+    UnsupportedType,
+)
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+__all__ = [
+    "AlreadyExists",
+    "Change",
+    "Client",
+    "Closed",
+    "Collection",
+    "ConditionFailed",
+    "Conflict",
+    "Contract",
+    "DeadlineExceeded",
+    "DuplicateKey",
+    "Entry",
+    "Error",
+    "HeldLock",
+    "Holder",
+    "Index",
+    "InvalidArgument",
+    "Lease",
+    "Lock",
+    "LockLost",
+    "Message",
+    "Misfit",
+    "Namespace",
+    "NotFound",
+    "OutcomeUnknown",
+    "Pages",
+    "PermissionDenied",
+    "QuotaExceeded",
+    "Refused",
+    "RevisionGone",
+    "Store",
+    "Transaction",
+    "TransactionAborted",
+    "Unauthenticated",
+    "Unavailable",
+    "UnsupportedType",
+    "Updated",
+    "Watch",
+    "connect",
+]
+
+_T = TypeVar("_T")
+
+# For annotations.
+Client = _client.Client[Asyncio]
+Store = _client.Store[Asyncio]
+Transaction = _client.Transaction[Asyncio]
+Collection = _documents.Collection[Asyncio, _T]
+Namespace = _values.Namespace[Asyncio]
+Lock = _locks.Lock[Asyncio]
+HeldLock = _locks.HeldLock[Asyncio]
+Lease = _locks.Lease[Asyncio]
+Pages = _results.Pages[Asyncio, _T]
+Watch = _watch.Watch[Asyncio, _T]
+
+
+def connect(
+    url: str | None = None,
+    *,
+    service: str = "",
+    env: Mapping[str, str] | None = None,
+    **credentials: Unpack[_connecting.Credentials],
+) -> Connecting:
+    """Like `meshstore.connect`, for `await` or `async with`."""
+    return Connecting(_connecting.settings(url, credentials, env), text("service", service))
+
+
+class Connecting:
+    """A client that `await` or `async with` connects."""
+
+    def __init__(self, settings: _connecting.Settings, service: str) -> None:
+        self._settings, self._service = settings, service
+
+    def __await__(self) -> Generator[Any, None, Client]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> Client:
+        connection = await Asyncio.wait(_native.Connection.open(self._settings))
+        self._client = _client.Client(Link(Asyncio(), connection, self._service))
+        return self._client
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._client.close()

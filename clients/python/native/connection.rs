@@ -1,0 +1,165 @@
+//! The Rust client as Python sees it: any unary call by its name, and what takes more than one message.
+
+use std::time::Duration;
+
+use meshstore_api::{Error, proto::v1, telemetry};
+use meshstore_client::{Builder, Client, Tls};
+use prost::Message as _;
+use pyo3::prelude::*;
+
+use crate::{
+    failure::{self, Failure},
+    hold::Hold,
+    message::{self, Decoded, text},
+    pending::Pending,
+    process::{Home, Owned},
+    watch::Watch,
+};
+
+/// A handle on a cluster.
+#[pyclass(frozen, module = "meshstore._native")]
+pub(crate) struct Connection(pub(crate) Owned<Client>);
+
+/// A connection string with credentials. Certificates and the key are in PEM.
+#[derive(FromPyObject)]
+struct Settings {
+    url: String,
+    ca: Option<Vec<u8>>,
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+    token: Option<String>,
+}
+
+impl Settings {
+    fn builder(self) -> PyResult<Builder> {
+        let mut builder = Builder::parse(&self.url).map_err(failure::of)?;
+        if let Some(tls) = self.ca.map(Tls::new) {
+            builder = builder.tls(match self.identity {
+                Some((cert, key)) => tls.identity(cert, key),
+                None => tls,
+            });
+        }
+        Ok(match self.token {
+            Some(token) => builder.token(token),
+            None => builder,
+        })
+    }
+}
+
+#[pymethods]
+impl Connection {
+    /// Connects, and is done once a node has answered.
+    #[staticmethod]
+    fn open(settings: Settings) -> PyResult<Pending> {
+        let (home, builder) = (Home::current()?, settings.builder()?);
+        Ok(Pending::of(home, async move { Ok(Self(home.own(builder.connect().await?))) }))
+    }
+
+    /// A handle that connects when it is first used.
+    #[staticmethod]
+    fn lazy(settings: Settings) -> PyResult<Self> {
+        let home = Home::current()?;
+        let _runtime = home.runtime.enter();
+        Ok(Self(home.own(settings.builder()?.connect_lazy().map_err(failure::of)?)))
+    }
+
+    fn with_deadline(&self, ms: u64) -> PyResult<Self> {
+        Ok(Self(self.0.home.own(self.0.get()?.clone().with_deadline(Duration::from_millis(ms)))))
+    }
+
+    /// A handle whose calls are part of a transaction that the leader keeps.
+    fn inside(&self, transaction: &str) -> PyResult<Self> {
+        Ok(Self(self.0.home.own(self.0.get()?.inside(transaction).map_err(failure::of)?)))
+    }
+
+    /// Makes a unary call, such as `Storage/Get`, within the caller's span if it has one.
+    #[pyo3(signature = (method, request, traceparent = None))]
+    fn call(
+        &self,
+        method: &Bound<'_, PyAny>,
+        request: &Bound<'_, PyAny>,
+        traceparent: Option<&str>,
+    ) -> PyResult<Pending> {
+        let (path, method) = message::method(&text("method", method)?)?;
+        let request = message::encode(method.input(), request)?;
+        self.pending(|client| {
+            let call = async move { Ok(Decoded::new(method.output(), client.call_encoded(path, request).await?)?) };
+            telemetry::within(traceparent, call)
+        })
+    }
+
+    /// Starts the watch that a `WatchRequest` describes.
+    fn watch(&self, request: &Bound<'_, PyAny>) -> PyResult<Pending> {
+        let (home, request) = (self.0.home, encoded("WatchRequest", request)?);
+        self.pending(|client| async move { Ok(Watch::of(home, client.watch_encoded(request)?.start().await?)) })
+    }
+
+    /// Grants a lease, and keeps it alive.
+    fn lease(&self, ttl_ms: u64) -> PyResult<Pending> {
+        let (home, ttl) = (self.0.home, Duration::from_millis(ttl_ms));
+        self.pending(|client| async move { Ok(Hold::of_lease(home, client.leases().grant(ttl).await?)) })
+    }
+
+    /// Takes a lock. With `wait_ms` 0 it does not wait, and the outcome is `None` if the lock is taken.
+    fn lock(&self, name: &Bound<'_, PyAny>, value: Vec<u8>, ttl_ms: u64, wait_ms: u64) -> PyResult<Pending> {
+        let (home, name) = (self.0.home, text("name", name)?);
+        self.pending(|client| async move {
+            let lock = client.election(name).with_ttl(Duration::from_millis(ttl_ms)).candidate(value);
+            let guard = match wait_ms {
+                0 => lock.try_acquire().await?,
+                _ => Some(lock.acquire(Duration::from_millis(wait_ms)).await?),
+            };
+            Ok(guard.map(|guard| Hold::of_lock(home, guard)))
+        })
+    }
+
+    /// Stores a `Message` in chunks, and returns the revision.
+    fn store_large(&self, message: &Bound<'_, PyAny>) -> PyResult<Pending> {
+        let message = v1::Message::decode(encoded("Message", message)?);
+        let message = message.map_err(|error| failure::of(Error::invalid("message", "", error.to_string())))?;
+        self.pending(|client| async move { Ok(client.messages().store_large(message.into()).await?.revision) })
+    }
+
+    /// Reads a message of any size as a `GetMessageResponse`.
+    fn get_large(&self, id: String) -> PyResult<Pending> {
+        self.pending(|client| async move {
+            let stored = client.messages().get_large(&id).await?;
+            Ok(Decoded::of("GetMessageResponse", &v1::GetMessageResponse::from(stored))?)
+        })
+    }
+
+    /// Updates any number of documents, or without `update` deletes them. Returns how many matched, and how many changed.
+    fn in_batches(
+        &self,
+        service: String,
+        collection: String,
+        filter: String,
+        update: Option<String>,
+    ) -> PyResult<Pending> {
+        self.pending(|client| async move {
+            let batches = client.broker(service).collection(collection).in_batches_text(&filter)?;
+            let done = match update {
+                Some(update) => batches.update_text(&update, |_| {}).await?,
+                None => batches.delete(|_| {}).await?,
+            };
+            Ok((done.matched, done.modified))
+        })
+    }
+
+    fn close_session(&self) -> PyResult<Pending> {
+        self.pending(|client| async move { Ok(client.close_session().await?) })
+    }
+}
+
+impl Connection {
+    fn pending<T, F>(&self, work: impl FnOnce(Client) -> F) -> PyResult<Pending>
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        Ok(Pending::of(self.0.home, work(self.0.get()?.clone())))
+    }
+}
+
+fn encoded(kind: &str, fields: &Bound<'_, PyAny>) -> PyResult<bytes::Bytes> {
+    message::encode(message::kind(kind).map_err(failure::of)?, fields)
+}

@@ -1,0 +1,91 @@
+//! Turns the errors of the Rust client into the exceptions of `meshstore.errors`.
+
+use meshstore_api::{Error, model::kind};
+use meshstore_client::Unfinished;
+use pyo3::prelude::*;
+
+/// An error, and the text that Python shows for it.
+pub(crate) struct Failure {
+    error: Error,
+    text: String,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { text: error.to_string(), error }
+    }
+}
+
+impl From<Unfinished> for Failure {
+    fn from(unfinished: Unfinished) -> Self {
+        Self { text: unfinished.to_string(), error: unfinished.error }
+    }
+}
+
+impl From<Failure> for PyErr {
+    fn from(Failure { error, text }: Failure) -> Self {
+        raised(class_of(&error), &text, |exception| match &error {
+            Error::InvalidArgument { field, .. } => exception.setattr("field", field),
+            Error::NotFound { kind, name } | Error::AlreadyExists { kind, name } => {
+                exception.setattr("kind", kind)?;
+                exception.setattr("name", name)
+            }
+            Error::ResourceExhausted { retry_after_ms, .. } if !error.is_full() => {
+                exception.setattr("retry_after", *retry_after_ms as f64 / 1_000.0)
+            }
+            _ => Ok(()),
+        })
+    }
+}
+
+fn class_of(error: &Error) -> &'static str {
+    match error {
+        Error::InvalidArgument { .. } => "InvalidArgument",
+        Error::NotFound { .. } => "NotFound",
+        Error::AlreadyExists { kind: kind::DOCUMENT | kind::VALUE, .. } => "DuplicateKey",
+        Error::AlreadyExists { .. } => "AlreadyExists",
+        Error::Refused(_) => "Refused",
+        Error::Conflict(_) => "Conflict",
+        Error::TransactionAborted(_) => "TransactionAborted",
+        Error::ConditionFailed(_) => "ConditionFailed",
+        Error::Fenced { .. } => "LockLost",
+        Error::ViewTooOld { .. } | Error::NoLongerCovered { .. } => "RevisionGone",
+        Error::TooStale { .. } | Error::Unavailable { .. } => "Unavailable",
+        Error::DeadlineExceeded { may_have_applied: false, .. } => "DeadlineExceeded",
+        Error::DeadlineExceeded { may_have_applied: true, .. }
+        | Error::Unknown(_)
+        | Error::SessionExpired { .. }
+        | Error::Unexpected(_) => "OutcomeUnknown",
+        Error::ResourceExhausted { .. } => "QuotaExceeded",
+        Error::PermissionDenied(_) => "PermissionDenied",
+        Error::Unauthenticated(_) => "Unauthenticated",
+    }
+}
+
+/// The exception for an error of the Rust client.
+pub(crate) fn of(error: Error) -> PyErr {
+    Failure::from(error).into()
+}
+
+/// The exception for a value of a type that `field` does not take. It names the type, and never shows the value.
+pub(crate) fn wrong_type(field: &str, wanted: &str, given: &Bound<'_, PyAny>) -> PyErr {
+    let given = given.get_type().name().map_or_else(|_| "this type".into(), |name| name.to_string());
+    let text = format!("invalid {field}: must be {wanted}, not {given}");
+    raised("UnsupportedType", &text, |exception| exception.setattr("field", field))
+}
+
+/// The exception for the use of something that was inherited through `fork`.
+pub(crate) fn inherited() -> PyErr {
+    let text = "this client was connected before the process was forked; connect again in the child process";
+    raised("Closed", text, |_| Ok(()))
+}
+
+fn raised(class: &str, text: &str, describe: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<()>) -> PyErr {
+    Python::attach(|py| {
+        let exception = py.import("meshstore.errors").and_then(|errors| errors.call_method1(class, (text,)));
+        match exception.and_then(|exception| describe(&exception).map(|()| exception)) {
+            Ok(exception) => PyErr::from_value(exception),
+            Err(error) => error,
+        }
+    })
+}

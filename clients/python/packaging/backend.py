@@ -1,0 +1,110 @@
+"""The build backend: maturin builds the wheel, and this adds the `meshstore` command to it.
+
+maturin builds either a module or a program, not both. Settings, as `pip wheel -C NAME=VALUE` or in the environment:
+
+    profile  MESHSTORE_PROFILE  the cargo profile; default: release
+    binary   MESHSTORE_BINARY   the absolute path of a built command; default: cargo builds it
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import os
+import shutil
+import stat
+import subprocess
+import tempfile
+import zipfile
+from pathlib import Path
+from typing import Any, Optional
+
+Settings = Optional[dict[str, Any]]
+
+# Cargo runs in the checkout, so that it reads `.cargo/config.toml`.
+ROOT = Path(__file__).resolve().parents[3]
+
+
+def prepare_metadata_for_build_wheel(metadata_directory: str, config_settings: Settings = None) -> str:
+    return str(_maturin().prepare_metadata_for_build_wheel(metadata_directory, _for_maturin(config_settings)))
+
+
+def build_wheel(wheel_directory: str, config_settings: Settings = None, metadata_directory: str | None = None) -> str:
+    return _build("build_wheel", wheel_directory, config_settings, metadata_directory)
+
+
+def build_editable(
+    wheel_directory: str, config_settings: Settings = None, metadata_directory: str | None = None
+) -> str:
+    return _build("build_editable", wheel_directory, config_settings, metadata_directory)
+
+
+class UnsupportedOperation(Exception):
+    """The name by which build frontends know this error."""
+
+
+def build_sdist(sdist_directory: str, config_settings: Settings = None) -> str:
+    raise UnsupportedOperation(
+        "meshstore has no source distribution, since it needs its whole repository; build a wheel"
+    )
+
+
+def add_command(wheel: Path, command: Path) -> None:
+    """Adds a program to a wheel, as the script `meshstore`."""
+    content = command.read_bytes()
+    digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
+    with zipfile.ZipFile(wheel) as built:
+        files = [(entry, built.read(entry)) for entry in built.infolist()]
+    [(record, listed)] = [file for file in files if file[0].filename.endswith(".dist-info/RECORD")]
+    script = zipfile.ZipInfo(record.filename.replace(".dist-info/RECORD", ".data/scripts/meshstore"), record.date_time)
+    script.external_attr = (stat.S_IFREG | 0o755) << 16
+    line = f"{script.filename},sha256={digest},{len(content)}\n".encode()
+    others = [file for file in files if file[0] is not record]
+    with zipfile.ZipFile(wheel, "w") as whole:
+        for entry, data in [(script, content), *others, (record, line + listed)]:
+            whole.writestr(entry, data, zipfile.ZIP_DEFLATED)
+
+
+def _build(hook: str, directory: str, settings: Settings, metadata_directory: str | None) -> str:
+    build = getattr(_maturin(), hook)
+    command = Path(_setting(settings, "binary") or _build_command(_profile(settings)))
+    if not command.is_file():
+        raise SystemExit(f"the command {command} does not exist; give its absolute path")
+    with tempfile.TemporaryDirectory() as scratch:
+        copy = shutil.copy(command, scratch)
+        if shutil.which("strip"):
+            subprocess.run(["strip", copy], check=True)
+        name: str = build(directory, _for_maturin(settings), metadata_directory)
+        add_command(Path(directory, name), Path(copy))
+    return name
+
+
+def _build_command(profile: str) -> str:
+    """Builds the command, and returns its path."""
+    build = ["cargo", "build", "--locked", "--profile", profile, "--package", "meshstore", "--bin", "meshstore"]
+    told = subprocess.check_output([*build, "--message-format", "json-render-diagnostics"], cwd=ROOT)
+    [path] = [path for line in told.splitlines() if (path := json.loads(line).get("executable"))]
+    return str(path)
+
+
+def _maturin() -> Any:
+    if shutil.which("cargo") is None:
+        raise SystemExit("meshstore has to be built for this platform, which needs Rust; see https://rustup.rs")
+    # maturin would warn that it is not the backend.
+    os.environ["MATURIN_NO_MISSING_BUILD_BACKEND_WARNING"] = "1"
+    import maturin  # noqa: PLC0415 (only a build installs it)
+
+    return maturin
+
+
+def _for_maturin(settings: Settings) -> Settings:
+    return {"maturin.build-args": ["--locked", "--profile", _profile(settings)]}
+
+
+def _profile(settings: Settings) -> str:
+    return _setting(settings, "profile") or "release"
+
+
+def _setting(settings: Settings, name: str) -> str | None:
+    return (settings or {}).get(name) or os.environ.get(f"MESHSTORE_{name.upper()}")

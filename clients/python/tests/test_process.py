@@ -1,0 +1,125 @@
+"""Signals, threads, `fork` and the end of the interpreter, each in a process of its own."""
+
+import asyncio
+import shutil
+import signal
+import subprocess
+import sys
+import textwrap
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+import meshstore
+
+
+@pytest.fixture
+def python(node, name, tmp_path):
+    processes = []
+
+    def start(code):
+        # The handler is set because a shell ignores SIGINT in its background jobs.
+        prelude = "import asyncio, os, signal, threading, meshstore\n"
+        prelude += f"signal.signal(signal.SIGINT, signal.default_int_handler)\nurl, name = {node.url!r}, {name!r}\n"
+        command = [sys.executable, "-c", prelude + textwrap.dedent(code)]
+        processes.append(subprocess.Popen(command, cwd=tmp_path, stdout=-1, stderr=-1, text=True))
+        return processes[-1]
+
+    yield start
+    for process in processes:
+        process.kill()
+        process.communicate()
+
+
+def until_waiting(db, name, count):
+    for _ in range(3000):
+        if db.call("Lock/Show", {"name": name})["waiting"] == count:
+            return
+        time.sleep(0.01)
+    pytest.fail(f"there were never {count} waiters")
+
+
+def test_ctrl_c_interrupts_a_call_and_the_client_goes_on(python, db, name):
+    with db.lock(name):
+        process = python("""
+            db = meshstore.connect(url)
+            try:
+                db.lock(name).acquire()
+            except KeyboardInterrupt:
+                db.state.put(name, "interrupted")
+        """)
+        until_waiting(db, name, 1)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(30) == 0
+    assert db.state.get(name) == b"interrupted"
+
+
+def test_the_interpreter_exits_with_calls_and_watches_open(python):
+    process = python("""
+        db = meshstore.connect(url)
+        held, watch = db.lock(name).acquire(), db.state.watch(name)
+        def write():
+            while True:
+                db.config.put(name, 1)
+        for work in (db.lock(name).acquire, watch.next, write, write):
+            threading.Thread(target=work, daemon=True).start()
+        async def main():
+            adb = await meshstore.aio.connect(url)
+            waiting = [asyncio.create_task(adb.lock(name).acquire()), asyncio.create_task(adb.state.watch().next())]
+            await adb.state.put(name + "/other", "a")
+        asyncio.run(main())
+    """)
+    assert (process.communicate(timeout=30), process.returncode) == (("", ""), 0)
+
+
+def test_a_child_of_fork_connects_again_and_leaves_the_parent_alone(python):
+    process = python("""
+        db = meshstore.connect(url)
+        held = db.lock(name).acquire()
+        if os.fork() == 0:
+            try:
+                db.state.get(name)
+            except meshstore.Closed as error:
+                meshstore.connect(url).state.put(name, str(error))
+            db.close()
+            raise SystemExit
+        assert os.wait()[1] == 0
+        held.client.config.put(name, "still mine")
+        print(db.state.get(name).decode())
+    """)
+    output, errors = process.communicate(timeout=30)
+    assert process.returncode == 0, errors
+    assert "connect again in the child process" in output
+
+
+def test_a_waiting_thread_lets_others_run(db, name):
+    with ThreadPoolExecutor(8) as threads:
+        with db.lock(name):
+            waiters = [threads.submit(lambda: db.lock(name).acquire().release()) for _ in range(8)]
+            until_waiting(db, name, 8)
+        assert [waiter.result(30) for waiter in waiters] == [None] * 8
+
+
+def test_event_loops_share_a_client(node, name):
+    async def connect():
+        return await meshstore.aio.connect(node.url)
+
+    async def write(loop):
+        await asyncio.gather(*(values.put(f"{loop}/{n}", n) for n in range(200)))
+
+    values = asyncio.run(connect()).namespace(name)
+    with ThreadPoolExecutor(3) as threads:
+        list(threads.map(lambda loop: asyncio.run(write(loop)), range(6)))
+    assert asyncio.run(values.count({})) == 1200
+
+
+def test_both_modules_have_the_same_names():
+    assert meshstore.__all__ == meshstore.aio.__all__
+
+
+def test_a_module_for_another_platform_is_explained(python, tmp_path):
+    shutil.copytree(Path(meshstore.__file__).parent, tmp_path / "meshstore", ignore=shutil.ignore_patterns("*.so"))
+    (tmp_path / "meshstore/_native.abi3.so").write_bytes(b"\xcf\xfa\xed\xfe" + bytes(100))
+    assert "has no native module for Linux" in python("").communicate(timeout=30)[1]

@@ -1,0 +1,128 @@
+import os
+
+import pytest
+
+import meshstore
+from meshstore import Message
+
+
+def test_a_namespace_that_does_not_exist_is_empty(values):
+    assert (values.get("a", 1), values.entry("a"), values.has("a"), values.delete("a")) == (1, None, False, False)
+    assert (values.keys().to_list(), values.find({}).to_list(), values.count({})) == ([], [], 0)
+    assert (values.get_many(["a"]), values.delete_many(["a"])) == ({}, 0)
+
+
+def test_values(db, values):
+    revision = values.put("bytes", b"\xff")
+    values.put_many({"null": None, "a*": "text", "ab": {"n": 1}, "ac": {"n": 2}})
+    assert values.get_many(["bytes", "null", "none"]) == {"bytes": b"\xff", "null": None}
+    assert (values.keys("a*").to_list(), values.has("null"), values.count({})) == (["a*"], True, 5)
+    either = {"$or": [{"n": 1}, {"n": {"$gt": 1, "$lt": 3}}], "$not": {"$key": {"$startsWith": "b"}}}
+    assert [entry.key for entry in values.find(either, sort="-n")] == ["ac", "ab"]
+    with pytest.raises(meshstore.DuplicateKey):
+        values.put("bytes", 1, overwrite=False)
+    values.put("bytes", 1, if_revision=revision)
+    with pytest.raises(meshstore.ConditionFailed):
+        values.delete("bytes", if_revision=revision)
+    assert (values.entry("bytes").version, values.delete_many(["ab", "none"])) == (2, 1)
+    assert values.name in db.namespaces()
+    values.clear()
+    assert values.count({}) == 0
+
+
+@pytest.mark.parametrize("part", ["state", "routes", "config", "node_states"])
+def test_records(db, name, part):
+    records, value = getattr(db, part), b"\x00" if part == "state" else {"a": [1]}
+    with records.watch(name) as changes:
+        revision = records.put(name, value)
+        assert next(changes) == meshstore.Change("put", revision, name, value)
+    assert (records.get(name), records.entry(name).revision) == (value, revision)
+    assert name in records.keys().to_list()
+    if part in ("state", "routes"):
+        assert [entry.value for entry in records.entries(name)] == [value]
+    assert [records.delete(name), records.delete(name), records.get(name)] == [True, False, None]
+
+
+def test_messages_of_any_size(db, name):
+    small, large = Message(f"{name}-1", "a", name, b"hi", -1), Message(f"{name}-2", "b", name, os.urandom(3 << 20), 2)
+    with db.messages.watch(prefix=name) as changes:
+        db.messages.put(small)
+        db.messages.put(large)
+        assert [next(changes).value.content for _ in range(2)] == [b"hi", None]
+    assert [db.messages.get(small.id), db.messages.get(large.id)] == [small, large]
+    assert db.messages.find(receiver=name, until=0).to_list() == [small]
+    [listed] = db.messages.find(receiver=name, sender="b")
+    with pytest.raises(meshstore.UnsupportedType, match="content"):
+        db.messages.put(listed)
+    assert [db.messages.delete(large.id), db.messages.get(large.id)] == [True, None]
+
+
+def test_topology(meshstore_client):
+    topology = meshstore_client.topology
+    changes = topology.watch()
+    region = topology.because("a test", author="ada").add_region(region_name="eu", latitude=50)
+    assert next(changes).value["author"] == "ada"
+    mesh, a = topology.seed_mesh({"mesh_name": "m", "join_key": "k"}, {"node_name": "a", "ip_address": "10.0.0.1"})
+    with pytest.raises(meshstore.PermissionDenied):
+        topology.join_mesh(mesh, node_name="b", ip_address="10.0.0.2")
+    b = topology.join_mesh(mesh, join_key="k", node_name="b", ip_address="10.0.0.2")
+    topology.add_route(mesh, a, b)
+    topology.modify_route(mesh, a, b, cost=7)
+    topology.modify_node(mesh, b, region_id=region)
+    topology.modify_region(region, region_location="Paris")
+    whole = topology.modify_mesh(mesh, mesh_description="d")
+    assert (topology.routes_of(a)[0]["cost"], topology.node(name="b")["region_id"]) == (7, region)
+    assert (next(topology.regions())["region_location"], topology.mesh(mesh)["mesh_description"]) == ("Paris", "d")
+    topology.report_applied(a, whole)
+    assert [topology.applied(mesh, node_ids=ids)["converged"] for ids in ([a], [])] == [True, False]
+
+    topology.delete_route(mesh, a, b)
+    topology.evict_node(mesh, b, reason="gone")
+    topology.delete_region(region)
+    assert len(topology.diff(whole)) == len(topology.history(after=whole).to_list()) == 3
+    topology.rollback(whole)
+    topology.leave_mesh(mesh, a)
+    assert [node["node_name"] for node in topology.nodes(mesh)] == ["b"]
+    topology.delete_mesh(mesh)
+    topology.confirm(topology.apply({"mesh": {"mesh_name": "n", "allow_join": "OPEN"}}, confirm_within=60)["revision"])
+    assert [one["mesh_name"] for one in topology.meshes()] == ["n"]
+
+
+@pytest.mark.parametrize(
+    ("call", "reason"),
+    [
+        (lambda db: db.state.put(1, "a"), "key: must be a str, not int"),
+        (lambda db: db.state.put("a", 1), "value: must be bytes or a str, not int"),
+        (lambda db: db.state.put("", "a"), "key"),
+        (lambda db: db.state.get("\ud800"), "lone surrogates"),
+        (lambda db: db.state.put("a", "b", lease=-1), "lease: must be from 0"),
+        (lambda db: db.state.put("a", bytes(2 << 20)), "value"),
+        (lambda db: db.state.keys(None), "prefix: must be a str"),
+        (lambda db: db.namespace(None), "namespace: must be a str"),
+        (lambda db: db.namespace().get_many("abc"), "keys: must be a list, not str"),
+        (lambda db: db.namespace().put("a", 1, overwrite="no"), "overwrite: must be a bool"),
+        (lambda db: db.namespace().find({"a": {"$regex": "b"}}), r"\$regex is not one of"),
+        (lambda db: db.collection("c").find({}, limit=-1), "limit: must be 0 or more"),
+        (lambda db: db.collection("c").find({}, sort={"a": "up"}), r"sort\.a"),
+        (lambda db: db.state.watch("a", prefix="b"), "cannot be combined"),
+        (lambda db: db.lock("a", ttl=float("nan")), "ttl: must be 0 seconds or more"),
+        (lambda db: db.lock("a", timeout="1s"), "timeout: must be seconds"),
+        (lambda db: db.lease(0.1).acquire(), "ttl"),
+        (lambda db: db.with_deadline(1000), "5 minutes"),
+        (lambda db: db.transaction(isolation="none"), "isolation"),
+        (lambda db: db.topology.add_region(name="a"), "name: is not a field of RegionFields"),
+        (lambda db: db.call("Storage/Nothing"), "must name a call"),
+        (lambda db: db.call("Watch/Watch"), "unary"),
+        (lambda db: db.call("Storage/BeginTransaction", {"isolation": "x"}), "must be one of ISOLATION_"),
+    ],
+)
+def test_bad_input_has_its_own_error(db, call, reason):
+    with pytest.raises(meshstore.InvalidArgument, match=reason):
+        call(db)
+
+
+def test_a_request_that_contains_itself_is_refused(db):
+    filter = {}
+    filter["not"] = filter
+    with pytest.raises(meshstore.InvalidArgument, match="nested too deeply"):
+        db.call("Storage/Count", {"filter": filter})

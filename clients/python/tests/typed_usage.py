@@ -1,0 +1,43 @@
+"""Read by mypy, and never run. Each `type: ignore` is a mistake that it must find, since it reports unused ones."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Optional
+
+from typing_extensions import assert_type
+
+import meshstore
+import meshstore.registry
+
+
+@dataclass
+class Order:
+    number: int
+
+
+def blocking(db: meshstore.Client) -> None:
+    orders: meshstore.Collection[Order] = db.collection(Order, "orders")
+    assert_type(orders.get("a"), Optional[Order])
+    assert_type(orders.find({}).to_list(), list[Order])
+    assert_type(db.collection("orders").find_one({}), Optional[dict[str, Any]])
+    assert_type(db.transact(lambda tx: tx.state.get("a")), Optional[bytes])
+    for change in orders.watch({}):
+        assert_type(change.value, Optional[Order])
+    with db.lock("a") as held, held.client.transaction() as tx:
+        assert_type(tx.state.put("a", "b", lease=held), int)
+    orders.insert({"number": 1})  # type: ignore[arg-type]
+    orders.find()  # type: ignore[call-arg]
+    db.topology.add_region(region_nmae="a")  # type: ignore[call-arg]
+
+
+async def awaited(url: str) -> None:
+    async with meshstore.aio.connect(url) as db:
+        orders = db.collection(Order, "orders")
+        assert_type(await orders.get("a"), Optional[Order])
+        async for order in orders.find({}):
+            assert_type(order, Order)
+        async with db.transaction() as tx:
+            tx.state.put("a", "b")  # type: ignore[unused-coroutine]
+    storage: meshstore.registry.StorageBackend = await meshstore.registry.create_storage(meshstore.registry.Settings())
+    assert_type(await storage.contracts.get("a"), Optional[meshstore.Contract])

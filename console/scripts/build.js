@@ -1,0 +1,33 @@
+// Writes the bundle to the server's sources, where it is committed, so that `cargo build` needs no Node.js.
+//   node scripts/build.js            write the files that have changed
+//   node scripts/build.js --check    fail if one has changed
+
+import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+
+import { bundle } from './bundle.js';
+
+const home = join(import.meta.dirname, '..');
+const served = join(home, '../src/server/console/page');
+
+/** The licence texts of all packages that the bundle may contain. */
+function licenses() {
+  const { packages } = JSON.parse(readFileSync(join(home, 'package-lock.json'), 'utf8'));
+  const bundled = Object.entries(packages).filter(([path, { dev }]) => path && !dev);
+  const texts = bundled.map(([path, { version, license }]) => {
+    const file = readdirSync(join(home, path)).find((name) => /^licen[sc]e/i.test(name));
+    const text = file ? readFileSync(join(home, path, file), 'utf8').trim() : '';
+    return `== ${path.replace('node_modules/', '')} ${version} (${license})\n\n${text}\n`;
+  });
+  return ['The outlines of the map are from Natural Earth (public domain).\n', ...texts].join('\n');
+}
+
+for (const [name, text] of [...(await bundle()), ['licenses.txt', licenses()]]) {
+  const path = join(served, name);
+  if (existsSync(path) && readFileSync(path, 'utf8') === text) continue;
+  if (process.argv.includes('--check')) {
+    console.error(`src/server/console/page/${name} does not match console/src; update it: cd console && npm run build`);
+    process.exit(1);
+  }
+  writeFileSync(path, text);
+}

@@ -1,0 +1,101 @@
+// The frame of the console: the navigation, who is logged in, and the page that the address names.
+
+import './style.css';
+
+import { render, type JSX } from 'preact';
+import { useEffect, useErrorBoundary, useLayoutEffect, useState } from 'preact/hooks';
+
+import { Badge, Notice } from './parts/Notice';
+import { Tabs } from './parts/Tabs';
+import { LogOut, Login } from './shell/Login';
+import { isOpen, keepRefreshing, serving, type Serving } from './shell/nodes';
+import { link, route, type Route } from './shell/route';
+import { useShared } from './shell/shared';
+
+type View = (props: Route) => JSX.Element;
+
+/** All pages are in the one bundle. With `import()` the browser sets up only those that the user opens, and so starts sooner. */
+const PAGES = new Map<string, () => Promise<View>>([
+  ['Cluster', async () => (await import('./pages/cluster')).ClusterPage],
+  ['Mesh', async () => (await import('./pages/mesh')).MeshPage],
+  ['Data', async () => (await import('./pages/data')).DataPage],
+  ['Registry', async () => (await import('./pages/registry')).RegistryPage],
+  ['Audit', async () => (await import('./pages/audit')).AuditPage],
+  ['Grants', async () => (await import('./pages/grants')).GrantsPage],
+  ['Backups', async () => (await import('./pages/backups')).BackupsPage],
+  ['Migrations', async () => (await import('./pages/migrations')).MigrationsPage],
+]);
+
+function Console(): JSX.Element {
+  const [node, place] = [useShared(serving), useShared(route)];
+  const tabs = [...PAGES.keys()].map((title) => {
+    return { title, href: link([title.toLowerCase()]), isCurrent: title.toLowerCase() === place.page };
+  });
+  const title = tabs.find(({ isCurrent }) => isCurrent)?.title ?? 'Not found';
+  useEffect(() => {
+    document.title = [title, node?.cluster, 'meshstore'].filter(Boolean).join(' · ');
+  }, [title, node?.cluster]);
+  const isIn = node && isOpen(node);
+  return (
+    <>
+      <header class="top">
+        <button class="skip" onClick={() => document.querySelector('main')?.focus()}>
+          Skip to the content
+        </button>
+        <a class="brand" href="#/">
+          meshstore
+        </a>
+        {isIn && <Tabs label="Pages" tabs={tabs} />}
+        {node && <Connection node={node} />}
+      </header>
+      <main tabIndex={-1}>
+        {!node && (
+          <p class="quiet loading" role="status">
+            Waiting for the node…
+          </p>
+        )}
+        {node && !node.answers && (
+          <Notice tone="bad" title="No node answers" command="meshstore status">
+            What you see may be out of date. The page keeps trying.
+          </Notice>
+        )}
+        {node && (isIn ? <Page key={title} title={title} place={place} /> : <Login node={node} />)}
+      </main>
+    </>
+  );
+}
+
+function Connection({ node }: { node: Serving }): JSX.Element {
+  return (
+    <div class="row connection">
+      {node.readOnly && <Badge>read-only</Badge>}
+      <span class="quiet" role="status">
+        {node.cluster}, through node {node.nodeId}
+        {node.principal && `, as ${node.principal}`}
+      </span>
+      {node.principal && <LogOut node={node} />}
+    </div>
+  );
+}
+
+function Page({ title, place }: { title: string; place: Route }): JSX.Element {
+  const [error, reset] = useErrorBoundary((thrown) => reportError(thrown)) as [Error | undefined, () => void];
+  useEffect(reset, [place]);
+  const [Shown, setShown] = useState<View>();
+  useLayoutEffect(() => {
+    void PAGES.get(title)?.().then((view) => setShown(() => view));
+  }, []);
+  if (!PAGES.has(title)) return <h1>There is no page “{place.page}”</h1>;
+  if (!Shown) return <p class="quiet loading">Loading…</p>;
+  if (!error) return <Shown {...place} />;
+  return (
+    <Notice tone="bad" title="The console cannot show this page">
+      {error.message}
+    </Notice>
+  );
+}
+
+const root = document.querySelector('#console');
+root?.replaceChildren();
+if (root) render(<Console />, root);
+void keepRefreshing();

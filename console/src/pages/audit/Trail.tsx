@@ -1,0 +1,213 @@
+// The operations of the trail, the newest first, and the filters that select them.
+
+import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
+
+import { Audit, AuditOutcome, type AuditedOperation } from '../../generated/meshstore/v1/audit_pb';
+import { count, time } from '../../parts/format';
+import { Badge, Empty } from '../../parts/Notice';
+import { Paged } from '../../parts/Paged';
+import { Table, type Column } from '../../parts/Table';
+import { client } from '../../shell/api';
+import { link, linkHere, type Route } from '../../shell/route';
+import { Filters } from '../../parts/Filters';
+import { CHANGES, OTHERS, isChange, reasonOf } from './operations';
+
+const ROWS = 50;
+/** The trail has no indexes. After so many calls the user decides whether the search goes on. */
+const CALLS = 20;
+/** In place of the name of an operation. The node has no such filter, so it is applied here. */
+const ALL_CHANGES = 'changes';
+
+const OUTCOMES = new Map([
+  ['done', AuditOutcome.DONE],
+  ['refused', AuditOutcome.DENIED],
+  ['failed', AuditOutcome.FAILED],
+]);
+
+const ALLOWED_BY = new Map([
+  ['owner', 'as the owner'],
+  ['grant', 'by a grant of the owner'],
+  ['operator', 'as an operator'],
+  ['role', 'by a rule'],
+  ['reference', 'with a deleted document'],
+]);
+
+function moment(text: string | null): bigint | undefined {
+  const epochMs = Date.parse(text ?? '');
+  return Number.isNaN(epochMs) ? undefined : BigInt(Math.max(epochMs, 0));
+}
+
+async function list(query: URLSearchParams, from: string, call: { signal: AbortSignal }) {
+  const text = (name: string): string => query.get(name) ?? '';
+  const onlyChanges = text('operation') === ALL_CHANGES;
+  const filter = {
+    sinceMs: moment(query.get('since')),
+    untilMs: moment(query.get('until')),
+    principal: text('principal'),
+    service: text('service'),
+    collection: text('collection'),
+    operation: onlyChanges ? '' : text('operation'),
+    outcome: OUTCOMES.get(text('outcome')),
+    lastFirst: true,
+  };
+  const rows: AuditedOperation[] = [];
+  let cursor = from;
+  for (let calls = 0; calls < CALLS && rows.length < ROWS; calls += 1) {
+    const page = { cursor, limit: onlyChanges ? 5 * ROWS : ROWS - rows.length };
+    const { operations, nextCursor } = await client(Audit).list({ ...filter, page }, call);
+    rows.push(...operations.filter(({ operation }) => !onlyChanges || isChange(operation)));
+    cursor = nextCursor;
+    if (!cursor) break;
+  }
+  return { rows, nextCursor: cursor };
+}
+
+export function Trail(place: Route): JSX.Element {
+  const [repeats, setRepeats] = useState(0);
+  const { query } = place;
+  return (
+    <div class="stack audit-trail">
+      <Filters place={place} verb="Show" onRepeat={() => setRepeats(repeats + 1)}>
+        <Fields />
+      </Filters>
+      <Paged question={[String(query), repeats]} ask={(cursor, call) => list(query, cursor, call)}>
+        {({ rows, nextCursor }) => {
+          if (rows.length > 0) return <Table label="Operations" columns={COLUMNS} rows={rows} rowKey={recordOf} />;
+          if (nextCursor) return <Empty>Nothing matches in this part of the trail. “Next” looks further back.</Empty>;
+          if (query.size > 0) return <Empty>No operation matches.</Empty>;
+          return <Empty>Nothing is recorded yet. Operations on collections and on permissions appear here.</Empty>;
+        }}
+      </Paged>
+    </div>
+  );
+}
+
+function Fields(): JSX.Element {
+  return (
+    <>
+      <label>
+        Who
+        <input name="principal" placeholder="person/ada" />
+      </label>
+      <label>
+        For service
+        <input name="service" placeholder="shop" />
+      </label>
+      <label>
+        Collection
+        <input name="collection" placeholder="shop.orders" />
+      </label>
+      <label>
+        Operation
+        <select name="operation">
+          <option value="">all</option>
+          <option value={ALL_CHANGES}>all changes</option>
+          {Object.entries({ ...CHANGES, ...OTHERS }).map(([group, names]) => (
+            <optgroup key={group} label={group}>
+              {names.map((name) => (
+                <option key={name}>{name}</option>
+              ))}
+            </optgroup>
+          ))}
+        </select>
+      </label>
+      <label>
+        Outcome
+        <select name="outcome">
+          <option value="">all</option>
+          {[...OUTCOMES.keys()].map((name) => (
+            <option key={name}>{name}</option>
+          ))}
+        </select>
+      </label>
+      <label>
+        Since
+        <input name="since" type="datetime-local" />
+      </label>
+      <label>
+        Before
+        <input name="until" type="datetime-local" />
+      </label>
+    </>
+  );
+}
+
+function recordOf({ recorded, ordinal, part }: AuditedOperation): string {
+  return `${recorded}.${ordinal}.${part}`;
+}
+
+/** A value, as a link to the operations that have it. */
+function narrows(name: string, value: string): JSX.Element | null {
+  if (!value) return null;
+  return (
+    <a class="narrows" href={linkHere({ [name]: value })}>
+      {value}
+    </a>
+  );
+}
+
+const COLUMNS: Column<AuditedOperation>[] = [
+  { title: 'When', cell: ({ atMs }) => time(atMs) },
+  {
+    title: 'Who',
+    cell: ({ principal, service }) => (
+      <>
+        {narrows('principal', principal)}
+        {service && principal !== `service/${service}` && <div class="quiet">for {service}</div>}
+      </>
+    ),
+  },
+  { title: 'Did', cell: ({ operation }) => (isChange(operation) ? <strong>{operation}</strong> : operation) },
+  { title: 'Collection', cell: ({ collection }) => narrows('collection', collection) },
+  { title: 'Count', isNumber: true, cell: (row) => (row.count > 0n ? count(row.count) : '') },
+  { title: 'Outcome', cell: (row) => <Outcome row={row} /> },
+  { title: 'Details', cell: (row) => <Details row={row} /> },
+];
+
+function Outcome({ row }: { row: AuditedOperation }): JSX.Element {
+  if (row.outcome === AuditOutcome.DENIED) return <Refusal row={row} />;
+  const isDone = row.outcome === AuditOutcome.DONE;
+  return (
+    <>
+      <Badge tone={isDone ? 'good' : 'warning'}>{isDone ? 'done' : 'failed'}</Badge>{' '}
+      <span class="quiet">{isDone ? (ALLOWED_BY.get(row.allowedBy) ?? row.allowedBy) : 'nothing changed'}</span>
+    </>
+  );
+}
+
+function Refusal({ row }: { row: AuditedOperation }): JSX.Element {
+  const { needed, remark } = reasonOf(row);
+  // Rules do not apply to callers whom the node does not know.
+  const hasRules = /^(person|service)\//.test(row.principal);
+  return (
+    <>
+      <Badge tone="bad">refused</Badge>{' '}
+      {needed && hasRules && (
+        <>
+          <a href={link(['grants', 'why'], { principal: row.principal, needed })}>Why?</a>
+          <div>
+            needs <code>{needed}</code>
+          </div>
+        </>
+      )}
+      {remark && <div class="quiet">{remark}</div>}
+    </>
+  );
+}
+
+function Details({ row }: { row: AuditedOperation }): JSX.Element {
+  return (
+    <details>
+      <summary>{row.filter ? <code>{row.filter}</code> : <span class="quiet">no filter</span>}</summary>
+      <dl class="facts">
+        <dt>Record</dt>
+        <dd>{recordOf(row)}</dd>
+        <dt>Revision</dt>
+        <dd>{count(row.revision)}</dd>
+        <dt>Trace id</dt>
+        <dd>{row.request ? <code>{row.request}</code> : 'not known'}</dd>
+      </dl>
+    </details>
+  );
+}

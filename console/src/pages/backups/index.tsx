@@ -1,0 +1,111 @@
+// The page Backups: how the scheduled backups go, and the commands for everything else.
+
+import './backups.css';
+
+import type { JSX } from 'preact';
+
+import { Cluster, type ScheduledBackups, type StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
+import { counted, shellWord, time } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Notice } from '../../parts/Notice';
+import { client } from '../../shell/api';
+import { serving } from '../../shell/nodes';
+import { useRead } from '../../shell/read';
+import { statusAt } from '../cluster/probes';
+import { Last, Running, Schedule, Trial, placeOf } from './Cards';
+
+const EXAMPLE = `[backup]
+place = "/var/backups/mesh"  # or s3://BUCKET/PREFIX
+every_s = 86400              # one a day
+trial_every = 7              # restore each seventh on trial`;
+
+/** Every node knows the results, but only the leader knows of the backup that it is making. */
+async function statusOfLeader(call: { signal: AbortSignal }): Promise<StatusResponse> {
+  const own = await client(Cluster).status({}, call);
+  const leader = serving.value?.consoles.find(({ nodeId }) => nodeId === String(own.leaderId));
+  if (!leader || own.role === 'leader') return own;
+  return (await statusAt(leader.url, 1_000).catch(() => undefined)) ?? own;
+}
+
+export function BackupsPage(): JSX.Element {
+  const read = useRead(statusOfLeader, [], { everyMs: 1_000 });
+  return (
+    <>
+      <h1>Backups</h1>
+      <Loaded read={read}>
+        {({ backups }) => (
+          <>
+            {backups ? <Scheduled backups={backups} /> : <Unscheduled />}
+            <Commands place={backups?.last ? shellWord(placeOf(backups.last.backup)) : 'PLACE'} />
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function Scheduled({ backups }: { backups: ScheduledBackups }): JSX.Element {
+  const { alarm, failure, running } = backups;
+  return (
+    <>
+      {alarm && (
+        <Notice tone="bad" title="The backups need attention" command="meshstore backup status">
+          {alarm}.
+        </Notice>
+      )}
+      {failure && (
+        <Notice tone="warning" title={`${counted(failure.times, 'attempt')} failed`}>
+          At {time(failure.atMs)}, on node {String(failure.nodeId)}: {failure.reason}. The leader tries again.
+        </Notice>
+      )}
+      {running && <Running running={running} />}
+      <div class="grid">
+        <Last last={backups.last} />
+        <Schedule backups={backups} />
+        <Trial trial={backups.trial} />
+      </div>
+    </>
+  );
+}
+
+function Unscheduled(): JSX.Element {
+  return (
+    <section class="card backup" aria-label="Schedule">
+      <p class="backup-headline">No scheduled backups yet</p>
+      <p>
+        Replication does not bring back what somebody has deleted. To schedule backups, add this to{' '}
+        <code>cluster.toml</code> on every node, and restart them one by one:
+      </p>
+      <pre class="command">{EXAMPLE}</pre>
+    </section>
+  );
+}
+
+function Commands({ place }: { place: string }): JSX.Element {
+  const commands = {
+    'Make one now': `create ${place}`,
+    'List them': `list ${place}`,
+    'Check that the newest can be restored': `verify ${place} --restore`,
+    'Bring back one collection, beside the live one': `extract ${place} --collection NAME --to NEW-NAME`,
+    'Begin a new cluster, if this one is lost': `restore ${place} --config cluster.toml --node 1 --data DIRECTORY`,
+  };
+  return (
+    <section class="card backup" aria-label="Commands">
+      <h2>From the command line</h2>
+      <dl class="backup-commands">
+        {Object.entries(commands).map(([purpose, command]) => (
+          <div key={purpose}>
+            <dt>{purpose}</dt>
+            <dd>
+              <code class="command">meshstore backup {command}</code>
+            </dd>
+          </div>
+        ))}
+      </dl>
+      <p class="quiet">
+        A place is a directory, which is local to each node, or an object store:{' '}
+        <code>s3://BUCKET/PREFIX?endpoint=URL</code>. Encrypted backups need <code>--identity KEY-FILE</code>.
+      </p>
+    </section>
+  );
+}

@@ -1,0 +1,114 @@
+// Lines over time, drawn by uPlot in the colours of the page. Whoever shows a chart gives its figures as text, too.
+
+import 'uplot/dist/uPlot.min.css';
+
+import type { JSX } from 'preact';
+import { useEffect, useRef } from 'preact/hooks';
+import uPlot from 'uplot';
+
+import { time } from '../../parts/format';
+
+/** The time axis spans at least this. */
+const LEAST_SECONDS = 15;
+
+export interface Line {
+  /** `null`: a gap. */
+  values: (number | null)[];
+  isDashed?: boolean;
+}
+
+interface ChartProps {
+  label: string;
+  /** Charts of one group share their cursor. */
+  group: string;
+  /** Since 1970. */
+  seconds: number[];
+  lines: Line[];
+  format: (value: number) => string;
+  showsTime?: boolean;
+  /** Gets the second under the pointer. */
+  onPoint: (second: number | undefined) => void;
+}
+
+/** The first line has the `color` of the element. Only `seconds` and the values of the lines may change. */
+export function Chart(props: ChartProps): JSX.Element {
+  const holder = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot>(null);
+  const hasValues = props.seconds.length > 0;
+  useEffect(() => {
+    const element = holder.current;
+    // Making a chart takes time, which the figures of the nodes should not wait for.
+    if (!element || !hasValues) return undefined;
+    const made = new uPlot(options(element, props), [[]], element);
+    plot.current = made;
+    const sizes = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height: element.clientHeight }));
+    sizes.observe(element);
+    const [scheme, repaint] = [matchMedia('(prefers-color-scheme: dark)'), () => made.redraw(false)];
+    scheme.addEventListener('change', repaint);
+    return () => {
+      scheme.removeEventListener('change', repaint);
+      sizes.disconnect();
+      made.destroy();
+    };
+  }, [hasValues]);
+  useEffect(() => {
+    plot.current?.setData([props.seconds, ...props.lines.map(({ values }) => values)]);
+  }, [props.seconds.at(-1)]);
+  return <div ref={holder} class="chart" role="img" aria-label={props.label} />;
+}
+
+function options(element: HTMLElement, { group, lines, format, showsTime, onPoint }: ChartProps): uPlot.Options {
+  // A canvas knows no CSS variables, so the style sheet puts the colours into properties that the browser resolves.
+  const colour = (property: 'color' | 'caretColor' | 'outlineColor') => () => getComputedStyle(element)[property];
+  const [ink, quiet, faint] = [colour('color'), colour('caretColor'), colour('outlineColor')];
+  const axis = { stroke: quiet, font: '11px system-ui, sans-serif', ticks: { show: false }, gap: 6 };
+  const series = lines.map(({ isDashed }): uPlot.Series => {
+    const points = { show: false, filter: lonePoints, size: 4, fill: ink };
+    if (isDashed) return { stroke: ink, width: 1.25, dash: [4, 3], points };
+    return { stroke: ink, width: 2, fill: (plot) => fade(plot, ink()), points };
+  });
+  return {
+    width: element.clientWidth,
+    height: element.clientHeight,
+    padding: [8, 4, showsTime ? 0 : 8, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false }, points: { show: false }, sync: { key: group } },
+    scales: {
+      x: { time: false, range: (_, first, last) => [Math.min(first, last - LEAST_SECONDS), last] },
+      y: { range: (_, __, most) => [0, (most || 1) * 1.15] },
+    },
+    axes: [
+      {
+        ...axis,
+        show: Boolean(showsTime),
+        size: 22,
+        space: 90,
+        incrs: [5, 10, 15, 30, 60, 120, 300],
+        grid: { show: false },
+        values: (_, seconds) => seconds.map((second) => time(second * 1_000).slice(-8)),
+      },
+      {
+        ...axis,
+        size: 56,
+        space: 26,
+        grid: { stroke: faint, width: 1 },
+        values: (_, values) => values.map((value) => (value === 0 ? '0' : format(value))),
+      },
+    ],
+    series: [{}, ...series],
+    hooks: { setCursor: [({ cursor, data }) => onPoint(data[0][cursor.idx ?? -1])] },
+  };
+}
+
+/** Values between two gaps, which no line would show. */
+function lonePoints({ data }: uPlot, line: number): number[] {
+  const has = (index: number): boolean => typeof data[line]?.[index] === 'number';
+  return [...data[0].keys()].filter((index) => has(index) && !has(index - 1) && !has(index + 1));
+}
+
+function fade({ ctx, bbox }: uPlot, rgb: string): CanvasGradient {
+  const gradient = ctx.createLinearGradient(0, bbox.top, 0, bbox.top + bbox.height);
+  gradient.addColorStop(0, rgb.replace(')', ', 0.28)'));
+  gradient.addColorStop(1, rgb.replace(')', ', 0.02)'));
+  return gradient;
+}

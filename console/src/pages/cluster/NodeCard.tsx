@@ -1,0 +1,75 @@
+// One member of the cluster: its role, how it is, and how far its log is.
+
+import type { JSX } from 'preact';
+
+import { bytes, count, counted, time } from '../../parts/format';
+import { Badge, type Tone } from '../../parts/Notice';
+import { Fact } from './Fact';
+import type { Health, Member } from './members';
+import { capital } from './words';
+
+const HEALTH: Record<Health, [Tone, string]> = {
+  asking: ['plain', 'Asking…'],
+  ready: ['good', 'Ready'],
+  unready: ['warning', 'Not ready'],
+  indirect: ['good', 'Answers the leader'],
+  silent: ['bad', 'Does not answer'],
+};
+
+const POSITIONS = [
+  ['last', 'Last entry'],
+  ['committed', 'Committed'],
+  ['applied', 'Applied'],
+  ['flushed', 'Flushed'],
+] as const;
+
+function shown<T>(value: T | undefined, format: (value: T) => string): string {
+  return value === undefined ? '–' : format(value);
+}
+
+function whereabouts({ health, heardAtMs, address }: Member): string {
+  const remark = {
+    silent: heardAtMs && `last heard at ${time(heardAtMs).slice(-8)}`,
+    indirect: 'out of this browser’s reach',
+  }[health as string];
+  return [address, remark].filter(Boolean).join(' · ');
+}
+
+export function NodeCard({ member }: { member: Member }): JSX.Element {
+  const { id, health, disk, lag, log } = member;
+  const [tone, state] = HEALTH[health];
+  const role = health === 'silent' ? undefined : member.role;
+  return (
+    <section class={`card member ${health} ${role === 'leader' ? 'leads' : ''}`} aria-label={`Node ${id}`}>
+      <header>
+        <span class="member-mark" aria-hidden="true">
+          {health === 'silent' ? '✕' : role === 'leader' ? '★' : id}
+        </span>
+        <div>
+          <div class="row apart">
+            <h2>
+              Node {id} {role && <span class="heading-aside">{capital(role)}</span>}
+            </h2>
+            <Badge tone={tone}>{state}</Badge>
+          </div>
+          <p class="quiet">{whereabouts(member)}</p>
+        </div>
+      </header>
+      <dl class="member-gauges">
+        <Fact name="Lag">{shown(lag, (entries) => counted(entries, 'entry', 'entries'))}</Fact>
+        <Fact name="Memory">{shown(member.memoryBytes, bytes)}</Fact>
+        <Fact name="Disk free">
+          {shown(disk?.freeBytes, bytes)}{' '}
+          {disk?.short && <Badge tone={disk.full ? 'bad' : 'warning'}>{disk.full ? 'full' : 'short'}</Badge>}
+        </Fact>
+      </dl>
+      <dl class="member-log">
+        {POSITIONS.map(([position, name]) => (
+          <Fact key={position} name={name}>
+            {shown(log[position], count)}
+          </Fact>
+        ))}
+      </dl>
+    </section>
+  );
+}

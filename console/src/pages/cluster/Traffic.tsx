@@ -1,0 +1,95 @@
+// Writes and reads of the whole cluster: how many a second, and how long they take. The browser collects the history.
+
+import type { JSX } from 'preact';
+import { useEffect, useState } from 'preact/hooks';
+
+import { duration, time } from '../../parts/format';
+import { Shared, useShared } from '../../shell/shared';
+import { Chart } from './Chart';
+import { Fact } from './Fact';
+import { figures, type Access, type Figures } from './metrics';
+import { probes } from './probes';
+
+const KEPT_SECONDS = 300;
+/** Figures of a node count for so long, and the lines break if there are none for so long. */
+const FRESH_SECONDS = 3;
+
+/** Without figures: a gap. */
+type Point = { second: number } & Partial<Record<Access, Figures>>;
+
+/** Outlives the page, so that the lines are still there after a look at another one. */
+const history = new Shared<Point[]>([]);
+
+function record(): void {
+  const second = Date.now() / 1_000;
+  const fresh = [...probes.value.values()].flatMap(({ flows }) => {
+    return flows && performance.now() - flows.atMs < FRESH_SECONDS * 1_000 ? [flows] : [];
+  });
+  const kept = history.value.filter((point) => point.second > second - KEPT_SECONDS && point.second < second);
+  const last = kept.at(-1);
+  if (last && second - last.second > FRESH_SECONDS) kept.push({ second: last.second + 1 });
+  const sum = (access: Access): Figures | undefined => {
+    return fresh.length > 0 ? figures(fresh.map((flows) => flows[access])) : undefined;
+  };
+  if (!last && fresh.length === 0) return;
+  history.value = [...kept, { second, read: sum('read'), write: sum('write') }];
+}
+
+function rate(perSecond: number): string {
+  return perSecond.toLocaleString('en', { maximumFractionDigits: perSecond < 10 ? 1 : 0 });
+}
+
+export function Traffic(): JSX.Element {
+  useEffect(() => {
+    const timer = setInterval(record, 1_000);
+    return () => clearInterval(timer);
+  }, []);
+  const points = useShared(history);
+  return (
+    <div class="traffic">
+      <Calls title="Writes" access="write" points={points} />
+      <Calls title="Reads" access="read" points={points} />
+    </div>
+  );
+}
+
+function Calls({ title, access, points }: { title: string; access: Access; points: Point[] }): JSX.Element {
+  const [pointed, setPointed] = useState<number>();
+  const now = (points.find(({ second }) => second === pointed) ?? points.at(-1))?.[access];
+  const values = (figure: keyof Figures): (number | null)[] => points.map((point) => point[access]?.[figure] ?? null);
+  const chart = { group: access, seconds: points.map(({ second }) => second), onPoint: setPointed };
+  return (
+    <section class={`card calls ${access}`} aria-label={title}>
+      <header class="row apart">
+        <h2>
+          {title} {pointed && <span class="heading-aside">at {time(pointed * 1_000).slice(-8)}</span>}
+        </h2>
+        <p class="calls-rate">
+          <strong>{now ? rate(now.perSecond) : '–'}</strong> <span class="quiet">a second</span>
+        </p>
+      </header>
+      <Chart
+        {...chart}
+        label={`${title} a second, over time`}
+        lines={[{ values: values('perSecond') }]}
+        format={rate}
+      />
+      <div class="row apart">
+        <h3>Latency</h3>
+        <dl>
+          <Fact name={<span class="line-key">Median</span>}>{now?.medianMs ? duration(now.medianMs) : '–'}</Fact>
+          <Fact name={<span class="line-key dashed">99th percentile</span>}>
+            {now?.p99Ms ? duration(now.p99Ms) : '–'}
+          </Fact>
+        </dl>
+      </div>
+      <Chart
+        {...chart}
+        label={`Latency of ${title.toLowerCase()}, over time`}
+        lines={[{ values: values('medianMs') }, { values: values('p99Ms'), isDashed: true }]}
+        format={duration}
+        showsTime
+      />
+    </section>
+  );
+}

@@ -1,0 +1,132 @@
+// What needs the attention of an operator, in words, each with the command that helps. The worst comes first.
+
+import { bytes } from '../../parts/format';
+import type { Member, Overview } from './members';
+import { whole } from './metrics';
+import { sentence } from './words';
+
+export interface Alarm {
+  tone: 'bad' | 'warning' | 'plain';
+  title: string;
+  text: string;
+  command?: string;
+}
+
+const TONES = ['bad', 'warning', 'plain'];
+
+export function alarms({ members, best }: Overview): Alarm[] {
+  const answering = members.filter(({ health }) => health !== 'silent');
+  const lost = lostLead(members);
+  const found = [
+    lost,
+    ...members.map((member) => member.health === 'silent' && silent(member)),
+    // Without a leader all nodes are unready for that one reason.
+    ...answering.map((member) => member.health === 'unready' && !lost && unready(member)),
+    ...answering.flatMap((member) => [refusesWrites(member), diverged(member), lacksRoom(member), verifies(member)]),
+    best?.backups?.alarm && {
+      tone: 'bad',
+      title: 'The backups need attention',
+      text: `${best.backups.alarm}.`,
+      command: 'meshstore backup status',
+    },
+    mixedVersions(answering),
+  ].filter(Boolean) as Alarm[];
+  const distinct = new Map(found.map((alarm) => [alarm.title, alarm]));
+  return [...distinct.values()].toSorted((one, other) => TONES.indexOf(one.tone) - TONES.indexOf(other.tone));
+}
+
+function lostLead(members: Member[]): Alarm | undefined {
+  const voters = members.filter(({ isVoter }) => isVoter);
+  const answering = voters.filter(({ health }) => health !== 'silent');
+  const needed = Math.floor(voters.length / 2) + 1;
+  // If no node answers, the frame says so; it may be the browser that is cut off.
+  if (answering.length === 0) return undefined;
+  if (answering.length < needed) {
+    return {
+      tone: 'bad',
+      title: 'No quorum: writes are not accepted',
+      text:
+        `Only ${answering.length} of ${voters.length} voters can be reached, and ${needed} are needed. ` +
+        'Start the others, or check the network. If they are lost for good, begin the recovery with:',
+      command: 'meshstore recover plan --help',
+    };
+  }
+  if (answering.some(({ health }) => health !== 'unready')) return undefined;
+  return {
+    tone: 'bad',
+    title: 'No node is ready',
+    text: `${sentence(answering[0]?.reason ?? '')} If this lasts, check the network between the nodes.`,
+    command: 'meshstore status --watch',
+  };
+}
+
+function silent({ id }: Member): Alarm {
+  return {
+    tone: 'bad',
+    title: `Node ${id} does not answer`,
+    text: 'Check its machine and the network. If it has stopped, start it again; it catches up by itself.',
+    command: `meshstore serve --config cluster.toml --node ${id} --data DIRECTORY`,
+  };
+}
+
+function unready({ id, reason = '', role }: Member): Alarm {
+  const holdsUpOthers = role === 'leader' && /^(the disk|applying)/.test(reason);
+  return {
+    tone: 'warning',
+    title: `Node ${id} is not ready`,
+    text: sentence(reason),
+    command: holdsUpOthers ? 'meshstore member transfer' : 'meshstore status --watch',
+  };
+}
+
+function refusesWrites({ status, metrics }: Member): Alarm | undefined {
+  if (!(status ? status.writesRefused : whole(metrics, 'writes_refused'))) return undefined;
+  return {
+    tone: 'bad',
+    title: 'Writes that grow the data are refused',
+    text: `${sentence(status?.writesRefused ?? 'too few voters have room on their disks')} To see what takes the space:`,
+    command: 'meshstore data analyze',
+  };
+}
+
+function diverged({ id, status, metrics }: Member): Alarm | undefined {
+  if (!(status ? status.divergence : whole(metrics, 'state_diverged'))) return undefined;
+  return {
+    tone: 'bad',
+    title: 'The data of the nodes differs',
+    text: sentence(status?.divergence ?? `node ${id} has reported it`),
+    command: 'meshstore status --hash',
+  };
+}
+
+function lacksRoom({ id, disk }: Member): Alarm | undefined {
+  if (!disk?.short) return undefined;
+  return {
+    tone: disk.full ? 'bad' : 'warning',
+    title: disk.full ? `The disk of node ${id} is full` : `Node ${id} is short of disk space`,
+    text:
+      `${bytes(disk.freeBytes)} are free, and ${bytes(disk.neededBytes)} are needed. ` +
+      'Enlarge the disk, or delete data; the alarm ends by itself.',
+    command: 'meshstore data analyze',
+  };
+}
+
+function verifies({ id, status }: Member): Alarm | undefined {
+  if (status?.verifyingPercent === undefined) return undefined;
+  return {
+    tone: 'plain',
+    title: `Node ${id} verifies its storage`,
+    text: `It has done ${status.verifyingPercent} %, and is slower until it is finished.`,
+  };
+}
+
+function mixedVersions(members: Member[]): Alarm | undefined {
+  const known = members.filter(({ version }) => version);
+  if (new Set(known.map(({ version }) => version)).size < 2) return undefined;
+  return {
+    tone: 'plain',
+    title: 'The nodes run different versions',
+    text: `${sentence(known.map(({ id, version }) => `node ${id} runs ${version}`).join(', '))} Upgrade them one by one.`,
+    command: 'meshstore member list',
+  };
+}

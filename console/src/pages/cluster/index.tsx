@@ -1,0 +1,89 @@
+// The page Cluster: whether all is well, what to do if not, each node, and the calls that the cluster serves.
+
+import './cluster.css';
+
+import type { JSX } from 'preact';
+
+import { Cluster, type StatusResponse } from '../../generated/meshstore/v1/cluster_pb';
+import { bytes, count } from '../../parts/format';
+import { Badge, Notice } from '../../parts/Notice';
+import { client } from '../../shell/api';
+import { serving } from '../../shell/nodes';
+import { useRead } from '../../shell/read';
+import { useShared } from '../../shell/shared';
+import { alarms, type Alarm } from './alarms';
+import { Fact } from './Fact';
+import { overview, type Member } from './members';
+import { NodeCard } from './NodeCard';
+import { useProbes } from './probes';
+import { Traffic } from './Traffic';
+
+export function ClusterPage(): JSX.Element {
+  const node = useShared(serving);
+  const listed = useRead((call) => client(Cluster).listMembers({}, { ...call, timeoutMs: 5_000 }), [], {
+    everyMs: 1_000,
+  });
+  const cluster = overview(useProbes(), listed, node?.consoles.map(({ nodeId }) => nodeId) ?? []);
+  const raised = alarms(cluster);
+  return (
+    <>
+      <div class="row apart">
+        <div class="row">
+          <h1>Cluster</h1>
+          <Summary members={cluster.members} raised={raised} />
+        </div>
+        <Totals status={cluster.best} />
+      </div>
+      <div class="grid">
+        {cluster.members.map((member) => (
+          <NodeCard key={member.id} member={member} />
+        ))}
+      </div>
+      {raised.length > 0 && (
+        <section class="grid alarms" aria-label="Alarms">
+          {raised.map(({ text, ...alarm }) => (
+            <Notice key={alarm.title} {...alarm}>
+              {text}
+            </Notice>
+          ))}
+        </section>
+      )}
+      <Traffic />
+    </>
+  );
+}
+
+function Summary({ members, raised }: { members: Member[]; raised: Alarm[] }): JSX.Element {
+  if (members.some(({ health }) => health === 'asking')) return <span class="quiet loading">Asking the nodes…</span>;
+  const answering = members.filter(({ health }) => health !== 'silent').length;
+  const worst = raised.find(({ tone }) => tone !== 'plain');
+  const nodes = members.length === 1 ? 'node answers' : 'nodes answer';
+  return (
+    <span class="row cluster-health">
+      <Badge tone={worst?.tone ?? 'good'}>{worst ? 'Needs attention' : 'Healthy'}</Badge>
+      <span class="quiet">
+        {answering} of {members.length} {nodes}
+      </span>
+    </span>
+  );
+}
+
+function Totals({ status }: { status: StatusResponse | undefined }): JSX.Element {
+  const total = (of: 'records' | 'bytes'): bigint => (status?.keyspaces ?? []).reduce((sum, one) => sum + one[of], 0n);
+  const facts = {
+    Records: count(total('records')),
+    Size: bytes(total('bytes')),
+    Revision: count(status?.revision ?? 0),
+    Term: count(status?.term ?? 0),
+    Version: status?.version,
+  };
+  return (
+    <dl class={`cluster-totals ${status ? '' : 'loading'}`}>
+      {Object.entries(facts).map(([name, value]) => (
+        <Fact key={name} name={name}>
+          {status ? value : '–'}
+        </Fact>
+      ))}
+    </dl>
+  );
+}

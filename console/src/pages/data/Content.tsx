@@ -1,0 +1,80 @@
+// Shows what is stored: shortened for a cell of a table, or whole with the colours of JSON.
+
+import type { JSX } from 'preact';
+import { useMemo, useState } from 'preact/hooks';
+
+import { bytes, count } from '../../parts/format';
+import type { Content } from './items';
+import { indented, mistake, plain, tokens, typeOf } from './json';
+
+const CELL_LENGTH = 120;
+const FOLDED_LENGTH = 2_000;
+/** Longer JSON has no colours, because an element for each token would make the page slow. */
+export const COLOURED_LENGTH = 50_000;
+
+export function shortened(text: string): string {
+  return text.length > CELL_LENGTH ? `${text.slice(0, CELL_LENGTH).toWellFormed()}…` : text;
+}
+
+/** A JSON value in one line. Text has quotes only where it could be taken for something else, as `"12"` could. */
+export function Brief({ json }: { json: string }): JSX.Element {
+  const type = typeOf(json);
+  if (type !== 'string') return <code class={`data-${type}`}>{shortened(json)}</code>;
+  const text = shortened(plain(json));
+  return <>{text && text === text.trim() && mistake(text) ? text : `"${text}"`}</>;
+}
+
+function hex(data: Uint8Array, most: number): string {
+  const shown = Array.from(data.subarray(0, most), (byte) => byte.toString(16).padStart(2, '0'));
+  return shown.join(' ') + (data.length > most ? ' …' : '');
+}
+
+export function BriefContent({ content }: { content: Content }): JSX.Element {
+  if (content.kind === 'large') return <span class="quiet">{bytes(content.size)}, too large to show</span>;
+  if (content.kind === 'bytes') {
+    return (
+      <span class="quiet">
+        {bytes(content.data.length)}: <code>{hex(content.data, 12)}</code>
+      </span>
+    );
+  }
+  return content.kind === 'json' ? <Brief json={content.text.trim()} /> : <>{shortened(content.text)}</>;
+}
+
+function coloured(json: string): (JSX.Element | string)[] {
+  const all = tokens(json);
+  return all.flatMap(({ text, at }, index) => {
+    const next = all[index + 1];
+    const gap = json.slice(at + text.length, next?.at);
+    if (/^[[\]{}:,]$/.test(text)) return text + gap;
+    return [
+      <span key={at} class={next?.text === ':' ? 'data-name' : `data-${typeOf(text)}`}>
+        {text}
+      </span>,
+      gap,
+    ];
+  });
+}
+
+/** Long content is folded at first. */
+export function WholeContent({ content }: { content: Content }): JSX.Element {
+  const [isUnfolded, setUnfolded] = useState(false);
+  const whole = useMemo(() => {
+    if (content.kind === 'bytes') return hex(content.data, Infinity);
+    if (content.kind === 'large') return `${bytes(content.size)}, too large to show. Fetch it with: ${content.command}`;
+    return content.kind === 'json' ? indented(content.text) : content.text;
+  }, [content]);
+  const shown = isUnfolded ? whole : whole.slice(0, FOLDED_LENGTH);
+  return (
+    <>
+      <pre>{content.kind === 'json' && shown.length <= COLOURED_LENGTH ? coloured(shown) : shown}</pre>
+      {whole.length > FOLDED_LENGTH && (
+        <div>
+          <button type="button" aria-expanded={isUnfolded} onClick={() => setUnfolded(!isUnfolded)}>
+            {isUnfolded ? 'Show less' : `Show all ${count(whole.length)} characters`}
+          </button>
+        </div>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,43 @@
+// The field in which a value is edited. It has none of the editor's key commands, so Tab leaves it as it leaves any field.
+
+import 'prism-code-editor/layout.css';
+import 'prism-code-editor/prism/languages/json';
+
+import type { JSX } from 'preact';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { createEditor } from 'prism-code-editor';
+
+import { COLOURED_LENGTH } from './Content';
+
+interface EditorProps {
+  /** Gives the first text. It is called when the editor appears, so closed dialogs cost nothing. */
+  begin: () => string;
+  isJson: boolean;
+  onInput: (text: string) => void;
+}
+
+export function Editor({ begin, isJson, onInput }: EditorProps): JSX.Element {
+  const [text] = useState(begin);
+  if (isJson && text.length <= COLOURED_LENGTH) return <JsonEditor text={text} onInput={onInput} />;
+  return (
+    <textarea
+      class="data-editor"
+      aria-label="Content"
+      rows={12}
+      spellcheck={false}
+      defaultValue={text}
+      onInput={(event) => onInput(event.currentTarget.value)}
+    />
+  );
+}
+
+function JsonEditor({ text, onInput }: { text: string; onInput: EditorProps['onInput'] }): JSX.Element {
+  const place = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    const editor = createEditor(place.current, { language: 'json', value: text, wordWrap: true });
+    editor.textarea.setAttribute('aria-label', 'Content');
+    editor.on('update', onInput);
+    return () => editor.remove();
+  }, []);
+  return <div class="data-editor" ref={place} />;
+}

@@ -1,0 +1,104 @@
+// The list of namespaces, and one namespace with its values.
+
+import type { JSX } from 'preact';
+
+import { Storage, type NamespaceInfo } from '../../generated/meshstore/v1/storage_pb';
+import { bytes, count, counted, shellWord } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Empty } from '../../parts/Notice';
+import { Paged } from '../../parts/Paged';
+import { Table, type Column } from '../../parts/Table';
+import { client } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { link, type Route } from '../../shell/route';
+import { PAGE_SIZE } from './items';
+import { OF_VALUES, valueFilter } from './notation';
+import { Query } from './Query';
+import { Search } from './Search';
+import { valueItem, values } from './sources';
+
+export function NamespaceLink({ name }: { name: string }): JSX.Element {
+  return <a href={link(['data', 'namespaces', name])}>{name}</a>;
+}
+
+function limits({ settings }: NamespaceInfo): string {
+  const most = [
+    settings?.maxEntries && counted(settings.maxEntries, 'value'),
+    settings?.maxBytes && bytes(settings.maxBytes),
+  ];
+  return most.filter(Boolean).join(', ');
+}
+
+const NONE = <span class="quiet">none</span>;
+
+const COLUMNS: Column<NamespaceInfo>[] = [
+  { title: 'Namespace', cell: ({ name }) => <NamespaceLink name={name} /> },
+  { title: 'Limits', cell: (namespace) => limits(namespace) || NONE },
+  {
+    title: 'Indexes',
+    cell: ({ indexes }) =>
+      indexes.map(({ name, ready }) => (ready ? name : `${name} (being built)`)).join(', ') || NONE,
+  },
+  { title: 'Older versions kept', cell: ({ settings }) => settings?.history, isNumber: true },
+  { title: 'Values', cell: ({ entries }) => count(entries), isNumber: true },
+  { title: 'Size', cell: (namespace) => bytes(namespace.bytes), isNumber: true },
+];
+
+export function Namespaces({ path: [, name], query }: Route): JSX.Element {
+  if (name) return <OneNamespace key={name} name={name} />;
+  const part = query.get('name') ?? '';
+  const pattern = part && `*${part.replace(/[*\\]/g, '\\$&')}*`;
+  return (
+    <>
+      <Search fields={{ name: 'Name contains' }} />
+      <Paged
+        question={[pattern]}
+        ask={(cursor, call) => client(Storage).matchNamespaces({ pattern, page: { cursor } }, call)}
+      >
+        {({ namespaces }) =>
+          namespaces.length > 0 ? (
+            <Table label="Namespaces" columns={COLUMNS} rows={namespaces} />
+          ) : (
+            <Empty>There are no {part && 'such '}namespaces that you may read.</Empty>
+          )
+        }
+      </Paged>
+    </>
+  );
+}
+
+function OneNamespace({ name }: { name: string }): JSX.Element {
+  const read = useRead(async (call) => (await client(Storage).showNamespace({ name }, call)).namespace, [name]);
+  const { value } = read;
+  return (
+    <>
+      <div class="row data-title">
+        <h2>{name}</h2>
+        <span class="quiet">{value && `${counted(value.entries, 'value')} · ${bytes(value.bytes)}`}</span>
+      </div>
+      <Loaded read={read}>{(info) => info && <Values info={info} onStale={read.reload} />}</Loaded>
+    </>
+  );
+}
+
+function Values({ info, onStale }: { info: NamespaceInfo; onStale: () => void }): JSX.Element {
+  const [storage, namespace] = [client(Storage), info.name];
+  const indexed = info.indexes.flatMap(({ fields }) => fields.map(({ field }) => [field, ''] as const));
+  const declared = [['$key', 'the key'], ['$value', 'the whole value'], ...indexed] as const;
+  return (
+    <Query
+      source={values(namespace)}
+      dialect={OF_VALUES}
+      declared={new Map(declared.map(([path, type]) => [path, { type, values: new Set() }]))}
+      example='{"$key": {"$startsWith": "user:"}, "field": {"$gte": 18}}'
+      find={async ({ filter, sort, cursor }, call) => {
+        const request = { namespace, filter: valueFilter(filter), sort, cursor, limit: PAGE_SIZE, explain: true };
+        const page = await storage.query(request, call);
+        return { ...page, items: page.entries.map(valueItem) };
+      }}
+      count={(filter, call) => storage.count({ namespace, filter: valueFilter(filter) }, call)}
+      empty={<Empty command={`meshstore kv set KEY 1 -n ${shellWord(namespace)}`}>There are no values yet.</Empty>}
+      onStale={onStale}
+    />
+  );
+}

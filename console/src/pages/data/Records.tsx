@@ -1,0 +1,85 @@
+// What the nodes of a mesh store: messages by sender and receiver, and state and configuration by key.
+
+import { Code, ConnectError } from '@connectrpc/connect';
+import type { JSX } from 'preact';
+
+import { Mesh } from '../../generated/meshstore/v1/mesh_pb';
+import { Empty } from '../../parts/Notice';
+import { client } from '../../shell/api';
+import type { Route } from '../../shell/route';
+import { PAGE_SIZE, type Item } from './items';
+import { Listing } from './Listing';
+import { Search } from './Search';
+import { CONFIGURATION, MESSAGES, STATE, messageItem, stateItem } from './sources';
+
+export function Messages({ query }: Route): JSX.Element {
+  const [from, to] = [query.get('from') || undefined, query.get('to') || undefined];
+  const which = [from && ` from ${from}`, to && ` to ${to}`].filter(Boolean).join('');
+  const command = which ? undefined : 'meshstore message store --from node-1 --to node-2 hello';
+  return (
+    <>
+      <Search fields={{ from: 'Sender', to: 'Receiver' }} />
+      <Listing
+        source={MESSAGES}
+        question={[from, to]}
+        ask={async (cursor, call) => {
+          const page = await client(Mesh).listMessages({ from, to, page: { cursor, limit: PAGE_SIZE } }, call);
+          return { ...page, items: page.messages.map(messageItem) };
+        }}
+        empty={<Empty command={command}>There are no messages{which}.</Empty>}
+      />
+    </>
+  );
+}
+
+function NoKeys({ prefix, what, command }: { prefix: string; what: string; command: string }): JSX.Element {
+  return prefix ? (
+    <Empty>No key begins with {prefix}.</Empty>
+  ) : (
+    <Empty command={command}>There is no {what} yet.</Empty>
+  );
+}
+
+export function State({ query }: Route): JSX.Element {
+  const prefix = query.get('prefix') ?? '';
+  return (
+    <>
+      <Search fields={{ prefix: 'Key begins with' }} />
+      <Listing
+        source={STATE}
+        question={[prefix]}
+        ask={async (cursor, call) => {
+          const page = await client(Mesh).listState({ prefix, page: { cursor, limit: PAGE_SIZE } }, call);
+          return { ...page, items: page.values.map(stateItem) };
+        }}
+        empty={<NoKeys prefix={prefix} what="state" command="meshstore state put greeting hello" />}
+      />
+    </>
+  );
+}
+
+/** The list of the configuration has only keys, and one may be deleted before its value is read. */
+function valueOf(key: string): Promise<Item | never[]> {
+  return CONFIGURATION.read(key).catch((thrown: unknown) => {
+    if (ConnectError.from(thrown).code === Code.NotFound) return [];
+    throw thrown;
+  });
+}
+
+export function Configuration({ query }: Route): JSX.Element {
+  const prefix = query.get('prefix') ?? '';
+  return (
+    <>
+      <Search fields={{ prefix: 'Key begins with' }} />
+      <Listing
+        source={CONFIGURATION}
+        question={[prefix]}
+        ask={async (cursor, call) => {
+          const page = await client(Mesh).listConfigKeys({ prefix, page: { cursor, limit: PAGE_SIZE } }, call);
+          return { ...page, items: (await Promise.all(page.keys.map(valueOf))).flat() };
+        }}
+        empty={<NoKeys prefix={prefix} what="configuration" command="meshstore config save retries 3" />}
+      />
+    </>
+  );
+}

@@ -1,0 +1,31 @@
+// Fields that narrow a list. What they hold is part of the address.
+
+import type { JSX } from 'preact';
+import { useLayoutEffect, useRef } from 'preact/hooks';
+
+import { go, linkHere, route } from '../../shell/route';
+
+/** `fields` has the labels, by their names in the address. */
+export function Search({ fields }: { fields: Record<string, string> }): JSX.Element {
+  const form = useRef<HTMLFormElement>(null);
+  const { query } = route.value;
+  const inputs = (): HTMLInputElement[] => [...(form.current?.querySelectorAll('input') ?? [])];
+  useLayoutEffect(() => {
+    for (const input of inputs()) input.value = query.get(input.name) ?? '';
+  }, [query]);
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    go(linkHere(Object.fromEntries(inputs().map(({ name, value }) => [name, value]))));
+  };
+  return (
+    <form ref={form} class="row" role="search" onSubmit={submit}>
+      {Object.entries(fields).map(([name, label]) => (
+        <label key={name}>
+          {label}
+          <input name={name} type="search" autocomplete="off" autocapitalize="off" spellcheck={false} />
+        </label>
+      ))}
+      <button class="primary">Find</button>
+    </form>
+  );
+}

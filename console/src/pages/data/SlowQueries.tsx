@@ -1,0 +1,215 @@
+// The queries that took the most time on all nodes together, and the indexes that would make them faster.
+
+import { ConnectError } from '@connectrpc/connect';
+import type { JSX } from 'preact';
+import { useEffect, useState } from 'preact/hooks';
+
+import { Broker, type Collection } from '../../generated/meshstore/v1/broker_pb';
+import { Insight, type ShowQueriesResponse } from '../../generated/meshstore/v1/insight_pb';
+import { Change } from '../../parts/Change';
+import { count, counted, duration, shellWord, time } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Badge, Empty, Notice } from '../../parts/Notice';
+import { Table, type Column } from '../../parts/Table';
+import { client } from '../../shell/api';
+import { knock, serving } from '../../shell/nodes';
+import { useRead, type Read } from '../../shell/read';
+import {
+  examinedPerResult,
+  freeName,
+  p99Us,
+  serves,
+  shapesOf,
+  suggestions,
+  type Shape,
+  type Suggestion,
+} from './analysis';
+import { CollectionLink } from './Collections';
+import { written } from './notation';
+import { IndexState } from './Schema';
+import { allSizes } from './Sizes';
+
+const MOST_ROWS = 100;
+const MOST_SUGGESTIONS = 9;
+const PATIENCE_MS = 10_000;
+const BUILD_CHECK_MS = 1_000;
+
+interface Statistics {
+  answers: ShowQueriesResponse[];
+  silent: { nodeId: string; why: string }[];
+}
+
+/** Each node knows only its own queries. It is an error only if the node that serves the page refuses. */
+async function askAll({ signal }: { signal: AbortSignal }): Promise<Statistics> {
+  const others = serving.value?.consoles.filter(({ nodeId }) => nodeId !== serving.value?.nodeId) ?? [];
+  const statistics: Statistics = { answers: [await client(Insight).showQueries({}, { signal })], silent: [] };
+  const asked = others.map(async ({ nodeId, url }) => {
+    try {
+      const node = await knock(url, PATIENCE_MS);
+      statistics.answers.push(await client(Insight, node).showQueries({}, { signal, timeoutMs: PATIENCE_MS }));
+    } catch (thrown) {
+      statistics.silent.push({
+        nodeId,
+        why: thrown instanceof ConnectError ? thrown.rawMessage : 'it does not answer',
+      });
+    }
+  });
+  await Promise.all(asked);
+  return statistics;
+}
+
+function FoundBy({ shape: { scans, calls, index } }: { shape: Shape }): JSX.Element {
+  if (scans === 0n) return <>{index || 'ids'}</>;
+  return <Badge>{scans === calls ? 'no index' : `no index in ${count(scans)} of ${count(calls)}`}</Badge>;
+}
+
+function timeColumn(title: string, us: (shape: Shape) => number): Column<Shape> {
+  return { title, cell: (shape) => duration(us(shape) / 1_000), sortBy: us, isNumber: true };
+}
+
+const COLUMNS: Column<Shape>[] = [
+  {
+    title: 'Query',
+    cell: ({ operation, collection, filter, sort }) => (
+      <div class="data-shape">
+        {operation} in <CollectionLink name={collection} />
+        <div>
+          {filter && <code>{filter} </code>}
+          {sort && <span class="quiet">sorted by {sort}</span>}
+        </div>
+      </div>
+    ),
+  },
+  { title: 'Calls', cell: ({ calls }) => count(calls), sortBy: ({ calls }) => calls, isNumber: true },
+  timeColumn('Total', ({ totalUs }) => Number(totalUs)),
+  timeColumn('Mean', ({ totalUs, calls }) => Number(totalUs) / Number(calls || 1n)),
+  timeColumn('99% within', p99Us),
+  timeColumn('Slowest', ({ maxUs }) => Number(maxUs)),
+  {
+    title: 'Read per result',
+    cell: (shape) => `${count(examinedPerResult(shape))}${shape.returned ? '' : ' (no results)'}`,
+    sortBy: examinedPerResult,
+    isNumber: true,
+  },
+  { title: 'Found by', cell: (shape) => <FoundBy shape={shape} /> },
+];
+
+export function SlowQueries(): JSX.Element {
+  const [statistics, sizes] = [useRead(askAll, []), useRead(allSizes, [])];
+  const refresh = (): void => {
+    statistics.reload();
+    sizes.reload();
+  };
+  return (
+    <Loaded read={statistics}>
+      {({ answers, silent }) => {
+        const shapes = shapesOf(answers);
+        const sinceMs = Math.min(...answers.map((answer) => Number(answer.sinceMs)));
+        return (
+          <>
+            {silent.map(({ nodeId, why }) => (
+              <Notice key={nodeId} tone="warning" title={`The queries of node ${nodeId} are missing`}>
+                Reason: {why}.
+              </Notice>
+            ))}
+            {shapes.length > 0 && <Suggestions shapes={shapes} sizes={sizes} />}
+            <div class="row apart">
+              <h2>Queries that took the most time</h2>
+              <button onClick={refresh}>Refresh</button>
+            </div>
+            <p class="quiet">
+              On {counted(answers.length, 'node')}, each since its start, the first since {time(sinceMs)}. Queries that
+              differ only in their values count as one.{' '}
+              {(shapes.length > MOST_ROWS || answers.some(({ forgotten }) => forgotten)) && 'Minor ones are left out.'}
+            </p>
+            {shapes.length > 0 ? (
+              <Table label="Queries" columns={COLUMNS} rows={shapes.slice(0, MOST_ROWS)} />
+            ) : (
+              <Empty>There were no queries in collections that you administer.</Empty>
+            )}
+          </>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+function Suggestions({ shapes, sizes }: { shapes: Shape[]; sizes: Read<Collection[]> }): JSX.Element {
+  // The indexes that were created here, as pairs of collection and name. They stay in sight, to show how far they are.
+  const [created, setCreated] = useState<[string, string][]>([]);
+  const states = created.flatMap(([collection, name]) => {
+    const { indexes } = sizes.value?.find((one) => one.name === collection) ?? {};
+    const status = indexes?.find(({ index }) => index?.name === name);
+    return status ? [{ collection, name, status }] : [];
+  });
+  useEffect(() => {
+    if (states.every(({ status }) => status.ready || status.failed)) return undefined;
+    const timer = setTimeout(sizes.reload, BUILD_CHECK_MS);
+    return () => clearTimeout(timer);
+  }, [sizes.value]);
+  const note = (collection: string, name: string): void => {
+    setCreated((last) => [...last, [collection, name]]);
+    sizes.reload();
+  };
+  return (
+    <>
+      <h2>Suggested indexes</h2>
+      {states.map(({ collection, name, status }) => (
+        <p key={`${collection} ${name}`} role="status">
+          The new index <code>{name}</code> of <CollectionLink name={collection} />: <IndexState status={status} />
+        </p>
+      ))}
+      <Loaded read={sizes}>
+        {(collections) => {
+          const all = suggestions(shapes, collections);
+          if (all.length === 0) return <p class="quiet">No query lacks an index.</p>;
+          return (
+            <>
+              <div class="data-suggestions">
+                {all.slice(0, MOST_SUGGESTIONS).map((one) => (
+                  <Suggested key={`${one.collection.name} ${written(one.fields)}`} {...one} onCreated={note} />
+                ))}
+              </div>
+              {all.length > MOST_SUGGESTIONS && <p class="quiet">These are the most useful of {all.length}.</p>}
+            </>
+          );
+        }}
+      </Loaded>
+    </>
+  );
+}
+
+function Suggested(props: Suggestion & { onCreated: (collection: string, name: string) => void }): JSX.Element {
+  const { fields, why, onCreated } = props;
+  const [collection, on] = [props.collection.name, fields.map(({ field }) => field).join(' and ')];
+  const create = async (): Promise<void> => {
+    // Declaring would bring back a collection that was dropped meanwhile, so it is looked up first.
+    const now = (await client(Broker).showCollection({ collection })).collection ?? props.collection;
+    const { name } = freeName(now, fields);
+    const request = { collection, indexes: { indexes: [{ name, fields }] } };
+    if (!serves(now, fields)) await client(Broker).requestCollection(request);
+    onCreated(collection, name);
+  };
+  return (
+    <article class="card data-suggestion" aria-label={`Index on ${on} in ${collection}`}>
+      <div>
+        <h3>
+          On {on} in <CollectionLink name={collection} />
+        </h3>
+        <p>{why}</p>
+        {freeName(props.collection, fields).isUsual && (
+          <code class="command">{`meshstore broker declare ${collection} --index=${shellWord(written(fields))}`}</code>
+        )}
+      </div>
+      <Change label="Create the index" title={`Create an index on ${on} in ${collection}?`} verb="Create" send={create}>
+        <p>
+          It is built in the background, and queries use it once it is complete. It takes space, and makes each write to
+          the collection a little slower. The other indexes stay.
+        </p>
+        <p class="quiet">
+          If the service has a manifest, add the index there, too: applying a manifest drops all others.
+        </p>
+      </Change>
+    </article>
+  );
+}

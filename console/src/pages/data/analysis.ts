@@ -1,0 +1,115 @@
+// Adds up the statistics of all nodes, and draws the conclusions that `meshstore data analyze` draws.
+
+import type { Collection } from '../../generated/meshstore/v1/broker_pb';
+import type {
+  CollectionSize,
+  PastSize,
+  QueryShape,
+  ShowQueriesResponse,
+} from '../../generated/meshstore/v1/insight_pb';
+import { count, counted } from '../../parts/format';
+import { EXAMINED, IN_VAIN } from './explain';
+import type { Order } from './notation';
+
+export const DAY_MS = 86_400_000n;
+/** Growth by fewer documents a day needs no limit. */
+const GROWTH = 10_000n;
+/** The service that owns the collections of the contract registry, which the store looks after itself. */
+const OWN = 'registry';
+
+export type Shape = QueryShape & { calls: bigint };
+
+export interface Suggestion {
+  collection: Collection;
+  fields: Order[];
+  why: string;
+}
+
+const atLeastOne = (number: bigint): bigint => (number > 0n ? number : 1n);
+
+function sum(one: Shape, other: Shape): Shape {
+  const times = { ...one.times };
+  for (const [key, calls] of Object.entries(other.times)) times[Number(key)] = (times[Number(key)] ?? 0n) + calls;
+  return {
+    ...one,
+    times,
+    calls: one.calls + other.calls,
+    totalUs: one.totalUs + other.totalUs,
+    maxUs: one.maxUs > other.maxUs ? one.maxUs : other.maxUs,
+    examined: one.examined + other.examined,
+    returned: one.returned + other.returned,
+    scans: one.scans + other.scans,
+    index: one.index || other.index,
+    wanted: one.wanted.length > 0 ? one.wanted : other.wanted,
+  };
+}
+
+/** One sum for each key, those that took the most time first. */
+function summed(shapes: Shape[], keyOf: (shape: Shape) => string[]): Shape[] {
+  const groups = Map.groupBy(shapes, (shape) => JSON.stringify(keyOf(shape)));
+  return [...groups.values()].map((group) => group.reduce(sum)).toSorted((a, b) => Number(b.totalUs - a.totalUs));
+}
+
+export function shapesOf(answers: ShowQueriesResponse[]): Shape[] {
+  const calls = ({ times }: QueryShape): bigint => Object.values(times).reduce((all, some) => all + some, 0n);
+  const shapes = answers.flatMap((answer) => answer.shapes).map((shape) => ({ ...shape, calls: calls(shape) }));
+  return summed(shapes, ({ collection, operation, filter, sort }) => [collection, operation, filter, sort]);
+}
+
+/** 99 of 100 calls took at most so many microseconds. `QueryShape.times` explains the keys. */
+export function p99Us({ times, calls, maxUs }: Shape): number {
+  let left = calls - calls / 100n;
+  const key = Number(Object.entries(times).find(([, some]) => (left -= some) <= 0n)?.[0] ?? 0);
+  return Math.min(key < 8 ? key : (9 + (key % 8)) * 2 ** (Math.floor(key / 8) - 1) - 1, Number(maxUs));
+}
+
+export function examinedPerResult({ examined, returned }: Shape): bigint {
+  return examined / atLeastOne(returned);
+}
+
+/** Whether an index begins with these fields. */
+export function serves({ indexes }: Collection, wanted: Order[]): boolean {
+  return indexes.some(
+    ({ index }) =>
+      index && !index.text && !index.filterJson && wanted.every(({ field }, at) => index.fields[at]?.field === field),
+  );
+}
+
+/** The missing indexes, the most useful first. Those that differ only in their directions count as one, as in `serves`. */
+export function suggestions(shapes: Shape[], collections: Collection[]): Suggestion[] {
+  const slow = shapes.filter((shape) => {
+    const isInVain = shape.scans > 0n || examinedPerResult(shape) >= IN_VAIN;
+    return shape.wanted.length > 0 && isInVain && shape.examined / atLeastOne(shape.calls) >= EXAMINED;
+  });
+  return summed(slow, ({ collection, wanted }) => [collection, ...wanted.map(({ field }) => field)]).flatMap(
+    (shape) => {
+      const collection = collections.find(({ name }) => name === shape.collection);
+      if (!collection || serves(collection, shape.wanted)) return [];
+      const why = shape.scans
+        ? `${counted(shape.scans, 'call')} went through all ${counted(collection.documents, 'document')}.`
+        : `${counted(shape.calls, 'call')} examined ${count(examinedPerResult(shape))} documents per result.`;
+      return [{ collection, fields: shape.wanted, why }];
+    },
+  );
+}
+
+/** The usual name of an index. It gets a number if it is taken, because declaring it would replace the other index. */
+export function freeName({ indexes }: Collection, fields: Order[]): { name: string; isUsual: boolean } {
+  const usual = fields.map(({ field, descending }) => `${field}_${descending ? -1 : 1}`).join('_');
+  let name = usual;
+  for (let number = 2; indexes.some(({ index }) => index?.name === name); number += 1) name = `${usual}_${number}`;
+  return { name, isUsual: name === usual };
+}
+
+/** By how much a collection grows in `spanMs`, at the pace since `past`. */
+export function growth(now: Collection, past: PastSize, spanMs: bigint): { documents: bigint; bytes: bigint } {
+  const scaled = (difference: bigint): bigint => (difference * spanMs) / atLeastOne(past.agoMs);
+  return { documents: scaled(now.documents - past.documents), bytes: scaled(now.bytes - past.bytes) };
+}
+
+/** Whether a collection grows fast, and nothing ever deletes its documents. */
+export function growsForEver({ collection, dayAgo, keptMs }: CollectionSize): boolean {
+  if (!collection || !dayAgo || collection.owner === OWN) return false;
+  const { ttlMs, maxDocuments, maxBytes } = collection.settings ?? {};
+  return growth(collection, dayAgo, DAY_MS).documents >= GROWTH && !(keptMs || ttlMs || maxDocuments || maxBytes);
+}

@@ -1,0 +1,97 @@
+// What documents, values, messages, state and configuration have in common, so that one list shows and changes them all.
+
+import { base64Encode } from '@bufbuild/protobuf/wire';
+
+import type { QueryExplanation } from '../../generated/meshstore/v1/storage_pb';
+import { members, objectOf, typeOf } from './json';
+
+export type Content =
+  | { kind: 'json' | 'text'; text: string }
+  | { kind: 'bytes'; data: Uint8Array }
+  /** Too large to come with a list. `command` fetches it. */
+  | { kind: 'large'; size: bigint; command: string };
+
+export interface Item {
+  key: string;
+  content: Content;
+  /** The revision that last wrote it. Every change has the condition that this still holds. */
+  revision: bigint;
+  version: bigint;
+  updatedAtMs: bigint;
+  lease?: bigint;
+  /** More that belongs to it, such as the sender of a message: names with JSON texts. */
+  envelope?: [string, string][];
+}
+
+export interface ItemPage {
+  items: Item[];
+  nextCursor: string;
+  explanation?: QueryExplanation;
+}
+
+/** A place with items. `replace` and `remove` fail with `Aborted` or `NotFound` if the item has changed since it was read. */
+export interface Source {
+  /** The name of the list, and of its downloads. */
+  name: string;
+  noun: 'document' | 'value' | 'message';
+  keyName: string;
+  contentName: string;
+  /** The members of objects are columns of their own. */
+  spreads?: boolean;
+  /** What else comes of an edit, and of a deletion. */
+  editNote?: string;
+  deleteNote?: string;
+  read: (key: string) => Promise<Item>;
+  replace?: (item: Item, text: string) => Promise<unknown>;
+  remove: (item: Item) => Promise<unknown>;
+}
+
+export const PAGE_SIZE = 50;
+
+/** Bytes count as text if they are UTF-8 without control characters. */
+export function contentOf(data: Uint8Array): Content {
+  try {
+    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(data);
+    return /[^\P{Cc}\t\n\r]/u.test(text) ? { kind: 'bytes', data } : { kind: 'text', text };
+  } catch {
+    return { kind: 'bytes', data };
+  }
+}
+
+export function contentJson(content: Content): string {
+  if (content.kind === 'bytes') return objectOf([['base64', `"${base64Encode(content.data)}"`]]);
+  if (content.kind === 'large') return objectOf([['bytes_left_out', String(content.size)]]);
+  return content.kind === 'json' ? content.text.trim() : JSON.stringify(content.text);
+}
+
+export interface GridColumn {
+  title: string;
+  part: 'key' | 'envelope' | 'member' | 'content';
+  /** The JSON text in a row; `undefined` if the item has none. */
+  json: (row: number) => string | undefined;
+}
+
+/** The columns of the table and of the CSV file. Members come in the order in which they first appear. */
+export function grid(source: Source, items: Item[]): GridColumn[] {
+  const spread = items.map(({ content }) => {
+    const isObject = source.spreads && content.kind === 'json' && typeOf(content.text) === 'object';
+    return isObject ? members(content.text) : undefined;
+  });
+  const names = new Set(spread.flatMap((row) => [...(row?.keys() ?? [])]));
+  if (source.noun === 'document') names.delete(source.keyName);
+  const key: GridColumn = { title: source.keyName, part: 'key', json: (row) => JSON.stringify(items[row]?.key) };
+  const envelope = (items[0]?.envelope ?? []).map(([title], index): GridColumn => {
+    return { title, part: 'envelope', json: (row) => items[row]?.envelope?.[index]?.[1] };
+  });
+  const inner = [...names].map((title): GridColumn => ({
+    title,
+    part: 'member',
+    json: (row) => spread[row]?.get(title),
+  }));
+  const whole: GridColumn = {
+    title: source.contentName,
+    part: 'content',
+    json: (row) => (spread[row] ? undefined : items[row] && contentJson(items[row].content)),
+  };
+  return [key, ...envelope, ...inner, ...(spread.includes(undefined) ? [whole] : [])];
+}

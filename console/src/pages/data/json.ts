@@ -1,0 +1,111 @@
+// Stored JSON as text. Parsing it and writing it again would change numbers, escapes and the order of members, so
+// everything here only cuts the text into tokens and moves those.
+
+import { diffArrays } from 'diff';
+
+export interface Token {
+  text: string;
+  /** Where it begins. */
+  at: number;
+}
+
+export type JsonType = 'string' | 'number' | 'boolean' | 'null' | 'object' | 'list';
+
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"?|[[\]{}:,]|[^\s"[\]{}:,]+/g;
+const MOST_INDENTS = 32;
+/** With more changed tokens than this a text counts as written anew: comparing it would take seconds. */
+const MOST_EDITS = 2_000;
+
+/** Also cuts text that is not yet valid, such as a filter while it is typed. */
+export function tokens(json: string): Token[] {
+  return Array.from(json.matchAll(TOKEN), (match) => ({ text: match[0], at: match.index }));
+}
+
+export const opens = (token?: string): boolean => token === '{' || token === '[';
+export const closes = (token?: string): boolean => token === '}' || token === ']';
+
+export function typeOf(json: string): JsonType {
+  const types: Record<string, JsonType> = { '"': 'string', '{': 'object', '[': 'list', t: 'boolean', f: 'boolean' };
+  const first = json.trimStart().charAt(0);
+  return first === 'n' ? 'null' : (types[first] ?? 'number');
+}
+
+/** Why the text is not JSON; `undefined` if it is. */
+export function mistake(text: string): string | undefined {
+  try {
+    JSON.parse(text);
+    return undefined;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
+/** A string without its quotes and escapes; everything else as it is written. */
+export function plain(json: string): string {
+  return typeOf(json) === 'string' ? (JSON.parse(json) as string) : json;
+}
+
+/** The members of an object, or the elements of a list by position, each as it is written. Other values have none. */
+export function members(json: string): Map<string, string> {
+  const found = new Map<string, string>();
+  let [depth, from] = [0, 0];
+  let name: string | undefined;
+  for (const { text, at } of tokens(json)) {
+    if (depth === 1 && text === ':') {
+      [name, from] = [plain(json.slice(from, at)), at + 1];
+    } else if (depth === 1 && (text === ',' || closes(text))) {
+      const value = json.slice(from, at).trim();
+      if (value) found.set(name ?? String(found.size), value);
+      from = at + 1;
+    }
+    if (opens(text) && depth++ === 0) from = at + 1;
+    if (closes(text)) depth -= 1;
+  }
+  return found;
+}
+
+export function objectOf(parts: Iterable<[string, string]>): string {
+  return `{${Array.from(parts, ([name, json]) => `${JSON.stringify(name)}:${json}`).join(',')}}`;
+}
+
+/** The name of a member as a part of a path, in which dots separate. */
+export function pathPart(name: string): string {
+  return name.replace(/[.\\]/g, '\\$&');
+}
+
+/** With a line for each member. */
+export function indented(json: string): string {
+  let depth = 0;
+  const all = tokens(json);
+  const line = (): string => `\n${'  '.repeat(Math.min(depth, MOST_INDENTS))}`;
+  const parts = all.map(({ text }, index) => {
+    if (opens(text)) depth += 1;
+    if (closes(text)) depth -= 1;
+    if (opens(text)) return closes(all[index + 1]?.text) ? text : text + line();
+    if (closes(text)) return opens(all[index - 1]?.text) ? text : line() + text;
+    if (text === ',') return text + line();
+    return text === ':' ? ': ' : text;
+  });
+  return parts.join('');
+}
+
+/** The tokens of `edited` in the layout of `stored`: each token that has stayed keeps the white space before it. */
+export function inLayoutOf(stored: string, edited: string): string {
+  const old = tokens(stored);
+  const wanted = tokens(edited).map(({ text }) => text);
+  const before = old.map(({ text }) => text);
+  const steps = diffArrays(before, wanted, { maxEditLength: MOST_EDITS });
+  if (!steps) return wanted.join('');
+  const gap = (index: number): string => {
+    const last = old[index - 1];
+    return stored.slice(last ? last.at + last.text.length : 0, old[index]?.at);
+  };
+  let [result, next, freed] = ['', 0, ''];
+  for (const { value, added, removed } of steps) {
+    if (added) result += freed + value.join('');
+    else if (!removed) result += value.map((text, index) => gap(next + index) + text).join('');
+    freed = removed ? gap(next) : '';
+    if (!added) next += value.length;
+  }
+  return result + gap(old.length);
+}

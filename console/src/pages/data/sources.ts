@@ -1,0 +1,150 @@
+// The calls that read, replace and delete each kind of item. Every change has the revision that was read as its condition.
+
+import type { MessageInitShape } from '@bufbuild/protobuf';
+import { Code, ConnectError } from '@connectrpc/connect';
+
+import { Broker, type Document } from '../../generated/meshstore/v1/broker_pb';
+import type { Version } from '../../generated/meshstore/v1/common_pb';
+import {
+  Mesh,
+  type ChangeSchema,
+  type GetMessageResponse,
+  type GetStateResponse,
+} from '../../generated/meshstore/v1/mesh_pb';
+import { Storage, type StorageEntry, type StorageMetadata } from '../../generated/meshstore/v1/storage_pb';
+import { shellWord } from '../../parts/format';
+import { client } from '../../shell/api';
+import { contentOf, type Content, type Item, type Source } from './items';
+
+type RecordKind = 'message' | 'state' | 'config';
+
+const LEASE_NOTE = 'If the value is attached to a lease, saving detaches it: it then stays until it is deleted.';
+
+const encoded = (text: string): Uint8Array => new TextEncoder().encode(text);
+
+function given<T>(part: T | undefined): T {
+  if (part === undefined) throw new ConnectError('the answer of the node is incomplete', Code.Internal);
+  return part;
+}
+
+function stamps(written?: Version | StorageMetadata): Pick<Item, 'revision' | 'version' | 'updatedAtMs'> {
+  const { modRevision, version, updatedAtMs } = given(written);
+  return { revision: modRevision, version, updatedAtMs };
+}
+
+export function documentItem({ id, json, revision, version, updatedAtMs }: Document): Item {
+  return { key: id, content: { kind: 'json', text: json }, revision, version, updatedAtMs };
+}
+
+export function documents(collection: string): Source {
+  const broker = client(Broker);
+  return {
+    name: collection,
+    noun: 'document',
+    keyName: '_id',
+    contentName: 'document',
+    spreads: true,
+    deleteNote: 'Documents that refer to it are deleted or changed, too, if their schema says so.',
+    read: async (id) => documentItem(given((await broker.getDocument({ collection, id })).document)),
+    replace: ({ key, revision }, documentJson) =>
+      broker.replace({ collection, id: key, documentJson, ifRevision: revision }),
+    remove: async ({ key, revision }) => {
+      const filterJson = JSON.stringify({ _id: key });
+      const { deleted } = await broker.deleteDocuments({ collection, filterJson, ifRevision: revision });
+      if (deleted === 0n) throw new ConnectError(`document not found: ${key}`, Code.NotFound);
+    },
+  };
+}
+
+export function valueItem({ key, value, metadata }: StorageEntry): Item {
+  const stored = given(value).value;
+  const content: Content =
+    stored.case === 'json' ? { kind: 'json', text: stored.value } : contentOf(given(stored.value));
+  return { key, content, lease: metadata?.lease, ...stamps(metadata) };
+}
+
+export function values(namespace: string): Source {
+  const storage = client(Storage);
+  const unchanged = ({ revision }: Item) => ({ condition: { case: 'modRevision' as const, value: revision } });
+  return {
+    name: namespace,
+    noun: 'value',
+    keyName: '$key',
+    contentName: '$value',
+    spreads: true,
+    read: async (key) => valueItem(given((await storage.get({ namespace, key })).entry)),
+    replace: (item, text) => {
+      const value =
+        item.content.kind === 'json'
+          ? { case: 'json' as const, value: text }
+          : { case: 'data' as const, value: encoded(text) };
+      const set = { key: item.key, value: { value }, lease: item.lease, condition: unchanged(item) };
+      return storage.set({ namespace, set });
+    },
+    remove: (item) => storage.delete({ namespace, key: item.key, condition: unchanged(item) }),
+  };
+}
+
+/** Makes the change, or without one deletes the record. Only a transaction takes a condition on these records. */
+async function transact(kind: RecordKind, item: Item, change?: MessageInitShape<typeof ChangeSchema>): Promise<void> {
+  const record = { record: { case: kind, value: item.key } };
+  const { succeeded } = await client(Mesh).transact({
+    preconditions: [{ record, condition: { case: 'modRevision', value: item.revision } }],
+    changes: [change ?? { change: { case: 'delete', value: record } }],
+  });
+  if (!succeeded) throw new ConnectError(`${item.key} has changed`, Code.Aborted);
+}
+
+export function messageItem({ message, version }: GetMessageResponse): Item {
+  const { id, from, to, timestamp, content, large } = given(message);
+  const command = `meshstore message get ${shellWord(id)} --output FILE`;
+  return {
+    key: id,
+    content: large ? { kind: 'large', size: large.size, command } : contentOf(content),
+    envelope: [
+      ['from', JSON.stringify(from)],
+      ['to', JSON.stringify(to)],
+      ['timestamp', String(timestamp)],
+    ],
+    ...stamps(version),
+  };
+}
+
+export const MESSAGES: Source = {
+  name: 'messages',
+  noun: 'message',
+  keyName: 'id',
+  contentName: 'content',
+  read: async (id) => messageItem(await client(Mesh).getMessage({ id })),
+  remove: (item) => transact('message', item),
+};
+
+export function stateItem({ key, value, version }: GetStateResponse): Item {
+  return { key, content: contentOf(value), ...stamps(version) };
+}
+
+export const STATE: Source = {
+  name: 'state',
+  noun: 'value',
+  keyName: 'key',
+  contentName: 'value',
+  editNote: LEASE_NOTE,
+  read: async (key) => stateItem(await client(Mesh).getState({ key })),
+  replace: (item, text) =>
+    transact('state', item, { change: { case: 'putState', value: { key: item.key, value: encoded(text) } } }),
+  remove: (item) => transact('state', item),
+};
+
+export const CONFIGURATION: Source = {
+  name: 'configuration',
+  noun: 'value',
+  keyName: 'key',
+  contentName: 'value',
+  editNote: LEASE_NOTE,
+  read: async (key) => {
+    const { valueJson, version } = await client(Mesh).getConfig({ key });
+    return { key, content: { kind: 'json', text: valueJson }, ...stamps(version) };
+  },
+  replace: (item, json) => transact('config', item, { change: { case: 'saveConfig', value: { key: item.key, json } } }),
+  remove: (item) => transact('config', item),
+};

@@ -1,0 +1,138 @@
+// What the owners of collections have granted to other services.
+
+import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
+
+import { Broker, Permission, type AccessGrant, type Collection } from '../../generated/meshstore/v1/broker_pb';
+import { Change } from '../../parts/Change';
+import { Loaded } from '../../parts/Loaded';
+import { Empty } from '../../parts/Notice';
+import { Paged } from '../../parts/Paged';
+import { Table, type Column } from '../../parts/Table';
+import { client } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { link, type Route } from '../../shell/route';
+import { Filters } from '../../parts/Filters';
+import { GIVEN_COLUMNS, Lifetime, PermissionField, ReasonField, permissionName, textOf, wholeOf } from './fields';
+
+/** The grants of each collection take a call of their own. */
+const COLLECTIONS_SHOWN = 20;
+const GRANTEES_SHOWN = 5;
+
+const COLUMNS: Column<Collection>[] = [
+  { title: 'Collection', cell: ({ name }) => <a href={link(['grants', 'collections', name])}>{name}</a> },
+  { title: 'Owner', cell: ({ owner }) => owner },
+  { title: 'Shared with', cell: ({ name }) => <Grantees collection={name} /> },
+];
+
+export function Collections(place: Route): JSX.Element {
+  const [collection, owner] = [place.path[1], place.query.get('owner') ?? ''];
+  if (collection) return <Grants collection={collection} />;
+  return (
+    <>
+      <Filters place={place} verb="Show">
+        <label>
+          Owner
+          <input name="owner" placeholder="shop" />
+        </label>
+      </Filters>
+      <Paged
+        question={[owner]}
+        ask={(cursor, call) =>
+          client(Broker).listCollections({ owner, page: { cursor, limit: COLLECTIONS_SHOWN } }, call)
+        }
+      >
+        {({ collections }) =>
+          collections.length > 0 ? (
+            <Table label="Collections" columns={COLUMNS} rows={collections} rowKey={({ name }) => name} />
+          ) : (
+            <Empty command="meshstore broker declare shop.orders">There are no collections that you may see.</Empty>
+          )
+        }
+      </Paged>
+    </>
+  );
+}
+
+/** The first services that have a grant on a collection, on one line. */
+export function Grantees({ collection }: { collection: string }): JSX.Element {
+  const page = { limit: GRANTEES_SHOWN };
+  const read = useRead((call) => client(Broker).listGrants({ collection, page }, call), [collection]);
+  return (
+    <Loaded read={read}>
+      {({ grants, nextCursor }) => {
+        if (grants.length === 0) return <span class="quiet">no other service</span>;
+        const each = grants.map(({ service, permission }) => `${service} (${permissionName(permission)})`);
+        return `${each.join(', ')}${nextCursor && ' and more'}`;
+      }}
+    </Loaded>
+  );
+}
+
+function Grants({ collection }: { collection: string }): JSX.Element {
+  const [changes, setChanges] = useState(0);
+  const changed = (): void => setChanges((before) => before + 1);
+  const columns: Column<AccessGrant>[] = [
+    { title: 'Service', cell: ({ service }) => <strong>{service}</strong> },
+    { title: 'May', cell: ({ permission }) => permissionName(permission) },
+    ...GIVEN_COLUMNS,
+    { title: 'Actions', cell: (grant) => <Revoke grant={grant} onDone={changed} /> },
+  ];
+  return (
+    <>
+      <div class="row apart">
+        <h2>Grants on {collection}</h2>
+        <Share collection={collection} onDone={changed} />
+      </div>
+      <Paged
+        question={[collection, changes]}
+        ask={(cursor, call) => client(Broker).listGrants({ collection, page: { cursor } }, call)}
+      >
+        {({ grants }) =>
+          grants.length > 0 ? (
+            <Table label="Grants on the collection" columns={columns} rows={grants} rowKey={({ service }) => service} />
+          ) : (
+            <Empty>Its owner has shared it with no other service.</Empty>
+          )
+        }
+      </Paged>
+      <p class="quiet">
+        <a href={link(['grants'])}>Rules of the cluster</a> can allow more. The audit trail shows{' '}
+        <a href={link(['audit'], { collection })}>who has used it</a>.
+      </p>
+    </>
+  );
+}
+
+function Share({ collection, onDone }: { collection: string; onDone: () => void }): JSX.Element {
+  const send = (fields: FormData): Promise<unknown> =>
+    client(Broker).grantAccess({
+      collection,
+      targetService: textOf(fields, 'service'),
+      permission: Number(textOf(fields, 'permission')),
+      reason: textOf(fields, 'reason'),
+      ttlMs: wholeOf(fields, 'ttl'),
+    });
+  return (
+    <Change label="Grant…" title={`Share ${collection}`} verb="Grant" send={send} onDone={onDone}>
+      <label>
+        Service
+        <input name="service" placeholder="billing" required />
+      </label>
+      <PermissionField first={Permission.READ} />
+      <Lifetime />
+      <ReasonField />
+    </Change>
+  );
+}
+
+function Revoke({ grant: { collection, service }, onDone }: { grant: AccessGrant; onDone: () => void }): JSX.Element {
+  const send = (): Promise<unknown> => client(Broker).revokeAccess({ collection, targetService: service });
+  return (
+    <Change label="Revoke" title="Revoke this grant?" isDangerous send={send} onDone={onDone}>
+      <p>
+        {service} loses its grant on {collection} at once.
+      </p>
+    </Change>
+  );
+}

@@ -1,0 +1,99 @@
+// Quotas: how often somebody may call, and how much a service may store.
+
+import type { JSX } from 'preact';
+
+import { Policy, type Quota } from '../../generated/meshstore/v1/policy_pb';
+import { Change } from '../../parts/Change';
+import { bytes, count } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Empty } from '../../parts/Notice';
+import { Table, type Column } from '../../parts/Table';
+import { client } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { GRANTEES, textOf, wholeOf } from './fields';
+
+const LIMITS = [
+  { name: 'callsPerSecond', title: 'Calls a second on each node' },
+  { name: 'maxDocuments', title: 'Documents' },
+  { name: 'maxBytes', title: 'Bytes' },
+] as const;
+
+const LIMIT_COLUMNS = LIMITS.map(({ name, title }): Column<Quota> => {
+  const cell = ({ [name]: limit }: Quota): JSX.Element | string => {
+    if (!limit) return <span class="quiet">no limit</span>;
+    return name === 'maxBytes' ? `${count(limit)} (${bytes(limit)})` : count(limit);
+  };
+  return { title, cell, isNumber: true, sortBy: (quota) => quota[name] || Infinity };
+});
+
+export function Quotas(): JSX.Element {
+  const read = useRead(async (call) => (await client(Policy).listQuotas({}, call)).quotas, []);
+  const columns: Column<Quota>[] = [
+    { title: 'Of', cell: ({ of }) => <strong>{of}</strong>, sortBy: ({ of }) => of },
+    ...LIMIT_COLUMNS,
+    { title: 'Actions', cell: (quota) => <Actions quota={quota} onDone={read.reload} /> },
+  ];
+  return (
+    <Loaded read={read}>
+      {(quotas) => (
+        <>
+          <div class="row apart">
+            <p class="quiet">The most specific quota counts: service/billing before service/* before *.</p>
+            <PutQuota onDone={read.reload} />
+          </div>
+          {quotas.length > 0 ? (
+            <Table label="Quotas" columns={columns} rows={quotas} rowKey={({ of }) => of} />
+          ) : (
+            <Empty command="meshstore policy quota put service/billing --calls 500">Nobody has a quota.</Empty>
+          )}
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function Actions({ quota, onDone }: { quota: Quota; onDone: () => void }): JSX.Element {
+  const send = (): Promise<unknown> => client(Policy).deleteQuota({ of: quota.of });
+  return (
+    <div class="row">
+      <PutQuota quota={quota} onDone={onDone} />
+      <Change label="Delete" title={`Delete the quota of ${quota.of}?`} isDangerous send={send} onDone={onDone}>
+        <p>A more general quota counts then, if there is one.</p>
+      </Change>
+    </div>
+  );
+}
+
+function PutQuota({ quota, onDone }: { quota?: Quota; onDone: () => void }): JSX.Element {
+  const send = (fields: FormData): Promise<unknown> =>
+    client(Policy).putQuota({
+      quota: {
+        of: textOf(fields, 'of'),
+        callsPerSecond: Number(wholeOf(fields, 'callsPerSecond')),
+        maxDocuments: wholeOf(fields, 'maxDocuments'),
+        maxBytes: wholeOf(fields, 'maxBytes'),
+      },
+    });
+  const heading = quota ? `Edit the quota of ${quota.of}` : 'New quota';
+  return (
+    <Change label={quota ? 'Edit' : 'New quota…'} title={heading} verb="Save" send={send} onDone={onDone}>
+      <label>
+        Of
+        <input name="of" defaultValue={quota?.of} readOnly={quota !== undefined} placeholder={GRANTEES} required />
+      </label>
+      {LIMITS.map(({ name, title }) => (
+        <label key={name}>
+          {title}
+          <input
+            name={name}
+            defaultValue={String(quota?.[name] || '')}
+            inputMode="numeric"
+            pattern={name === 'callsPerSecond' ? '[0-9]{1,9}' : '[0-9]{1,19}'}
+            title="A whole number"
+            placeholder="no limit"
+          />
+        </label>
+      ))}
+    </Change>
+  );
+}

@@ -1,0 +1,88 @@
+// Roles: named lists of rules.
+
+import type { JSX } from 'preact';
+
+import { Policy, type Role } from '../../generated/meshstore/v1/policy_pb';
+import { Change } from '../../parts/Change';
+import { Loaded } from '../../parts/Loaded';
+import { Badge } from '../../parts/Notice';
+import { Table, type Column } from '../../parts/Table';
+import { client } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { textOf } from './fields';
+
+export function Roles(): JSX.Element {
+  const read = useRead(async (call) => (await client(Policy).listRoles({}, call)).roles, []);
+  const columns: Column<Role>[] = [
+    { title: 'Role', cell: ({ name }) => <strong>{name}</strong>, sortBy: ({ name }) => name },
+    { title: 'Purpose', cell: ({ description }) => description },
+    {
+      title: 'Rules',
+      cell: ({ rules }) => (
+        <ul class="grants-rules">
+          {rules.map((rule, index) => (
+            <li key={index}>
+              <code>{rule}</code>
+            </li>
+          ))}
+        </ul>
+      ),
+    },
+    {
+      title: 'Actions',
+      cell: (role) => (role.isSystem ? <Badge>built in</Badge> : <Actions role={role} onDone={read.reload} />),
+    },
+  ];
+  return (
+    <Loaded read={read}>
+      {(roles) => (
+        <>
+          <div class="row apart">
+            <p class="quiet">A change of a role counts at once for everybody who has it.</p>
+            <PutRole onDone={read.reload} />
+          </div>
+          <Table label="Roles" columns={columns} rows={roles} rowKey={({ name }) => name} />
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+function Actions({ role, onDone }: { role: Role; onDone: () => void }): JSX.Element {
+  const send = (): Promise<unknown> => client(Policy).deleteRole({ name: role.name });
+  return (
+    <div class="row">
+      <PutRole role={role} onDone={onDone} />
+      <Change label="Delete" title={`Delete the role ${role.name}?`} isDangerous send={send} onDone={onDone}>
+        <p>Everybody who has it loses it at once.</p>
+      </Change>
+    </div>
+  );
+}
+
+function PutRole({ role, onDone }: { role?: Role; onDone: () => void }): JSX.Element {
+  const send = (fields: FormData): Promise<unknown> => {
+    const lines = textOf(fields, 'rules').split('\n');
+    const rules = lines.map((line) => line.trim()).filter(Boolean);
+    const [name, description] = [textOf(fields, 'name'), textOf(fields, 'description')];
+    return client(Policy).putRole({ role: { name, description, rules } });
+  };
+  const title = role ? `Edit the role ${role.name}` : 'New role';
+  return (
+    <Change label={role ? 'Edit' : 'New role…'} title={title} verb="Save" send={send} onDone={onDone}>
+      <label>
+        Name
+        <input name="name" defaultValue={role?.name} readOnly={role !== undefined} required />
+      </label>
+      <label>
+        Purpose
+        <input name="description" defaultValue={role?.description} />
+      </label>
+      <label>
+        Rules, one on each line
+        <textarea name="rules" rows={6} defaultValue={role?.rules.join('\n')} placeholder="read config" required />
+      </label>
+      {!role && <p class="quiet">If a role has this name already, it is replaced.</p>}
+    </Change>
+  );
+}

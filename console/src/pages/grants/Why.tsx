@@ -1,0 +1,95 @@
+// Why somebody was refused: whether the call is allowed now, and all rules of the caller.
+
+import type { JSX } from 'preact';
+
+import { Policy, type HeldRule } from '../../generated/meshstore/v1/policy_pb';
+import { shellWord } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Badge, Empty, Notice } from '../../parts/Notice';
+import { Table, type Column } from '../../parts/Table';
+import { client } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { link, type Route } from '../../shell/route';
+import { Filters } from '../../parts/Filters';
+import { Grant } from './Rules';
+
+/** Each includes those before it. */
+const PERMISSIONS = ['read', 'write', 'admin'];
+
+function parts(rule: string): [permission: string, resource: string] {
+  const [permission = '', ...resource] = rule.split(' ');
+  return [permission, resource.join(' ')];
+}
+
+/** How a rule relates to the needed one. This only labels the rows; the verdict is the node's. */
+function Fit({ rule, needed }: { rule: string; needed: string }): JSX.Element {
+  const [[may, on], [wants, of]] = [parts(rule), parts(needed)];
+  const whole = (resource: string): string => (/[:*]/.test(resource) ? resource : `${resource}:*`);
+  const [held, asked] = [whole(on), whole(of)];
+  const reaches = held.endsWith('*') ? asked.startsWith(held.slice(0, -1)) : asked === held;
+  if (!reaches) return <span class="quiet">does not cover it</span>;
+  const isEnough = PERMISSIONS.indexOf(may) >= PERMISSIONS.indexOf(wants);
+  return <Badge tone={isEnough ? 'good' : 'warning'}>{isEnough ? 'allows it' : `only ${may}`}</Badge>;
+}
+
+export function Why(place: Route): JSX.Element {
+  const [principal, needed] = [place.query.get('principal'), place.query.get('needed')];
+  return (
+    <>
+      <Filters place={place} verb="Explain">
+        <label>
+          Who
+          <input name="principal" placeholder="service/billing" required />
+        </label>
+        <label class="grants-wide">
+          Wants to
+          <input name="needed" placeholder="write collection:shop.orders" required />
+        </label>
+      </Filters>
+      {principal && needed ? (
+        <Explanation principal={principal} needed={needed} />
+      ) : (
+        <Empty>
+          Name a caller and a permission, or choose one of the{' '}
+          <a href={link(['audit'], { outcome: 'refused' })}>refusals in the audit trail</a>.
+        </Empty>
+      )}
+    </>
+  );
+}
+
+function Explanation({ principal, needed }: { principal: string; needed: string }): JSX.Element {
+  const read = useRead((call) => client(Policy).explain({ principal, needed }, call), [principal, needed], {
+    everyMs: 2_000,
+  });
+  const columns: Column<HeldRule>[] = [
+    { title: 'Rule', cell: ({ rule }) => <code>{rule}</code>, sortBy: ({ rule }) => rule },
+    { title: 'Through', cell: ({ through }) => through, sortBy: ({ through }) => through },
+    { title: 'Granted to', cell: ({ to }) => to },
+    { title: 'For this call', cell: ({ rule }) => <Fit rule={rule} needed={needed} /> },
+  ];
+  const command = `meshstore policy grant ${[principal, ...parts(needed)].map(shellWord).join(' ')}`;
+  return (
+    <Loaded read={read}>
+      {({ allowed, held }) => (
+        <>
+          {allowed ? (
+            <Notice tone="good" title={`${principal} may ${needed}`}>
+              That is so now. If a call was refused, the permission came later, or something else was in the way: a
+              review has its reviewers, and a document can have an owner.
+            </Notice>
+          ) : (
+            <Notice tone="bad" title={`${principal} may not ${needed}`} command={command}>
+              Everything is denied that was not granted, and no rule covers this. To allow it:
+            </Notice>
+          )}
+          <div class="row apart">
+            <h2>Rules of {principal}</h2>
+            {!allowed && <Grant label="Grant it…" to={principal} granted={needed} onDone={read.reload} />}
+          </div>
+          {held.length > 0 ? <Table label="Rules" columns={columns} rows={held} /> : <Empty>No rules at all.</Empty>}
+        </>
+      )}
+    </Loaded>
+  );
+}

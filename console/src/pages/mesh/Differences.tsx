@@ -1,0 +1,43 @@
+// What differs between two revisions, as a list.
+
+import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
+
+import { count } from '../../parts/format';
+import { MARK_SIGNS, type Difference } from './network';
+
+const AT_FIRST = 30;
+
+export function Differences({ differences }: { differences: Difference[] }): JSX.Element {
+  const [most, setMost] = useState(AT_FIRST);
+  if (differences.length === 0) return <p class="quiet">Nothing differs.</p>;
+  return (
+    <>
+      <ul class="mesh-differences" aria-label="Differences">
+        {differences.slice(0, most).map(({ id, kind, name, mark, fields }) => (
+          <li key={id}>
+            <span class={`mesh-mark ${mark}`} aria-hidden="true">
+              {MARK_SIGNS[mark]}
+            </span>
+            <div>
+              <span class="quiet">
+                {mark} {kind}
+              </span>{' '}
+              <strong>{name}</strong>
+              {fields.map((field) => (
+                <div key={field.name}>
+                  {field.name} from {field.before || 'none'} to <strong>{field.after || 'none'}</strong>
+                </div>
+              ))}
+            </div>
+          </li>
+        ))}
+      </ul>
+      {differences.length > most && (
+        <button type="button" onClick={() => setMost(most * 5)}>
+          Show more of {count(differences.length)}
+        </button>
+      )}
+    </>
+  );
+}

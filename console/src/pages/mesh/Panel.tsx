@@ -1,0 +1,174 @@
+// The panel beside the map: what is chosen, else the change that the user has stepped back to, else the mesh in short.
+
+import type { JSX } from 'preact';
+import { useEffect, useRef } from 'preact/hooks';
+
+import { count, counted, time } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Tabs } from '../../parts/Tabs';
+import { go, linkHere } from '../../shell/route';
+import { NodeLinks } from './bits';
+import { Figures, LinkList, details } from './Details';
+import { Differences } from './Differences';
+import { causeOf, type Step } from './history';
+import { present, type Link } from './network';
+import { choose, type Scene } from './scene';
+
+export function Panel({ scene, query }: { scene: Scene; query: URLSearchParams }): JSX.Element {
+  const choice = ['node', 'route', 'region', 'path'].map((kind) => query.get(kind)).join();
+  const [panel, last] = [useRef<HTMLElement>(null), useRef(choice)];
+  // A choice in a table is answered up here, perhaps out of view; and a link in the panel is gone once it was followed.
+  useEffect(() => {
+    const isOnMap = document.activeElement?.closest('.mesh-chart, .mesh-time');
+    if (last.current !== choice && !isOnMap) panel.current?.focus();
+    last.current = choice;
+    panel.current?.scrollTo(0, 0);
+  }, [choice]);
+  return (
+    <section ref={panel} class="mesh-panel" aria-label="Details" tabIndex={0}>
+      {details(scene) ?? (scene.step ? <Past scene={scene} step={scene.step} /> : <Overview scene={scene} />)}
+    </section>
+  );
+}
+
+function Past({ scene, step }: { scene: Scene; step: Step }): JSX.Element {
+  const tabs = [
+    { title: 'This change', href: linkHere({ against: undefined }), isCurrent: !scene.isAgainstNow },
+    { title: 'Changed since', href: linkHere({ against: 'now' }), isCurrent: scene.isAgainstNow },
+  ];
+  return (
+    <>
+      <div class="heading">
+        <p class="kind">{time(step.atMs)}</p>
+        <h2>Revision {String(step.revision)}</h2>
+      </div>
+      <p>
+        <strong>{step.author}</strong> {causeOf(step)}.
+      </p>
+      {step.reason && <blockquote>{step.reason}</blockquote>}
+      <Tabs label="Comparison" tabs={tabs} />
+      <Differences key={step.revision} differences={scene.network.differences} />
+      {step !== scene.steps.at(-1) && (
+        <section>
+          <p class="quiet">This takes all meshes back to here:</p>
+          <code class="command">meshstore mesh rollback {String(step.revision)}</code>
+        </section>
+      )}
+    </>
+  );
+}
+
+function Overview({ scene }: { scene: Scene }): JSX.Element {
+  const { network, loads, table } = scene;
+  const [nodes, links] = [present(network.nodes), present(network.links)];
+  const load = ({ id }: Link): number => loads.byLink.get(id) ?? 0;
+  const busiest = links.filter(load).toSorted((one, other) => load(other) - load(one));
+  const figures = { Nodes: count(nodes.length), Routes: count(links.length), Regions: count(network.regions.length) };
+  return (
+    <>
+      <Figures figures={figures} />
+      {scene.waiting && (
+        <section>
+          <h2>What waits to be confirmed</h2>
+          <Differences differences={network.differences} />
+        </section>
+      )}
+      {nodes.length > 0 && (
+        <section>
+          <h2>Applied revisions</h2>
+          <Loaded read={scene.applied}>{({ revision }) => <Rollout scene={scene} revision={revision} />}</Loaded>
+        </section>
+      )}
+      <section>
+        <h2>Busiest routes</h2>
+        <Loaded read={table}>
+          {({ entries, isComplete }) => (
+            <>
+              {busiest.length > 0 && <LinkList links={busiest.slice(0, 4)} scene={scene} />}
+              <p class="quiet small">
+                {busiest.length > 0
+                  ? `Load: how many of the routing table’s ${counted(loads.paths, 'path')} use a route.`
+                  : 'No load is known: no path through this mesh was found in the routing table.'}
+                {!isComplete && ` Only its first ${count(entries.size)} entries are counted.`}
+              </p>
+            </>
+          )}
+        </Loaded>
+      </section>
+      {(loads.most > 0 || table.value?.isComplete === false) && nodes.length > 1 && <PathForm scene={scene} />}
+    </>
+  );
+}
+
+/** The nodes by the revision that they have applied, the newest first. */
+function Rollout({ scene: { network, reports }, revision }: { scene: Scene; revision: bigint }): JSX.Element {
+  const nodes = present(network.nodes);
+  const groups = [...Map.groupBy(nodes, ({ id }) => reports.get(id)?.revision ?? 0n)].toSorted(([one], [other]) =>
+    Number(other - one),
+  );
+  const current = nodes.filter(({ id }) => reports.get(id)?.standing === 'current').length;
+  const standing = (applied: bigint): string => (applied >= revision ? 'current' : applied > 0n ? 'behind' : 'silent');
+  const lagging = groups.filter(([applied]) => applied < revision);
+  if (groups.every(([applied]) => applied === 0n)) {
+    return (
+      <p class="quiet small">
+        The mesh is at revision {String(revision)}. No node has reported yet which one it has applied (
+        <code>meshstore mesh report</code>).
+      </p>
+    );
+  }
+  return (
+    <>
+      <p>
+        {count(current)} of {counted(nodes.length, 'node')} at revision {String(revision)}
+      </p>
+      <div class="mesh-rollout" aria-hidden="true">
+        {groups.slice(0, 50).map(([applied, members]) => (
+          <span key={applied} class={standing(applied)} style={{ flexGrow: members.length }} />
+        ))}
+      </div>
+      {lagging.length > 0 && (
+        <dl class="facts small">
+          {lagging.slice(0, 5).flatMap(([applied, members]) => [
+            <dt key={applied}>{applied > 0n ? `Still at ${applied}` : 'No report'}</dt>,
+            <dd key={`${applied}.`}>
+              <NodeLinks nodes={members} most={3} />
+            </dd>,
+          ])}
+        </dl>
+      )}
+    </>
+  );
+}
+
+function PathForm({ scene }: { scene: Scene }): JSX.Element {
+  const nodes = present(scene.network.nodes);
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const fields = new FormData(event.target as HTMLFormElement);
+    const [from, to] = ['from', 'to'].map((end) => nodes.find(({ id }) => id === fields.get(end)));
+    const byIds = `${from?.id}/${to?.id}`;
+    go(choose({ path: scene.paths.has(byIds) ? byIds : `${from?.name}/${to?.name}` }));
+  };
+  const options = (ordered: typeof nodes): JSX.Element[] =>
+    ordered.map(({ id, name }) => (
+      <option key={id} value={id}>
+        {name}
+      </option>
+    ));
+  return (
+    <section>
+      <h2>Follow a path</h2>
+      <form class="mesh-ask" onSubmit={submit}>
+        <select name="from" aria-label="From">
+          {options(nodes)}
+        </select>
+        <span aria-hidden="true">→</span>
+        <select name="to" aria-label="To">
+          {options([...nodes.slice(1), ...nodes.slice(0, 1)])}
+        </select>
+        <button>Draw</button>
+      </form>
+    </section>
+  );
+}

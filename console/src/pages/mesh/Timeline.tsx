@@ -1,0 +1,102 @@
+// The history of a mesh as a line in time: a stop for each change, and a last one for now.
+
+import type { JSX } from 'preact';
+
+import { counted, time } from '../../parts/format';
+import { go } from '../../shell/route';
+import { causeOf, type Step } from './history';
+import { travel, type Scene } from './scene';
+
+/** The line shows so many changes at once. */
+const WINDOW = 60;
+const KEYS: Record<string, number> = {
+  ArrowLeft: -1,
+  ArrowDown: -1,
+  ArrowRight: 1,
+  ArrowUp: 1,
+  PageDown: -WINDOW / 2,
+  PageUp: WINDOW / 2,
+  Home: -Infinity,
+  End: Infinity,
+};
+
+/** Where each stop is, in percent. Gaps grow with the logarithm of the time, so that a burst and a quiet month both show. */
+function positionsOf(stops: (Step | undefined)[]): number[] {
+  let sum = 0;
+  const sums = stops.map((stop, index) => {
+    const pauseMs = Number((stop?.atMs ?? 0n) - (stops[index - 1]?.atMs ?? 0n));
+    if (index > 0) sum += 1 + Math.log10(1 + Math.max(pauseMs, 0) / 1_000);
+    return sum;
+  });
+  return sums.map((each) => (100 * each) / (sum || 1));
+}
+
+function told(step: Step | undefined): string {
+  if (!step) return 'Now';
+  return `Revision ${step.revision}, ${time(step.atMs)}: ${step.author} ${causeOf(step)}`;
+}
+
+export function Timeline({ scene: { steps, step } }: { scene: Scene }): JSX.Element {
+  const index = step ? steps.indexOf(step) : steps.length;
+  const end = steps.length + 1 - Math.floor((steps.length - index) / WINDOW) * WINDOW;
+  const start = Math.max(0, end - WINDOW);
+  const stops = [...steps, undefined].slice(start, end);
+  const positions = positionsOf(stops);
+  const goTo = (wanted: number): void => go(travel(steps[Math.max(0, Math.min(wanted, steps.length))]));
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const move = KEYS[event.key];
+    if (move === undefined || event.altKey || event.metaKey) return;
+    event.preventDefault();
+    goTo(index + move);
+  };
+  const point = (event: PointerEvent): void => {
+    if (event.buttons !== 1) return;
+    const { left, width } = (event.currentTarget as HTMLElement).getBoundingClientRect();
+    const distances = positions.map((position) => Math.abs(left + (position * width) / 100 - event.clientX));
+    goTo(start + distances.indexOf(Math.min(...distances)));
+  };
+  const [first, last] = [stops[0], stops.at(-1)];
+  return (
+    <div class="mesh-time">
+      <button aria-disabled={index === 0} onClick={() => goTo(index - 1)}>
+        Earlier
+      </button>
+      <div
+        class="track"
+        role="slider"
+        tabIndex={0}
+        aria-label="History"
+        aria-valuemin={0}
+        aria-valuemax={steps.length}
+        aria-valuenow={index}
+        aria-valuetext={told(step)}
+        onKeyDown={onKeyDown}
+        onPointerDown={point}
+        onPointerMove={point}
+      >
+        <span class="past" style={{ width: `${positions[index - start]}%` }} />
+        {stops.map((stop, place) => (
+          <span
+            key={start + place}
+            class={`stop ${stop?.cause.case ?? 'now'} ${stop === step ? 'here' : ''}`}
+            style={{ left: `${positions[place]}%`, '--size': Math.min(Math.log10(1 + (stop?.edits.length ?? 0)), 2) }}
+            title={told(stop)}
+          >
+            {stop && (stop === step || stops.length <= 12) && <small>{String(stop.revision)}</small>}
+          </span>
+        ))}
+        <span class="ends">
+          <span>{first && time(first.atMs)}</span>
+          <span>{counted(steps.length, 'change')}</span>
+          <span>{last ? time(last.atMs) : 'now'}</span>
+        </span>
+      </div>
+      <button aria-disabled={!step} onClick={() => goTo(index + 1)}>
+        Later
+      </button>
+      <button aria-disabled={!step} onClick={() => goTo(steps.length)}>
+        Now
+      </button>
+    </div>
+  );
+}

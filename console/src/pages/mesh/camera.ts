@@ -1,0 +1,80 @@
+// Which part of the plane the map shows: moved by mouse, fingers, buttons and keys.
+
+import { select } from 'd3-selection';
+import { zoom, zoomIdentity, type D3ZoomEvent, type ZoomTransform } from 'd3-zoom';
+import type { RefObject } from 'preact';
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
+
+import type { Point } from './layout';
+
+export interface Camera {
+  /** In pixels. */
+  size: Point;
+  transform: ZoomTransform;
+  zoomBy: (factor: number) => void;
+  /** Fills the map with these points. */
+  show: (points: Point[]) => void;
+  onKeyDown: (event: KeyboardEvent) => void;
+}
+
+const ARROWS: Record<string, Point> = { ArrowLeft: [1, 0], ArrowRight: [-1, 0], ArrowUp: [0, 1], ArrowDown: [0, -1] };
+const KEY_STEP_PX = 80;
+
+function fitted(points: Point[], [width, height]: Point): ZoomTransform {
+  const span = (axis: 0 | 1): Point => {
+    const values = points.length > 0 ? points.map((point) => point[axis]) : [0];
+    return [Math.min(...values), Math.max(...values)];
+  };
+  const [[left, right], [top, bottom]] = [span(0), span(1)];
+  const margin = Math.min(44, width / 12);
+  const scale = Math.min((width - 3 * margin) / (right - left), (height - 2 * margin) / (bottom - top), 1.6);
+  return zoomIdentity
+    .translate(width / 2, height / 2)
+    .scale(scale)
+    .translate(-(left + right) / 2, -(top + bottom) / 2);
+}
+
+/** The wheel and one finger scroll the page, unless the map has the focus. */
+function isForMap(event: MouseEvent | TouchEvent): boolean {
+  const hasFocus = event.currentTarget === document.activeElement;
+  if ('touches' in event) return hasFocus || event.touches.length > 1;
+  return event.type === 'wheel' ? hasFocus || event.ctrlKey : event.button === 0;
+}
+
+/** Begins with `home` in view, and keeps what it was last told to show in view when the map is resized. */
+export function useCamera(element: RefObject<HTMLDivElement | null>, home: Point[]): Camera {
+  const [view, setView] = useState({ size: [0, 0] as Point, transform: zoomIdentity });
+  const framed = useRef<Point[] | undefined>(home);
+  const behaviour = useMemo(() => zoom<HTMLDivElement, unknown>().scaleExtent([0.02, 200]).filter(isForMap), []);
+  const sizeNow = (): Point => [element.current?.clientWidth ?? 0, element.current?.clientHeight ?? 0];
+  const target = (): Parameters<typeof behaviour>[0] => select(element.current as HTMLDivElement);
+  const show = (points: Point[]): void => {
+    behaviour.transform(target(), fitted(points, sizeNow()));
+    framed.current = points;
+  };
+  useLayoutEffect(() => {
+    behaviour.on('zoom', ({ transform }: D3ZoomEvent<HTMLDivElement, unknown>) => {
+      framed.current = undefined;
+      setView({ size: sizeNow(), transform });
+    });
+    target().call(behaviour);
+    show(home);
+    const observer = new ResizeObserver(() =>
+      framed.current ? show(framed.current) : setView((last) => ({ ...last, size: sizeNow() })),
+    );
+    observer.observe(element.current as HTMLDivElement);
+    return () => observer.disconnect();
+  }, []);
+  const zoomBy = (factor: number): void => behaviour.scaleBy(target(), factor);
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.ctrlKey || event.metaKey || event.altKey) return;
+    const [arrow, step] = [ARROWS[event.key], KEY_STEP_PX / view.transform.k];
+    if (arrow) behaviour.translateBy(target(), arrow[0] * step, arrow[1] * step);
+    else if (event.key === '+' || event.key === '=') zoomBy(1.5);
+    else if (event.key === '-') zoomBy(1 / 1.5);
+    else if (event.key === '0') show(home);
+    else return;
+    event.preventDefault();
+  };
+  return { ...view, zoomBy, show, onKeyDown };
+}

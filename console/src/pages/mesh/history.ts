@@ -1,0 +1,130 @@
+// The history of the topology, which is stored completely. Replaying it gives a mesh as it was at any revision, now included.
+
+import { useRef } from 'preact/hooks';
+
+import {
+  Topology,
+  type HistoryEntry,
+  type MeshInfo,
+  type NodeInfo,
+  type RegionInfo,
+  type RouteInfo,
+  type TopologyItem,
+} from '../../generated/meshstore/v1/topology_pb';
+import { duration } from '../../parts/format';
+import { client } from '../../shell/api';
+import { useRead, type Read } from '../../shell/read';
+
+const EVERY_MS = 1_000;
+
+/** One change, with all its edits. */
+export type Step = HistoryEntry;
+
+/** Items by their ids. */
+export interface State {
+  meshes: Map<string, MeshInfo>;
+  nodes: Map<string, NodeInfo>;
+  routes: Map<string, RouteInfo>;
+  regions: Map<string, RegionInfo>;
+}
+
+/** All changes, the oldest first. After the first read it asks only for newer ones, and keeps the array if there are none. */
+export function useHistory(): Read<Step[]> {
+  const known = useRef<Step[]>([]);
+  const ask = async (call: { signal: AbortSignal }): Promise<Step[]> => {
+    const [before, added] = [known.current, [] as Step[]];
+    let cursor = '';
+    do {
+      const request = { sinceRevision: before.at(-1)?.revision, page: { limit: 1_000, cursor } };
+      const page = await client(Topology).history(request, call);
+      for (const entry of page.entries) {
+        const last = added.at(-1);
+        if (last?.revision === entry.revision) last.edits.push(...entry.edits);
+        else added.push(entry);
+      }
+      cursor = page.nextCursor;
+    } while (cursor);
+    if (added.length > 0) known.current = [...before, ...added];
+    return known.current;
+  };
+  return useRead(ask, [], { everyMs: EVERY_MS });
+}
+
+function record({ meshes, nodes, routes, regions }: State, { item }: TopologyItem, exists: boolean): void {
+  const keep = <T>(items: Map<string, T>, id: string, value: T): unknown =>
+    exists ? items.set(id, value) : items.delete(id);
+  if (item.case === 'mesh') keep(meshes, item.value.meshId, item.value);
+  if (item.case === 'node') keep(nodes, item.value.nodeId, item.value);
+  if (item.case === 'route') keep(routes, item.value.routeId, item.value);
+  if (item.case === 'region') keep(regions, item.value.regionId, item.value);
+}
+
+/** All meshes at a revision; without one, now. */
+export function stateAt(history: Step[], revision?: bigint): State {
+  const state: State = { meshes: new Map(), nodes: new Map(), routes: new Map(), regions: new Map() };
+  for (const step of history) {
+    if (revision !== undefined && step.revision > revision) break;
+    for (const { before, after } of step.edits) {
+      const item = after ?? before;
+      if (item) record(state, item, after !== undefined);
+    }
+  }
+  return state;
+}
+
+/** One mesh, its nodes, their routes and their regions. */
+export function partOf(state: State, meshId: string): State {
+  const only = <T>(items: Map<string, T>, keep: (item: T) => boolean): Map<string, T> =>
+    new Map([...items].filter(([, item]) => keep(item)));
+  const nodes = only(state.nodes, (node) => node.meshId === meshId);
+  const regionIds = new Set([...nodes.values()].map((node) => node.regionId));
+  return {
+    meshes: only(state.meshes, (mesh) => mesh.meshId === meshId),
+    nodes,
+    routes: only(state.routes, (route) => nodes.has(route.sourceNodeId)),
+    regions: only(state.regions, (region) => regionIds.has(region.regionId)),
+  };
+}
+
+/** The changes that concern a mesh, with their confirmations. */
+export function stepsOf(history: Step[], meshId: string): Step[] {
+  const [ids, steps] = [new Set([meshId]), [] as Step[]];
+  for (const step of history) {
+    const items = step.edits.flatMap(({ before, after }) => [before?.item, after?.item]);
+    for (const item of items) {
+      if (item?.case === 'node' && item.value.meshId === meshId) ids.add(item.value.nodeId).add(item.value.regionId);
+    }
+    const concerns = items.some((item) => {
+      if (item?.case === 'route') return ids.has(item.value.sourceNodeId);
+      if (item?.case === 'region') return ids.has(item.value.regionId);
+      return item?.value?.meshId === meshId;
+    });
+    const confirms = step.cause.case === 'confirmOf' && step.cause.value === steps.at(-1)?.revision;
+    if (concerns || confirms) steps.push(step);
+  }
+  return steps;
+}
+
+/** The change that waits to be confirmed. Nothing else can change meanwhile, so it is the last one. */
+export function waitingIn(history: Step[]): Step | undefined {
+  const last = history.at(-1);
+  return last?.cause.case === 'applyToConfirmMs' ? last : undefined;
+}
+
+/** What kind of change it was, in words. */
+export function causeOf({ cause }: Step): string {
+  switch (cause.case) {
+    case 'apply':
+      return 'applied a file';
+    case 'applyToConfirmMs':
+      return `applied a file, to be confirmed within ${duration(cause.value)}`;
+    case 'confirmOf':
+      return `confirmed revision ${cause.value}`;
+    case 'rollbackTo':
+      return `went back to revision ${cause.value}`;
+    case 'unconfirmedTo':
+      return `went back to revision ${cause.value} by itself`;
+    default:
+      return 'edited the mesh';
+  }
+}

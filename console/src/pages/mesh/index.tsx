@@ -1,0 +1,91 @@
+// The Mesh page: a mesh as a map, now or at any revision of its history.
+// Its address: `#/mesh/NAME?at=REVISION&against=now&list=LIST`, with one of `node`, `route`, `region` and `path`.
+
+import './map.css';
+import './mesh.css';
+
+import type { JSX } from 'preact';
+import { useMemo } from 'preact/hooks';
+
+import type { MeshInfo } from '../../generated/meshstore/v1/topology_pb';
+import { Loaded } from '../../parts/Loaded';
+import { Empty } from '../../parts/Notice';
+import { go, link, type Route } from '../../shell/route';
+import { Status } from './bits';
+import { Chart } from './Chart';
+import { stateAt, useHistory, waitingIn, type Step } from './history';
+import { Lists } from './Lists';
+import { Panel } from './Panel';
+import { useScene } from './scene';
+import { Timeline } from './Timeline';
+import { Waiting } from './Waiting';
+
+export function MeshPage({ path: [name], query }: Route): JSX.Element {
+  const read = useHistory();
+  const meshes = useMemo(() => [...stateAt(read.value ?? []).meshes.values()], [read.value]);
+  const mesh = meshes.find(({ meshName, meshId }) => !name || name === meshName || name === meshId);
+  const waiting = waitingIn(read.value ?? []);
+  return (
+    <>
+      <Title mesh={mesh} meshes={meshes} />
+      <Loaded read={read}>
+        {(history) => {
+          if (meshes.length === 0) {
+            return (
+              <Empty command="meshstore mesh apply examples/data/geant-mesh.yaml">
+                There is no mesh yet. Describe one in a file and apply it, and its map appears here.
+              </Empty>
+            );
+          }
+          if (!mesh) return <Empty command="meshstore mesh list">There is no mesh “{name}”.</Empty>;
+          const { meshId } = mesh;
+          return (
+            <>
+              {waiting && (
+                <Waiting key={waiting.revision} history={history} step={waiting} meshId={meshId} onDone={read.reload} />
+              )}
+              <Stage key={meshId} history={history} meshId={meshId} query={query} />
+            </>
+          );
+        }}
+      </Loaded>
+    </>
+  );
+}
+
+function Title({ mesh, meshes }: { mesh: MeshInfo | undefined; meshes: MeshInfo[] }): JSX.Element {
+  return (
+    <div class="row mesh-title">
+      <h1>{mesh?.meshName ?? 'Mesh'}</h1>
+      {mesh && <Status status={mesh.status} />}
+      {mesh?.meshDescription && <p class="quiet">{mesh.meshDescription}</p>}
+      {meshes.some((other) => other !== mesh) && (
+        <label>
+          Mesh
+          <select value={mesh?.meshName ?? ''} onChange={(event) => go(link(['mesh', event.currentTarget.value]))}>
+            {!mesh && <option value="">Choose one</option>}
+            {meshes.map(({ meshId, meshName }) => (
+              <option key={meshId} value={meshName}>
+                {meshName}
+              </option>
+            ))}
+          </select>
+        </label>
+      )}
+    </div>
+  );
+}
+
+function Stage({ history, meshId, query }: { history: Step[]; meshId: string; query: URLSearchParams }): JSX.Element {
+  const scene = useScene(history, meshId, query);
+  return (
+    <>
+      <div class="mesh-stage">
+        <Chart scene={scene} />
+        <Timeline scene={scene} />
+        <Panel scene={scene} query={query} />
+      </div>
+      <Lists scene={scene} list={query.get('list') ?? ''} />
+    </>
+  );
+}

@@ -1,0 +1,87 @@
+// Finds room for the texts on the map, so that none covers a node or another text. What finds none is left out.
+
+import type { Point } from './layout';
+
+const LONGEST = 24;
+const SIDES: Point[] = [
+  [1, 0],
+  [-1, 0],
+  [0, -1],
+  [0, 1],
+  [0.8, -0.8],
+  [0.8, 0.8],
+  [-0.8, -0.8],
+  [-0.8, 0.8],
+];
+
+/** The middle, and half of the width and the height. */
+type Box = [number, number, number, number];
+
+const ruler = document.createElement('canvas').getContext('2d');
+
+export function shortened(text: string): string {
+  const letters = Array.from(text);
+  return letters.length > LONGEST ? `${letters.slice(0, LONGEST - 1).join('')}…` : text;
+}
+
+export function widthOf(text: string, sizePx: number): number {
+  if (ruler) ruler.font = `600 ${sizePx}px system-ui, sans-serif`;
+  return ruler?.measureText(text).width ?? text.length * sizePx * 0.6;
+}
+
+export class Room {
+  readonly #size: Point;
+  readonly #taken: Box[] = [];
+  readonly #lines: Point[] = [];
+  readonly #nodes: Point[] = [];
+
+  constructor(size: Point) {
+    this.#size = size;
+  }
+
+  /** Keeps texts off a node. */
+  block([x, y]: Point, radius: number): void {
+    this.#taken.push([x, y, radius, radius]);
+    this.#nodes.push([x, y]);
+  }
+
+  /** Points of a line, which texts avoid if they can. */
+  shun(points: Point[]): void {
+    this.#lines.push(...points);
+  }
+
+  /** Takes the first of these middles at which a text has room. */
+  at(middles: Point[], [width, height]: Point): Point | undefined {
+    const found = middles.find(([x, y]) => this.#isFree([x, y, width / 2, height / 2]));
+    if (found) this.#taken.push([...found, width / 2, height / 2]);
+    return found;
+  }
+
+  /** Takes room beside a circle, on the side with the fewest lines, and if it can, nearer to it than to any other node. */
+  beside([x, y]: Point, radius: number, [width, height]: Point): Point | undefined {
+    const near = this.#lines.filter((point) => Math.abs(point[0] - x) < width + 20 && Math.abs(point[1] - y) < 40);
+    const sides = SIDES.map(([right, down]) => {
+      const middle: Point = [
+        x + right * radius + (Math.sign(right) * width) / 2,
+        y + down * radius + (Math.sign(down) * height) / 2,
+      ];
+      const crossing = near.filter(
+        (point) => Math.abs(point[0] - middle[0]) < width / 2 + 2 && Math.abs(point[1] - middle[1]) < height / 2 + 2,
+      );
+      const gap = (node: Point): number =>
+        Math.hypot(
+          Math.max(Math.abs(node[0] - middle[0]) - width / 2, 0),
+          Math.max(Math.abs(node[1] - middle[1]) - height / 2, 0),
+        );
+      const isMisleading = this.#nodes.some((node) => gap(node) < gap([x, y]));
+      return { middle, flaws: crossing.length + (isMisleading ? 100 : 0) };
+    });
+    const best = sides.toSorted((one, other) => one.flaws - other.flaws).map(({ middle }) => middle);
+    return this.at(best, [width, height]);
+  }
+
+  #isFree([x, y, wide, high]: Box): boolean {
+    if (x < wide || y < high || x + wide > this.#size[0] || y + high > this.#size[1]) return false;
+    return this.#taken.every((box) => Math.abs(box[0] - x) >= box[2] + wide || Math.abs(box[1] - y) >= box[3] + high);
+  }
+}

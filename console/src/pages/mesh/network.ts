@@ -1,0 +1,176 @@
+// What the map and the tables show: a mesh at one revision, with what differs from another.
+
+import type { MeshInfo, NodeInfo, RegionInfo, RouteInfo } from '../../generated/meshstore/v1/topology_pb';
+import type { Tone } from '../../parts/Notice';
+import type { State } from './history';
+
+export type Mark = 'added' | 'removed' | 'changed';
+export type Facts = Record<string, string>;
+
+export const MARK_SIGNS: Record<Mark, string> = { added: '+', removed: '−', changed: '~' };
+
+interface Drawn {
+  id: string;
+  name: string;
+  mark: Mark | undefined;
+  /** It exists only at the revision that is compared with. */
+  isAbsent: boolean;
+}
+
+export interface Node extends Drawn {
+  info: NodeInfo;
+  region: RegionInfo | undefined;
+  links: Link[];
+}
+
+/** A route of the mesh. The name keeps it apart from the routes of the routing table, and from the page's address. */
+export interface Link extends Drawn {
+  info: RouteInfo;
+  source: Node;
+  target: Node;
+}
+
+export interface Difference {
+  id: string;
+  kind: 'mesh' | 'node' | 'route' | 'region';
+  name: string;
+  mark: Mark;
+  fields: { name: string; before: string; after: string }[];
+}
+
+export interface Network {
+  /** By name, absent ones too. */
+  nodes: Node[];
+  links: Link[];
+  regions: RegionInfo[];
+  differences: Difference[];
+}
+
+const GOOD = /^(healthy|active|connected|started|success|clean|done)$/;
+const WARNING = /^(degraded|warning|reconnecting|disconnecting|stopping|leaving|orphaned|inconsistent)$/;
+const BAD = /^(unhealthy|failure|error|disconnected|stopped)$/;
+
+export function statusWord(status: string): string {
+  return status.replace(/^STATUS_/, '').toLowerCase();
+}
+
+export function toneOf(status: string): Tone {
+  const word = statusWord(status);
+  if (BAD.test(word)) return 'bad';
+  if (WARNING.test(word)) return 'warning';
+  return GOOD.test(word) ? 'good' : 'plain';
+}
+
+export function decimal(number: number): string {
+  return number.toLocaleString('en', { maximumFractionDigits: 6 });
+}
+
+export function byName<T extends { name: string }>(one: T, other: T): number {
+  return one.name < other.name ? -1 : Number(one.name > other.name);
+}
+
+export function present<T extends Drawn>(items: T[]): T[] {
+  return items.filter(({ isAbsent }) => !isAbsent);
+}
+
+export function addressOf({ ipAddress, port }: NodeInfo): string {
+  return `${ipAddress.includes(':') ? `[${ipAddress}]` : ipAddress}:${port}`;
+}
+
+export function coordinatesOf({ latitude, longitude }: RegionInfo): string {
+  if (latitude === undefined || longitude === undefined) return '';
+  const [north, east] = [decimal(Math.abs(latitude)), decimal(Math.abs(longitude))];
+  return `${north}° ${latitude < 0 ? 'S' : 'N'}, ${east}° ${longitude < 0 ? 'W' : 'E'}`;
+}
+
+function meshFacts(mesh: MeshInfo): Facts {
+  const joining = mesh.allowJoin.toLowerCase().replace('_', ' ');
+  return { Name: mesh.meshName, Description: mesh.meshDescription, Joining: joining, Status: statusWord(mesh.status) };
+}
+
+export function nodeFacts(node: NodeInfo, region: RegionInfo | undefined): Facts {
+  return {
+    Name: node.nodeName,
+    Status: statusWord(node.status),
+    Description: node.nodeDescription,
+    Address: addressOf(node),
+    Region: region?.regionName ?? '',
+    Platform: node.nodePlatform,
+    Version: node.nodeVersion,
+    'Public key': node.publicKey,
+  };
+}
+
+export function routeFacts(route: RouteInfo): Facts {
+  return {
+    Status: statusWord(route.status),
+    Direction: route.bidirectional ? 'both ways' : 'one way',
+    Cost: decimal(route.cost),
+    Latency: `${decimal(route.latency)} ms`,
+    Bandwidth: `${decimal(route.bandwidth)} Mbit/s`,
+  };
+}
+
+export function regionFacts(region: RegionInfo): Facts {
+  return {
+    Name: region.regionName,
+    Status: statusWord(region.status),
+    Description: region.regionDescription,
+    Type: region.regionType,
+    Location: region.regionLocation,
+    Coordinates: coordinatesOf(region),
+    Global: region.globalRegion ? 'yes' : '',
+  };
+}
+
+function routeName(route: RouteInfo, nodes: State['nodes']): string {
+  const [source, target] = [route.sourceNodeId, route.targetNodeId].map((id) => nodes.get(id)?.nodeName ?? id);
+  return `${source} ${route.bidirectional ? '↔' : '→'} ${target}`;
+}
+
+function described({ meshes, nodes, routes, regions }: State): Map<string, [Difference['kind'], string, Facts]> {
+  const all = new Map<string, [Difference['kind'], string, Facts]>();
+  for (const [id, mesh] of meshes) all.set(id, ['mesh', mesh.meshName, meshFacts(mesh)]);
+  for (const [id, node] of nodes) all.set(id, ['node', node.nodeName, nodeFacts(node, regions.get(node.regionId))]);
+  for (const [id, route] of routes) all.set(id, ['route', routeName(route, nodes), routeFacts(route)]);
+  for (const [id, region] of regions) all.set(id, ['region', region.regionName, regionFacts(region)]);
+  return all;
+}
+
+/** What happened between two states. */
+export function differencesOf(earlier: State, later: State): Difference[] {
+  const [before, after] = [described(earlier), described(later)];
+  const differences = [...new Map([...before, ...after])].flatMap(([id, [kind, name, facts]]): Difference[] => {
+    const old = before.get(id)?.[2];
+    if (!old || !after.has(id)) return [{ id, kind, name, mark: old ? 'removed' : 'added', fields: [] }];
+    const fields = Object.entries(facts)
+      .map(([field, value]) => ({ name: field, before: old[field] ?? '', after: value }))
+      .filter((field) => field.before !== field.after);
+    return fields.length > 0 ? [{ id, kind, name, mark: 'changed', fields }] : [];
+  });
+  const rank = ({ kind }: Difference): number => ['mesh', 'node', 'route', 'region'].indexOf(kind);
+  return differences.toSorted((one, other) => rank(one) - rank(other) || byName(one, other));
+}
+
+/** The mesh as it is in `shown`, and what only `other` has as absent. */
+export function networkOf(shown: State, other: State, differences: Difference[]): Network {
+  // In a mesh that was just created everything is new, and marks would tell nothing.
+  const marks = new Map(other.meshes.size > 0 ? differences.map(({ id, mark }) => [id, mark]) : []);
+  const infos = new Map([...other.nodes, ...shown.nodes]);
+  const nodes = new Map<string, Node>();
+  for (const [id, info] of infos) {
+    const region = shown.regions.get(info.regionId) ?? other.regions.get(info.regionId);
+    const mark = marks.get(id) ?? (marks.get(info.regionId) === 'changed' ? 'changed' : undefined);
+    nodes.set(id, { id, name: info.nodeName, info, region, links: [], mark, isAbsent: !shown.nodes.has(id) });
+  }
+  const links: Link[] = [];
+  for (const [id, info] of new Map([...other.routes, ...shown.routes])) {
+    const [source, target] = [nodes.get(info.sourceNodeId), nodes.get(info.targetNodeId)];
+    if (!source || !target) continue;
+    const name = routeName(info, infos);
+    links.push({ id, name, info, source, target, mark: marks.get(id), isAbsent: !shown.routes.has(id) });
+  }
+  links.sort(byName);
+  for (const link of present(links)) for (const end of new Set([link.source, link.target])) end.links.push(link);
+  return { nodes: [...nodes.values()].toSorted(byName), links, regions: [...shown.regions.values()], differences };
+}

@@ -1,0 +1,165 @@
+// One migration: its state, how far it is, what it does, and the buttons that steer it.
+
+import { parse, stringify } from 'lossless-json';
+import type { JSX } from 'preact';
+
+import { MigrationState, MigrationSteer, Migrations, type Migration } from '../../generated/meshstore/v1/migrations_pb';
+import { Change } from '../../parts/Change';
+import { count, counted, time } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Badge, Notice } from '../../parts/Notice';
+import { client } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { failureOf, isUnderWay, stateOf } from './state';
+
+/** A step is an object with one member, whose name is the kind of change. */
+type Step = Record<string, unknown>;
+
+interface MigrationFile {
+  description?: string;
+  up: Step[];
+  down: Step[] | 'irreversible';
+}
+
+interface CardProps {
+  service: string;
+  migration: Migration;
+  /** It is the last one in effect, and no other is under way. */
+  isLast?: boolean;
+  onChange: () => void;
+}
+
+export function Card(props: CardProps): JSX.Element {
+  const { service, migration, isLast } = props;
+  const { version, name, author, begunAtMs, changedAtMs, back, work } = migration;
+  const { description, up, down } = parse(migration.migrationJson) as MigrationFile;
+  const [{ words, tone }, failure] = [stateOf(migration), failureOf(migration)];
+  return (
+    <article class="card migration" aria-label={`Migration ${version} of ${service}`}>
+      <div class="row apart">
+        <div class="row">
+          <h3>
+            {service} {String(version)}: {name}
+          </h3>
+          <span role="status">
+            <Badge tone={tone}>{words}</Badge>
+          </span>
+        </div>
+        {isUnderWay(migration) && <Steering {...props} />}
+        {isLast && Array.isArray(down) && <Undo {...props} />}
+      </div>
+      {description && <p>{description}</p>}
+      {failure && (
+        <Notice tone="warning" title={`${back ? 'Not undone' : 'Not applied'}, and nothing was changed`}>
+          {failure}
+        </Notice>
+      )}
+      {isUnderWay(migration) &&
+        work.map(({ collection, done, documents }) => (
+          <Work key={collection} of={collection} done={done} all={documents} />
+        ))}
+      <p class="quiet">
+        By {author}, first begun {time(begunAtMs)}.{!isUnderWay(migration) && ` Ended ${time(changedAtMs)}.`}
+      </p>
+      <details>
+        <summary>
+          {counted(up.length, 'step')}
+          {Array.isArray(down) ? ', and the way back' : '; it cannot be undone'}
+        </summary>
+        <Steps title="Up" steps={up} />
+        {Array.isArray(down) && <Steps title="Down" steps={down} />}
+      </details>
+    </article>
+  );
+}
+
+/** A bar for work that goes through documents. */
+export function Work({ of, done, all }: { of: string; done: bigint; all: bigint }): JSX.Element {
+  // Documents may be deleted after they were read.
+  const total = all > done ? all : done;
+  const percent = total > 0n ? Number((100n * done) / total) : 0;
+  return (
+    <div class="migration-work">
+      <div class="row apart">
+        <span>{of}</span>
+        <span>
+          {count(done)} of {counted(total, 'document')}, <strong>{percent} %</strong>
+        </span>
+      </div>
+      <progress aria-label={of} max={100} value={percent} />
+    </div>
+  );
+}
+
+function Steps({ title, steps }: { title: string; steps: Step[] }): JSX.Element {
+  return (
+    <>
+      <p class="quiet">{title}</p>
+      <ol class="migration-steps">
+        {steps.flatMap(Object.entries).map(([kind, given], index) => (
+          <li key={index}>
+            <strong>{kind}</strong> <code>{stringify(given)}</code>
+          </li>
+        ))}
+      </ol>
+    </>
+  );
+}
+
+function Steering({ service, migration, onChange }: CardProps): JSX.Element {
+  const steering = (steer: MigrationSteer, label: string) => ({
+    label,
+    title: `${label} migration ${migration.version} of ${service}?`,
+    send: () => client(Migrations).steerMigration({ service, steer }),
+    onDone: onChange,
+  });
+  // The keys keep an open dialog from turning into its opposite when somebody else steers.
+  return (
+    <div class="row">
+      {migration.state === MigrationState.PAUSED ? (
+        <Change key="resume" {...steering(MigrationSteer.RESUME, 'Resume')}>
+          <p>It goes on where it stopped, and takes effect when all documents are checked.</p>
+        </Change>
+      ) : (
+        <Change key="pause" {...steering(MigrationSteer.PAUSE, 'Pause')}>
+          <p>No more documents are checked until you resume it. Writes must still fit both versions.</p>
+        </Change>
+      )}
+      <Change {...steering(MigrationSteer.CANCEL, 'Give up')} isDangerous>
+        <p>It is cancelled, and the collections stay as they were. It can be begun again.</p>
+      </Change>
+    </div>
+  );
+}
+
+function Undo({ service, migration: { version }, onChange }: CardProps): JSX.Element {
+  const send = (): Promise<unknown> => client(Migrations).undoMigration({ service, version });
+  return (
+    <Change label="Undo" title={`Undo migration ${version} of ${service}?`} isDangerous send={send} onDone={onChange}>
+      <Plan service={service} version={version} />
+    </Change>
+  );
+}
+
+function Plan({ service, version }: { service: string; version: bigint }): JSX.Element {
+  const read = useRead(
+    (call) => client(Migrations).undoMigration({ service, version, dryRun: true }, call),
+    [service, version],
+  );
+  return (
+    <Loaded read={read}>
+      {({ changes }) => (
+        <>
+          <p>{changes.length > 0 ? 'This is what happens:' : 'Only the version goes back; no collection changes.'}</p>
+          <ol class="migration-steps">
+            {changes.map(({ change, breaking }, index) => (
+              <li key={index}>
+                {change} {breaking && <Badge tone="bad">breaking</Badge>}
+              </li>
+            ))}
+          </ol>
+        </>
+      )}
+    </Loaded>
+  );
+}

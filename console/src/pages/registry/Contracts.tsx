@@ -1,0 +1,125 @@
+// The list of contracts, and the search in them.
+
+import type { JSX } from 'preact';
+
+import { counted, time } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Empty } from '../../parts/Notice';
+import { Paged } from '../../parts/Paged';
+import { Table, type Column } from '../../parts/Table';
+import { useRead } from '../../shell/read';
+import type { Route } from '../../shell/route';
+import { Filters } from '../../parts/Filters';
+import { member, text } from './document';
+import { list, search, type Contract, type Hit } from './items';
+import { ContractLink, STATUSES, Status, spaced } from './labels';
+
+/** The most that the node gives. */
+const HITS = 100;
+
+const COLUMNS: Column<Contract>[] = [
+  { title: 'Contract', cell: ({ id, name }) => <ContractLink id={id} name={name} /> },
+  { title: 'Version', cell: ({ version }) => version },
+  { title: 'Status', cell: ({ status }) => <Status status={status} /> },
+  { title: 'Team', cell: ({ owner }) => owner },
+  { title: 'Purpose', cell: ({ document }) => shortened(text(member(document, 'description'), 'purpose')) },
+  { title: 'Changed', cell: (contract) => <time>{time(contract.updated_at_ms)}</time> },
+];
+
+const HIT_COLUMNS: Column<Hit>[] = [
+  { title: 'Contract', cell: (hit) => <ContractLink id={hit.contract_id} name={hit.contract_name} /> },
+  { title: 'Version', cell: ({ version }) => version },
+  { title: 'Status', cell: ({ status }) => <Status status={status} /> },
+  { title: 'Id', cell: (hit) => <code>{hit.contract_id}</code> },
+];
+
+function shortened(words: string): string {
+  return words.length > 160 ? `${words.slice(0, 160)}…` : words;
+}
+
+export function Contracts(place: Route): JSX.Element {
+  const given = (name: string): string | undefined => place.query.get(name) || undefined;
+  const [words, personal] = [given('words'), given('personal')];
+  const filter = { status: given('status'), owner: given('team'), has_pii: personal && personal === 'yes' };
+  return (
+    <>
+      <Filters place={place} verb="Search">
+        <label class="registry-words">
+          Words
+          <input name="words" type="search" placeholder={'customer "order number" -test'} />
+        </label>
+        <label>
+          Team
+          <input name="team" />
+        </label>
+        <label>
+          Status
+          <select name="status">
+            <option value="">all</option>
+            {STATUSES.map((status) => (
+              <option key={status} value={status}>
+                {spaced(status)}
+              </option>
+            ))}
+          </select>
+        </label>
+        <label>
+          Personal data
+          <select name="personal">
+            <option value="">with or without</option>
+            <option value="yes">with</option>
+            <option value="no">without</option>
+          </select>
+        </label>
+      </Filters>
+      {words ? <Hits words={words} filter={filter} /> : <Listed filter={filter} isFiltered={place.query.size > 0} />}
+    </>
+  );
+}
+
+function Listed({ filter, isFiltered }: { filter: object; isFiltered: boolean }): JSX.Element {
+  return (
+    <Paged question={[filter]} ask={(cursor, call) => list('contracts', { filter, cursor }, call)}>
+      {({ items, total }) => {
+        if (total === 0n && isFiltered) return <Empty>No contract matches.</Empty>;
+        if (total === 0n) {
+          return (
+            <Empty command="meshstore registry push orders.odcs.yaml">
+              There are no contracts yet. A contract describes a table, topic or file, and what others may rely on.
+            </Empty>
+          );
+        }
+        return (
+          <>
+            <p class="quiet" role="status">
+              {counted(total, 'contract')}, the newest first
+            </p>
+            <Table label="Contracts" columns={COLUMNS} rows={items} rowKey={({ id }) => id} />
+          </>
+        );
+      }}
+    </Paged>
+  );
+}
+
+function Hits({ words, filter }: { words: string; filter: object }): JSX.Element {
+  const read = useRead((call) => search(words, { filter, limit: HITS }, call), [words, filter]);
+  return (
+    <Loaded read={read}>
+      {(hits) =>
+        hits.length === 0 ? (
+          <Empty>No contract matches.</Empty>
+        ) : (
+          <>
+            <p class="quiet" role="status">
+              {hits.length < HITS
+                ? `${counted(hits.length, 'match', 'matches')}, the best first`
+                : `The best ${HITS} matches`}
+            </p>
+            <Table label="Matches" columns={HIT_COLUMNS} rows={hits} rowKey={(hit) => hit.contract_id} />
+          </>
+        )
+      }
+    </Loaded>
+  );
+}

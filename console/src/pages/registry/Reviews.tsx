@@ -1,0 +1,199 @@
+// Reviews, which one of several reviewers decides, and requests for approval, to which all approvers must agree.
+
+import type { ComponentChildren, JSX } from 'preact';
+import { useState } from 'preact/hooks';
+
+import { Change } from '../../parts/Change';
+import { shellWord, time } from '../../parts/format';
+import { Empty } from '../../parts/Notice';
+import { Paged } from '../../parts/Paged';
+import { serving } from '../../shell/nodes';
+import { link } from '../../shell/route';
+import { useShared } from '../../shell/shared';
+import { act, list, type Approval, type Contract } from './items';
+import { ContractLink, Status } from './labels';
+
+const CARDS = 20;
+
+/** Everything that waits for a decision. */
+export function OpenReviews(): JSX.Element {
+  const [decisions, setDecisions] = useState(0);
+  const decided = (): void => setDecisions((before) => before + 1);
+  const filter = { status: 'pending_review' };
+  return (
+    <>
+      <h2>Waiting for a reviewer</h2>
+      <Paged question={[decisions]} ask={(cursor, call) => list('contracts', { filter, cursor, limit: CARDS }, call)}>
+        {({ items }) =>
+          items.length > 0 ? (
+            items.map((contract) => <ReviewCard key={contract.id} contract={contract} onDone={decided} />)
+          ) : (
+            <Empty command="meshstore registry submit orders --to linus">No contract waits for a review.</Empty>
+          )
+        }
+      </Paged>
+      <h2>Waiting for all approvers</h2>
+      <Approvals filter={{ status: 'pending' }} empty="No request for approval is open." />
+    </>
+  );
+}
+
+/** The last review of one contract, and all its requests for approval. */
+export function ReviewsOf({ contract, onDone }: { contract: Contract; onDone: () => void }): JSX.Element {
+  const isDraft = ['proposed', 'draft'].includes(contract.status);
+  const command = isDraft ? `meshstore registry submit ${shellWord(contract.id)} --to WHO` : undefined;
+  return (
+    <>
+      {contract.review ? (
+        <ReviewCard contract={contract} onDone={onDone} />
+      ) : (
+        <Empty command={command}>It has no review.</Empty>
+      )}
+      <h3>Requests for approval</h3>
+      <Approvals filter={{ contract_id: contract.id }} empty="Nobody has asked for an approval." onDone={onDone} />
+    </>
+  );
+}
+
+function Said({ children }: { children: string }): JSX.Element | null {
+  return children ? <blockquote class="registry-said">{children}</blockquote> : null;
+}
+
+function ReviewCard({ contract, onDone }: { contract: Contract; onDone: () => void }): JSX.Element | null {
+  const { id, name, version, review } = contract;
+  if (!review) return null;
+  const isOpen = contract.status === 'pending_review';
+  const verdict = review.approved ? 'approved' : 'rejected';
+  const send = (approves: boolean, feedback: string, by: string): Promise<unknown> =>
+    act('contracts', id, { [approves ? 'approve' : 'reject']: { feedback } }, by);
+  return (
+    <article class="card registry-card" aria-label={`Review of ${name || id}`}>
+      <div class="row apart">
+        <div class="row">
+          <h3>
+            <ContractLink id={id} name={name} /> {isOpen && version}
+          </h3>
+          <Status status={isOpen ? 'pending' : review.decided_by ? verdict : 'withdrawn'} />
+        </div>
+        {isOpen && (
+          <Decide subject={`${name || id} ${version}`} deciders={review.reviewers} send={send} onDone={onDone}>
+            The contract becomes active.
+          </Decide>
+        )}
+      </div>
+      <p>
+        {review.submitted_by} asked {review.reviewers.join(' or ')}{' '}
+        <span class="quiet">on {time(review.submitted_at_ms)}</span>
+      </p>
+      <Said>{review.message}</Said>
+      {review.rejected_by && <p>{review.rejected_by} has rejected it before.</p>}
+      {review.decided_by && (
+        <p>
+          {review.decided_by} {verdict} it <span class="quiet">on {time(review.decided_at_ms)}</span>
+        </p>
+      )}
+      <Said>{review.feedback}</Said>
+      {isOpen && (
+        <p>
+          <a href={link(['registry', 'contracts', id, 'versions'])}>See what has changed</a>
+        </p>
+      )}
+    </article>
+  );
+}
+
+function Approvals({ filter, empty, onDone }: { filter: object; empty: string; onDone?: () => void }): JSX.Element {
+  return (
+    <Paged question={[filter]} ask={(cursor, call) => list('approvals', { filter, cursor, limit: CARDS }, call)}>
+      {({ items }, restart) => {
+        const decided = (): void => {
+          restart();
+          onDone?.();
+        };
+        if (items.length === 0) return <Empty>{empty}</Empty>;
+        return items.map((request) => <ApprovalCard key={request.id} request={request} onDone={decided} />);
+      }}
+    </Paged>
+  );
+}
+
+function ApprovalCard({ request, onDone }: { request: Approval; onDone: () => void }): JSX.Element {
+  const { id, contract_id: contract, status, approvers, approvals, rejections } = request;
+  const awaited = approvers.filter((name) => !approvals.some(({ approver }) => approver === name));
+  const answers = [
+    ...approvals.map(({ approver, comments }) => [`${approver} approved it`, comments] as const),
+    ...rejections.map(({ rejector, reason }) => [`${rejector} rejected it`, reason] as const),
+  ];
+  const send = (approves: boolean, said: string, by: string): Promise<unknown> =>
+    act('approvals', id, approves ? { approve: { comments: said } } : { reject: { reason: said } }, by);
+  return (
+    <article class="card registry-card" aria-label={`Approval of ${contract}`}>
+      <div class="row apart">
+        <div class="row">
+          <h3>
+            <ContractLink id={contract} />
+          </h3>
+          <Status status={status} />
+        </div>
+        {status === 'pending' && (
+          <Decide subject={contract} deciders={awaited} send={send} onDone={onDone}>
+            The contract becomes active when all have approved it.
+          </Decide>
+        )}
+      </div>
+      <p>
+        {request.requested_by} asked {approvers.join(' and ')}{' '}
+        <span class="quiet">on {time(request.created_at_ms)}</span>
+      </p>
+      <Said>{request.notes}</Said>
+      {answers.map(([who, said], index) => (
+        <div key={index}>
+          <p>{who}</p>
+          <Said>{said}</Said>
+        </div>
+      ))}
+      {status === 'pending' && <p class="quiet">Waiting for {awaited.join(' and ')}.</p>}
+    </article>
+  );
+}
+
+interface DecideProps {
+  subject: string;
+  deciders: string[];
+  /** `by` is empty where the node knows who is logged in. */
+  send: (approves: boolean, said: string, by: string) => Promise<unknown>;
+  onDone: () => void;
+  /** What an approval leads to. */
+  children: ComponentChildren;
+}
+
+function Decide({ subject, deciders, send, onDone, children }: DecideProps): JSX.Element {
+  const sending = (approves: boolean) => (fields: FormData) =>
+    send(approves, String(fields.get('said')).trim(), String(fields.get('by') ?? '').trim());
+  const name = !useShared(serving)?.authenticates && (
+    <label>
+      Your name
+      <input name="by" placeholder={deciders.join(' or ')} required />
+    </label>
+  );
+  return (
+    <div class="row">
+      <Change label="Approve" title={`Approve ${subject}?`} send={sending(true)} onDone={onDone}>
+        <p>{children}</p>
+        {name}
+        <label>
+          Comment (optional)
+          <textarea name="said" rows={3} />
+        </label>
+      </Change>
+      <Change label="Reject" title={`Reject ${subject}?`} isDangerous send={sending(false)} onDone={onDone}>
+        <p>A draft that was rejected needs another approval to become active.</p>
+        {name}
+        <label>
+          Reason
+          <textarea name="said" rows={3} required />
+        </label>
+      </Change>
+    </div>
+  );
+}

@@ -1,0 +1,107 @@
+// Two versions of a contract side by side. What is the same is folded, and what breaks consumers is marked.
+
+import type { JSX } from 'preact';
+import { useMemo, useState } from 'preact/hooks';
+
+import { counted } from '../../parts/format';
+import { Badge } from '../../parts/Notice';
+import type { FieldChange, Version } from './items';
+import { linesOf, paired, shows, type Line, type Pair } from './lines';
+
+/** Unchanged lines around each change. */
+const CONTEXT = 3;
+/** Rows at first, and with each "Show more". */
+const ROWS = 400;
+
+interface Fold {
+  start: number;
+  length: number;
+  /** The field in which the lines after it are. */
+  next: string;
+}
+
+/** `opened`: the starts of the folds that the user has opened. */
+function folded(pairs: Pair[], opened: number[]): (Pair | Fold)[] {
+  const isFar = pairs.map(
+    (_, at) => !pairs.slice(Math.max(at - CONTEXT, 0), at + CONTEXT + 1).some(({ differs }) => differs),
+  );
+  const runs: (Pair | Fold)[][] = [];
+  for (let start = 0; start < pairs.length;) {
+    const other = isFar.indexOf(!isFar[start], start);
+    const end = other < 0 ? pairs.length : other;
+    const folds = isFar[start] && end - start > CONTEXT && !opened.includes(start);
+    runs.push(folds ? [{ start, length: end - start, next: pairs[end]?.after?.place ?? '' }] : pairs.slice(start, end));
+    start = end;
+  }
+  return runs.flat();
+}
+
+export function Sides({ from, to, breaking }: { from: Version; to: Version; breaking: FieldChange[] }): JSX.Element {
+  const pairs = useMemo(() => paired(linesOf(from.document), linesOf(to.document)), [from, to]);
+  const [opened, setOpened] = useState<number[]>([]);
+  const [shown, setShown] = useState(ROWS);
+  const rows = folded(pairs, opened);
+  const breaks = (line?: Line): boolean => line !== undefined && breaking.some((change) => shows(line, change));
+  const open = (fold: Fold): void => {
+    setOpened([...opened, fold.start]);
+    setShown(shown + fold.length);
+  };
+  const pairRow = ({ before, after, differs }: Pair): JSX.Element => {
+    const isBreaking = differs && (breaks(before) || breaks(after));
+    return (
+      <tr key={`${before?.number} ${after?.number}`}>
+        <Cell line={before} kind={differs ? 'removed' : 'same'} isBreaking={isBreaking && !after} />
+        <Cell line={after} kind={differs ? 'added' : 'same'} isBreaking={isBreaking} />
+      </tr>
+    );
+  };
+  const foldRow = (fold: Fold): JSX.Element => (
+    <tr key={fold.start}>
+      <td class="fold" colSpan={2}>
+        <button onClick={() => open(fold)}>
+          Show {counted(fold.length, 'unchanged line')}
+          {fold.next && `, up to ${fold.next}`}
+        </button>
+      </td>
+    </tr>
+  );
+  return (
+    <>
+      <div class="table registry-sides">
+        <table aria-label="Side by side">
+          <thead>
+            <tr>
+              <th scope="col">{from.version}</th>
+              <th scope="col">{to.version}</th>
+            </tr>
+          </thead>
+          <tbody>{rows.slice(0, shown).map((row) => ('start' in row ? foldRow(row) : pairRow(row)))}</tbody>
+        </table>
+      </div>
+      {rows.length > shown && (
+        <div class="row">
+          <button onClick={() => setShown(shown + ROWS)}>Show more lines</button>
+          <span class="quiet">{counted(rows.length - shown, 'line')} left</span>
+        </div>
+      )}
+    </>
+  );
+}
+
+const KINDS = {
+  same: { sign: '\u00a0', Text: 'span' },
+  removed: { sign: '−', Text: 'del' },
+  added: { sign: '+', Text: 'ins' },
+} as const;
+
+function Cell({ line, kind, isBreaking }: { line?: Line; kind: keyof typeof KINDS; isBreaking: boolean }): JSX.Element {
+  if (!line) return <td class="absent" />;
+  const { sign, Text } = KINDS[kind];
+  return (
+    <td class={kind}>
+      <span class="gutter">{`${line.number}\u00a0${sign}`}</span>
+      {isBreaking && <Badge tone="bad">breaking</Badge>}
+      <Text>{line.text}</Text>
+    </td>
+  );
+}

@@ -1,0 +1,201 @@
+// The versions of a contract, and the differences between any two of them.
+
+import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
+
+import { counted, time } from '../../parts/format';
+import { Loaded } from '../../parts/Loaded';
+import { Badge, Empty, Notice } from '../../parts/Notice';
+import { Table, type Column } from '../../parts/Table';
+import { allPages } from '../../shell/api';
+import { useRead } from '../../shell/read';
+import { go, linkHere } from '../../shell/route';
+import { inline } from './document';
+import { difference, get, list, type Contract, type Difference, type FieldChange, type Version } from './items';
+import { spaced } from './labels';
+import { Sides } from './Sides';
+
+const VERSIONS_SHOWN = 5;
+const CHANGES_SHOWN = 25;
+
+export function Versions({ contract, query }: { contract: Contract; query: URLSearchParams }): JSX.Element {
+  const filter = { contract_id: contract.id };
+  const read = useRead(
+    (call) => allPages((cursor) => list('versions', { filter, cursor, limit: 100 }, call)),
+    [contract.id, contract.version],
+  );
+  return (
+    <Loaded read={read}>
+      {(versions) => {
+        const names = versions.map(({ version }) => version);
+        const to = query.get('to') || contract.version;
+        const from = query.get('from') || (names[names.indexOf(to) + 1] ?? to);
+        const choice = (title: string, name: string, value: string): JSX.Element => (
+          <label>
+            {title}
+            <select value={value} onChange={(event) => go(linkHere({ from, to, [name]: event.currentTarget.value }))}>
+              {names.map((version) => (
+                <option key={version}>{version}</option>
+              ))}
+            </select>
+          </label>
+        );
+        return (
+          <>
+            <History versions={versions} />
+            {names.length > 1 && (
+              <div class="row">
+                {choice('Compare', 'from', from)}
+                {choice('With', 'to', to)}
+              </div>
+            )}
+            {from === to ? (
+              <Empty>
+                {names.length > 1 ? 'Choose two different versions.' : 'There is no other version to compare it with.'}
+              </Empty>
+            ) : (
+              <Comparison key={`${from} ${to}`} contract={contract} from={from} to={to} />
+            )}
+          </>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+/** A table that begins with its first `most` rows. */
+function Shortened<Row>({
+  label,
+  columns,
+  rows,
+  most,
+}: {
+  label: string;
+  columns: Column<Row>[];
+  rows: Row[];
+  most: number;
+}): JSX.Element {
+  const [isWhole, setWhole] = useState(false);
+  return (
+    <>
+      <Table label={label} columns={columns} rows={isWhole ? rows : rows.slice(0, most)} />
+      {rows.length > most && (
+        <div class="row">
+          <button onClick={() => setWhole(!isWhole)}>
+            Show {isWhole ? 'fewer' : `all ${rows.length}`} {label.toLowerCase()}
+          </button>
+        </div>
+      )}
+    </>
+  );
+}
+
+function History({ versions }: { versions: Version[] }): JSX.Element {
+  const columns: Column<Version>[] = [
+    {
+      title: 'Version',
+      cell: (one) => (
+        <>
+          {one === versions.at(-1) ? (
+            one.version
+          ) : (
+            <a href={linkHere({ from: undefined, to: one.version })}>{one.version}</a>
+          )}{' '}
+          {one.is_breaking && <Badge tone="bad">breaking</Badge>}
+        </>
+      ),
+    },
+    { title: 'Notes', cell: ({ notes }) => notes },
+    { title: 'By', cell: (one) => one.created_by },
+    { title: 'When', cell: (one) => <time>{time(one.created_at_ms)}</time> },
+  ];
+  return <Shortened label="Versions" columns={columns} rows={versions} most={VERSIONS_SHOWN} />;
+}
+
+function Comparison({ contract, from, to }: { contract: Contract; from: string; to: string }): JSX.Element {
+  const { id, compatibility } = contract;
+  const read = useRead(
+    (call) =>
+      Promise.all([
+        difference({ id, from, to }, call),
+        get('versions', `${id}@${from}`, call),
+        get('versions', `${id}@${to}`, call),
+      ]),
+    [id, from, to],
+  );
+  return (
+    <Loaded read={read}>
+      {([found, before, after]) => {
+        const breaking = found.changes.filter((change) => change.breaking);
+        return (
+          <>
+            <Verdict between={`From ${from} to ${to}`} found={found} compatibility={compatibility} />
+            <Changes found={found} />
+            <Sides from={before} to={after} breaking={breaking} />
+          </>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+interface VerdictProps {
+  between: string;
+  found: Difference;
+  compatibility: string;
+}
+
+function Verdict({ between, found, compatibility }: VerdictProps): JSX.Element {
+  const breaking = found.changes.filter((change) => change.breaking).length;
+  const others = found.sections.filter((section) => section !== 'schema');
+  const rest = others.length > 0 && ` Outside of the schemas these sections differ: ${others.join(', ')}.`;
+  if (compatibility === 'none') {
+    return (
+      <Notice tone="warning" title={`${between}: not checked`}>
+        The compatibility of the contract is “none”, so no change is marked as breaking.{rest}
+      </Notice>
+    );
+  }
+  const verdict = breaking > 0 ? counted(breaking, 'breaking change') : 'nothing breaks';
+  return (
+    <Notice tone={breaking > 0 ? 'bad' : 'good'} title={`${between}: ${verdict}`}>
+      The contract promises {compatibility} compatibility.{rest}
+    </Notice>
+  );
+}
+
+function side(value: unknown): JSX.Element | null {
+  return value === null ? null : <code>{inline(value)}</code>;
+}
+
+const CHANGE_COLUMNS: Column<FieldChange>[] = [
+  { title: 'Where', cell: ({ field }) => <code>{field}</code> },
+  { title: 'Change', cell: ({ kind }) => spaced(kind) },
+  { title: 'Before', cell: ({ from }) => side(from) },
+  { title: 'After', cell: ({ to }) => side(to) },
+  {
+    title: 'For consumers',
+    cell: ({ breaking, hint }) =>
+      breaking ? (
+        <>
+          <Badge tone="bad">breaking</Badge> {hint}
+        </>
+      ) : (
+        <span class="quiet">allowed</span>
+      ),
+  },
+];
+
+function Changes({ found: { changes, details } }: { found: Difference }): JSX.Element | null {
+  const described = details.map((detail) => {
+    const kind = detail.from === null ? 'added' : detail.to === null ? 'removed' : 'changed';
+    return { ...detail, kind, breaking: false, hint: '' };
+  });
+  const rows = [...changes, ...described].toSorted((one, other) => Number(other.breaking) - Number(one.breaking));
+  if (rows.length === 0) return null;
+  return (
+    <div class="stack registry-changes">
+      <Shortened label="Changes" columns={CHANGE_COLUMNS} rows={rows} most={CHANGES_SHOWN} />
+    </div>
+  );
+}

@@ -1,0 +1,36 @@
+// Shows the result of a read: its value, why there is none, or that it is on its way.
+
+import { Code, type ConnectError } from '@connectrpc/connect';
+import type { ComponentChildren, JSX } from 'preact';
+
+import type { Read } from '../shell/read';
+import { Notice } from './Notice';
+
+export function Failure({ error }: { error: ConnectError }): JSX.Element {
+  const denied = error.code === Code.PermissionDenied;
+  return (
+    <Notice tone={denied ? 'warning' : 'bad'} title={denied ? 'Not permitted' : 'Failed'}>
+      {error.rawMessage}
+    </Notice>
+  );
+}
+
+export function Loaded<T>({
+  read,
+  children,
+}: {
+  read: Read<T>;
+  children: (value: T) => ComponentChildren;
+}): JSX.Element {
+  return (
+    <>
+      {read.error && <Failure error={read.error} />}
+      {read.value !== undefined && children(read.value)}
+      {read.value === undefined && !read.error && (
+        <p class="quiet loading" role="status">
+          Loading…
+        </p>
+      )}
+    </>
+  );
+}

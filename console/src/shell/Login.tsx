@@ -1,0 +1,58 @@
+// Logging in and out. The node keeps the token in a cookie that this script cannot read.
+
+import type { JSX } from 'preact';
+import { useState } from 'preact/hooks';
+
+import { Notice } from '../parts/Notice';
+import { knock, post, refresh, type Serving } from './nodes';
+
+/** Sends a request to this node, and to the others as far as they answer, so that the page can go on through them. */
+async function tellAll(node: Serving, path: string, body: object): Promise<void> {
+  const request = { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
+  const answer = await post(node, path, request);
+  if (!answer.ok) throw new Error(((await answer.json()) as { message: string }).message);
+  const others = node.consoles.filter(({ nodeId }) => nodeId !== node.nodeId);
+  await Promise.allSettled(others.map(async ({ url }) => post(await knock(url), path, request)));
+  await refresh();
+}
+
+export function LogOut({ node }: { node: Serving }): JSX.Element {
+  const [failed, setFailed] = useState(false);
+  const logOut = (): Promise<void> => tellAll(node, '/console/logout', {}).catch(() => setFailed(true));
+  return <button onClick={logOut}>{failed ? 'Not logged out: try again' : 'Log out'}</button>;
+}
+
+export function Login({ node }: { node: Serving }): JSX.Element {
+  const [refusal, setRefusal] = useState<string>();
+  const submit = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const token = String(new FormData(event.target as HTMLFormElement).get('token')).trim();
+    tellAll(node, '/console/login', { token }).catch((error: Error) => setRefusal(error.message));
+  };
+  if (node.url !== location.origin) {
+    return (
+      <Notice tone="warning" title="The node of this page does not answer">
+        You are not logged in at node {node.nodeId}, which does.{' '}
+        <a href={`${node.url}/${location.hash}`}>Go on there</a>.
+      </Notice>
+    );
+  }
+  return (
+    <form class="card login" onSubmit={submit}>
+      <h1>Log in to {node.cluster}</h1>
+      <label>
+        Token
+        <input name="token" type="password" autocomplete="current-password" required autofocus />
+      </label>
+      {refusal && (
+        <Notice tone="bad" title="Not logged in">
+          {refusal}
+        </Notice>
+      )}
+      <button class="primary">Log in</button>
+      <p class="quiet">
+        An operator makes tokens with <code>meshstore security token</code>. The console can do what your token allows.
+      </p>
+    </form>
+  );
+}

@@ -1,0 +1,38 @@
+// Calls of the node's API, by the Connect protocol and in JSON.
+
+import type { DescService } from '@bufbuild/protobuf';
+import { Code, ConnectError, createClient, type Client } from '@connectrpc/connect';
+import { createConnectTransport } from '@connectrpc/connect-web';
+
+import { post, serving, type Serving } from './nodes';
+
+/** A client of a service. Its calls go to `node`, or else to the node that serves at that moment. They are never repeated. */
+export function client<S extends DescService>(service: S, node?: Serving): Client<S> {
+  const send = async (path: RequestInfo | URL, request: RequestInit = {}): Promise<Response> => {
+    const asked = node ?? serving.value;
+    if (!asked) throw new ConnectError('no node has answered yet', Code.Unavailable);
+    return post(asked, String(path), request).catch((error: unknown) => {
+      throw request.signal?.aborted
+        ? error
+        : new ConnectError(`node ${asked.nodeId} does not answer`, Code.Unavailable);
+    });
+  };
+  return createClient(service, createConnectTransport({ baseUrl: '', fetch: send }));
+}
+
+/** Whether the call may succeed if it is sent again. If it was a write, it may have been applied. */
+export function isTransient(error: ConnectError): boolean {
+  return [Code.Unavailable, Code.DeadlineExceeded, Code.Unknown].includes(error.code);
+}
+
+/** All items of a list, page by page. */
+export async function allPages<T>(page: (cursor: string) => Promise<{ items: T[]; nextCursor: string }>): Promise<T[]> {
+  const all: T[] = [];
+  let cursor = '';
+  do {
+    const { items, nextCursor } = await page(cursor);
+    all.push(...items);
+    cursor = nextCursor;
+  } while (cursor);
+  return all;
+}

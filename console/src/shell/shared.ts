@@ -1,0 +1,34 @@
+// A value that lives outside of components, and renders those that use it when it changes.
+
+import { useEffect, useState } from 'preact/hooks';
+
+export class Shared<T> {
+  #value: T;
+  readonly #listeners = new Set<(value: T) => void>();
+
+  constructor(value: T) {
+    this.#value = value;
+  }
+
+  get value(): T {
+    return this.#value;
+  }
+
+  set value(value: T) {
+    this.#value = value;
+    for (const listener of this.#listeners) listener(value);
+  }
+
+  /** Calls `listener` now and after each change. Returns the function that ends this. */
+  subscribe(listener: (value: T) => void): () => void {
+    this.#listeners.add(listener);
+    listener(this.#value);
+    return () => this.#listeners.delete(listener);
+  }
+}
+
+export function useShared<T>(shared: Shared<T>): T {
+  const [, setValue] = useState(shared.value);
+  useEffect(() => shared.subscribe((value) => setValue(() => value)), [shared]);
+  return shared.value;
+}

@@ -1,0 +1,396 @@
+// The Data page in a browser, against a cluster of three. CONSOLE_LARGE=1 adds the test with 100,000 documents.
+
+import { readFileSync } from 'node:fs';
+
+import { afterAll, expect, onTestFinished, test } from 'vitest';
+
+import { DAY_MS, growsForEver, growth } from '../src/pages/data/analysis';
+import { Cluster, HOSTILE, expectSound, open, picture } from './support/browser.js';
+import {
+  browser,
+  call,
+  click,
+  cluster,
+  column,
+  confirm,
+  dialog,
+  downloaded,
+  edit,
+  editor,
+  eventually,
+  fill,
+  filter,
+  find,
+  meshstore,
+  page,
+  row,
+  see,
+  visit,
+} from './support/data.js';
+
+const CARS = JSON.parse(readFileSync(new URL('../../tests/support/cars.json', import.meta.url), 'utf8'));
+const ODD = String.raw`{"_id":"odd","big":9007199254740993,"price":1.10,"text":"\u00e9\/","list":[1,  2e3 ],"7":{"a":1,"a":2},"n":1}`;
+
+afterAll(() => Promise.all([browser.close(), cluster.stop()]));
+
+test('an empty store says how to fill it', async () => {
+  for (const [place, text] of [
+    ['namespaces/default', 'meshstore kv set KEY 1 -n default'],
+    ['messages', 'There are no messages.'],
+    ['state', 'There is no state yet.'],
+    ['configuration', 'There is no configuration yet.'],
+    ['sizes', 'There are no collections'],
+    ['queries', 'There were no queries'],
+    ['collections', 'meshstore broker declare shop.orders'],
+  ]) {
+    await visit(place);
+    await see(text);
+  }
+  await expectSound(page);
+  await picture(page, 'data-empty');
+});
+
+test('a collection shows its schema, and its documents page by page, sorted, and as JSON', async () => {
+  const fields = { Name: { type: 'string', required: true }, Origin: { enum: ['USA', 'Europe', 'Japan'] } };
+  const more = { Cylinders: { type: 'integer', minimum: 3 }, Year: { type: 'date' } };
+  const schema = { fields: { ...fields, ...more }, checks: [{ name: 'it moves', that: 'Acceleration > 0' }] };
+  const cars = CARS.map((car, index) => ({ _id: `car-${String(index + 1).padStart(3, '0')}`, ...car }));
+  await fill(
+    'garage.cars',
+    cars,
+    '--schema',
+    JSON.stringify(schema),
+    '--index=Origin',
+    '--description=Cars of the 70s',
+  );
+  await visit('collections');
+  await see('Cars of the 70s');
+  await expectSound(page);
+  await row('garage.cars').getByRole('link', { name: 'declared' }).click();
+  await Promise.all([see('required', row('Name')), see('Acceleration > 0'), see('ready', row('Origin_1'))]);
+  await expectSound(page);
+  await picture(page, 'data-schema');
+  await page.getByRole('link', { name: 'Documents' }).click();
+  await Promise.all([see('406 documents'), see('chevrolet chevelle malibu', row('car-001'))]);
+  await click('Next');
+  await eventually(async () => (await column(1))[0]).toBe('car-051');
+  await click('Weight_in_lbs');
+  await eventually(async () => (await column(2))[0]).toBe('datsun 1200');
+  await page.keyboard.press('Enter');
+  await eventually(async () => (await column(2))[0]).toBe('pontiac safari (sw)');
+  await picture(page, 'data-table');
+  await find('{"Origin": "Japan", "Cylinders": 3}');
+  await see('The index Origin_1 narrowed the search by 1 field. It read 79 documents to show 4, and sorted');
+  await expectSound(page);
+  await page.getByRole('link', { name: 'JSON' }).click();
+  await see('"Name": "mazda rx-4",', page.getByRole('article').first());
+  await expectSound(page);
+  await picture(page, 'data-json');
+});
+
+test('a filter is completed with the keyboard alone, and reads documents only when asked to', async () => {
+  await fill('garage.parts', CARS);
+  const reads = [];
+  const note = (request) => /Broker\/(Find|Count|Get|Distinct)/.test(request.url()) && reads.push(request.url());
+  page.on('request', note);
+  onTestFinished(() => page.off('request', note));
+  await visit('collections/garage.parts');
+  await see('50 documents on this page');
+  const choose = async (typed, label) => {
+    await page.keyboard.type(typed);
+    await eventually(() => page.locator('[role=option] code').first().textContent()).toBe(label);
+    await page.keyboard.press('ArrowDown');
+    await page.getByRole('option', { selected: true }).waitFor();
+    await page.keyboard.press('Enter');
+  };
+  await filter.focus();
+  await choose('ori', 'Origin');
+  await choose('eu', '"Europe"');
+  await choose(', "hors', 'Horsepower');
+  await choose('gte', '$gte');
+  await page.keyboard.type('120');
+  expect(await filter.inputValue()).toBe('{"Origin": "Europe", "Horsepower": {"$gte": 120}}');
+  await page.keyboard.press('Tab');
+  await choose('-hor', 'Horsepower');
+  await page.keyboard.press('Enter');
+  await eventually(() => column(6)).toEqual(['133', '125', '120']);
+  await see('No index was used: the node went through the documents one by one. It read 406 documents to show 3');
+  expect(reads).toHaveLength(2);
+  await filter.fill('{"Origin": {');
+  await page.getByRole('option', { name: '$regex matches' }).waitFor();
+  await picture(page, 'data-completion');
+  await expectSound(page);
+  await page.getByRole('option', { name: '$ne not equal' }).click();
+  await page.getByRole('option', { name: 'USA' }).click();
+  await page.keyboard.press('Enter');
+  await click('Count all matches');
+  await see('152 matches');
+  await find('{"Name": {"$like": 1}}');
+  await see('is not an operator');
+});
+
+test('an edit changes only what was touched', async () => {
+  await fill('shop.odd', [ODD]);
+  await visit('collections/shop.odd');
+  await Promise.all([see('9007199254740993'), see('1.10')]);
+  await edit('odd', '"n": 1', '"n": oops');
+  await click('Save', dialog);
+  await see('This is not JSON', dialog);
+  await editor.fill((await editor.inputValue()).replace('oops', '2').replace('"big"', '"new": [],\n"big"'));
+  await editor.press('Tab');
+  expect(await page.evaluate(() => document.activeElement.textContent)).toBe('Cancel');
+  await confirm('Save');
+  const wanted = ODD.replace('"n":1', '"n":2').replace('"big"', '"new":[],"big"');
+  expect(await meshstore('doc', 'get', 'shop.odd', 'odd', '--raw')).toBe(wanted);
+  await see('[]', row('odd'));
+  expect(await downloaded('JSON')).toBe(`[\n${wanted}\n]\n`);
+});
+
+test('an edit and a deletion are refused if somebody else was faster', async () => {
+  const order = { item: 'tea', amount: 1, price: 4.5, gift: false };
+  await fill(
+    'shop.orders',
+    ['o1', 'o2', 'o3'].map((_id) => ({ _id, ...order })),
+  );
+  const stored = async (id) => JSON.parse(await meshstore('doc', 'get', 'shop.orders', id, '--raw'));
+  await visit('collections/shop.orders');
+  await edit('o1', 'tea', 'coffee');
+  await meshstore('doc', 'update', 'shop.orders', '{}', '{"amount": 5}');
+  await click('Save', dialog);
+  await Promise.all([see('Somebody else changed this document first', dialog), see('"amount": 5', dialog)]);
+  expect(await editor.inputValue()).toContain('coffee');
+  expect(await stored('o1')).toMatchObject({ item: 'tea', amount: 5 });
+  await expectSound(page, { failedCalls: true });
+  await picture(page, 'data-conflict');
+  await click('Drop my edit, and edit their version');
+  await eventually(() => editor.inputValue()).toContain('"amount": 5');
+  await editor.fill((await editor.inputValue()).replace('tea', 'coffee'));
+  await confirm('Save');
+  expect(await stored('o1')).toMatchObject({ item: 'coffee', amount: 5 });
+
+  await click('Delete', row('o2'));
+  await click('Delete', dialog);
+  await see('Somebody else changed this document first', dialog);
+  expect(await stored('o2')).toMatchObject({ amount: 5 });
+  await click('Go on with their version');
+  await confirm('Delete');
+  await see('Deleted', row('o2').locator(':focus'));
+  await meshstore('doc', 'delete', 'shop.orders', '{"_id": "o3"}');
+  await click('Delete', row('o3'));
+  await click('Delete', dialog);
+  await see('Somebody else deleted this document first', dialog);
+  await confirm('Cancel');
+  await click('Refresh');
+  await eventually(() => column(1)).toEqual(['o1']);
+});
+
+test('hostile text stays text, on the page and in a spreadsheet', async () => {
+  const formulas = { '=name': '=1+1', b: ' @SUM(A1)', c: 'x;-1', d: -5, e: 'say "hi",\n+you', ['__proto__']: '12' };
+  await fill('evil.things', [{ _id: HOSTILE, [HOSTILE]: HOSTILE, ...formulas }], '--description', HOSTILE);
+  await visit('collections/evil.things');
+  await see(HOSTILE, row(HOSTILE));
+  const quoted = `"${HOSTILE.replaceAll('"', '""')}"`;
+  expect(await downloaded('CSV')).toBe(
+    `\uFEFF"_id",${quoted},"'=name","b","c","d","e","__proto__"\r\n` +
+      `${quoted},${quoted},"'=1+1","' @SUM(A1)","x;'-1",-5,"say ""hi"",\n+you","12"\r\n`,
+  );
+  await filter.fill('img');
+  await page.getByRole('option', { name: '<img src=x onerror=' }).waitFor();
+  await expectSound(page);
+  await filter.press('Escape');
+  await edit(HOSTILE, '-5', '-6');
+  await expectSound(page);
+  await confirm('Save');
+  await click('Delete', row(HOSTILE));
+  await confirm('Delete');
+  expect(await meshstore('doc', 'count', 'evil.things')).toBe('0');
+  expect(await page.title()).not.toBe('owned');
+});
+
+test('values of a namespace are filtered, sorted, and edited with their layout and lease', async () => {
+  const [namespace, ada] = ['<img src=x onerror=alert(1)>?#%', '{ "name": "Ada",\r\n\t"born": 1815, "x": 1.10 }'];
+  const lease = await meshstore('lease', 'grant', '1h');
+  const sets = [
+    { key: 'user:1', value: { json: ada }, lease },
+    { key: 'user:2', value: { json: '{"name": "Alan", "born": 1912}' } },
+    { key: 'user:3', value: { json: '{"name": "Grace", "born": 1906}' } },
+    { key: 'logo', value: { data: 'AAEC' } },
+    { key: 'long', value: { json: JSON.stringify('x'.repeat(900_000)) } },
+  ];
+  await call('Storage/SetMany', { namespace, sets });
+  await visit('namespaces');
+  await page.getByRole('link', { name: namespace }).click();
+  await see('00 01 02', row('logo'));
+  await expectSound(page);
+  await picture(page, 'data-values');
+  await page.getByRole('combobox', { name: 'Sort by' }).fill('-born');
+  await find('{"$key": {"$startsWith": "user:"}, "$or": [{"born": {"$lt": 1900}}, {"name": "Alan"}]}');
+  await eventually(() => column(1)).toEqual(['user:2', 'user:1']);
+  await edit('user:1', 'Ada', 'Lovelace');
+  await confirm('Save');
+  const { entry } = await call('Storage/Get', { namespace, key: 'user:1' });
+  expect([entry.value.json, entry.metadata.lease]).toEqual([ada.replace('Ada', 'Lovelace'), lease]);
+  await edit('user:2', 'Alan', 'Turing');
+  await meshstore('kv', 'set', 'user:2', '2', '-n', namespace);
+  await click('Save', dialog);
+  await see('Somebody else changed this value first', dialog);
+  await confirm('Cancel');
+  await click('Delete', row('user:1'));
+  await confirm('Delete');
+  expect((await call('Storage/Has', { namespace, key: 'user:1' })).exists).toBe(false);
+  await find('{"born": {"$regex": "1"}}');
+  await see('$regex is not an operator');
+  await visit(`namespaces/${encodeURIComponent(namespace)}?view=json`);
+  await click('Show all 900,002 characters');
+  await see('Show less');
+});
+
+test('messages are found by sender and receiver', async () => {
+  for (const [id, from, to, text] of [
+    ['m1', 'paris', 'geneva', 'link is up'],
+    ['m2', 'paris', HOSTILE, HOSTILE],
+    ['m3', 'milan', 'geneva', 'load 0.82'],
+  ]) {
+    await call('Mesh/StoreMessage', { message: { id, from, to, content: btoa(text), timestamp: '9007199254740993' } });
+  }
+  await visit('messages');
+  await see('9007199254740993', row('link is up'));
+  await expectSound(page);
+  await picture(page, 'data-messages');
+  await row('m1').getByRole('link', { name: 'paris' }).click();
+  await eventually(() => column(1)).toEqual(['m1', 'm2']);
+  await page.getByLabel('Receiver').fill('geneva');
+  await click('Find');
+  await eventually(() => column(1)).toEqual(['m1']);
+  expect(await downloaded('JSON')).toContain('"to":"geneva","timestamp":9007199254740993,"content":"link is up"');
+  await click('Delete', row('m1'));
+  await confirm('Delete');
+  await expect(meshstore('message', 'get', 'm1')).rejects.toThrow('not found');
+});
+
+test.each([
+  ['state', 'state', 'put'],
+  ['configuration', 'config', 'save'],
+])('%s is listed by prefix, and changed only as it was seen', async (place, noun, verb) => {
+  await Promise.all(
+    ['net/a', 'net/b', HOSTILE].map((key) => meshstore(noun, verb, key, '{"mtu": 1500, "loss": 0.10}')),
+  );
+  await visit(place);
+  await see(HOSTILE);
+  await page.getByLabel('Key begins with').fill('net/');
+  await click('Find');
+  await eventually(() => column(1)).toEqual(['net/a', 'net/b']);
+  await edit('net/a', '1500', '9000');
+  await expectSound(page);
+  await confirm('Save');
+  expect(await meshstore(noun, 'get', 'net/a')).toContain('{"mtu": 9000, "loss": 0.10}');
+  await meshstore(noun, verb, 'net/b', '7');
+  await click('Delete', row('net/b'));
+  await click('Delete', dialog);
+  await see('Somebody else changed this value first', dialog);
+  await click('Go on with their version');
+  await confirm('Delete');
+  await expect(meshstore(noun, 'get', 'net/b')).rejects.toThrow('not found');
+});
+
+test('slow queries of all nodes add up, and a button creates the index that they lack', async () => {
+  const partial = '{"name": "Cylinders_1", "fields": ["Cylinders"], "filter": {"Origin": "USA"}}';
+  await fill('fleet.cars', CARS, '--index', partial);
+  const request = { collection: 'fleet.cars', filterJson: '{"Cylinders": 5}' };
+  for (const address of cluster.addresses) await call('Broker/Find', request, address);
+  await visit('queries');
+  const suggestion = page.getByRole('article', { name: 'Index on Cylinders in fleet.cars' });
+  await Promise.all([see('On 3 nodes'), see('3 calls went through all 406 documents.', suggestion)]);
+  await expectSound(page);
+  await picture(page, 'data-queries');
+  await click('Create the index', suggestion);
+  await confirm('Create');
+  await see(/The new index Cylinders_1_2 of fleet.cars: . ready/);
+  expect(await suggestion.count()).toBe(0);
+  expect(await meshstore('doc', 'find', 'fleet.cars', request.filterJson, '--explain')).toContain('Cylinders_1_2');
+  const { indexes } = (await call('Broker/ShowCollection', { collection: 'fleet.cars' })).collection;
+  expect(indexes.map(({ index }) => index.filterJson !== '')).toEqual([true, false]);
+});
+
+test('sizes are shown with how long documents are kept', async () => {
+  await fill('logs.events', CARS.slice(0, 120));
+  await meshstore('data', 'retention', 'set', 'logs.events', '--after', '365d');
+  await visit('sizes');
+  await Promise.all(['120', '365 d', 'not known yet'].map((text) => see(text, row('logs.events'))));
+  await expectSound(page);
+  await picture(page, 'data-sizes');
+});
+
+// A cluster knows its growth only after a day, so this is computed without one.
+test('growth is scaled to the span, and needs a limit if it is fast', () => {
+  const collection = { owner: 'shop', documents: 50_000n, bytes: 100n };
+  const dayAgo = { agoMs: 2n * DAY_MS, documents: 26_000n, bytes: 300n };
+  expect(growth(collection, dayAgo, DAY_MS)).toEqual({ documents: 12_000n, bytes: -100n });
+  expect([0n, 1n].map((keptMs) => growsForEver({ collection, dayAgo, keptMs }))).toEqual([true, false]);
+});
+
+test.runIf(process.env.CONSOLE_LARGE)(
+  '100,000 documents are paged, sorted, counted and indexed',
+  async () => {
+    const document = (_, n) => ({ _id: `d${String(n).padStart(6, '0')}`, n, ...CARS[n % CARS.length] });
+    await fill('big.cars', Array.from({ length: 100_000 }, document));
+    await visit('collections/big.cars?sort=-n');
+    await Promise.all([see('100,000 documents ·'), see('d099999')]);
+    await click('Next');
+    await see('d099949');
+    await find('{"n": {"$gte": 40000}}');
+    await click('Count all matches');
+    await see('60,000 matches');
+    await picture(page, 'data-large');
+    await page.getByRole('link', { name: 'See whether an index would help' }).click();
+    await click('Create the index', page.getByRole('article', { name: 'Index on n in big.cars' }));
+    await confirm('Create');
+    await page.getByText(/of big.cars: . ready/).waitFor({ timeout: 100_000 });
+    await page.goBack();
+    await see(/The index n_-1 narrowed the search by 1 field, and gave the order. It read 5\d documents/);
+  },
+  220_000,
+);
+
+test('the queries of a node that is down are said to be missing', async () => {
+  await cluster.kill((await cluster.leader()) === 3 ? 2 : 3);
+  await visit('queries');
+  await Promise.all([see(/The queries of node \d are missing/), see('On 2 nodes')]);
+});
+
+test('without permission each view says so, and a reader cannot save', async () => {
+  let token;
+  const prepare = async (it) => (token = await it.command('security', 'token', 'add', 'tls', '--person', 'guest'));
+  const secure = await Cluster.start({ tls: true, prepare });
+  onTestFinished(() => secure.stop());
+  const admin = (...words) => secure.command('--ca', 'tls/ca.crt', '--token-file', 'tls/admin.token', ...words);
+  await admin('broker', 'declare', 'shop.orders');
+  await admin('doc', 'insert', 'shop.orders', '{"_id": "o1", "item": "tea"}');
+  const home = `${secure.consoles[0]}/#/data`;
+  const guest = await open(browser, home, { token: token.trim() });
+  onTestFinished(() => guest.context().close());
+  for (const place of [
+    'collections',
+    'namespaces',
+    'namespaces/default',
+    'messages',
+    'state',
+    'configuration',
+    'sizes',
+    'queries',
+    'collections/shop.orders',
+  ]) {
+    await guest.goto(`${home}/nothing`);
+    await see('There is no view', guest);
+    await guest.goto(`${home}/${place}`);
+    await see(/Not permitted|that you may read|that you administer/, guest);
+  }
+  await expectSound(guest, { failedCalls: true });
+  await picture(guest, 'data-refused');
+  await admin('policy', 'grant', 'person/guest', 'read', 'collection:shop.orders');
+  await guest.reload();
+  await click('Edit', guest);
+  await guest.getByLabel('Content').fill('{}');
+  await click('Save', guest);
+  await see('Not permitted', guest.getByRole('dialog'));
+});

@@ -1,0 +1,286 @@
+// The frame of the console, and the guards of the node that serves it: logins, other sites, host names, and its settings.
+
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { appendFileSync } from 'node:fs';
+import { createServer, request } from 'node:http';
+import { join, resolve } from 'node:path';
+import { text } from 'node:stream/consumers';
+
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+
+import { kill } from '../../clients/javascript/tests/support/cluster.js';
+import { Cluster, expectSound, launch, open, picture, start, until } from './support/browser.js';
+
+const PAGES = ['Cluster', 'Mesh', 'Data', 'Registry', 'Audit', 'Grants', 'Backups', 'Migrations'];
+const [STATUS, GET, PUT] = ['Cluster/Status', 'Mesh/GetState', 'Mesh/PutState'].map((name) => `/meshstore.v1.${name}`);
+const RECORD = { key: 'forged', value: 'AA==' };
+
+let browser;
+beforeAll(async () => (browser = await launch()));
+afterAll(() => browser?.close());
+
+async function visit(url, options) {
+  const page = await open(browser, url, options);
+  onTestFinished(() => page.context().close());
+  return page;
+}
+
+/** A GET, or with `message` a POST. Unlike `fetch`, this sends any `Host` and `Origin`. */
+async function ask(url, headers = {}, message = undefined) {
+  const method = message ? 'POST' : 'GET';
+  const sent = request(url, { method, headers: { 'content-type': 'application/json', ...headers }, agent: false });
+  const [answer] = await once(sent.end(message && JSON.stringify(message)), 'response');
+  return { status: answer.statusCode, headers: answer.headers, body: await text(answer) };
+}
+
+/** The header that the page sends with each POST to this console. */
+async function asPage(url) {
+  return { 'x-request-token': JSON.parse((await ask(`${url}/console/node`)).body).requestToken };
+}
+
+async function expectNotWritten(cluster) {
+  await expect(cluster.command('state', 'get', RECORD.key)).rejects.toMatchObject({ code: 3 });
+}
+
+async function turnTo(page, title) {
+  await page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name: title }).click();
+  await until(`the page ${title}`, async () => (await page.title()).startsWith(title));
+}
+
+describe('one node without logins', () => {
+  let [cluster, url] = [];
+  beforeAll(async () => {
+    cluster = await Cluster.start({ more: '[console]\nhosts = ["console.example"]' });
+    [url] = cluster.consoles;
+  });
+  afterAll(() => cluster?.stop());
+
+  test('every POST needs the request token', async () => {
+    for (const headers of [{}, { 'x-request-token': '' }, { 'x-request-token': '0'.repeat(32) }]) {
+      expect((await ask(url + PUT, headers, RECORD)).status).toBe(403);
+      expect((await ask(url + STATUS, headers, {})).status).toBe(403);
+    }
+    const inQuery = `?encoding=json&message=${encodeURIComponent(JSON.stringify(RECORD))}`;
+    expect((await ask(url + PUT + inQuery)).status).toBe(404);
+    await expectNotWritten(cluster);
+    expect((await ask(url + PUT, await asPage(url), { ...RECORD, key: 'meant' })).status).toBe(200);
+  });
+
+  test('a foreign Host is refused, unless the configuration names it', async () => {
+    const { port } = new URL(url);
+    const token = await asPage(url);
+    for (const host of ['other.example', 'localhost.other.example', '127.0.0.1.other.example']) {
+      const headers = { ...token, host: `${host}:${port}` };
+      for (const path of ['/', '/console/node']) expect((await ask(url + path, headers)).status).toBe(403);
+      const refused = await ask(url + PUT, headers, RECORD);
+      expect(refused).toMatchObject({ status: 403, body: expect.stringContaining('`hosts` under [console]') });
+    }
+    await expectNotWritten(cluster);
+    for (const host of ['console.example', `Console.Example:${port}`, `localhost:${port}`]) {
+      expect((await ask(`${url}/console/node`, { host })).status).toBe(200);
+    }
+  });
+
+  test('a page of another origin can neither frame, nor read, nor call the console', async () => {
+    const site = createServer((_, answer) => answer.setHeader('content-type', 'text/html').end('<title>other</title>'));
+    await once(site.listen(0, '127.0.0.1'), 'listening');
+    onTestFinished(() => site.close().closeAllConnections());
+    const origin = `http://127.0.0.1:${site.address().port}`;
+    const page = await visit(origin);
+
+    await page.evaluate((src) => {
+      return new Promise((onload) =>
+        document.body.append(Object.assign(document.createElement('iframe'), { src, onload })),
+      );
+    }, url);
+    await until('the refusal of the frame', () => page.errors.some((error) => error.includes('frame-ancestors')));
+    expect(await page.frames()[1].locator('#console').count()).toBe(0);
+
+    const token = await asPage(url);
+    const post = { method: 'POST', body: JSON.stringify(RECORD) };
+    const tries = [
+      ...['/', '/console/node', '/metrics', '/readyz'].map((path) => [url + path, {}]),
+      [url + PUT, { ...post, headers: { ...token, 'content-type': 'application/json' } }],
+      [url + PUT, { ...post, mode: 'no-cors', credentials: 'include' }],
+    ];
+    for (const tried of tries) {
+      const read = await page.evaluate(
+        (given) =>
+          fetch(...given).then(
+            (answer) => answer.text(),
+            () => '',
+          ),
+        tried,
+      );
+      expect(read, tried[0]).toBe('');
+    }
+    // The node refuses it, too, even if the page had the token.
+    for (const foreign of [origin, 'null']) {
+      expect((await ask(url + PUT, { ...token, origin: foreign }, RECORD)).status).toBe(403);
+    }
+    await expectNotWritten(cluster);
+  });
+
+  test('the files of all pages have less than 300 KB, and come from the node', async () => {
+    // Not `open`, which may put a fresh bundle in place of the node's.
+    const context = await browser.newContext();
+    onTestFinished(() => context.close());
+    const [page, requests] = [await context.newPage(), []];
+    page.on('request', (sent) => requests.push(sent));
+    const policy = (await page.goto(url)).headers()['content-security-policy'];
+    expect(policy).toMatch(/^default-src 'none'; script-src 'self'; style-src 'self';/);
+    expect(policy).not.toMatch(/unsafe|\*/);
+    for (const title of PAGES) await turnTo(page, title);
+
+    expect(new Set(requests.map((sent) => new URL(sent.url()).origin))).toEqual(new Set([url]));
+    const files = requests.filter((sent) => sent.resourceType() !== 'fetch');
+    const sizes = await Promise.all(files.map((sent) => sent.sizes()));
+    const total = sizes.reduce((sum, size) => sum + size.responseHeadersSize + size.responseBodySize, 0);
+    expect(total).toBeGreaterThan(5_000);
+    expect(total).toBeLessThan(300_000);
+  });
+
+  test('the keyboard reaches the content and every page', async () => {
+    const page = await visit(url);
+    await page.getByRole('heading', { name: 'Cluster' }).waitFor();
+    const focused = () => page.evaluate(() => document.activeElement.textContent);
+    await page.keyboard.press('Tab');
+    expect(await focused()).toBe('Skip to the content');
+    await page.keyboard.press('Tab');
+    for (const title of PAGES) {
+      await page.keyboard.press('Tab');
+      await page.keyboard.press('Enter');
+      await until(`the page ${title}`, async () => (await page.title()).startsWith(title));
+      expect(await focused()).toBe(title);
+    }
+    await page.getByRole('button', { name: 'Skip to the content' }).press('Enter');
+    expect(await page.evaluate(() => document.activeElement.tagName)).toBe('MAIN');
+  });
+
+  test('an address that names no page says so', async () => {
+    const page = await visit(`${url}/#/%3Cimg%20src=x%3E%zz`);
+    await page.getByRole('heading', { name: 'There is no page' }).waitFor();
+    await expectSound(page);
+  });
+});
+
+describe('settings', () => {
+  test('on = false leaves only health and metrics', async () => {
+    const [url] = (await start({ more: '[console]\non = false' })).consoles;
+    for (const path of ['/', '/console/node', '/console/app.js']) expect((await ask(url + path)).status).toBe(404);
+    expect((await ask(url + PUT, {}, RECORD)).status).toBe(404);
+    for (const path of ['/livez', '/readyz', '/metrics']) expect((await ask(url + path)).status).toBe(200);
+  });
+
+  test('read_only = true refuses writes at the node, and leaves those of clients alone', async () => {
+    const cluster = await start({ more: '[console]\nread_only = true' });
+    const [url] = cluster.consoles;
+    const token = await asPage(url);
+    const others = ['Cluster/TransferLeadership', 'Session/OpenSession', 'Calls/Multiplex'];
+    for (const path of [PUT, `${PUT}?x`, ...others.map((name) => `/meshstore.v1.${name}`)]) {
+      const refused = await ask(url + path, token, RECORD);
+      expect(refused, path).toMatchObject({ status: 403, body: expect.stringContaining('read-only') });
+    }
+    await expectNotWritten(cluster);
+    await cluster.command('state', 'put', 'greeting', 'hello');
+    expect((await ask(url + GET, token, { key: 'greeting' })).body).toContain(btoa('hello'));
+
+    const page = await visit(url);
+    await page.getByText('read-only').waitFor();
+    await page.getByText('Healthy').waitFor();
+    await expectSound(page);
+  });
+});
+
+describe('logins', () => {
+  test('a token opens the console, in a cookie that scripts cannot read, until the user logs out', async () => {
+    const cluster = await start({ tls: true });
+    const [[url], token] = [cluster.consoles, cluster.read('tls/admin.token').trim()];
+    expect((await ask(url + STATUS, await asPage(url), {})).status).toBe(401);
+    expect((await ask(`${url}/console/login`, {}, { token })).status).toBe(403);
+
+    const page = await visit(`${url}/#/backups`);
+    await page.getByLabel('Token').waitFor();
+    await expectSound(page);
+    await picture(page, 'login');
+    await page.getByLabel('Token').fill('wrong');
+    await page.keyboard.press('Enter');
+    await page.getByRole('alert').getByText('Not logged in').waitFor();
+    await expectSound(page, { failedCalls: true });
+    expect(await page.context().cookies()).toEqual([]);
+
+    await page.getByLabel('Token').fill(token);
+    await page.keyboard.press('Enter');
+    await page.getByText('No scheduled backups yet').waitFor();
+    await page.reload();
+    await page.getByText('as person/admin').waitFor();
+    const cookies = await page.context().cookies();
+    expect(cookies).toMatchObject([{ httpOnly: true, sameSite: 'Strict', secure: false }]);
+    const readable = await page.evaluate(() =>
+      JSON.stringify([document.cookie, localStorage, sessionStorage, location.href]),
+    );
+    expect(readable + (await page.content())).not.toContain(token);
+    const cookie = `${cookies[0].name}=${cookies[0].value}`;
+    expect((await ask(url + STATUS, { cookie }, {})).status).toBe(403);
+    expect((await ask(url + STATUS, { cookie, ...(await asPage(url)) }, {})).status).toBe(200);
+
+    await page.getByRole('button', { name: 'Log out' }).click();
+    await page.getByLabel('Token').waitFor();
+    expect(await page.context().cookies()).toEqual([]);
+  });
+
+  test('under HTTPS the cookie is Secure, and a token without grants sees the cluster but writes nothing', async () => {
+    let token;
+    const prepare = async (unstarted) => {
+      token = (await unstarted.command('security', 'token', 'add', 'tls', '--service', 'shop')).trim();
+    };
+    const cluster = await start({ tls: true, prepare });
+    // `Cluster` asks in plain text whether a node is ready, so it cannot start this one.
+    await cluster.kill(1);
+    appendFileSync(join(cluster.directory, 'cluster.toml'), 'http = true\n');
+    const binary = resolve(process.env.INIT_CWD ?? '.', process.env.MESHSTORE_BINARY);
+    const parameters = ['serve', '--config', 'cluster.toml', '--node', '1', '--data', 'node-1'];
+    const node = spawn(binary, parameters, { cwd: cluster.directory, stdio: 'ignore' });
+    onTestFinished(() => kill(node));
+    const url = cluster.consoles[0].replace('http:', 'https:');
+    const waiting = await visit('about:blank');
+    await until('the node', async () => (await waiting.request.get(`${url}/readyz`).catch(() => undefined))?.ok());
+
+    const page = await visit(url, { token });
+    expect(await page.context().cookies()).toMatchObject([{ httpOnly: true, sameSite: 'Strict', secure: true }]);
+    await page.getByText('Healthy').waitFor();
+    await expectSound(page);
+    const { requestToken } = await (await page.request.get(`${url}/console/node`)).json();
+    const refused = await page.request.post(url + PUT, { headers: { 'x-request-token': requestToken }, data: RECORD });
+    expect(await refused.json()).toMatchObject({ code: 'permission_denied', message: expect.stringContaining('shop') });
+  });
+
+  test('every page goes on, logged in, when the leader that served it is killed', async () => {
+    const cluster = await start({ size: 3, tls: true });
+    const leader = await until('a leader', async () => {
+      const metrics = await Promise.all(cluster.consoles.map((url) => ask(`${url}/metrics`)));
+      return metrics.findIndex(({ body }) => body.includes('\nmeshstore_is_leader 1')) + 1;
+    });
+    const page = await visit(cluster.consoles[leader - 1], { token: cluster.read('tls/admin.token') });
+    await cluster.kill(leader);
+    await page.getByText(new RegExp(`through node [^${leader}], as person/admin`)).waitFor();
+    await page.getByRole('heading', { name: new RegExp(`Node [^${leader}] Leader`) }).waitFor();
+    for (const title of [...PAGES.slice(1), 'Cluster']) {
+      const answered = page.waitForResponse((answer) => answer.request().method() === 'POST' && answer.ok());
+      await turnTo(page, title);
+      await answered;
+      await page.waitForFunction(() => {
+        const failed = /Failed|No node answers|cannot show this page/.test(document.querySelector('main').textContent);
+        return !failed && !document.querySelector('.loading');
+      });
+    }
+    expect(page.errors.filter((error) => !error.startsWith('Failed to load resource'))).toEqual([]);
+
+    // A login is only asked for at the address in the browser's bar.
+    await page.getByRole('button', { name: 'Log out' }).click();
+    await page.getByRole('link', { name: 'Go on there' }).waitFor();
+    await cluster.restart(leader);
+    await page.getByLabel('Token').waitFor();
+  });
+});

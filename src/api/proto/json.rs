@@ -1,0 +1,101 @@
+//! Converts messages between protobuf and JSON, by the descriptors of the protos. So a new call or field needs no code here.
+//!
+//! The mapping is protobuf's own: names are in camel case (those of the protos are read, too), 64-bit numbers are strings, and
+//! bytes are Base64. Two choices are for people who type and read it: an unknown field is refused, since it is most likely a
+//! misspelled option, and fields are written even if they are 0, false or empty.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use prost::Message as _;
+pub use prost_reflect as reflect;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
+
+use super::FILE_DESCRIPTORS;
+use crate::{Error, Result};
+
+/// Empty if the descriptors cannot be read; then no call is known, which a test would show.
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTORS).unwrap_or_default());
+
+/// The descriptors of all services and messages.
+pub fn descriptors() -> &'static DescriptorPool {
+    &POOL
+}
+
+/// The call with this path, for example `/meshstore.v1.Storage/Get`.
+pub fn method(path: &str) -> Option<MethodDescriptor> {
+    let (service, name) = path.strip_prefix('/')?.split_once('/')?;
+    POOL.get_service_by_name(service)?.methods().find(|method| method.name() == name)
+}
+
+/// Encodes a message that is given as JSON. No text at all is the empty message.
+///
+/// Errors: `InvalidArgument` that names the field.
+pub fn to_protobuf(kind: MessageDescriptor, json: &[u8]) -> Result<Bytes> {
+    if json.trim_ascii().is_empty() {
+        return Ok(Bytes::new());
+    }
+    let (mut text, mut track) = (serde_json::Deserializer::from_slice(json), serde_path_to_error::Track::new());
+    let read = DynamicMessage::deserialize(kind.clone(), serde_path_to_error::Deserializer::new(&mut text, &mut track));
+    match read.and_then(|message| text.end().map(|()| message)) {
+        Ok(message) => Ok(message.encode_to_vec().into()),
+        Err(error) => {
+            let place = track.path().to_string();
+            if !place.trim_matches(['.', '?']).is_empty() {
+                return Err(Error::invalid(
+                    place,
+                    "",
+                    format!("must be JSON for its field of {}: {error}", kind.name()),
+                ));
+            }
+            let fields = kind.fields().map(|field| field.json_name().to_owned()).collect::<Vec<_>>().join(", ");
+            Err(Error::invalid("request", "", format!("must be JSON for {} {{{fields}}}: {error}", kind.name())))
+        }
+    }
+}
+
+/// Writes an encoded message as JSON.
+///
+/// Errors: `Unexpected` if the bytes are not such a message.
+pub fn from_protobuf(kind: MessageDescriptor, message: Bytes) -> Result<Vec<u8>> {
+    let unreadable = |error: &dyn std::error::Error| Error::Unexpected(format!("the answer cannot be read: {error}"));
+    let mut json = serde_json::Serializer::new(Vec::with_capacity(2 * message.len()));
+    let message = DynamicMessage::decode(kind, message).map_err(|error| unreadable(&error))?;
+    let options = SerializeOptions::new().skip_default_fields(false);
+    message.serialize_with_options(&mut json, &options).map_err(|error| unreadable(&error))?;
+    Ok(json.into_inner())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::v1, *};
+
+    fn grant() -> MethodDescriptor {
+        method("/meshstore.v1.Lease/Grant").unwrap()
+    }
+
+    #[test]
+    fn numbers_of_64_bits_stay_exact() {
+        for json in [r#"{"id":18446744073709551615,"ttl_ms":1}"#, r#"{"id":"18446744073709551615","ttlMs":"1"}"#] {
+            let encoded = to_protobuf(grant().input(), json.as_bytes()).unwrap();
+            let request = v1::GrantLeaseRequest::decode(encoded.clone()).unwrap();
+            assert_eq!((request.id, request.ttl_ms), (u64::MAX, 1));
+            let again = from_protobuf(grant().input(), encoded).unwrap();
+            assert_eq!(String::from_utf8(again).unwrap(), r#"{"ttlMs":"1","id":"18446744073709551615"}"#);
+        }
+    }
+
+    #[test]
+    fn a_mistake_names_its_field() {
+        for (json, place) in [
+            (r#"{"attempt":{"session":-1}}"#, "attempt.session"),
+            (r#"{"ttlMs":1.5}"#, "ttlMs"),
+            (r#"{"ttl":1}"#, "request"),
+            ("{} {}", "request"),
+            ("[", "request"),
+        ] {
+            let refused = to_protobuf(grant().input(), json.as_bytes());
+            assert!(matches!(&refused, Err(Error::InvalidArgument { field, .. }) if field == place), "{refused:?}");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes the documents of collections as Rust structs, for serde.
+
+use std::fmt::Write as _;
+
+use meshstore_api::model::schema::{FieldRules, FieldType};
+use serde_json::Value;
+
+use super::{Code, Described, Fields, comment_lines, element, snake_case, type_name};
+
+const IMPORTS: &str = "\
+use serde::{Deserialize, Serialize};
+#[allow(unused_imports, reason = \"not every schema needs both\")]
+use serde_json::{Map, Value};
+";
+const KEYWORDS: [&str; 38] = [
+    "as", "async", "await", "box", "break", "const", "continue", "dyn", "else", "enum", "extern", "false", "final",
+    "fn", "for", "gen", "if", "impl", "in", "let", "loop", "macro", "match", "mod", "move", "mut", "pub", "ref",
+    "return", "static", "struct", "trait", "true", "try", "type", "unsafe", "use", "where",
+];
+
+/// The file with the types of some collections. `about` is its first comment.
+pub(super) fn file(about: &str, collections: &[Described]) -> String {
+    let mut code = Code::new(format!("//! {about}\n\n{IMPORTS}"), &["Map", "Value", "Serialize", "Deserialize"]);
+    for collection in collections {
+        structure(&mut code, &collection.type_name, &collection.fields, Some(collection));
+    }
+    code.text
+}
+
+/// Writes the struct of a collection's documents, or without `of` that of an object in them. Returns its name.
+fn structure(code: &mut Code, name: &str, fields: &Fields, of: Option<&Described>) -> String {
+    let name = code.fresh(name);
+    let mut text = String::from("\n");
+    documented(of.map_or("", |of| &of.description), "", &mut text);
+    let _ = writeln!(text, "#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]\npub struct {name} {{");
+    for (field, below) in &fields.inner {
+        let (own, place) = (field_name(field), format!("{name}{}", type_name(field)));
+        let kind = match below.inner.is_empty() {
+            true => kind(code, &place, &below.rules),
+            false => structure(code, &place, below, None),
+        };
+        documented(&below.rules.description, "    ", &mut text);
+        let mut serde = Vec::new();
+        if own.trim_start_matches("r#") != field {
+            serde.push(format!("rename = {field:?}"));
+        }
+        if !below.rules.required {
+            serde.push("default".into());
+            serde.push("skip_serializing_if = \"Option::is_none\"".into());
+        }
+        if !serde.is_empty() {
+            let _ = writeln!(text, "    #[serde({})]", serde.join(", "));
+        }
+        let kind = if below.rules.required { kind } else { format!("Option<{kind}>") };
+        let _ = writeln!(text, "    pub {own}: {kind},");
+    }
+    if of.is_none_or(|of| !of.is_closed) {
+        text.push_str("    /// All other fields.\n    #[serde(flatten)]\n    pub other: Map<String, Value>,\n");
+    }
+    let _ = writeln!(code.text, "{text}}}");
+    name
+}
+
+fn kind(code: &mut Code, place: &str, rules: &FieldRules) -> String {
+    let words: Option<Vec<&str>> = rules.values.iter().flatten().map(Value::as_str).collect();
+    if let Some(words) = words.filter(|words| !words.is_empty()) {
+        return choice(code, place, &words);
+    }
+    match rules.kind {
+        FieldType::Object => "Map<String, Value>".into(),
+        FieldType::Array => format!("Vec<{}>", scalar(element(rules).kind)),
+        kind => scalar(kind).into(),
+    }
+}
+
+fn scalar(kind: FieldType) -> &'static str {
+    match kind {
+        FieldType::String | FieldType::Date | FieldType::Datetime => "String",
+        FieldType::Integer => "i64",
+        FieldType::Number => "f64",
+        FieldType::Boolean => "bool",
+        FieldType::Any | FieldType::Object | FieldType::Array => "Value",
+    }
+}
+
+/// Writes the enum of a field that allows these words. Returns its name.
+fn choice(code: &mut Code, place: &str, words: &[&str]) -> String {
+    let name = code.fresh(place);
+    let mut text = format!(
+        "\n#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]\npub enum {name} {{\n"
+    );
+    let mut seen = Vec::new();
+    for (at, word) in words.iter().enumerate() {
+        let mut variant = type_name(word);
+        while seen.contains(&variant) {
+            variant.push('_');
+        }
+        let default = if at == 0 { "    #[default]\n" } else { "" };
+        let _ = writeln!(text, "{default}    #[serde(rename = {word:?})]\n    {variant},");
+        seen.push(variant);
+    }
+    let _ = writeln!(code.text, "{text}}}");
+    name
+}
+
+fn field_name(name: &str) -> String {
+    let snake = snake_case(name);
+    match snake.as_str() {
+        "self" | "super" | "crate" | "" => format!("{snake}_"),
+        keyword if KEYWORDS.contains(&keyword) => format!("r#{keyword}"),
+        _ => snake,
+    }
+}
+
+fn documented(description: &str, indent: &str, into: &mut String) {
+    for line in comment_lines(description) {
+        let _ = writeln!(into, "{indent}/// {line}");
+    }
+}

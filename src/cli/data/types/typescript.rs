@@ -1,0 +1,84 @@
+//! Writes the documents of collections as TypeScript interfaces.
+
+use std::fmt::Write as _;
+
+use meshstore_api::model::schema::{FieldRules, FieldType};
+use serde_json::json;
+
+use super::{Code, Described, Fields, ID, comment_lines, element, literals, type_name};
+
+/// The optional member lets any string be an id, but not the id of another collection.
+const ID_TYPE: &str = "\
+/** The id of a document in a collection. */
+export type Id<Collection extends string, Value = string> = Value & { readonly __collection?: Collection };
+";
+
+/// The file with the types of some collections. `about` is its first comment.
+pub(super) fn file(about: &str, collections: &[Described]) -> String {
+    let mut code = Code::new(format!("// {about}\n\n{ID_TYPE}"), &["Id", "Array", "Record"]);
+    for collection in collections {
+        interface(&mut code, &collection.type_name, &collection.fields, Some(collection));
+    }
+    code.text
+}
+
+/// Writes the interface of a collection's documents, or without `of` that of an object in them. Returns its name.
+fn interface(code: &mut Code, name: &str, fields: &Fields, of: Option<&Described>) -> String {
+    let name = code.fresh(name);
+    let mut text = format!("\n{}export interface {name} {{\n", comment(of.map_or("", |of| &of.description), ""));
+    if let Some(of) = of.filter(|_| !fields.inner.contains_key(ID)) {
+        let _ = writeln!(text, "  {ID}?: Id<{}>;", json!(of.name));
+    }
+    for (field, below) in &fields.inner {
+        let kind = match below.inner.is_empty() {
+            true => kind(&below.rules),
+            false => interface(code, &format!("{name}{}", type_name(field)), below, None),
+        };
+        let kind = match below.must_be_given() {
+            true => format!(": {kind}"),
+            false if below.rules.required || kind == "unknown" => format!("?: {kind}"),
+            false => format!("?: {kind} | null"),
+        };
+        let _ = writeln!(text, "{}  {}{kind};", comment(&below.rules.description, "  "), member(field));
+    }
+    if of.is_none_or(|of| !of.is_closed) {
+        text.push_str("  [other: string]: unknown;\n");
+    }
+    let _ = writeln!(code.text, "{text}}}");
+    name
+}
+
+fn kind(rules: &FieldRules) -> String {
+    if let Some(values) = literals(rules) {
+        return values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ");
+    }
+    let refers_to = Some(json!(rules.references)).filter(|_| !rules.references.is_empty());
+    let any_id = |collection| format!("Id<{collection}, string | number>");
+    match (rules.kind, refers_to) {
+        (FieldType::Any, Some(collection)) => format!("{0} | Array<{0}>", any_id(collection)),
+        (FieldType::Array, Some(collection)) if element(rules).kind == FieldType::Any => {
+            format!("Array<{}>", any_id(collection))
+        }
+        (FieldType::Array, _) => format!("Array<{}>", kind(&element(rules))),
+        (FieldType::String, Some(collection)) => format!("Id<{collection}>"),
+        (FieldType::Integer, Some(collection)) => format!("Id<{collection}, number>"),
+        (FieldType::String | FieldType::Date | FieldType::Datetime, _) => "string".into(),
+        (FieldType::Integer | FieldType::Number, _) => "number".into(),
+        (FieldType::Boolean, _) => "boolean".into(),
+        (FieldType::Object, _) => "Record<string, unknown>".into(),
+        (FieldType::Any, None) => "unknown".into(),
+    }
+}
+
+/// The name of a member, quoted if it has to be.
+fn member(name: &str) -> String {
+    let is_plain = name.starts_with(|one: char| !one.is_ascii_digit())
+        && name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+    if is_plain { name.into() } else { json!(name).to_string() }
+}
+
+/// A description as a comment with its line end; empty if there is none.
+fn comment(description: &str, indent: &str) -> String {
+    let text = comment_lines(description).collect::<Vec<_>>().join(&format!("\n{indent} * "));
+    if text.is_empty() { text } else { format!("{indent}/** {} */\n", text.replace("*/", "*\\/")) }
+}

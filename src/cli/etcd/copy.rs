@@ -1,0 +1,224 @@
+//! Compares the keys of two clusters page by page, and writes what differs.
+//!
+//! A copy keeps no state of its own: after an interruption the next one finds what is left to do. Each pass reads one revision
+//! of the source.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meshstore_api::{
+    limits,
+    model::key::{prefix_end, successor},
+};
+use meshstore_etcd::{
+    errors::{LEASE_EXISTS, LEASE_NOT_FOUND},
+    wire::{
+        self, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+        TxnResponse, path,
+    },
+};
+use prost::Message as _;
+use tonic::Code;
+
+use super::remote::Remote;
+use crate::failure::Failure;
+
+/// Most keys of a page.
+const PAGE: i64 = 2_000;
+/// As the start of a range the first key, and as its end no end.
+const EDGE: Bytes = Bytes::from_static(&[0]);
+
+/// What a pass has found.
+#[derive(Default)]
+pub(super) struct Differences {
+    /// Keys of the source.
+    pub(super) keys: u64,
+    /// Those of them that the target lacks, or has with another value or lease.
+    pub(super) different: u64,
+    /// Keys that only the target has.
+    pub(super) extra: u64,
+    /// One of either.
+    pub(super) first: Option<Bytes>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Compare,
+    Write,
+    WriteAndDelete,
+}
+
+pub(super) struct Copy {
+    from: Remote,
+    to: Remote,
+    /// All keys to be copied.
+    all: RangeRequest,
+    /// Whether each lease that was met still exists at the source.
+    leases: BTreeMap<i64, bool>,
+    /// Operations that are not sent yet.
+    batch: TxnRequest,
+}
+
+impl Copy {
+    pub(super) fn new(from: Remote, to: Remote, prefix: &[u8]) -> Self {
+        let key = if prefix.is_empty() { EDGE } else { Bytes::copy_from_slice(prefix) };
+        let all =
+            RangeRequest { key, range_end: prefix_end(prefix).unwrap_or(EDGE), limit: PAGE, ..Default::default() };
+        Self { from, to, all, leases: BTreeMap::new(), batch: TxnRequest::default() }
+    }
+
+    /// Writes what differs, and returns what that was.
+    pub(super) async fn write(&mut self, deletes: bool) -> Result<Differences, Failure> {
+        self.pass(if deletes { Pass::WriteAndDelete } else { Pass::Write }).await
+    }
+
+    pub(super) async fn compare(&mut self) -> Result<Differences, Failure> {
+        self.pass(Pass::Compare).await
+    }
+
+    /// How many leases the keys have.
+    pub(super) fn leases(&self) -> u64 {
+        self.leases.values().filter(|exists| **exists).count() as u64
+    }
+
+    async fn pass(&mut self, pass: Pass) -> Result<Differences, Failure> {
+        let (mut found, mut rest) = (Differences::default(), self.all.clone());
+        loop {
+            let mut same_keys = RangeRequest { revision: 0, ..rest.clone() };
+            let page = next_page(&mut self.from, &mut rest).await?;
+            if page.more {
+                same_keys.range_end = rest.key.clone();
+            }
+            if rest.revision == 0 {
+                rest.revision = page.header.map_or(0, |header| header.revision);
+            }
+            found.keys += page.kvs.len() as u64;
+            self.align(pass, page.kvs, same_keys, &mut found).await?;
+            if !page.more {
+                return self.send().await.map(|()| found);
+            }
+        }
+    }
+
+    /// Compares a page of the source with the same range of the target.
+    async fn align(
+        &mut self,
+        pass: Pass,
+        source: Vec<KeyValue>,
+        mut range: RangeRequest,
+        found: &mut Differences,
+    ) -> Result<(), Failure> {
+        for leased in source.iter().filter(|kv| pass != Pass::Compare && kv.lease != 0) {
+            self.copy_lease(leased.lease).await?;
+        }
+        let mut missing: BTreeMap<Bytes, KeyValue> = source.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
+        let mut more = true;
+        while more {
+            let page = next_page(&mut self.to, &mut range).await?;
+            more = page.more;
+            for KeyValue { key, value, lease, .. } in page.kvs {
+                match missing.get(&key) {
+                    Some(wanted) if wanted.value == value && wanted.lease == lease => drop(missing.remove(&key)),
+                    Some(_) => {}
+                    None => {
+                        found.extra += 1;
+                        found.first.get_or_insert_with(|| key.clone());
+                        if pass == Pass::WriteAndDelete {
+                            self.push(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }.into()).await?;
+                        }
+                    }
+                }
+            }
+        }
+        for KeyValue { key, value, lease, .. } in missing.into_values() {
+            found.different += 1;
+            found.first.get_or_insert_with(|| key.clone());
+            if pass != Pass::Compare && (lease == 0 || self.copy_lease(lease).await?) {
+                check_size(&key, &value)?;
+                self.push(PutRequest { key, value, lease, ..PutRequest::default() }.into()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Grants a lease at the target, or renews it there. Returns false if it has ended at the source, with its keys.
+    async fn copy_lease(&mut self, id: i64) -> Result<bool, Failure> {
+        if let Some(exists) = self.leases.get(&id) {
+            return Ok(*exists);
+        }
+        let asked = self.from.call(path::TIME_TO_LIVE, &wire::LeaseTimeToLiveRequest { id, keys: false }).await;
+        let wire::LeaseTimeToLiveResponse { granted_ttl: ttl, .. } =
+            asked.map_err(|status| self.from.failure(&status))?;
+        self.leases.insert(id, ttl > 0);
+        if ttl > 0 {
+            let granted = match self.to.call(path::GRANT, &wire::LeaseGrantRequest { ttl, id }).await {
+                Err(status) if LEASE_EXISTS.is(&status) => {
+                    self.to.call(path::KEEP_ALIVE, &wire::LeaseKeepAliveRequest { id }).await
+                }
+                granted => granted,
+            };
+            let wire::Done { .. } = granted.map_err(|status| self.to.failure(&status))?;
+        }
+        Ok(ttl > 0)
+    }
+
+    async fn push(&mut self, operation: RequestOp) -> Result<(), Failure> {
+        let is_full = self.batch.success.len() == limits::ETCD_OPERATIONS;
+        if is_full || self.batch.encoded_len() + operation.encoded_len() > limits::VALUE_BYTES {
+            self.send().await?;
+        }
+        self.batch.success.push(operation);
+        Ok(())
+    }
+
+    async fn send(&mut self) -> Result<(), Failure> {
+        let mut batches = vec![std::mem::take(&mut self.batch).success];
+        while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {
+            let txn = TxnRequest::always(batch);
+            match self.to.call::<_, TxnResponse>(path::TXN, &txn).await {
+                // A lease has ended, or the batch would delete too many bytes.
+                Err(status)
+                    if matches!(status.code(), Code::NotFound | Code::FailedPrecondition) && txn.success.len() > 1 =>
+                {
+                    batches.extend(txn.success.into_iter().map(|operation| vec![operation]));
+                }
+                Err(status) if !LEASE_NOT_FOUND.is(&status) => return Err(self.to.failure(&status)),
+                // Nobody keeps a lease alive at the target yet. If it has ended, the comparison reports its keys.
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_size(key: &[u8], value: &[u8]) -> Result<(), Failure> {
+    if key.len() <= limits::KEY_BYTES && value.len() <= limits::VALUE_BYTES {
+        return Ok(());
+    }
+    Err(Failure::Unmet(format!(
+        "cannot copy \"{}\": its key has {} bytes and its value {}, but the limits are {} and {}",
+        key.get(..80).unwrap_or(key).escape_ascii(),
+        key.len(),
+        value.len(),
+        limits::KEY_BYTES,
+        limits::VALUE_BYTES
+    )))
+}
+
+/// Reads a page, and moves the range behind it. Pages that would be too large are made smaller.
+async fn next_page(remote: &mut Remote, range: &mut RangeRequest) -> Result<RangeResponse, Failure> {
+    loop {
+        match remote.call::<_, RangeResponse>(path::RANGE, range).await {
+            Ok(page) => {
+                range.key = page.kvs.last().map_or_else(|| range.key.clone(), |last| successor(&last.key).into());
+                return Ok(page);
+            }
+            Err(status)
+                if matches!(status.code(), Code::FailedPrecondition | Code::ResourceExhausted) && range.limit > 1 =>
+            {
+                range.limit /= 2;
+            }
+            Err(status) => return Err(remote.failure(&status)),
+        }
+    }
+}

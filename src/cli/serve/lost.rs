@@ -1,0 +1,38 @@
+//! Keeps node 1 of a cluster without a file from forming a second cluster, if it is started where its data is not.
+//!
+//! With a file, a node asks the others before it forms a cluster. Without one it can only ask at their default ports.
+
+use futures_util::future::join_all;
+use meshstore_node::identity::identify;
+use meshstore_platform::{
+    Environment,
+    config::Config,
+    net::{self, ChannelOptions},
+};
+
+use crate::failure::Failure;
+
+/// The default addresses of nodes 1 to 5 for each other.
+const PEERS: [&str; 5] = ["127.0.0.1:7501", "127.0.0.1:7502", "127.0.0.1:7503", "127.0.0.1:7504", "127.0.0.1:7505"];
+
+/// Errors: the node has no data, and a node at a default port has it as a member.
+pub(super) fn refuse_second_cluster(environment: &Environment, config: &Config) -> Result<(), Failure> {
+    let [own, others @ ..] = PEERS;
+    let has_data = std::fs::read_dir(&config.data_dir).is_ok_and(|mut files| files.next().is_some());
+    if has_data || !config.join.is_empty() || config.node.peer.to_string() != own {
+        return Ok(());
+    }
+    let knows_us = async |address| {
+        let answer = identify(net::channel(&environment.net, address, &ChannelOptions::default()).ok()?).await.ok()?;
+        answer.members.contains_key(&config.node.id).then_some(address)
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let Some(other) = runtime.block_on(join_all(others.map(knows_us))).into_iter().flatten().next() else {
+        return Ok(());
+    };
+    Err(Failure::Failed(format!(
+        "the cluster at {other} has a node 1, but {} has no data, so this node would form a second cluster. Start it in the \
+         directory where it ran before, or pass --data. If its data is lost, run `meshstore member remove 1`, and join with a new id",
+        std::path::absolute(&config.data_dir)?.display()
+    )))
+}

@@ -1,0 +1,95 @@
+//! The values of a namespace under keys of any bytes, for a layer with rules of its own: etcd's API.
+//!
+//! The records are those of the storage contract, with its limits, indexes and leases. Its calls show a key that is not UTF-8
+//! with replacement characters.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use meshstore_api::{
+    Result,
+    error::Fault,
+    model::{
+        Key, Record, ScopeId, keyspace,
+        kv::Value,
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec::{self, Kind};
+
+use super::{
+    Stored, index,
+    namespace::{self, Creation, Namespace, for_writing},
+    seal,
+};
+use crate::{Write, lease};
+
+/// A namespace to write to. The first write creates it.
+pub struct Raw(Creation);
+
+impl Raw {
+    /// Errors: `Refused` if the namespace is new, and there are too many.
+    pub fn open(view: &View, name: &str) -> Result<Self> {
+        for_writing(view, name).map(Self)
+    }
+
+    /// The scope of its values.
+    pub fn scope(&self) -> ScopeId {
+        self.0.namespace.values()
+    }
+
+    /// The operation that writes a value. `lease`: 0 for none.
+    pub fn put(&self, key: &[u8], value: Bytes, principal: &str, lease: u64) -> Operation {
+        let value = Value::Bytes(value);
+        let entries = index::entries(&self.0.namespace, &value);
+        let references = (lease != 0).then(|| lease::reference(lease)).into_iter().collect();
+        let put = Put { entries, references, ..Put::value(seal(value, principal)) };
+        Operation::Put { key: self.scope().key(key), put }
+    }
+
+    /// The write of these operations, with what the namespace and the leases need. Errors: `NotFound` for a lease; `Refused` if
+    /// one would hold too much.
+    pub fn write(&self, view: &View, mut guards: Vec<Compare>, operations: Vec<Operation>) -> Result<Write> {
+        let references = operations.iter().flat_map(|operation| match operation {
+            Operation::Put { put, .. } => put.references.as_slice(),
+            _ => &[],
+        });
+        let leases: BTreeSet<u64> = references.filter_map(|reference| lease::id_of_key(&reference.key)).collect();
+        let mut all = self.0.operations.clone();
+        for id in leases {
+            let (more, operation) = lease::weighed(view, id, &operations)?;
+            guards.extend(more);
+            all.push(operation);
+        }
+        guards.extend(self.0.guards.iter().cloned());
+        all.extend(operations);
+        Ok(Write::guarded(guards, all))
+    }
+}
+
+/// The scope of a namespace's values; `None` if it does not exist.
+pub fn scope(view: &View, name: &str) -> Result<Option<ScopeId>> {
+    Ok(Namespace::find(view, name)?.map(|namespace| namespace.values()))
+}
+
+/// Whether a key is that of a namespace's own record.
+pub fn is_record_of(name: &str, key: &Key) -> bool {
+    key.scope().keyspace == keyspace::NAMESPACES && key.user_bytes() == name
+}
+
+/// The scope of the values that such a record names.
+pub fn scope_in(view: &View, name: &str, record: &Record) -> Result<ScopeId> {
+    Ok(namespace::open(view, name, record.clone())?.values())
+}
+
+/// The bytes of a stored value; for JSON, its text.
+pub fn value(view: &View, record: &Record) -> Result<Bytes> {
+    let broken = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
+    Ok(codec::decode::<Stored>(Kind::StoredValue, &record.value).map_err(broken)?.data)
+}
+
+/// The lease to which a value is attached.
+pub fn lease(record: &Record) -> Option<u64> {
+    record.references.iter().find_map(|reference| lease::id_of_key(&reference.key))
+}

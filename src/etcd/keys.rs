@@ -1,0 +1,205 @@
+//! etcd's keys as of one revision: a view, and on top of it what a transaction has written so far, or what was there earlier.
+//!
+//! Every read leaves guards. If they hold when a write is applied, the read would have found the same then.
+
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Excluded, Included, Unbounded},
+};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Result,
+    model::{
+        Key, Record, ScopeId,
+        key::{prefix_end, successor},
+        transaction::Compare,
+    },
+};
+use meshstore_core::{View, constants::UNCHANGED_KEYS};
+use meshstore_domain::kv::raw;
+
+use crate::{NAMESPACE, wire::KeyValue};
+
+/// How many records are in memory at once while a range is read.
+const CHUNK: usize = 100;
+/// Most records that are guarded one by one: as many as may be deleted at once, and some more.
+const GUARDED: u64 = 5_000;
+/// Where a range ends that has no end.
+const OPEN_END: &[u8] = &[0];
+
+// A guard for more keys would fail at any write to the namespace.
+const _: () = assert!(UNCHANGED_KEYS.is_multiple_of(CHUNK as u64));
+
+/// The keys that a request names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Span {
+    /// One key.
+    One(Bytes),
+    /// All keys from `start` on, and before `end` if there is one.
+    Many {
+        /// The first key.
+        start: Bytes,
+        /// The first key after them.
+        end: Option<Bytes>,
+    },
+}
+
+impl Span {
+    /// Reads the fields `key` and `range_end`.
+    pub fn of(key: &Bytes, range_end: &Bytes) -> Self {
+        match range_end.as_ref() {
+            [] => Self::One(key.clone()),
+            end => Self::Many { start: key.clone(), end: (end != OPEN_END).then(|| range_end.clone()) },
+        }
+    }
+
+    /// Whether it includes a key.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::One(one) => one == key,
+            Self::Many { start, end } => start.as_ref() <= key && end.as_ref().is_none_or(|end| key < end.as_ref()),
+        }
+    }
+
+    /// Whether it ends where it starts, or before.
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Self::Many { start, end: Some(end) } if end <= start)
+    }
+}
+
+/// A key that a read has found. Its value is decoded only on demand.
+pub enum Found<'a> {
+    /// It is in the view.
+    Stored(&'a View, &'a Key, &'a Record),
+    /// It differs from the view.
+    Changed(&'a KeyValue),
+}
+
+impl Found<'_> {
+    /// The key.
+    pub fn key(&self) -> Bytes {
+        match self {
+            Self::Stored(_, key, _) => key.user_bytes(),
+            Self::Changed(changed) => changed.key.clone(),
+        }
+    }
+
+    /// The key with its value and revisions.
+    pub fn open(&self) -> Result<KeyValue> {
+        match self {
+            Self::Stored(view, key, record) => open(view, key, record),
+            Self::Changed(changed) => Ok((*changed).clone()),
+        }
+    }
+}
+
+/// Decodes a record.
+pub fn open(view: &View, key: &Key, record: &Record) -> Result<KeyValue> {
+    Ok(KeyValue {
+        key: key.user_bytes(),
+        create_revision: record.create_revision.cast_signed(),
+        mod_revision: record.mod_revision.cast_signed(),
+        version: record.version.cast_signed(),
+        value: raw::value(view, record)?,
+        lease: raw::lease(record).unwrap_or_default().cast_signed(),
+    })
+}
+
+/// See the module's text.
+pub struct Keys<'v> {
+    pub(crate) view: &'v View,
+    /// `None` if the namespace does not exist.
+    pub(crate) scope: Option<ScopeId>,
+    /// Keys that differ from the view; `None`: the key does not exist.
+    pub(crate) changed: BTreeMap<Bytes, Option<KeyValue>>,
+    pub(crate) guards: Vec<Compare>,
+}
+
+impl<'v> Keys<'v> {
+    /// The keys that a view shows.
+    pub fn of(view: &'v View) -> Result<Self> {
+        Ok(Self::within(view, raw::scope(view, NAMESPACE)?))
+    }
+
+    pub(crate) fn within(view: &'v View, scope: Option<ScopeId>) -> Self {
+        Self { view, scope, changed: BTreeMap::new(), guards: Vec::new() }
+    }
+
+    /// The guards of all reads. Apply looks at each guarded record, and holds up all writes meanwhile; so if they are many, the
+    /// whole namespace must be unchanged instead.
+    pub(crate) fn into_guards(self) -> Vec<Compare> {
+        let records =
+            self.guards.iter().map(|guard| if let Compare::Unchanged { count, .. } = guard { *count } else { 1 });
+        match self.scope.filter(|_| records.sum::<u64>() > GUARDED) {
+            Some(scope) => vec![Compare::unchanged_since(scope, self.view.revision())],
+            None => self.guards,
+        }
+    }
+
+    /// Reads one key.
+    pub fn get(&mut self, key: &Bytes) -> Result<Option<KeyValue>> {
+        let mut found = None;
+        self.visit(&Span::One(key.clone()), |one| one.open().map(|one| found = Some(one)))?;
+        Ok(found)
+    }
+
+    /// Visits the keys of a span, in order.
+    pub fn visit(&mut self, span: &Span, mut visit: impl FnMut(Found<'_>) -> Result<()>) -> Result<()> {
+        let bounds = match span {
+            _ if span.is_empty() => return Ok(()),
+            Span::One(key) => (Included(key), Included(key)),
+            Span::Many { start, end } => (Included(start), end.as_ref().map_or(Unbounded, Excluded)),
+        };
+        let (view, mut changed) = (self.view, self.changed.range::<Bytes, _>(bounds).peekable());
+        let merge = |key: &Key, record: &Record| {
+            let (name, mut is_replaced) = (key.user_bytes(), false);
+            while let Some((other, now)) = changed.next_if(|(other, _)| **other <= name) {
+                is_replaced = *other == name;
+                now.iter().try_for_each(|now| visit(Found::Changed(now)))?;
+            }
+            if is_replaced { Ok(()) } else { visit(Found::Stored(view, key, record)) }
+        };
+        if let Some(scope) = self.scope {
+            self.guards.extend(stored(view, scope, span, merge)?);
+        }
+        changed.filter_map(|(_, now)| now.as_ref()).try_for_each(|now| visit(Found::Changed(now)))
+    }
+}
+
+/// Visits the records of a span, in order. Returns the guards that none was added, changed or deleted.
+fn stored(
+    view: &View,
+    scope: ScopeId,
+    span: &Span,
+    mut visit: impl FnMut(&Key, &Record) -> Result<()>,
+) -> Result<Vec<Compare>> {
+    let (start, end) = match span {
+        Span::Many { start, end } => (start, end.as_deref()),
+        Span::One(key) => {
+            let key = scope.key(key);
+            let record = view.record(&key)?;
+            record.iter().try_for_each(|record| visit(&key, record))?;
+            return Ok(vec![Compare::written_at(key, record.map_or(0, |record| record.mod_revision))]);
+        }
+    };
+    let unchanged = |start: &[u8], end: Option<&[u8]>, count| {
+        let end = end.map(|end| scope.key(end).as_bytes().clone()).or_else(|| prefix_end(&scope.prefix()));
+        Compare::Unchanged { start: scope.key(start), end: end.unwrap_or_default(), count, since: view.revision() }
+    };
+    let (mut guards, mut unguarded, mut next, mut count) = (Vec::new(), start.to_vec(), start.to_vec(), 0);
+    loop {
+        let records = view.records(scope, &next, end, CHUNK)?;
+        records.iter().try_for_each(|(key, record)| visit(key, record))?;
+        count += records.len() as u64;
+        let Some((last, _)) = records.get(CHUNK - 1) else {
+            guards.push(unchanged(&unguarded, end, count));
+            return Ok(guards);
+        };
+        next = successor(&last.user_bytes());
+        if count == UNCHANGED_KEYS {
+            guards.push(unchanged(&unguarded, Some(&next), count));
+            (unguarded, count) = (next.clone(), 0);
+        }
+    }
+}

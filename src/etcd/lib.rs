@@ -1,0 +1,28 @@
+//! etcd's v3 API as a layer: its messages ([`wire`]), its [`errors`], and what its calls mean for the data.
+//!
+//! etcd's keys are the values of the namespace [`NAMESPACE`], and its leases are ours. A record has what an etcd key has: the
+//! revisions of its creation and of its last write, a version, and a lease. So nothing is stored twice, and apply has no code for
+//! etcd. Revisions are those of the whole store: they grow as etcd's do, but with gaps.
+//!
+//! A transaction is evaluated on a view ([`txn`], [`range`]), and proposed as plain writes that are guarded by all that it read
+//! ([`keys`]). Earlier revisions and [`watch`]es come from the changes that a node keeps in memory ([`past`]). What is no longer
+//! kept there is "compacted", which every client of etcd must handle anyway.
+//!
+//! Like the other layers this one is pure. `server/rpc/etcd` serves it.
+
+pub mod errors;
+pub mod keys;
+pub mod past;
+pub mod range;
+pub mod txn;
+pub mod watch;
+pub mod wire;
+
+/// The namespace that holds etcd's keys.
+pub const NAMESPACE: &str = "etcd";
+
+/// The revision of an empty store, since clients take 0 for none. Our revision 1 has no keys either: it records a feature level.
+pub const FIRST_REVISION: u64 = 1;
+
+/// The version of etcd that a node claims to be. Clients choose by it which calls they use.
+pub const VERSION: &str = "3.5.13";

@@ -1,0 +1,254 @@
+//! Writes. A transaction is evaluated on a view, and becomes plain puts and deletes that are guarded by all that it read.
+//!
+//! The core's own compares cannot express etcd's: ranges, leases, and nested transactions. As in etcd, all compares, nested ones
+//! too, see the state before the transaction, and each operation sees those before it.
+
+mod check;
+
+use std::{cmp::Ordering, collections::BTreeSet};
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{OperationResult, Outcome, transaction::Operation},
+};
+use meshstore_core::{View, constants::DELETES};
+use meshstore_domain::{Write, kv::raw::Raw, lease};
+
+pub use self::check::{check, check_put, operations, writes};
+use crate::{
+    NAMESPACE,
+    errors::{KEY_NOT_FOUND, NO_SPACE},
+    keys::{self, Keys, Span},
+    past::History,
+    range::{self, Room},
+    wire::{
+        Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, ResponseHeader,
+        ResponseOp, TxnRequest, TxnResponse,
+        compare::{CompareResult, CompareTarget, TargetUnion},
+        request_op::Request,
+        response_op::Response,
+    },
+};
+
+/// Stands for the revision of the transaction itself until that is known. Like it, it is later than all others.
+const OWN_REVISION: i64 = i64::MAX;
+
+/// A transaction while it is evaluated.
+struct Run<'a> {
+    keys: Keys<'a>,
+    history: &'a dyn History,
+    namespace: &'a Raw,
+    principal: &'a str,
+    operations: Vec<Operation>,
+    deleted: usize,
+    room: Room,
+    /// The first error of a range. etcd reports those of puts first.
+    unreadable: Option<Error>,
+}
+
+/// Evaluates a checked transaction. Returns its write, if it changes something, and its answer, which [`finish`] must complete.
+///
+/// Errors: etcd's; `NotFound` for a lease; `Refused` if it reads, deletes or attaches too much.
+pub fn decide(
+    view: &View,
+    history: &dyn History,
+    principal: &str,
+    txn: &TxnRequest,
+) -> Result<(Option<Write>, TxnResponse)> {
+    let namespace = Raw::open(view, NAMESPACE)?;
+    let mut run = Run {
+        keys: Keys::within(view, Some(namespace.scope())),
+        history,
+        namespace: &namespace,
+        principal,
+        operations: Vec::new(),
+        deleted: 0,
+        room: Room::new(limits::MANY_BYTES),
+        unreadable: None,
+    };
+    let mut choices = Vec::new();
+    run.choose(txn, &mut choices)?;
+    let answer = run.branch(txn, &mut choices.into_iter())?;
+    let Run { keys, operations, unreadable, .. } = run;
+    match (unreadable, operations.is_empty()) {
+        (Some(error), _) => Err(error),
+        (None, true) => Ok((None, answer)),
+        (None, false) => {
+            Ok((Some(namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into())), answer))
+        }
+    }
+}
+
+/// The write of a put that does not depend on the key's present state, so that puts of one key never race. [`replaced`] reads its
+/// outcome. Errors: `NotFound` for a lease; `Refused` if that holds too much.
+pub fn overwrite(view: &View, principal: &str, put: &PutRequest) -> Result<Write> {
+    let namespace = Raw::open(view, NAMESPACE)?;
+    let before = put.prev_kv.then(|| Operation::Get { key: namespace.scope().key(&put.key) });
+    let put = namespace.put(&put.key, put.value.clone(), principal, put.lease.cast_unsigned());
+    Ok(namespace.write(view, Vec::new(), before.into_iter().chain([put]).collect())?.if_full(NO_SPACE.into()))
+}
+
+/// What the write of [`overwrite`] has replaced, if it asked for that. `view` only reports faults.
+pub fn replaced(view: &View, outcome: Option<&Outcome>) -> Result<Option<KeyValue>> {
+    let Some(Outcome::Applied { results, .. }) = outcome else { return Ok(None) };
+    let found = results.windows(2).find_map(|results| match results {
+        [OperationResult::Record(Some(record)), OperationResult::Put { key, .. }] => {
+            Some(keys::open(view, key, record))
+        }
+        _ => None,
+    });
+    found.transpose()
+}
+
+/// Completes the answer of a transaction with its revision.
+pub fn finish(answer: &mut TxnResponse, header: ResponseHeader) {
+    finish_parts(answer, header.revision);
+    answer.header = Some(header);
+}
+
+fn finish_parts(answer: &mut TxnResponse, revision: i64) {
+    let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
+    answer.header = Some(ResponseHeader::default());
+    for part in answer.responses.iter_mut().filter_map(|part| part.response.as_mut()) {
+        match part {
+            Response::ResponseRange(range) => {
+                range.header = header;
+                let revisions =
+                    range.kvs.iter_mut().flat_map(|found| [&mut found.create_revision, &mut found.mod_revision]);
+                revisions.filter(|own| **own == OWN_REVISION).for_each(|own| *own = revision);
+            }
+            Response::ResponsePut(put) => put.header = header,
+            Response::ResponseDeleteRange(delete) => delete.header = header,
+            Response::ResponseTxn(nested) => finish_parts(nested, revision),
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Evaluates the compares of a transaction and of those nested in its chosen branch, in the order in which they run.
+    fn choose(&mut self, txn: &TxnRequest, choices: &mut Vec<bool>) -> Result<()> {
+        let mut succeeded = true;
+        for compare in &txn.compare {
+            succeeded = succeeded && self.holds(compare)?;
+        }
+        choices.push(succeeded);
+        let branch = if succeeded { &txn.success } else { &txn.failure };
+        branch.iter().try_for_each(|operation| match &operation.request {
+            Some(Request::RequestTxn(nested)) => self.choose(nested, choices),
+            _ => Ok(()),
+        })
+    }
+
+    fn holds(&mut self, compare: &Compare) -> Result<bool> {
+        let mut all = None;
+        self.keys.visit(&Span::of(&compare.key, &compare.range_end), |found| {
+            all = Some(all != Some(false) && holds_of(compare, &found.open()?));
+            Ok(())
+        })?;
+        // A missing key has the numbers 0, but no value.
+        Ok(all.unwrap_or_else(|| compare.target() != CompareTarget::Value && holds_of(compare, &KeyValue::default())))
+    }
+
+    fn branch(&mut self, txn: &TxnRequest, choices: &mut impl Iterator<Item = bool>) -> Result<TxnResponse> {
+        let succeeded = choices.next().unwrap_or_default();
+        let branch = if succeeded { &txn.success } else { &txn.failure };
+        let mut responses = Vec::with_capacity(branch.len());
+        for request in branch.iter().filter_map(|operation| operation.request.as_ref()) {
+            let response = match request {
+                Request::RequestRange(request) => {
+                    let read = range::read(&mut self.keys, self.history, request, &mut self.room);
+                    Response::ResponseRange(
+                        read.map_err(|error| self.unreadable.get_or_insert(error)).unwrap_or_default(),
+                    )
+                }
+                Request::RequestPut(put) => Response::ResponsePut(self.put(put)?),
+                Request::RequestDeleteRange(delete) => Response::ResponseDeleteRange(self.delete(delete)?),
+                Request::RequestTxn(nested) => Response::ResponseTxn(self.branch(nested, choices)?),
+            };
+            responses.push(ResponseOp { response: Some(response) });
+        }
+        Ok(TxnResponse { header: None, succeeded, responses })
+    }
+
+    fn put(&mut self, put: &PutRequest) -> Result<PutResponse> {
+        let guards = self.keys.guards.len();
+        let before = self.keys.get(&put.key)?;
+        let keeps = put.ignore_value || put.ignore_lease;
+        if !keeps && !put.prev_kv {
+            // What was there only matters to a later read of the key, which leaves its own guard.
+            self.keys.guards.truncate(guards);
+        }
+        if keeps && before.is_none() {
+            return Err(KEY_NOT_FOUND.into());
+        }
+        if put.lease != 0 {
+            lease::check_exists(self.keys.view, put.lease.cast_unsigned())?;
+        }
+        let old = before.clone().unwrap_or(KeyValue { create_revision: OWN_REVISION, ..KeyValue::default() });
+        let new = KeyValue {
+            key: put.key.clone(),
+            create_revision: old.create_revision,
+            mod_revision: OWN_REVISION,
+            version: old.version + 1,
+            value: if put.ignore_value { old.value } else { put.value.clone() },
+            lease: if put.ignore_lease { old.lease } else { put.lease },
+        };
+        self.operations.push(self.namespace.put(
+            &new.key,
+            new.value.clone(),
+            self.principal,
+            new.lease.cast_unsigned(),
+        ));
+        self.keys.changed.insert(put.key.clone(), Some(new));
+        let prev_kv = before.filter(|_| put.prev_kv);
+        prev_kv.iter().try_for_each(|before| self.room.take(before))?;
+        Ok(PutResponse { header: None, prev_kv })
+    }
+
+    fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse> {
+        let (mut answer, mut names) = (DeleteRangeResponse::default(), BTreeSet::new());
+        self.keys.visit(&Span::of(&delete.key, &delete.range_end), |found| {
+            self.deleted += 1;
+            if self.deleted > DELETES {
+                let rule = format!("one request can delete at most {DELETES} keys, so nothing was deleted");
+                let all = format!("for all keys use `meshstore kv clear -n {NAMESPACE}`");
+                return Err(Error::Refused(format!("{rule}; delete smaller ranges, or {all}")));
+            }
+            names.insert(found.key());
+            answer.deleted += 1;
+            if delete.prev_kv {
+                let before = found.open()?;
+                self.room.take(&before)?;
+                answer.prev_kvs.push(before);
+            }
+            Ok(())
+        })?;
+        for name in names {
+            self.operations.push(Operation::Delete { key: self.namespace.scope().key(&name) });
+            self.keys.changed.insert(name, None);
+        }
+        Ok(answer)
+    }
+}
+
+/// A right side of another kind than the target counts as 0 or empty.
+fn holds_of(compare: &Compare, found: &KeyValue) -> bool {
+    let ordering = match (compare.target(), &compare.target_union) {
+        (CompareTarget::Version, Some(TargetUnion::Version(to))) => found.version.cmp(to),
+        (CompareTarget::Version, _) => found.version.cmp(&0),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(to))) => found.create_revision.cmp(to),
+        (CompareTarget::Create, _) => found.create_revision.cmp(&0),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(to))) => found.mod_revision.cmp(to),
+        (CompareTarget::Mod, _) => found.mod_revision.cmp(&0),
+        (CompareTarget::Value, Some(TargetUnion::Value(to))) => found.value.cmp(to),
+        (CompareTarget::Value, _) => found.value.len().cmp(&0),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(to))) => found.lease.cmp(to),
+        (CompareTarget::Lease, _) => found.lease.cmp(&0),
+    };
+    match compare.result() {
+        CompareResult::Equal => ordering == Ordering::Equal,
+        CompareResult::NotEqual => ordering != Ordering::Equal,
+        CompareResult::Greater => ordering == Ordering::Greater,
+        CompareResult::Less => ordering == Ordering::Less,
+    }
+}

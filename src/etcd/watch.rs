@@ -1,0 +1,253 @@
+//! The watches of one stream: which commits they have seen, and what they are told of the next.
+//!
+//! They share one pass through the node's changes, which begins at the position of the one that is furthest behind. A watch is
+//! told of each revision once, in order, and in one message unless it has asked for fragments. As in etcd, the revisions from
+//! before it was created share messages.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use meshstore_api::{Result, limits, model::ScopeId};
+use meshstore_core::{Commit, View};
+use prost::Message as _;
+
+use crate::{
+    keys::{self, Span},
+    past::{self, Changed},
+    wire::{
+        Event, KeyValue, ResponseHeader, WatchCreateRequest, WatchResponse, event::EventType,
+        watch_create_request::FilterType,
+    },
+};
+
+/// The id in messages that concern no single watch.
+const NO_WATCH: i64 = -1;
+/// Once events of so many bytes are made, they must be sent before more are.
+const QUEUED_BYTES: usize = 1 << 20;
+
+struct Watch {
+    span: Span,
+    wants_puts: bool,
+    wants_deletions: bool,
+    wants_previous: bool,
+    wants_progress: bool,
+    /// A message is split after so many bytes.
+    fragment_bytes: usize,
+    /// The revision at which it was created.
+    created: u64,
+    /// It has seen all changes up to this revision.
+    position: u64,
+    /// Events that wait for others to share their message.
+    unsent: Vec<Event>,
+    /// Whether it was told of a change since the last report of progress.
+    was_told: bool,
+}
+
+/// See the module's text.
+#[derive(Default)]
+pub struct Watches {
+    by_id: BTreeMap<i64, Watch>,
+    next_id: i64,
+    /// Watches that have ended as compacted. Their clients may still cancel them, and wait for the answer.
+    ended: BTreeSet<i64>,
+    queued_bytes: usize,
+    /// Messages to send. Their headers have only the revision.
+    pub outbox: VecDeque<WatchResponse>,
+}
+
+fn message(watch_id: i64, revision: u64) -> WatchResponse {
+    let header = ResponseHeader { revision: revision.cast_signed(), ..ResponseHeader::default() };
+    WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
+}
+
+/// A bound that selects the same keys, and holds no more memory than a key.
+fn shortened(bound: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(bound.get(..=limits::KEY_BYTES).unwrap_or(bound))
+}
+
+impl Watches {
+    /// Adds a watch, or refuses it in a message. `now`: the present revision, which `view` may not have reached.
+    pub fn create(&mut self, view: &View, now: u64, request: &WatchCreateRequest) -> Result<()> {
+        // An empty key stands for the smallest one.
+        let key = if request.key.is_empty() { vec![0].into() } else { request.key.clone() };
+        let refusals = [
+            (Span::of(&key, &request.range_end).is_empty(), "mvcc: watcher range is empty"),
+            (
+                request.watch_id != 0 && self.by_id.contains_key(&request.watch_id),
+                "mvcc: duplicate watch ID provided on the WatchStream",
+            ),
+            (self.by_id.len() >= limits::WATCHES, "this stream has too many watches; cancel some, or open another"),
+        ];
+        if let Some((_, reason)) = refusals.into_iter().find(|(applies, _)| *applies) {
+            let refused = WatchResponse { created: true, canceled: true, ..message(NO_WATCH, now) };
+            self.outbox.push_back(WatchResponse { cancel_reason: reason.into(), ..refused });
+            return Ok(());
+        }
+        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        self.outbox.push_back(WatchResponse { created: true, ..message(id, now) });
+        let start = u64::try_from(request.start_revision).ok().filter(|start| *start > 0).unwrap_or(now + 1);
+        let watch = Watch {
+            span: Span::of(&shortened(&key), &shortened(&request.range_end)),
+            wants_puts: !request.filters.contains(&FilterType::Noput.into()),
+            wants_deletions: !request.filters.contains(&FilterType::Nodelete.into()),
+            wants_previous: request.prev_kv,
+            wants_progress: request.progress_notify,
+            fragment_bytes: if request.fragment { limits::VALUE_BYTES } else { usize::MAX },
+            created: now,
+            position: start - 1,
+            unsent: Vec::new(),
+            was_told: false,
+        };
+        match past::compacted(view)? {
+            oldest if start < oldest => self.tell_compacted(id, oldest),
+            _ => drop(self.by_id.insert(id, watch)),
+        }
+        Ok(())
+    }
+
+    fn free_id(&mut self) -> i64 {
+        while self.by_id.contains_key(&self.next_id) {
+            self.next_id += 1;
+        }
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    /// Ends a watch, if there is one with this id. `now`: the present revision.
+    pub fn cancel(&mut self, id: i64, now: u64) {
+        let has_ended = self.ended.remove(&id);
+        if self.by_id.remove(&id).is_some() || has_ended {
+            self.outbox.push_back(WatchResponse { canceled: true, ..message(id, now) });
+        }
+    }
+
+    /// The revision up to which all watches have seen everything; `None` if there is none.
+    pub fn position(&self) -> Option<u64> {
+        self.by_id.values().map(|watch| watch.position).min()
+    }
+
+    /// Notes that nothing has changed for any watch up to a revision.
+    pub fn advance(&mut self, revision: u64) {
+        for (id, watch) in &mut self.by_id {
+            watch.advance(*id, revision, &mut self.outbox);
+        }
+    }
+
+    /// Ends the watches that have not seen `missed`, which cannot be told. `oldest` is the first revision that can.
+    pub fn end_before(&mut self, missed: u64, oldest: u64) {
+        self.send_all();
+        let behind: Vec<_> = self.by_id.extract_if(.., |_, watch| watch.position < missed).collect();
+        behind.into_iter().for_each(|(id, _)| self.tell_compacted(id, oldest));
+    }
+
+    /// Tells the watches of the next commit. `values` is as for [`past::changes`]. Returns false if the outbox must be emptied
+    /// before the rest of them are told, by another call.
+    pub fn tell(&mut self, view: &View, commit: &Commit, values: &mut Option<ScopeId>) -> Result<bool> {
+        let Some(changes) = past::changes(view, commit, values)? else {
+            self.end_before(commit.revision, commit.revision + 1);
+            return Ok(true);
+        };
+        // Each change is decoded once, and only if somebody watches it.
+        let mut changes: Vec<_> =
+            changes.into_iter().map(|changed| (changed.key.user_bytes(), changed, None)).collect();
+        for (id, watch) in self.by_id.iter_mut().filter(|(_, watch)| watch.position < commit.revision) {
+            if self.queued_bytes > QUEUED_BYTES {
+                self.send_all();
+                return Ok(false);
+            }
+            for (name, changed, decoded) in &mut changes {
+                if !watch.wants(name, changed) {
+                    continue;
+                }
+                let whole = decoded.take().map_or_else(|| event(view, changed, commit.revision), Ok)?;
+                let whole = decoded.insert(whole).clone();
+                let told = Event { prev_kv: whole.prev_kv.filter(|_| watch.wants_previous), ..whole };
+                self.queued_bytes += size_of::<Event>() + told.encoded_len();
+                watch.unsent.push(told);
+            }
+            watch.advance(*id, commit.revision, &mut self.outbox);
+        }
+        Ok(true)
+    }
+
+    /// Tells the stream that all its watches have seen everything up to a revision. As in etcd nothing is told if one starts
+    /// later, because its client would resume it too early.
+    pub fn report(&mut self, revision: u64) {
+        self.send_all();
+        let is_reached = self.by_id.values().all(|watch| watch.position <= revision);
+        self.outbox.extend(is_reached.then(|| message(NO_WATCH, revision)));
+    }
+
+    /// Tells the same to each watch that has asked for it, and has had no change since the last time.
+    pub fn notify(&mut self, revision: u64) {
+        self.send_all();
+        for (id, watch) in &mut self.by_id {
+            if !std::mem::take(&mut watch.was_told) && watch.wants_progress && watch.position <= revision {
+                self.outbox.push_back(message(*id, revision));
+            }
+        }
+    }
+
+    fn send_all(&mut self) {
+        self.queued_bytes = 0;
+        for (id, watch) in &mut self.by_id {
+            watch.send(*id, &mut self.outbox);
+        }
+    }
+
+    /// As in etcd, the header of this message has no revision.
+    fn tell_compacted(&mut self, id: i64, oldest: u64) {
+        self.outbox.push_back(WatchResponse {
+            canceled: true,
+            compact_revision: oldest.cast_signed(),
+            ..message(id, 0)
+        });
+        self.ended.insert(id);
+        if self.ended.len() > limits::WATCHES {
+            self.ended.pop_first();
+        }
+    }
+}
+
+impl Watch {
+    fn wants(&self, name: &[u8], changed: &Changed<'_>) -> bool {
+        self.span.contains(name) && if changed.new.is_some() { self.wants_puts } else { self.wants_deletions }
+    }
+
+    fn advance(&mut self, id: i64, revision: u64, outbox: &mut VecDeque<WatchResponse>) {
+        self.position = self.position.max(revision);
+        if self.position >= self.created {
+            self.send(id, outbox);
+        }
+    }
+
+    /// A fragment is larger than it should be only if a single event is.
+    fn send(&mut self, id: i64, outbox: &mut VecDeque<WatchResponse>) {
+        let (mut last, mut bytes) = (message(id, self.position), 0);
+        for event in std::mem::take(&mut self.unsent) {
+            bytes += event.encoded_len();
+            if bytes > self.fragment_bytes && !last.events.is_empty() {
+                let full = std::mem::replace(&mut last, message(id, self.position));
+                outbox.push_back(WatchResponse { fragment: true, ..full });
+                bytes = event.encoded_len();
+            }
+            last.events.push(event);
+        }
+        if !last.events.is_empty() {
+            self.was_told = true;
+            outbox.push_back(last);
+        }
+    }
+}
+
+fn event(view: &View, &Changed { key, old, new }: &Changed<'_>, revision: u64) -> Result<Event> {
+    let (kind, now) = match new {
+        Some(new) => (EventType::Put, keys::open(view, key, new)?),
+        None => {
+            let gone = KeyValue { key: key.user_bytes(), mod_revision: revision.cast_signed(), ..KeyValue::default() };
+            (EventType::Delete, gone)
+        }
+    };
+    let prev_kv = old.map(|old| keys::open(view, key, old)).transpose()?;
+    Ok(Event { r#type: kind.into(), kv: Some(now), prev_kv })
+}

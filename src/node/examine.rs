@@ -1,0 +1,77 @@
+//! What a node can tell a doctor about itself and its machine. It only measures; `meshstore doctor` judges.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::join_all;
+use meshstore_api::{
+    model::features,
+    proto::v1::{ExamineResponse, RoundTrip},
+};
+use meshstore_platform::{config::Cluster, net};
+use meshstore_raft::types::{Member, NodeId};
+use tokio::time::Instant;
+
+use super::Node;
+
+/// Each member is asked this often. The quickest answer counts, since the first may wait for a connection.
+const ROUNDS: usize = 3;
+
+impl Node {
+    /// Measures the round trips to the other members, and reports them with the node's clock, disk, limits and settings.
+    pub async fn examine(&self) -> ExamineResponse {
+        let received_at_ms = self.wall_ms();
+        let others = self.shared.consensus.members().all.into_iter().filter(|(id, _)| *id != self.id());
+        let round_trips = join_all(others.map(|(id, member)| self.round_trip(id, member))).await;
+        let (vitals, syncs) = (self.vitals(), self.log_syncs());
+        ExamineResponse {
+            received_at_ms,
+            round_trips,
+            syncs: syncs.count(),
+            sync_median_us: microseconds(syncs.quantile(50)),
+            sync_p99_us: microseconds(syncs.quantile(99)),
+            open_files_limit: net::file_limit(),
+            not_ready: vitals.check(self.shared.elections).err().unwrap_or_default(),
+            settings: self.shared.settings.clone().into_iter().collect(),
+            certificate_expires_at_ms: self.certificate_expires_at_ms(),
+            session_checks_off: !self.has_reached(features::REQUESTS) && self.may_go_back(),
+            answered_at_ms: self.wall_ms(),
+        }
+    }
+
+    /// When this node's certificate expires, in milliseconds since 1970; `None` without TLS.
+    pub fn certificate_expires_at_ms(&self) -> Option<u64> {
+        self.shared.environment.net.certificate_expires_at_ms()
+    }
+
+    async fn round_trip(&self, node_id: NodeId, member: Member) -> RoundTrip {
+        let mut quickest = Duration::MAX;
+        for _ in 0..ROUNDS {
+            let began = Instant::now();
+            match self.ask_member(node_id, &member).await {
+                Ok(_) => quickest = quickest.min(began.elapsed()),
+                Err(problem) => return RoundTrip { node_id, microseconds: 0, problem },
+            }
+        }
+        RoundTrip { node_id, microseconds: microseconds(quickest), problem: String::new() }
+    }
+}
+
+fn microseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The settings that must be equal on all nodes, by their names in `cluster.toml`.
+pub(super) fn settings(Cluster { raft, audit, backup, .. }: &Cluster) -> BTreeMap<String, String> {
+    let ms = |time: Duration| time.as_millis().to_string();
+    let all = [
+        ("heartbeat_ms", ms(raft.heartbeat)),
+        ("election_min_ms", ms(raft.election_min)),
+        ("election_max_ms", ms(raft.election_max)),
+        ("lease_reads", raft.lease_reads.to_string()),
+        ("check_entries", raft.check_entries.to_string()),
+        ("[audit] on", audit.on.to_string()),
+        ("[audit] keep_days", (audit.keep_ms / 86_400_000).to_string()),
+        ("[backup]", if backup.is_some() { "present" } else { "missing" }.to_owned()),
+    ];
+    all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}

@@ -1,0 +1,60 @@
+//! The table `[cors]`: the origins of web pages that may call the nodes.
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::{Invalid, file::Source};
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CorsTable {
+    #[serde(default)]
+    origins: Vec<Spanned<String>>,
+}
+
+/// The origins, as browsers send them. Errors: one that no browser would send.
+pub(super) fn read(source: &Source<'_>, table: &CorsTable) -> Result<Vec<String>, Invalid> {
+    let read = |given: &Spanned<String>| {
+        sent_by_browsers(given.get_ref()).ok_or_else(|| {
+            let rule = "must be a scheme and a host, like \"https://app.example.com\" or \"http://localhost:5173\"";
+            source.invalid(&given.span(), format!("the origin {:?} {rule}, without a path or *", given.get_ref()))
+        })
+    };
+    table.origins.iter().map(read).collect()
+}
+
+/// An origin in lower case, without a last slash and without the scheme's own port; `None` if the text is no origin.
+fn sent_by_browsers(given: &str) -> Option<String> {
+    let given = given.strip_suffix('/').unwrap_or(given).to_ascii_lowercase();
+    let (scheme, host) = given.split_once("://")?;
+    let consists_of = |text: &str, signs: &str| {
+        !text.is_empty() && text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
+    };
+    let usual = match scheme {
+        "http" => host.strip_suffix(":80"),
+        "https" => host.strip_suffix(":443"),
+        _ => None,
+    };
+    let host = usual.unwrap_or(host);
+    (consists_of(scheme, "+-.") && consists_of(host, "-._:[]")).then(|| format!("{scheme}://{host}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_may_be_copied_from_the_address_bar() {
+        for (given, sent) in [
+            ("https://App.Example.com/", "https://app.example.com"),
+            ("https://app.example.com:443", "https://app.example.com"),
+            ("http://localhost:8080", "http://localhost:8080"),
+            ("http://[::1]:80", "http://[::1]"),
+        ] {
+            assert_eq!(sent_by_browsers(given).as_deref(), Some(sent));
+        }
+        for given in ["*", "null", "", "example.com", "https://*.example.com", "https://example.com/app", "https://"] {
+            assert_eq!(sent_by_browsers(given), None, "{given}");
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! When the newest log entries went through a stage of their work, for traces.
+//!
+//! The log and the state machine work on entries, each of which holds many calls, on threads that know nothing of these calls. So
+//! they note their times here, and each traced call looks up its entry afterwards. Nothing is noted unless traces are on.
+
+use std::{
+    collections::VecDeque,
+    ops::{Range, RangeInclusive},
+    sync::{Mutex, PoisonError},
+    time::SystemTime,
+};
+
+use meshstore_api::telemetry;
+
+/// How many notes are kept. A call looks for its entry at once, and only a few entries are in flight.
+const KEPT: usize = 256;
+
+/// The start and the end of some work, in wall time.
+pub type Period = Range<SystemTime>;
+
+/// The times of one stage, by log indexes.
+#[derive(Debug, Default)]
+pub struct Timeline(Mutex<VecDeque<(RangeInclusive<u64>, Period)>>);
+
+/// Work that has begun.
+#[derive(Clone, Copy, Debug)]
+pub struct Begun(SystemTime);
+
+impl Begun {
+    /// Begins now; `None` if traces are off.
+    pub fn now() -> Option<Self> {
+        telemetry::is_on().then(|| Self(now()))
+    }
+}
+
+impl Timeline {
+    /// Notes that the work on these entries ends now.
+    pub fn note(&self, indexes: RangeInclusive<u64>, Begun(start): Begun) {
+        let mut notes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        notes.truncate(KEPT - 1);
+        notes.push_front((indexes, start..now()));
+    }
+
+    /// When the newest entry with this index was worked on; `None` if that has not ended, or is forgotten.
+    pub fn of(&self, index: u64) -> Option<Period> {
+        let notes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        notes.iter().find(|(indexes, _)| indexes.contains(&index)).map(|(_, period)| period.clone())
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "spans are in the machine's time, and no decision depends on them")]
+fn now() -> SystemTime {
+    SystemTime::now()
+}

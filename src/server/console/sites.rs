@@ -1,0 +1,117 @@
+//! Which names and which pages may reach the console, and the headers that tell the browser so.
+//!
+//! A foreign site can make its own name resolve to a node's address, and its page then has the console's origin (DNS rebinding).
+//! So `Host` must be a name of this node, or an IP address, which no site can claim. Ports are not compared, so that tunnels work.
+//! A request with an `Origin` must come from this console, or from that of another member.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Mutex, PoisonError},
+};
+
+use axum::response::{IntoResponse as _, Response};
+use http::{
+    HeaderMap, HeaderValue, StatusCode,
+    header::{
+        ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN,
+        ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, CONTENT_SECURITY_POLICY, HOST, ORIGIN, REFERRER_POLICY,
+        VARY, X_FRAME_OPTIONS,
+    },
+    uri::Authority,
+};
+use meshstore_api::{Error, Result};
+use meshstore_platform::config::Config;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; base-uri 'none'; \
+                      form-action 'none'; frame-ancestors 'none'; connect-src 'self'";
+
+/// The URL of each member's console; `None` if it serves none.
+type Consoles = BTreeMap<u64, Option<String>>;
+
+pub(super) struct Sites {
+    /// The host names of this node.
+    names: Vec<String>,
+    consoles: Mutex<Consoles>,
+}
+
+impl Sites {
+    pub(super) fn new(config: &Config) -> Self {
+        let own = &config.node;
+        let names = [own.http.host(), own.client.host(), own.peer.host(), "localhost"].map(String::from);
+        let consoles = config.cluster.nodes.iter().chain([own]).map(|node| (node.id, config.console_url(node)));
+        Self { names: [&names[..], &config.console.hosts].concat(), consoles: Mutex::new(consoles.collect()) }
+    }
+
+    pub(super) fn consoles(&self) -> Consoles {
+        self.consoles.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn replace(&self, consoles: Consoles) {
+        *self.consoles.lock().unwrap_or_else(PoisonError::into_inner) = consoles;
+    }
+
+    /// Checks `Host` and `Origin`. Returns the consoles of the members, as the page is to call them. Errors: `PermissionDenied`.
+    pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Vec<(u64, String)>> {
+        let given = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+        let host = given.parse::<Authority>().map(|given| given.host().to_ascii_lowercase()).unwrap_or_default();
+        if host.trim_matches(['[', ']']).parse::<IpAddr>().is_err() && !self.names.contains(&host) {
+            return Err(Error::PermissionDenied(format!(
+                "{host:?} is not a name of this node; if it is, add it to `hosts` under [console] in cluster.toml"
+            )));
+        }
+        let is_own =
+            |origin: &HeaderValue| ["http", "https"].iter().any(|scheme| *origin == format!("{scheme}://{given}"));
+        if let Some(origin) = headers.get(ORIGIN).filter(|origin| !is_own(origin) && !self.is_of_member(origin)) {
+            return Err(Error::PermissionDenied(format!("pages of the origin {origin:?} may not call the console")));
+        }
+        // To a browser `localhost` and `127.0.0.1` are different sites, and it sends no cookie from one to the other.
+        let named = |url: String| if host == "localhost" { by_localhost(&url) } else { url };
+        Ok(self.consoles().into_iter().filter_map(|(id, url)| Some((id, named(url?)))).collect())
+    }
+
+    /// Lets a page of this origin read an answer, if it is the console of a member.
+    pub(super) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
+        answer.append(VARY, ORIGIN.into());
+        if self.is_of_member(&origin) {
+            answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+            answer.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        }
+    }
+
+    fn is_of_member(&self, origin: &HeaderValue) -> bool {
+        let mut urls = self.consoles().into_values().flatten();
+        urls.any(|url| *origin == as_origin(&url) || *origin == as_origin(&by_localhost(&url)))
+    }
+}
+
+fn by_localhost(url: &str) -> String {
+    url.replacen("//127.0.0.1:", "//localhost:", 1)
+}
+
+/// Browsers leave out the scheme's own port.
+fn as_origin(url: &str) -> &str {
+    url.strip_suffix(if url.starts_with("https:") { ":443" } else { ":80" }).unwrap_or(url)
+}
+
+/// The answer to a browser that asks before it calls from another member's page.
+pub(super) fn preflight(asked: &HeaderMap) -> Response {
+    let mut headers = HeaderMap::from_iter([(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(600))]);
+    headers
+        .extend(asked.get(ACCESS_CONTROL_REQUEST_HEADERS).map(|names| (ACCESS_CONTROL_ALLOW_HEADERS, names.clone())));
+    (StatusCode::NO_CONTENT, headers).into_response()
+}
+
+/// Adds the headers that keep the page to its own script and the members' consoles, and out of frames.
+pub(super) fn protect(members: &[(u64, String)], answer: &mut HeaderMap) {
+    // A policy cannot name an IPv6 address, only its port.
+    let source = |(_, url): &(u64, String)| match (url.split_once('['), url.rsplit_once(']')) {
+        (Some((scheme, _)), Some((_, port))) => format!(" {scheme}*{port}"),
+        _ => format!(" {url}"),
+    };
+    let policy = HeaderValue::try_from(POLICY.to_owned() + &members.iter().map(source).collect::<String>());
+    answer.insert(CONTENT_SECURITY_POLICY, policy.unwrap_or(HeaderValue::from_static(POLICY)));
+    answer.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
+    answer.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
+    answer.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+}

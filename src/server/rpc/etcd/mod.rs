@@ -1,0 +1,187 @@
+//! Serves etcd's v3 API at the client address. What its calls mean for the data is in the crate `meshstore_etcd`.
+//!
+//! There are two parts. The handlers here ([`kv`], [`lease`], [`cluster`], [`watch`]) stand behind the same checks as all others,
+//! and answer with our own errors. The [`Edge`] stands in front of these checks, and behaves as clients of etcd expect: it gives
+//! errors their codes and texts, waits for a leader, speaks JSON, and builds locks and elections from the other calls.
+//!
+//! A caller needs the permissions for the namespace `etcd`, and for leases and the cluster those that our own calls need.
+
+mod cluster;
+mod edge;
+mod kv;
+mod lease;
+mod watch;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::SeqCst},
+};
+
+use meshstore_api::model::{
+    document::Permission::{self, Admin, Read, Write},
+    policy::{Resource, Rule, Surface},
+};
+use meshstore_etcd::{
+    FIRST_REVISION, NAMESPACE, txn,
+    wire::{self, ResponseHeader, path},
+};
+use meshstore_node::Node;
+use meshstore_platform::{config::Config, security::Access};
+use tokio::sync::RwLock;
+use tonic::Streaming;
+
+pub use self::edge::Edge;
+use super::{audit::Auditor, handlers::Handlers, methods::Method, needs::Needs};
+
+/// What the handlers of a node share, however they are reached.
+#[derive(Clone, Default)]
+pub struct Kept {
+    /// Shared by writes under way. One that keeps losing races takes it for itself.
+    turns: Arc<RwLock<()>>,
+    /// The highest revision that the edge has given to a client. The answer to a forwarded write may come before this node has
+    /// applied it, but a member of etcd never shows less than it has acknowledged.
+    answered: Arc<AtomicU64>,
+    has_tls: bool,
+    is_audited: bool,
+}
+
+impl Kept {
+    /// For a node with this configuration.
+    pub fn new(config: &Config) -> Self {
+        Self { has_tls: config.tls.is_some(), is_audited: config.audits_etcd, ..Self::default() }
+    }
+
+    fn answered(&self) -> u64 {
+        self.answered.load(SeqCst)
+    }
+
+    fn note_answered(&self, revision: u64) {
+        self.answered.fetch_max(revision, SeqCst);
+    }
+}
+
+/// The handlers.
+struct Etcd {
+    node: Arc<Node>,
+    auditor: Auditor,
+    kept: Kept,
+}
+
+const fn anywhere(path: &'static str, access: Access) -> Method {
+    Method { path, access, is_leaders: false, is_transactional: false, waits: false }
+}
+
+const fn at_leader(path: &'static str, access: Access) -> Method {
+    Method { is_leaders: true, ..anywhere(path, access) }
+}
+
+/// The calls that have handlers.
+pub(super) static METHODS: &[Method] = &[
+    anywhere(path::RANGE, Access::Of(Read, Surface::Namespaces)),
+    at_leader(path::PUT, Access::Of(Write, Surface::Namespaces)),
+    at_leader(path::DELETE_RANGE, Access::Of(Write, Surface::Namespaces)),
+    at_leader(path::TXN, Access::Of(Write, Surface::Namespaces)),
+    at_leader(path::COMPACT, Access::Of(Write, Surface::Namespaces)),
+    anywhere(path::WATCH, Access::Of(Read, Surface::Namespaces)),
+    at_leader(path::GRANT, Access::Of(Write, Surface::Leases)),
+    at_leader(path::REVOKE, Access::Of(Write, Surface::Leases)),
+    at_leader(path::KEEP_ALIVE, Access::Of(Write, Surface::Leases)),
+    // Only the leader knows the present log time.
+    at_leader(path::TIME_TO_LIVE, Access::Of(Read, Surface::Leases)),
+    anywhere(path::LEASES, Access::Of(Read, Surface::Leases)),
+    anywhere(path::MEMBER_LIST, Access::Known),
+    at_leader(path::MEMBER_ADD, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MEMBER_REMOVE, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MEMBER_UPDATE, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MEMBER_PROMOTE, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MOVE_LEADER, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::ALARM, Access::Known),
+    anywhere(path::STATUS, Access::Known),
+    anywhere(path::DEFRAGMENT, Access::Known),
+    anywhere(path::HASH, Access::Of(Read, Surface::Namespaces)),
+    anywhere(path::HASH_KV, Access::Of(Read, Surface::Namespaces)),
+];
+
+/// Enters the handlers.
+pub(super) fn enter(handlers: &mut Handlers, node: Arc<Node>, auditor: Auditor, kept: Kept) {
+    let etcd = &Arc::new(Etcd { node, auditor, kept });
+    handlers.unary(path::RANGE, etcd, Etcd::range);
+    handlers.unary(path::PUT, etcd, Etcd::put);
+    handlers.unary(path::DELETE_RANGE, etcd, Etcd::delete_range);
+    handlers.unary(path::TXN, etcd, Etcd::txn);
+    handlers.unary(path::COMPACT, etcd, Etcd::compact);
+    handlers.exchange(path::WATCH, etcd, Etcd::watch);
+    handlers.unary(path::GRANT, etcd, Etcd::grant);
+    handlers.unary(path::REVOKE, etcd, Etcd::revoke);
+    // The edge makes a call of each message in the stream.
+    handlers.unary(path::KEEP_ALIVE, etcd, Etcd::keep_alive);
+    handlers.unary(path::TIME_TO_LIVE, etcd, Etcd::time_to_live);
+    handlers.unary(path::LEASES, etcd, Etcd::leases);
+    handlers.unary(path::MEMBER_LIST, etcd, Etcd::member_list);
+    handlers.unary(path::MEMBER_ADD, etcd, Etcd::member_add);
+    handlers.unary(path::MEMBER_REMOVE, etcd, Etcd::member_remove);
+    handlers.unary(path::MEMBER_UPDATE, etcd, Etcd::member_update);
+    handlers.unary(path::MEMBER_PROMOTE, etcd, Etcd::member_promote);
+    handlers.unary(path::MOVE_LEADER, etcd, Etcd::move_leader);
+    handlers.unary(path::ALARM, etcd, Etcd::alarm);
+    handlers.unary(path::STATUS, etcd, Etcd::status);
+    handlers.unary(path::DEFRAGMENT, etcd, Etcd::defragment);
+    // `Hash` is `HashKV` without a revision in its request and its answer.
+    handlers.unary(path::HASH, etcd, Etcd::hash);
+    handlers.unary(path::HASH_KV, etcd, Etcd::hash);
+}
+
+/// The header of an answer that shows a revision.
+fn header(node: &Node, revision: u64) -> ResponseHeader {
+    let cluster = node.network().identity().cluster().unwrap_or_default();
+    ResponseHeader {
+        cluster_id: u64::try_from(cluster >> 64).unwrap_or_default(),
+        member_id: node.id(),
+        revision: revision.max(FIRST_REVISION).cast_signed(),
+        raft_term: node.applied_term(),
+    }
+}
+
+impl Etcd {
+    fn header(&self, revision: u64) -> Option<ResponseHeader> {
+        Some(header(&self.node, revision))
+    }
+}
+
+fn of_keys(permission: Permission) -> Rule {
+    Rule { permission, resource: Resource::one(Surface::Namespaces, NAMESPACE) }
+}
+
+/// These calls have no sessions, so they need no hash of the request.
+macro_rules! needs {
+    ($($request:ty),*) => {$(
+        impl Needs for $request {
+            fn needs(&self, access: Access) -> Vec<Rule> {
+                match access {
+                    Access::Of(permission, Surface::Namespaces) => vec![of_keys(permission)],
+                    Access::Of(permission, surface) => vec![Rule { permission, resource: Resource::all(surface) }],
+                    Access::Known | Access::Each(_) | Access::Peer => vec![],
+                }
+            }
+
+            fn sum(&self) -> Option<u64> {
+                None
+            }
+        }
+    )*};
+}
+
+needs!(wire::RangeRequest, wire::PutRequest, wire::DeleteRangeRequest, wire::CompactionRequest, wire::HashKvRequest);
+needs!(wire::LeaseGrantRequest, wire::LeaseRevokeRequest, wire::LeaseKeepAliveRequest, wire::LeaseTimeToLiveRequest);
+needs!(wire::MemberAddRequest, wire::MemberRequest, wire::MemberUpdateRequest, wire::MemberListRequest);
+needs!(wire::MoveLeaderRequest, wire::Empty, Streaming<wire::WatchRequest>);
+
+impl Needs for wire::TxnRequest {
+    fn needs(&self, _: Access) -> Vec<Rule> {
+        vec![of_keys(if txn::writes(self) { Write } else { Read })]
+    }
+
+    fn sum(&self) -> Option<u64> {
+        None
+    }
+}

@@ -1,0 +1,173 @@
+//! The edge for callers without gRPC: browsers, `curl`, and clients that were generated for Connect or gRPC-Web.
+//!
+//! This is the outermost layer of the client listener. It turns such a request into a gRPC request, and the answer back. So
+//! these calls pass the same checks and reach the same handlers as all others, and nothing behind this layer knows of them.
+//! The content type chooses the protocol: [`connect`] translates Connect, `tonic-web` translates gRPC-Web, and gRPC passes as it
+//! is. [`origins`] decides which web pages may call at all.
+//!
+//! The crate `connectrpc` is not used: it generates services and messages of its own, which would be a second door.
+
+mod connect;
+pub(super) mod frames;
+mod origins;
+mod refusal;
+mod unread;
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::future::{BoxFuture, Either};
+use http::{
+    HeaderMap, Method, Request, Response, StatusCode,
+    header::{ACCEPT, ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN},
+};
+use meshstore_api::{Error, model::trace::TRACEPARENT};
+use meshstore_platform::net::Connection;
+use tonic::body::Body;
+use tonic_web::GrpcWebLayer;
+use tower::{Layer, Service, ServiceExt as _};
+
+use self::connect::Connect;
+pub use self::origins::Origins;
+pub(crate) use self::{
+    refusal::{http_status, refusal},
+    unread::read_to_end,
+};
+use super::{
+    auth::{Authenticate, Gate as _},
+    load_limits::Pressure,
+};
+
+const GRPC: &str = "application/grpc";
+const GRPC_WEB: &str = "application/grpc-web";
+
+/// The layer that translates calls.
+#[derive(Clone)]
+pub struct Web(Arc<Edge>);
+
+struct Edge {
+    origins: Origins,
+    authenticate: Authenticate,
+    pressure: Arc<Pressure>,
+}
+
+impl Web {
+    /// `authenticate` and `pressure` must be those of the layers behind this one.
+    pub fn new(origins: Origins, authenticate: Authenticate, pressure: Arc<Pressure>) -> Self {
+        Self(Arc::new(Edge { origins, authenticate, pressure }))
+    }
+}
+
+impl<S> Layer<S> for Web {
+    type Service = Translated<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        Translated { edge: Arc::clone(&self.0), inner }
+    }
+}
+
+/// A gRPC service that also takes calls of the other protocols.
+#[derive(Clone)]
+pub struct Translated<S> {
+    edge: Arc<Edge>,
+    inner: S,
+}
+
+/// The services behind this layer.
+trait Grpc: Service<Request<Body>, Response = Response<Body>, Error: Send, Future: Send> + Clone + Send + 'static {}
+
+impl<S> Grpc for S where
+    S: Service<Request<Body>, Response = Response<Body>, Error: Send, Future: Send> + Clone + Send + 'static
+{
+}
+
+impl<S> Service<Request<Body>> for Translated<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error: Send, Future: Send> + Clone + Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let kind = content_type(request.headers());
+        if kind.starts_with(GRPC) && !kind.starts_with(GRPC_WEB) && !request.headers().contains_key(ORIGIN) {
+            return Either::Left(self.inner.call(request));
+        }
+        let (edge, inner) = (Arc::clone(&self.edge), self.inner.clone());
+        Either::Right(Box::pin(async move { edge.answer(request.map(read_to_end), inner).await }))
+    }
+}
+
+impl Edge {
+    async fn answer<S: Grpc>(&self, request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
+        let page = match self.origins.admit(request.headers()) {
+            Ok(page) => page,
+            Err(error) => return Ok(refusal(None, &error.into())),
+        };
+        let mut answer = match (request.method(), &page) {
+            (&Method::POST, _) => self.translate(request, inner).await?,
+            (&Method::OPTIONS, Some(page)) => page.preflight(request.headers()),
+            (method, _) => {
+                let rule = "must be POST; this address takes calls like POST /meshstore.v1.Storage/Get";
+                let wrong = Error::invalid("method", method.as_str(), rule);
+                let mut answer = refusal(Some(StatusCode::METHOD_NOT_ALLOWED), &wrong.into());
+                answer.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+                answer
+            }
+        };
+        // A browser must not take the text of users for a page.
+        answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+        if let Some(page) = page {
+            page.allow(answer.headers_mut());
+        }
+        Ok(answer)
+    }
+
+    async fn translate<S: Grpc>(&self, mut request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
+        if is_grpc_web(content_type(request.headers())) {
+            *request.headers_mut() = of_the_call(request.headers(), &[CONTENT_TYPE.as_str(), ACCEPT.as_str()]);
+            return GrpcWebLayer::new().layer(inner).oneshot(request).await;
+        }
+        let connect = match Connect::of(&request) {
+            Ok(connect) => connect,
+            Err(refused) => return Ok(*refused),
+        };
+        let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
+        // Nothing of an unknown caller is read or parsed. The layers behind this one refuse and count the call.
+        let is_known = self.authenticate.check(&mut request).is_ok();
+        let answer = match connect.request(request, is_known).await {
+            Ok(request) => inner.oneshot(request).await?,
+            Err(status) => status.into_http(),
+        };
+        Ok(connect.answer(answer).await.map(|body| self.pressure.in_pieces(body, &connection)))
+    }
+}
+
+/// The content type without its parameters; empty if there is none.
+fn content_type(headers: &HeaderMap) -> &str {
+    let whole = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    whole.split(';').next().unwrap_or_default().trim()
+}
+
+fn is_grpc_web(kind: &str) -> bool {
+    matches!(kind.strip_prefix(GRPC_WEB), Some("" | "+proto" | "-text" | "-text+proto"))
+}
+
+/// The headers that belong to the call, and those named in `more`. The others describe the HTTP request (its length, cookies,
+/// the connection), and must not be forwarded to the leader.
+fn of_the_call(headers: &HeaderMap, more: &[&str]) -> HeaderMap {
+    let belongs = |name: &str| {
+        ["meshstore-", "grpc-"].iter().any(|prefix| name.starts_with(prefix))
+            || [AUTHORIZATION.as_str(), TRACEPARENT].contains(&name)
+            || more.contains(&name)
+    };
+    let kept = headers.iter().filter(|(name, _)| belongs(name.as_str()));
+    kept.map(|(name, value)| (name.clone(), value.clone())).collect()
+}

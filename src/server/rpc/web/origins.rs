@@ -1,0 +1,61 @@
+//! Which web pages may call a node (CORS).
+//!
+//! A browser sends `Origin` with every POST. A request with an origin that `cluster.toml` does not name is refused, not merely
+//! hidden from the page, so that it changes nothing. That includes the node's own origin: a foreign page has it once its name is
+//! made to resolve to the node's address (DNS rebinding).
+
+use http::{
+    HeaderMap, HeaderValue, Response, StatusCode,
+    header::{
+        ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+        ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, ORIGIN, VARY,
+    },
+};
+use meshstore_api::{Error, Result};
+use tonic::body::Body;
+
+/// For how long a browser may remember that a page may call, in seconds.
+const REMEMBERED_S: u32 = 600;
+/// The headers of an answer that a page may read. gRPC-Web sends errors in them.
+const EXPOSED: &str = "grpc-status, grpc-message, grpc-status-details-bin, retry-after";
+
+/// The origins whose pages may call.
+pub struct Origins(pub Vec<String>);
+
+/// The origin of a page that may call.
+pub(super) struct Page(HeaderValue);
+
+impl Origins {
+    /// The page that a request comes from; `None` if it does not come from a browser. Errors: `PermissionDenied`.
+    pub(super) fn admit(&self, headers: &HeaderMap) -> Result<Option<Page>> {
+        let Some(origin) = headers.get(ORIGIN) else { return Ok(None) };
+        if self.0.iter().any(|allowed| origin == allowed) {
+            return Ok(Some(Page(origin.clone())));
+        }
+        Err(Error::PermissionDenied(format!(
+            "pages of the origin {origin:?} may not call this node; add it to `origins` under [cors] in cluster.toml"
+        )))
+    }
+}
+
+impl Page {
+    /// The answer to a browser that asks before a call.
+    pub(super) fn preflight(&self, asked: &HeaderMap) -> Response<Body> {
+        let mut answer = Response::new(Body::empty());
+        *answer.status_mut() = StatusCode::NO_CONTENT;
+        let headers = answer.headers_mut();
+        headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST"));
+        headers.insert(ACCESS_CONTROL_MAX_AGE, REMEMBERED_S.into());
+        if let Some(names) = asked.get(ACCESS_CONTROL_REQUEST_HEADERS) {
+            headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+        }
+        answer
+    }
+
+    /// Lets the page read an answer with these headers.
+    pub(super) fn allow(self, headers: &mut HeaderMap) {
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, self.0);
+        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
+        headers.append(VARY, ORIGIN.into());
+    }
+}

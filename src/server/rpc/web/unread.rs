@@ -1,0 +1,58 @@
+//! Discards the rest of a request that was refused before it was read.
+//!
+//! Otherwise HTTP/2 resets its stream right after the answer. That is allowed, but curl then reports an error of the stream, and
+//! not the refusal, if it was still sending.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::{BodyExt as _, Limited};
+use tonic::{Status, body::Body};
+
+/// For how long, and for how many bytes, the rest is awaited.
+const TIME: Duration = Duration::from_secs(2);
+const BYTES: usize = 64 << 10;
+
+/// The same body, whose rest is read if it is dropped early.
+pub(crate) fn read_to_end(body: Body) -> Body {
+    Body::new(Unread(body))
+}
+
+struct Unread(Body);
+
+impl http_body::Body for Unread {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let polled = Pin::new(&mut self.0).poll_frame(cx);
+        if matches!(polled, Poll::Ready(None | Some(Err(_)))) {
+            self.0 = Body::empty();
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}
+
+impl Drop for Unread {
+    fn drop(&mut self) {
+        if let (false, Ok(runtime)) = (self.0.is_end_stream(), tokio::runtime::Handle::try_current()) {
+            let mut rest = Limited::new(std::mem::take(&mut self.0), BYTES);
+            runtime.spawn(async move {
+                tokio::time::timeout(TIME, async { while let Some(Ok(_)) = rest.frame().await {} }).await
+            });
+        }
+    }
+}

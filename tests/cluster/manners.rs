@@ -1,0 +1,87 @@
+//! Commands that go on running, or that run others. The transcripts show the rest.
+
+use std::{fs, process::Stdio, time::Duration};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncRead, BufReader},
+    process::{Child, Command},
+    time::timeout,
+};
+
+use crate::harness::{Cluster, Settings, binary, json, run, text};
+
+fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
+    let mut command = Command::new(binary());
+    command.env("MESHSTORE_ENDPOINTS", cluster.endpoints().join(",")).args(arguments);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
+}
+
+async fn line(from: &mut BufReader<impl AsyncRead + Unpin>) -> String {
+    let mut line = String::new();
+    timeout(Duration::from_secs(60), from.read_line(&mut line)).await.unwrap().unwrap();
+    line
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_is_kept_alive_through_an_outage_until_it_is_revoked_or_interrupted() {
+    let mut cluster = Cluster::start(1, Settings::default()).await;
+    let leases = cluster.client().leases();
+    let id = leases.grant_only(Duration::from_secs(9), None).await.unwrap();
+    let keep = ["lease", "keep-alive", &id.to_string(), "--forever", "--timeout", "1s"];
+    let (mut keeping, mut interrupted) = (start(&cluster, &keep), start(&cluster, &keep));
+    let (mut out, mut notes) =
+        (BufReader::new(keeping.stdout.take().unwrap()), BufReader::new(keeping.stderr.take().unwrap()));
+    let renewed = format!("lease {id} now ends in 9000 ms\n");
+    let mut other = BufReader::new(interrupted.stdout.take().unwrap());
+    assert_eq!([line(&mut out).await, line(&mut other).await], [renewed.as_str(); 2]);
+    kill_process(Pid::from_raw(interrupted.id().unwrap().try_into().unwrap()).unwrap(), Signal::INT).unwrap();
+    assert!(interrupted.wait().await.unwrap().success());
+
+    cluster.node(1).kill();
+    assert!(line(&mut notes).await.starts_with("the renewal has failed, trying again"));
+    cluster.start_all().await;
+    assert_eq!(line(&mut out).await, renewed);
+    leases.revoke(id).await.unwrap();
+    assert_eq!(keeping.wait().await.unwrap().code(), Some(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_waits_for_a_lock_is_told_who_has_it() {
+    let cluster = Cluster::start(1, Settings::default()).await;
+    let guard = cluster.client().lock("deploy").acquire(Duration::from_secs(30)).await.unwrap();
+    let mut waiting = start(&cluster, &["lock", "deploy", "--wait", "2m", "--", "true"]);
+    let notice = line(&mut BufReader::new(waiting.stderr.take().unwrap())).await;
+    assert!(notice.starts_with("waiting for the lock deploy: anonymous holds it since"), "{notice}");
+    guard.release().await.unwrap();
+    assert!(waiting.wait().await.unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_gives_changes_to_its_command_as_data() {
+    let (cluster, home) = (Cluster::start(1, Settings::default()).await, tempfile::tempdir().unwrap());
+    let (state, seen) = (cluster.client().state(), home.path().join("seen"));
+    state.put("a $(exit 9)", "`exit 9`; \"").await.unwrap();
+    state.put("b large", vec![b'x'; 500_000]).await.unwrap();
+    state.put("c nul", "a\0b").await.unwrap();
+    let script = r#"echo "$MESHSTORE_WATCH_KEY|${MESHSTORE_WATCH_VALUE-unset}|$(tr -cd x | wc -c)" >>"$0""#;
+    let watch = ["watch", "state", "--prefix", "", "--current", "--count", "3", "--", "sh", "-c", script, text(&seen)];
+    let output = start(&cluster, &watch).wait_with_output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(fs::read_to_string(&seen).unwrap(), "a $(exit 9)|`exit 9`; \"|3\nb large|unset|500000\nc nul|unset|0\n");
+
+    // The command holds the pipe open for as long as it lives.
+    let mut watching =
+        start(&cluster, &["watch", "state", "c nul", "--current", "--", "sh", "-c", "echo runs >&2; exec sleep 600"]);
+    let mut said = BufReader::new(watching.stderr.take().unwrap());
+    assert_eq!(line(&mut said).await, "runs\n");
+    watching.kill().await.unwrap();
+    assert_eq!(line(&mut said).await, "");
+
+    // Scripts write `--` before a key that may begin with a minus.
+    let endpoints = ["--endpoints", &cluster.nodes[0].client];
+    json(&[&endpoints[..], &["state", "put", "false", "a key"]].concat());
+    let (code, out, _) =
+        run(&[&endpoints[..], &["watch", "state", "--current", "--count", "1", "--", "false"]].concat());
+    assert!(code == 0 && out.contains("= false  a key"), "{out}");
+}

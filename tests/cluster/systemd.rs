@@ -1,0 +1,55 @@
+//! What a node tells systemd, heard at a socket of the test.
+
+use std::time::Duration;
+
+use tokio::{net::UnixDatagram, time::timeout};
+
+use crate::harness::{Cluster, Settings};
+
+/// The messages up to and including the first one that begins with this text.
+async fn told_until(socket: &UnixDatagram, wanted: &str) -> Vec<String> {
+    let mut told = Vec::new();
+    let listen = async {
+        while !told.last().is_some_and(|last: &String| last.starts_with(wanted)) {
+            let mut buffer = [0; 4096];
+            let length = socket.recv(&mut buffer).await.unwrap();
+            told.push(String::from_utf8_lossy(&buffer[..length]).trim_end().to_owned());
+        }
+    };
+    let heard = timeout(Duration::from_secs(60), listen).await;
+    assert!(heard.is_ok(), "{wanted} was not told: {told:?}");
+    told
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_ready_with_a_quorum_and_alive_without_one() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    let mut cluster = Cluster::new(2, Settings::default());
+    // systemd names the process that has to feed its watchdog.
+    let program = home.path().join("meshstore");
+    let script = format!("#!/bin/sh\nWATCHDOG_PID=$$ exec '{}' \"$@\"\n", cluster.node(1).binary.display());
+    std::fs::write(&program, script).unwrap();
+    std::fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let node = cluster.node(1);
+    node.binary = program;
+    node.environment = vec![("NOTIFY_SOCKET", path.to_str().unwrap().to_owned().leak()), ("WATCHDOG_USEC", "400000")];
+    node.start();
+    let alone = told_until(&socket, "WATCHDOG=1").await;
+    assert!(alone.len() == 2 && alone[0].starts_with("STATUS=not ready: starting"), "{alone:?}");
+
+    cluster.node(2).start();
+    let formed = told_until(&socket, "READY=1").await;
+    assert_eq!(formed[formed.len() - 2], "STATUS=ready");
+
+    cluster.node(2).kill();
+    told_until(&socket, "STATUS=not ready").await;
+    for _ in 0..3 {
+        told_until(&socket, "WATCHDOG=1").await;
+    }
+    cluster.node(1).signal(rustix::process::Signal::TERM);
+    told_until(&socket, "STOPPING=1").await;
+    drop(socket);
+    assert!(cluster.node(1).exit().await.success());
+}

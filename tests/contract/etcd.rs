@@ -1,0 +1,325 @@
+//! etcd's API where it meets the rest of the store, and where it has limits of its own. That it answers like etcd is tested
+//! against a real one, in `tests/etcd`.
+
+use futures_util::{StreamExt as _, future::join_all, stream};
+use meshstore::{
+    client::{AuditFilter, Event, Isolation, NamespaceSettings, Set, Value},
+    limits,
+    model::watch::{Change, Keys, Target},
+};
+use meshstore_etcd::{
+    errors,
+    wire::{self, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, path},
+};
+use prost::Message;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tonic::{Request, Status, Streaming, client::Grpc, transport::Channel};
+use tonic_prost::ProstCodec;
+
+use crate::nodes::Nodes;
+
+#[derive(Clone)]
+struct Etcd(Channel);
+
+impl Etcd {
+    /// At the last node, once the cluster is ready.
+    async fn of(nodes: &Nodes) -> Self {
+        nodes.client().connect().await.unwrap().state().put("ready", "").await.unwrap();
+        Self(Channel::from_shared(format!("http://{}", nodes.endpoints.last().unwrap())).unwrap().connect_lazy())
+    }
+
+    async fn grpc(&self) -> Grpc<Channel> {
+        let mut grpc = Grpc::new(self.0.clone()).max_decoding_message_size(usize::MAX);
+        grpc.ready().await.unwrap();
+        grpc
+    }
+
+    async fn call<A: Message + Default + 'static>(
+        &self,
+        path: &str,
+        message: impl Message + 'static,
+    ) -> Result<A, Status> {
+        let mut request = Request::new(message);
+        request.set_timeout(std::time::Duration::from_secs(120));
+        Ok(self.grpc().await.unary(request, path.parse().unwrap(), ProstCodec::default()).await?.into_inner())
+    }
+
+    async fn txn(&self, operations: Vec<RequestOp>) -> Result<TxnResponse, Status> {
+        self.call(path::TXN, TxnRequest::always(operations)).await
+    }
+
+    /// Returns the revision.
+    async fn put(&self, put: PutRequest) -> Result<i64, Status> {
+        Ok(self.call::<wire::PutResponse>(path::PUT, put).await?.header.unwrap().revision)
+    }
+
+    async fn fill(&self, count: usize, lease: i64) {
+        let puts: Vec<RequestOp> =
+            (0..count).map(|n| PutRequest { lease, ..put(format!("k{n:05}"), "v") }.into()).collect();
+        for part in puts.chunks(limits::ETCD_OPERATIONS) {
+            self.txn(part.to_vec()).await.unwrap();
+        }
+    }
+
+    async fn range(&self, revision: i64) -> Result<wire::RangeResponse, Status> {
+        self.call(path::RANGE, RangeRequest { revision, ..all() }).await
+    }
+
+    async fn lease(&self) -> i64 {
+        let grant = wire::LeaseGrantRequest { ttl: 600, id: 0 };
+        self.call::<wire::LeaseGrantResponse>(path::GRANT, grant).await.unwrap().id
+    }
+
+    /// A watch of all keys that has begun.
+    async fn watch(&self, start_revision: i64) -> Streaming<wire::WatchResponse> {
+        let RangeRequest { key, range_end, .. } = all();
+        let create = wire::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+        let request =
+            wire::WatchRequest { request_union: Some(wire::watch_request::RequestUnion::CreateRequest(create)) };
+        let (mut grpc, requests) = (self.grpc().await, Request::new(stream::iter([request])));
+        let opened = grpc.streaming(requests, path::WATCH.parse().unwrap(), ProstCodec::default()).await;
+        let mut messages: Streaming<wire::WatchResponse> = opened.unwrap().into_inner();
+        assert!(next(&mut messages).await.created);
+        messages
+    }
+}
+
+async fn next(messages: &mut Streaming<wire::WatchResponse>) -> wire::WatchResponse {
+    messages.next().await.unwrap().unwrap()
+}
+
+/// Calls the JSON gateway, and returns the HTTP status.
+async fn post(nodes: &Nodes, call: &str, header: &str, body: &str) -> String {
+    let mut stream = tokio::net::TcpStream::connect(&nodes.endpoints[0]).await.unwrap();
+    let request = format!("POST /v3/{call} HTTP/1.0\r\n{header}content-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    String::from_utf8_lossy(&status[9..]).into_owned()
+}
+
+fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> PutRequest {
+    PutRequest { key: key.as_ref().to_vec().into(), value: value.as_ref().to_vec().into(), ..PutRequest::default() }
+}
+
+fn all() -> RangeRequest {
+    RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() }
+}
+
+fn delete(key: &'static str, range_end: &'static str) -> RequestOp {
+    DeleteRangeRequest { key: key.into(), range_end: range_end.into(), prev_kv: false }.into()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_apis_share_the_namespace_and_its_transactions() {
+    let nodes = Nodes::start(3, "memory").await;
+    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let mut theirs = etcd.watch(0).await;
+    let revision = etcd.put(put("a", "1")).await.unwrap();
+    let entry = client.kv("etcd").get("a").await.unwrap();
+    assert_eq!((entry.value, entry.metadata.mod_revision.cast_signed()), (Value::Bytes("1".into()), revision));
+    let open = client.begin_held(Isolation::Serializable).await.unwrap();
+    open.kv("etcd").set(Set::new("b", Value::json(&[2]).unwrap())).await.unwrap();
+    open.kv("etcd").delete("a").await.unwrap();
+    open.config().save("beside", &true).await.unwrap();
+    open.commit().await.unwrap();
+    assert_eq!(next(&mut theirs).await.events.len(), 1);
+    let together = next(&mut theirs).await.events;
+    let together: Vec<_> = together.iter().map(|event| (event.r#type, &event.kv.as_ref().unwrap().value[..])).collect();
+    assert_eq!(together, [(1, &b""[..]), (0, b"[2]")]);
+    assert_eq!(etcd.range(revision).await.unwrap().kvs[0].value, "1");
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_is_not_text_breaks_no_reader_of_ours() {
+    let nodes = Nodes::start(1, "memory").await;
+    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let target = Target::Values { namespace: "etcd".into(), keys: Keys::All, attributes: false };
+    let mut ours = client.watch(target).start().await.unwrap();
+    let lease = etcd.lease().await;
+    etcd.put(PutRequest { lease, ..put(b"a\xFF", "v") }).await.unwrap();
+    let seen = loop {
+        if let Event::Changes { mut changes, .. } = ours.next().await.unwrap()
+            && let Some(Change::Value { key, .. }) = changes.pop()
+        {
+            break key;
+        }
+    };
+    assert_eq!(seen, "a\u{FFFD}");
+    assert_eq!(client.kv("etcd").list_all("*").await.unwrap(), [seen]);
+    let mut exported = Vec::new();
+    let storage = meshstore::contract::Remote::new(client.clone());
+    let refused = meshstore::contract::transfer::export(&storage, "etcd", &mut exported, &mut |_| {}).await;
+    assert!(refused.unwrap_err().to_string().contains("is not UTF-8"));
+    assert_eq!(client.leases().show(lease.cast_unsigned()).await.unwrap().1.len(), 1);
+    assert_eq!(etcd.range(0).await.unwrap().kvs[0].key, &b"a\xFF"[..]);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_holds_many_small_keys_or_few_large_ones() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let (many, few) = (etcd.lease().await, etcd.lease().await);
+    etcd.fill(limits::ETCD_LEASE_KEYS, many).await;
+    etcd.put(PutRequest { lease: many, ..put("k00000", "again") }).await.unwrap();
+    let full = etcd.put(PutRequest { lease: many, ..put("one more", "v") }).await.unwrap_err();
+    assert!(full.message().contains("is full"), "{full}");
+    let large = |n: usize| PutRequest { lease: few, ..put(format!("large{n}"), vec![7; limits::VALUE_BYTES]) };
+    for n in 0..30 {
+        etcd.put(large(n)).await.unwrap();
+    }
+    // A write of our own counts the lease anew, and must not forget the large values.
+    nodes.client().connect().await.unwrap().with_lease(few.cast_unsigned()).state().put("ours", "").await.unwrap();
+    assert!(etcd.put(large(30)).await.unwrap_err().message().contains("is full"));
+    let before = etcd.range(0).await.unwrap();
+    assert_eq!(before.kvs.len(), limits::ETCD_LEASE_KEYS + 30);
+    let mut watch = etcd.watch(0).await;
+    for (id, keys) in [(many, limits::ETCD_LEASE_KEYS), (few, 30)] {
+        etcd.call::<wire::Done>(path::REVOKE, wire::LeaseRevokeRequest { id }).await.unwrap();
+        assert_eq!(next(&mut watch).await.events.len(), keys);
+    }
+    assert_eq!(etcd.range(0).await.unwrap().count, 0);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn too_large_a_deletion_deletes_nothing() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    etcd.fill(4_097, 0).await;
+    assert!(etcd.txn(vec![delete("k", "l")]).await.unwrap_err().message().contains("at most 4096 keys"));
+    assert_eq!(etcd.range(0).await.unwrap().count, 4_097);
+    etcd.txn(vec![delete("k00001", "l")]).await.unwrap();
+    assert_eq!(etcd.range(0).await.unwrap().count, 1);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_that_read_what_others_write_all_succeed_in_one_order() {
+    let nodes = Nodes::start(3, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let count = || RangeRequest { count_only: true, ..all() }.into();
+    let answers = join_all((0..60).map(|n| etcd.txn(vec![put(format!("k{n}"), "").into(), count()]))).await;
+    let mut seen: Vec<_> = answers.into_iter().map(Result::unwrap).collect();
+    seen.sort_by_key(|answer| answer.header.unwrap().revision);
+    for (count, answer) in (1..).zip(seen) {
+        let Some(wire::response_op::Response::ResponseRange(range)) = &answer.responses[1].response else { panic!() };
+        assert_eq!(range.count, count);
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_past_that_is_not_kept_is_compacted() {
+    let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
+    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let first = etcd.put(put("k", "first")).await.unwrap();
+    for _ in 0..20 {
+        etcd.put(put("k", vec![1; 100_000])).await.unwrap();
+    }
+    assert!(errors::COMPACTED.is(&etcd.range(first).await.unwrap_err()));
+    let ended = next(&mut etcd.watch(first).await).await;
+    assert!(ended.canceled && ended.compact_revision > first);
+    let mut watch = etcd.watch(ended.compact_revision).await;
+    assert_eq!(next(&mut watch).await.events[0].kv.as_ref().unwrap().mod_revision, ended.compact_revision);
+    // No event could describe this.
+    let last = etcd.put(put("k", "last")).await.unwrap();
+    let cleared = client.kv("etcd").clear().await.unwrap().revision.cast_signed();
+    let ended = loop {
+        if let ended @ wire::WatchResponse { canceled: true, .. } = next(&mut watch).await {
+            break ended;
+        }
+    };
+    assert_eq!(ended.compact_revision, cleared + 1);
+    assert!(errors::COMPACTED.is(&etcd.range(last).await.unwrap_err()));
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_limits_of_the_namespace_and_the_audit_trail_apply() {
+    let nodes = Nodes::start_with(1, "memory", "[audit]\netcd = true\nreads = \"sync\"\n").await;
+    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    client.namespaces().create("etcd", "{}", NamespaceSettings { max_entries: 1, ..Default::default() }).await.unwrap();
+    etcd.put(put("a", "1")).await.unwrap();
+    let replaced: wire::PutResponse =
+        etcd.call(path::PUT, PutRequest { prev_kv: true, ..put("a", "2") }).await.unwrap();
+    assert_eq!(replaced.prev_kv.unwrap().value, "1");
+    etcd.range(0).await.unwrap();
+    assert!(errors::NO_SPACE.is(&etcd.put(put("b", "2")).await.unwrap_err()));
+    let trail = client.audit().list_all(&AuditFilter::default()).await.unwrap();
+    let trail: Vec<_> = trail.iter().map(|one| (one.entry.operation.as_str(), one.entry.filter.as_str())).collect();
+    let written = ("etcd-put", r#"{"key":"a"}"#);
+    assert_eq!(trail[..3], [written, written, ("etcd-range", r#"{"key":"\u0000"}"#)]);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gateway_refuses_web_pages_and_garbage() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let post = async |header: &str, body: &str| post(&nodes, "kv/put", header, body).await;
+    let valid = r#"{"key": "aw==", "value": "dg==", "unknown": 1}"#;
+    assert_eq!(post("origin: https://example.com\r\n", valid).await, "403");
+    for garbage in ["", "{", "[]", "}", r#"{"key": "*"}"#, r#"{"key": 1}"#, &"[".repeat(10_000)] {
+        assert_eq!(post("", garbage).await, "400", "{garbage}");
+    }
+    assert_eq!(
+        self::post(&nodes, "kv/txn", "", r#"{"compare": [{"key": "aw==", "result": "NOTEQUAL"}]}"#).await,
+        "400"
+    );
+    assert_eq!(self::post(&nodes, "kv/txn", "", r#"{"compare": [{"key": "aw==", "unknown": [1]}]}"#).await, "200");
+    assert_eq!(etcd.range(0).await.unwrap().count, 0);
+    assert_eq!(post("", valid).await, "200");
+    assert_eq!(etcd.range(0).await.unwrap().count, 1);
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_is_not_told_what_happened_in_a_namespace_that_was_swapped_in() {
+    let nodes = Nodes::start(1, "memory").await;
+    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let before = etcd.put(put("a", "1")).await.unwrap();
+    let mut idle = etcd.watch(0).await;
+    client.kv("staging").set_json("secret", &1).await.unwrap();
+    let swapped = client.namespaces().swap("etcd", "staging").await.unwrap().revision.cast_signed();
+    for watch in [&mut idle, &mut etcd.watch(before + 1).await] {
+        let ended = next(watch).await;
+        assert_eq!((ended.events.len(), ended.compact_revision), (0, swapped + 1));
+    }
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_past_comes_whole_and_in_order() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let mut written = Vec::new();
+    for n in 0..50 {
+        written.push(etcd.put(put(format!("k{}", n % 7), vec![n; 100_000])).await.unwrap());
+    }
+    let (mut watch, mut told, mut messages) = (etcd.watch(1).await, Vec::new(), 0);
+    while told.len() < written.len() {
+        told.extend(next(&mut watch).await.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision));
+        messages += 1;
+    }
+    assert_eq!(told, written);
+    assert!((2..10).contains(&messages), "{messages}");
+    nodes.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_that_gives_up_waiting_for_a_lock_is_not_told_success() {
+    let nodes = Nodes::start(1, "memory").await;
+    let etcd = Etcd::of(&nodes).await;
+    let lock = wire::LockRequest { name: "l".into(), lease: etcd.lease().await };
+    let held: wire::LockResponse = etcd.call(path::LOCK, lock).await.unwrap();
+    let body = format!(r#"{{"name": "bA==", "lease": {}}}"#, etcd.lease().await);
+    assert_eq!(post(&nodes, "lock/lock", "grpc-timeout: 3S\r\n", &body).await, "503");
+    while etcd.range(0).await.unwrap().count > 1 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(etcd.range(0).await.unwrap().kvs[0].key, held.key);
+    nodes.stop().await;
+}

@@ -1,0 +1,263 @@
+//! Runs the cases on the npm package: each call of `Storage` becomes a call of its throwing form, in a Node.js process.
+//!
+//! `MESHSTORE_JAVASCRIPT` names the folder of the built package (`clients/javascript/check` builds it).
+
+#[path = "../../../clients/javascript/tests/contract/child.rs"]
+mod child;
+#[path = "../../../clients/javascript/tests/contract/wire.rs"]
+mod wire;
+
+use std::{env, sync::Arc, time::Duration};
+
+use meshstore::{Result, backends::Loopback, contract::*};
+use serde_json::{Value as Json, json};
+
+use self::{child::Package, wire::*};
+use super::backends::run_all;
+
+async fn run_on(entry: &str, options: Json) {
+    match env::var_os("MESHSTORE_JAVASCRIPT") {
+        Some(folder) => run_all(Arc::new(Package::start(folder.as_ref(), entry, &options))).await,
+        None => println!("skipped: MESHSTORE_JAVASCRIPT does not name the built npm package"),
+    }
+}
+
+async fn run_on_a_node(entry: &str) {
+    let home = tempfile::tempdir().unwrap();
+    let node = Loopback::open(home.path()).await.unwrap();
+    run_on(entry, json!({ "backend": "cluster", "addresses": [node.endpoint()], "deadlineMs": 60_000 })).await;
+    node.close().await.unwrap();
+}
+
+/// The package treats `file` and `sqlite` like `memory`, and its own tests compare their answers.
+#[tokio::test(flavor = "multi_thread")]
+async fn memory() {
+    run_on("meshstore", json!({ "backend": "memory" })).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster() {
+    run_on_a_node("meshstore").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_from_the_browser_entry() {
+    run_on_a_node("meshstore/browser").await;
+}
+
+fn values(namespace: &str, transaction: Option<&str>) -> Json {
+    json!({ "handle": "values", "namespace": namespace, "transactionId": transaction })
+}
+
+fn namespaces(transaction: Option<&str>) -> Json {
+    json!({ "handle": "namespaces", "transactionId": transaction })
+}
+
+fn transactions() -> Json {
+    json!({ "handle": "transactions" })
+}
+
+/// The package has no empty name for this namespace.
+fn or_default(name: &str) -> &str {
+    if name.is_empty() { "default" } else { name }
+}
+
+/// The handle of the namespace that options name.
+macro_rules! at {
+    ($options:ident) => {
+        values(&$options.namespace, $options.transaction.as_deref())
+    };
+}
+
+impl Package {
+    async fn search(&self, method: &str, filter: Filter, options: QueryOptions) -> Result<Json> {
+        let QueryOptions { ref sort, limit, offset, ref cursor, include_metadata, .. } = options;
+        let given = json!({
+            "sort": from_sort(sort), "limit": limit, "offset": bigint(offset), "cursor": cursor,
+            "includeMetadata": include_metadata,
+        });
+        self.call(at!(options), method, json!([from_filter(filter), given])).await
+    }
+
+    async fn revision(&self, on: Json, method: &str, parameters: Json) -> Result<u64> {
+        Ok(number(&self.call(on, method, parameters).await?))
+    }
+}
+
+#[async_trait]
+impl Storage for Package {
+    fn properties(&self) -> Properties {
+        let says = |property: &str| self.properties[property] == true;
+        Properties {
+            supports_transactions: says("supportsTransactions"),
+            supports_query: says("supportsQuery"),
+            supports_indexes: says("supportsIndexes"),
+            supports_metadata: says("supportsMetadata"),
+            is_durable: says("isDurable"),
+        }
+    }
+
+    async fn get(&self, key: &str, options: GetOptions) -> Result<Entry> {
+        let as_of = options.as_of_revision.map(bigint);
+        let given = json!({ "includeMetadata": options.include_metadata, "asOfRevision": as_of });
+        Ok(entry(&self.call(at!(options), "getEntry", json!([key, given])).await?))
+    }
+
+    async fn set(&self, key: &str, value: Value, options: SetOptions) -> Result<Saved> {
+        let (metadata, condition) = (options.metadata.as_deref().map(json_text), options.condition.map(from_condition));
+        let given = json!({ "metadata": metadata, "overwrite": options.overwrite, "condition": condition });
+        Ok(saved(&self.call(at!(options), "set", json!([key, from_value(&value), given])).await?))
+    }
+
+    async fn delete(&self, key: &str, options: DeleteOptions) -> Result<bool> {
+        let given = json!({ "condition": options.condition.map(from_condition) });
+        Ok(self.call(at!(options), "delete", json!([key, given])).await? == true)
+    }
+
+    async fn has(&self, key: &str, options: HasOptions) -> Result<bool> {
+        Ok(self.call(at!(options), "has", json!([key])).await? == true)
+    }
+
+    async fn get_many(&self, keys: Vec<String>, options: GetManyOptions) -> Result<(Vec<Entry>, Vec<String>)> {
+        let given = json!({ "includeMetadata": options.include_metadata, "revision": options.revision.map(bigint) });
+        let answer = self.call(at!(options), "getEntries", json!([keys, given])).await?;
+        Ok((list(&answer["entries"], entry), list(&answer["missing"], text)))
+    }
+
+    async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>> {
+        let entries: Vec<Json> = entries.iter().map(from_set_entry).collect();
+        let metadata = options.metadata.as_deref().map(json_text);
+        let given = json!({ "metadata": metadata, "overwrite": options.overwrite, "perKey": options.per_key });
+        let answer = self.call(at!(options), "setMany", json!([entries, given])).await?;
+        Ok(list(&answer, |one| SetResult {
+            key: text(&one["key"]),
+            version: number(&one["version"]),
+            error: text(&one["error"]),
+        }))
+    }
+
+    async fn delete_many(&self, deletions: Vec<Deletion>, options: DeleteManyOptions) -> Result<Vec<DeleteResult>> {
+        let deletion = |one: Deletion| json!({ "key": one.key, "condition": one.condition.map(from_condition) });
+        let deletions: Vec<Json> = deletions.into_iter().map(deletion).collect();
+        let answer = self.call(at!(options), "deleteMany", json!([deletions, { "perKey": options.per_key }])).await?;
+        Ok(list(&answer, |one| DeleteResult {
+            key: text(&one["key"]),
+            deleted: one["deleted"] == true,
+            error: text(&one["error"]),
+        }))
+    }
+
+    async fn list(&self, options: ListOptions) -> Result<Page<String>> {
+        let ListOptions { ref pattern, limit, offset, ref cursor, keep_revision, .. } = options;
+        let given = json!({
+            "pattern": pattern, "limit": limit, "offset": bigint(offset), "cursor": cursor,
+            "keepRevision": keep_revision,
+        });
+        Ok(page(&self.call(at!(options), "listPage", json!([given])).await?, text))
+    }
+
+    async fn query(&self, filter: Filter, options: QueryOptions) -> Result<Page<Entry>> {
+        Ok(page(&self.search("queryPage", filter, options).await?, entry))
+    }
+
+    async fn explain(&self, filter: Filter, options: QueryOptions) -> Result<Found> {
+        Ok(found(&self.search("explain", filter, options).await?))
+    }
+
+    async fn create_index(&self, namespace: &str, name: &str, fields: Vec<SortField>) -> Result<u64> {
+        self.revision(values(namespace, None), "createIndex", json!([name, from_sort(&fields)])).await
+    }
+
+    async fn drop_index(&self, namespace: &str, name: &str) -> Result<u64> {
+        self.revision(values(namespace, None), "dropIndex", json!([name])).await
+    }
+
+    async fn list_indexes(&self, namespace: &str) -> Result<Vec<Index>> {
+        Ok(list(&self.call(values(namespace, None), "listIndexes", json!([])).await?, index))
+    }
+
+    async fn count(&self, options: CountOptions) -> Result<u64> {
+        Ok(number(&self.call(at!(options), "count", json!([options.filter.map(from_filter)])).await?))
+    }
+
+    async fn create_namespace(&self, name: &str, options: CreateNamespaceOptions) -> Result<u64> {
+        let NamespaceSettings { history, max_entries, max_bytes } = options.settings;
+        let metadata = options.metadata.as_deref().map(json_text);
+        let given =
+            json!({ "metadata": metadata, "history": history, "maxEntries": max_entries, "maxBytes": max_bytes });
+        self.revision(namespaces(options.transaction.as_deref()), "create", json!([name, given])).await
+    }
+
+    async fn modify_namespace(&self, name: &str, change: NamespaceChange) -> Result<u64> {
+        let NamespaceChange { metadata, history, max_entries, max_bytes } = change;
+        let metadata = metadata.as_deref().map(json_text);
+        let given =
+            json!({ "metadata": metadata, "history": history, "maxEntries": max_entries, "maxBytes": max_bytes });
+        self.revision(namespaces(None), "modify", json!([or_default(name), given])).await
+    }
+
+    async fn delete_namespace(&self, name: &str, options: DeleteNamespaceOptions) -> Result<u64> {
+        self.revision(namespaces(None), "delete", json!([or_default(name), { "recursive": options.recursive }])).await
+    }
+
+    async fn show_namespace(&self, name: &str) -> Result<Namespace> {
+        Ok(namespace(&self.call(namespaces(None), "show", json!([or_default(name)])).await?))
+    }
+
+    async fn list_namespaces(&self, request: PageRequest) -> Result<Page<Namespace>> {
+        let given = json!({ "limit": (request.limit > 0).then_some(request.limit), "cursor": request.cursor });
+        Ok(page(&self.call(namespaces(None), "listPage", json!([given])).await?, namespace))
+    }
+
+    async fn get_metadata(&self, key: &str, options: GetMetadataOptions) -> Result<Metadata> {
+        Ok(metadata(&self.call(at!(options), "getMetadata", json!([key])).await?))
+    }
+
+    async fn set_metadata(&self, key: &str, metadata: &str, options: SetMetadataOptions) -> Result<u64> {
+        let given = json!({ "merge": options.merge, "ifMetadataRevision": options.if_attributes_revision.map(bigint) });
+        self.revision(at!(options), "setMetadata", json!([key, json_text(metadata), given])).await
+    }
+
+    async fn history(&self, key: &str, options: HistoryOptions) -> Result<Vec<Version>> {
+        Ok(list(&self.call(at!(options), "history", json!([key])).await?, version))
+    }
+
+    async fn restore(&self, key: &str, as_of_revision: u64, options: RestoreOptions) -> Result<Saved> {
+        let given = json!({ "condition": options.condition.map(from_condition) });
+        Ok(saved(&self.call(at!(options), "restore", json!([key, bigint(as_of_revision), given])).await?))
+    }
+
+    async fn clear(&self, options: ClearOptions) -> Result<u64> {
+        match options.namespace {
+            Some(namespace) => self.revision(values(&namespace, None), "clear", json!([])).await,
+            None => self.revision(namespaces(None), "clearAll", json!([])).await,
+        }
+    }
+
+    async fn get_status(&self) -> Result<StorageStatus> {
+        let status = self.call(namespaces(None), "status", json!([])).await?;
+        let [entries, bytes, namespaces] = ["size", "bytes", "namespaces"].map(|name| number(&status[name]));
+        let (healthy, capacity) = (status["healthy"] == true, status["capacity"].as_u64());
+        Ok(StorageStatus { healthy, entries, bytes, namespaces, capacity })
+    }
+
+    async fn begin_transaction(&self, options: BeginTransactionOptions) -> Result<Begun> {
+        let isolation = match options.isolation {
+            Isolation::Serializable => "serializable",
+            Isolation::ReadCommitted => "read-committed",
+            Isolation::ReadUncommitted => "read-uncommitted",
+        };
+        let given = json!({ "isolation": isolation, "timeoutMs": options.timeout.map(|time| time.as_millis()) });
+        let begun = self.call(transactions(), "begin", json!([given])).await?;
+        let expires_in = Duration::from_millis(number(&begun["expiresInMs"]));
+        Ok(Begun { id: text(&begun["transactionId"]), revision: number(&begun["revision"]), expires_in })
+    }
+
+    async fn commit(&self, transaction: &str) -> Result<u64> {
+        self.revision(transactions(), "commit", json!([transaction])).await
+    }
+
+    async fn rollback(&self, transaction: &str) -> Result<()> {
+        self.call(transactions(), "rollback", json!([transaction])).await.map(drop)
+    }
+}

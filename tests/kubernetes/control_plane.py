@@ -1,0 +1,111 @@
+"""A real etcd, API server and controller manager.
+
+Needs its own namespaces for network, mounts and processes, as `check` makes them: ports are fixed, and nothing is cleaned up.
+"""
+
+import http.client
+import json
+import os
+import secrets
+import ssl
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+# Seconds after which a wait is given up. Only a failure takes so long.
+PATIENCE = 240
+# The address of the test itself in the pods' network.
+GATEWAY = "10.1.0.1"
+NAMESPACE = "/api/v1/namespaces/meshstore"
+PROGRAMS = Path(os.environ["KUBERNETES_DIRECTORY"])
+TOKEN = secrets.token_hex()
+CONTROLLERS = "statefulset,serviceaccount,disruption,endpointslice,pvc-protection"
+
+
+def until(what: str, ask: Callable[[], T | None]) -> T:
+    """Asks until the answer is truthy, and returns it."""
+    deadline = time.monotonic() + PATIENCE
+    while not (answer := ask()):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"gave up waiting for {what}")
+        time.sleep(0.2)
+    return answer
+
+
+def run(line: str) -> None:
+    subprocess.run(["sh", "-ec", line], check=True)
+
+
+def https(address: str, method: str, path: str, body: Any = None, token: str = "") -> tuple[int, bytes]:
+    """Status and body of the answer; 0 if there is none. Like a kubelet's probe, it does not check the certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    connection = http.client.HTTPSConnection(address, timeout=20, context=context)
+    headers = {"content-type": "application/merge-patch+json" if method == "PATCH" else "application/json"}
+    if token:
+        headers["authorization"] = f"Bearer {token}"
+    try:
+        connection.request(method, path, None if body is None else json.dumps(body), headers)
+        answer = connection.getresponse()
+        return answer.status, answer.read()
+    except (OSError, http.client.HTTPException):
+        return 0, b""
+    finally:
+        connection.close()
+
+
+def call(method: str, path: str, body: Any = None) -> tuple[int, bytes]:
+    return https(f"{GATEWAY}:6443", method, path, body, TOKEN)
+
+
+def get(path: str) -> Any:
+    def ask() -> Any:
+        status, body = call("GET", path)
+        return status == 200 and json.loads(body)
+
+    return until(path, ask)
+
+
+def by_name(kind: str) -> dict[str, Any]:
+    return {item["metadata"]["name"]: item for item in get(f"{NAMESPACE}/{kind}")["items"]}
+
+
+def start(home: Path) -> None:
+    """Starts the control plane, and writes `home/kubeconfig`."""
+
+    def launch(program: str, flags: str) -> None:
+        with (home / f"{program}.log").open("w") as log:
+            subprocess.Popen([PROGRAMS / program, *flags.split()], cwd=home, env={}, stdout=log, stderr=log)
+
+    run("ip link set lo up; ip link add pods address 02:00:00:00:00:01 type bridge")
+    run(f"ip address add {GATEWAY}/24 dev pods; ip link set pods up")
+    run(f"openssl ecparam -name prime256v1 -genkey -noout -out {home}/accounts.key")
+    (home / "tokens").write_text(f"{TOKEN},admin,admin,system:masters\n")
+    cluster = {"server": f"https://{GATEWAY}:6443", "certificate-authority": f"{home}/certificates/apiserver.crt"}
+    kubeconfig = {
+        "clusters": [{"name": "test", "cluster": cluster}],
+        "users": [{"name": "test", "user": {"token": TOKEN}}],
+        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+        "current-context": "test",
+    }
+    (home / "kubeconfig").write_text(json.dumps(kubeconfig))
+    launch(
+        "etcd",
+        "--data-dir=etcd --listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379",
+    )
+    launch(
+        "kube-apiserver",
+        f"""--etcd-servers=http://127.0.0.1:2379 --bind-address={GATEWAY} --advertise-address={GATEWAY} --cert-dir=certificates
+        --token-auth-file=tokens --service-cluster-ip-range=10.2.0.0/24 --service-account-issuer=test
+        --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key""",
+    )
+    until("the API server", lambda: call("GET", "/readyz")[0] == 200)
+    launch(
+        "kube-controller-manager",
+        f"--kubeconfig=kubeconfig --leader-elect=false --secure-port=0 --controllers={CONTROLLERS}",
+    )
+    get("/api/v1/namespaces/default/serviceaccounts/default")

@@ -281,6 +281,7 @@ fn run(cli: Cli, name: String) -> Result<(), Failure> {
 /// Runs a command that talks to a cluster.
 async fn call(command: Command, session: &Session) -> Result<(), Failure> {
     match command {
+        // `run` has dealt with these. They are listed so that the compiler asks where a new command belongs.
         Command::Serve(_)
         | Command::Follow(_)
         | Command::Recover(_)

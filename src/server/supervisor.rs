@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 
 use crate::rpc::http::Readiness;
 
-/// How often the node is looked at until it is ready, and after that.
+/// How often the node is looked at until it is ready, and after that. A timer, because a hang is the absence of events.
 const LOOK_STARTING: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_secs(1);
 /// A write to the log that takes this long counts as hanging.

@@ -23,8 +23,9 @@ use tokio::{
 
 use super::{Caller, Decision, change};
 
-/// How much time before its deadline a waiting call returns.
-const ANSWER: Duration = Duration::from_millis(100);
+/// How much time before its deadline a waiting call returns. If the answer is late, the caller reports a timeout, and not that
+/// the lock is held.
+const ANSWER: Duration = Duration::from_millis(250);
 /// The longest time that a call waits.
 const LONGEST: Duration = Duration::from_secs(3);
 

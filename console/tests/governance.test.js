@@ -265,7 +265,7 @@ describe('migrations', () => {
 
   async function beginAndPause() {
     await begin(2, 'email', EMAIL);
-    await until('the first documents', async () => (await last()).work?.[0].done || is('APPLIED'));
+    await until('the first documents', async () => (await last()).work[0]?.done || is('APPLIED'));
     await steer('PAUSE');
   }
 

@@ -24,7 +24,7 @@ struct Etcd(Channel);
 impl Etcd {
     /// At the last node, once the cluster is ready.
     async fn of(nodes: &Nodes) -> Self {
-        nodes.client().connect().await.unwrap().state().put("ready", "").await.unwrap();
+        nodes.ready().await;
         Self(Channel::from_shared(format!("http://{}", nodes.endpoints.last().unwrap())).unwrap().connect_lazy())
     }
 

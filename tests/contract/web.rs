@@ -105,8 +105,7 @@ async fn every_node_takes_every_protocol() {
         return;
     }
     let nodes = Nodes::start(3, "memory").await;
-    let client = nodes.client().connect().await.unwrap();
-    client.state().put("ready", "").await.unwrap();
+    let client = nodes.ready().await;
     let put = |key: &str| v1::PutStateRequest { key: key.into(), value: "hi".into(), ..Default::default() };
     for (node, version) in
         nodes.endpoints.iter().flat_map(|node| [(node, "--http1.1"), (node, "--http2-prior-knowledge")])

@@ -81,6 +81,17 @@ impl Nodes {
         }
     }
 
+    /// Waits until every node listens and follows a leader, for callers that do not retry. Returns a client for all nodes.
+    #[allow(dead_code, reason = "not every program has such callers")]
+    pub async fn ready(&self) -> Client {
+        let client = self.client().connect().await.unwrap();
+        client.state().put("ready", "").await.unwrap();
+        for node in &self.endpoints {
+            client.clone().pin(node).unwrap().state().get("ready").await.unwrap();
+        }
+        client
+    }
+
     /// Configures a client for another principal, one of `OTHERS`.
     #[allow(dead_code, reason = "not every program has others")]
     pub fn client_of(&self, principal: &str) -> Builder {

@@ -30,7 +30,8 @@ const taken = new Set();
 /** A free port below those of outgoing connections, so that it is still free when a killed node starts again. */
 export async function freeAddress() {
   for (;;) {
-    const port = randomInt(20_000, 32_000);
+    // Each of vitest's two workers has its own ports, since a port is free again until its node listens.
+    const port = 20_000 + (Number(process.env.VITEST_POOL_ID ?? 0) % 2) * 6_000 + randomInt(6_000);
     if (taken.has(port)) continue;
     taken.add(port);
     const server = createServer().listen(port, '127.0.0.1');
@@ -150,6 +151,8 @@ export class Cluster {
       'name = "test"',
       '[storage]',
       'reserve_mib = 16',
+      // Slower than by default, so that a loaded machine does not cause an election.
+      ...(size > 1 ? ['[raft]', 'election_min_ms = 1500', 'election_max_ms = 2500'] : []),
       '[cors]',
       `origins = ${JSON.stringify(origins)}`,
     ];

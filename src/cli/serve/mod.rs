@@ -1,6 +1,7 @@
 //! `meshstore serve`.
 
 mod lost;
+mod mark;
 mod setup;
 mod welcome;
 
@@ -68,6 +69,9 @@ impl Serve {
         let is_built_in = self.setup.is_built_in();
         if is_built_in {
             lost::refuse_second_cluster(&self.setup.environment(), &config)?;
+        }
+        mark::update(&self.setup.environment(), &config, is_built_in)?;
+        if is_built_in {
             tracing::info!(data = %config.data_dir.display(), "there is no {FILE}, so this node has the default settings");
         }
         let welcomed = (is_built_in && !config.log.json).then(|| config.clone());

@@ -27,10 +27,19 @@ impl Kv {
     /// # }
     /// ```
     ///
-    /// Errors: `InvalidArgument` if the pattern is invalid or empty; `NotFound` if the namespace does not exist.
+    /// Errors: `InvalidArgument` if the pattern is invalid or empty; `NotFound` if the namespace does not exist; `Refused` if a
+    /// key that matches is not UTF-8.
     pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
         read(pattern)?;
-        let keys = self.clone().with_read(ReadMode::Linearizable).list_all(pattern).await?;
+        let newest = self.clone().with_read(ReadMode::Linearizable);
+        let keys = newest.list_all(pattern).await?;
+        // Only etcd's API writes keys that are not UTF-8. They are listed with replacement characters, and not found under these.
+        for key in keys.iter().filter(|key| key.contains(char::REPLACEMENT_CHARACTER)) {
+            if !newest.has(key).await? {
+                let way = "nothing was deleted; use etcd's API, such as `etcdctl del --prefix`";
+                return Err(Error::Refused(format!("the key {key:?} is not UTF-8, so {way}")));
+            }
+        }
         let mut deleted = 0;
         for part in keys.chunks(limits::CHANGES) {
             let results = self.delete_many(part.to_vec()).await?;

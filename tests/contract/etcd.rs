@@ -152,6 +152,7 @@ async fn a_key_that_is_not_text_breaks_no_reader_of_ours() {
     let storage = meshstore::contract::Remote::new(client.clone());
     let refused = meshstore::contract::transfer::export(&storage, "etcd", &mut exported, &mut |_| {}).await;
     assert!(refused.unwrap_err().to_string().contains("is not UTF-8"));
+    assert!(client.kv("etcd").delete_matching("a*").await.unwrap_err().to_string().contains("is not UTF-8"));
     assert_eq!(client.leases().show(lease.cast_unsigned()).await.unwrap().1.len(), 1);
     assert_eq!(etcd.range(0).await.unwrap().kvs[0].key, &b"a\xFF"[..]);
     nodes.stop().await;

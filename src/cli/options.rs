@@ -54,7 +54,7 @@ pub(super) struct Options {
         value_parser = duration,
         help_heading = "Global options"
     )]
-    timeout: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
     /// Refuse the write unless LOCK is held with this fencing token; see `meshstore lock --help`
     #[arg(long, global = true, value_name = "LOCK:TOKEN", value_parser = fence, help_heading = "Global options")]
     fence: Option<Fence>,

@@ -1,6 +1,6 @@
 //! Commands that go on running, or that run others. The transcripts show the rest.
 
-use std::{fs, process::Stdio, time::Duration};
+use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
@@ -44,6 +44,15 @@ async fn a_lease_is_kept_alive_through_an_outage_until_it_is_revoked_or_interrup
     assert_eq!(line(&mut out).await, renewed);
     leases.revoke(id).await.unwrap();
     assert_eq!(keeping.wait().await.unwrap().code(), Some(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_from_an_etcd_that_hangs_ends_at_its_timeout() {
+    let cluster = Cluster::start(1, Settings::default()).await;
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let import = ["etcd", "import", &silent.local_addr().unwrap().to_string(), "--timeout", "3s"];
+    let output = start(&cluster, &import).wait_with_output().await.unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no answer within 3000 ms"), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 mod copy;
 mod remote;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -22,7 +22,7 @@ use super::{
 pub(super) enum Command {
     /// Copy the keys of an etcd cluster, with their leases, to the namespace etcd
     #[command(
-        after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys get new revisions and versions. Leases keep their IDs, and begin their time anew.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
+        after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys get new revisions and versions. Leases keep their IDs, and begin their time anew. Without --timeout, each attempt of a call may take a minute.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
     )]
     Import(Other),
     /// Copy the namespace etcd, with its leases, to an etcd cluster
@@ -60,7 +60,7 @@ pub(super) struct Other {
 impl Command {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let (Self::Import(other) | Self::Export(other)) = &self;
-        let (ours, theirs) = (ours(session).await?, other.connect().await?);
+        let (ours, theirs) = (ours(session).await?, other.connect(session.options.timeout).await?);
         let (from, to) = if matches!(self, Self::Import(_)) { (theirs, ours) } else { (ours, theirs) };
         let mut copy = Copy::new(from, to, other.prefix.as_bytes());
         let done = copy.write(other.delete).await?;
@@ -86,10 +86,10 @@ impl Command {
 }
 
 impl Other {
-    async fn connect(&self) -> Result<Remote, Failure> {
+    async fn connect(&self, timeout: Option<Duration>) -> Result<Remote, Failure> {
         let files =
             Files { ca: self.etcd_ca.as_deref(), cert: self.etcd_cert.as_deref(), key: self.etcd_key.as_deref() };
-        let mut remote = Remote::new("etcd", &self.etcd, files, None)?;
+        let mut remote = Remote::new("etcd", &self.etcd, files, None, timeout)?;
         if let Some(name) = &self.etcd_user {
             let password = std::env::var("ETCDCTL_PASSWORD");
             remote.log_in(name, password.map_err(|_| Failure::usage("--etcd-user needs ETCDCTL_PASSWORD"))?).await?;
@@ -116,5 +116,5 @@ async fn ours(session: &Session) -> Result<Remote, Failure> {
     let files =
         Files { ca: options.tls_ca.as_deref(), cert: options.tls_cert.as_deref(), key: options.tls_key.as_deref() };
     let token = options.token()?.filter(|_| files.ca.is_some());
-    Remote::new("meshstore", &addresses, files, token)
+    Remote::new("meshstore", &addresses, files, token, options.timeout)
 }

@@ -21,6 +21,7 @@ use crate::{failure::Failure, options::file};
 const ROUNDS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(300);
 const CONNECT: Duration = Duration::from_secs(3);
+/// How long one attempt may take without `--timeout`. A page of a large range takes longer than an ordinary call.
 const CALL: Duration = Duration::from_secs(60);
 
 /// The files for TLS.
@@ -39,6 +40,8 @@ pub(super) struct Remote {
     token: Option<String>,
     /// To get a new token when it has expired.
     login: Option<AuthenticateRequest>,
+    /// The deadline of a call with all its retries, if the user has set one.
+    timeout: Option<Duration>,
 }
 
 impl Remote {
@@ -47,6 +50,7 @@ impl Remote {
         addresses: &[String],
         files: Files<'_>,
         token: Option<String>,
+        timeout: Option<Duration>,
     ) -> Result<Self, Failure> {
         let mut tls = None;
         if let Some(ca) = files.ca {
@@ -64,12 +68,12 @@ impl Remote {
                 return Err(wrong(&"https:// needs --etcd-ca, and http:// excludes it"));
             }
             let endpoint = Endpoint::from_shared(format!("{scheme}{bare}")).map_err(|error| wrong(&error))?;
-            let endpoint = endpoint.connect_timeout(CONNECT).timeout(CALL);
+            let endpoint = endpoint.connect_timeout(CONNECT).timeout(timeout.unwrap_or(CALL));
             let secured = tls.clone().map_or(Ok(endpoint.clone()), |tls| endpoint.tls_config(tls));
             Ok(secured.map_err(|error| wrong(&error))?.connect_lazy())
         };
         let channels = addresses.iter().map(channel).collect::<Result<_, _>>()?;
-        Ok(Self { name: format!("{name} at {}", addresses.join(",")), channels, token, login: None })
+        Ok(Self { name: format!("{name} at {}", addresses.join(",")), channels, token, login: None, timeout })
     }
 
     pub(super) async fn log_in(&mut self, name: &str, password: String) -> Result<(), Failure> {
@@ -106,11 +110,21 @@ impl Remote {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
+        let Some(timeout) = self.timeout else { return self.in_rounds(path, message, CALL).await };
+        let answer = tokio::time::timeout(timeout, self.in_rounds(path, message, timeout)).await;
+        answer.map_err(|_| Status::deadline_exceeded(format!("no answer within {} ms", timeout.as_millis())))?
+    }
+
+    async fn in_rounds<Q, A>(&mut self, path: &'static str, message: &Q, each: Duration) -> Result<A, Status>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
         let mut last = Status::unavailable("there is no address");
         for _ in 0..ROUNDS * self.channels.len() {
             let Some(channel) = self.channels.first().cloned() else { break };
             let mut request = Request::new(message.clone());
-            request.set_timeout(CALL);
+            request.set_timeout(each);
             if let Some(token) = self.token.as_ref().and_then(|token| token.trim().parse().ok()) {
                 request.metadata_mut().insert("token", token);
             }

@@ -22,7 +22,8 @@ COMMAND gets the change as one line of JSON on standard input, and these environ
   MESHSTORE_WATCH_KEY       Key that has changed, if the change has one
   MESHSTORE_WATCH_VALUE     Its new value, if that is text or JSON of at most 64 KiB
   MESHSTORE_WATCH_REVISION  Revision of the change
-If it fails, the watch ends with its exit code. If the watch is killed, so is the command.";
+If it fails, the watch ends with its exit code. On Ctrl-C the watch waits for the command; if the watch is
+killed, so is the command.";
 
 /// Runs the command, if there is one, for a change as `--json` shows it. Errors: the command cannot be started, or has failed.
 pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Result<(), Failure> {
@@ -46,14 +47,23 @@ pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Res
     if code == 0 {
         return Ok(());
     }
-    let again = match event.is_some_and(|event| event == "there") {
-        true => "--current".into(),
-        false => format!("--after {}", revision.saturating_sub(1)),
-    };
+    let again = way_to_repeat(change, revision);
     out.note(&format!(
         "{program} has failed with exit code {code} at revision {revision}; to repeat that, pass {again}"
     ));
     Err(Failure::Said(u8::try_from(code).unwrap_or(1)))
+}
+
+/// The option with which a new watch shows this change again.
+fn way_to_repeat(change: &Value, revision: u64) -> String {
+    if change.get("resynced").is_some() {
+        // Its revision is that of the comparison. The change itself is older, and no longer kept.
+        "--current, which shows all values but no deletions".into()
+    } else if change.get("event").is_some_and(|event| event == "there") {
+        "--current".into()
+    } else {
+        format!("--after {}", revision.saturating_sub(1))
+    }
 }
 
 fn text(value: &Value) -> String {
@@ -67,4 +77,18 @@ fn feed(mut command: Command, line: &str) -> io::Result<ExitStatus> {
         let _ = input.write_all(line.as_bytes());
     }
     child.wait()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_change_that_was_found_by_comparing_is_not_repeated_by_its_revision() {
+        assert_eq!(way_to_repeat(&json!({"event": "changed"}), 7), "--after 6");
+        assert_eq!(way_to_repeat(&json!({"event": "there"}), 7), "--current");
+        assert!(way_to_repeat(&json!({"event": "changed", "resynced": true}), 7).starts_with("--current, "));
+    }
 }

@@ -83,6 +83,34 @@ async fn one_node_without_a_file_grows_to_three_and_to_five() {
     assert!(!welcome.contains("alone"), "{welcome}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_run_with_a_file_does_not_run_without_one() {
+    let (home, place) = (tempfile::tempdir().unwrap(), addresses());
+    let [client, peer, http] = &place;
+    drop(Served::ready(home.path(), &place, &[]).await);
+    let node = format!("[[node]]\nid = 1\nclient = {client:?}\npeer = {peer:?}\nhttp = {http:?}\n");
+    fs::write(home.path().join("own.toml"), format!("[cluster]\nname = \"own\"\n{node}")).unwrap();
+    let with_file = Served::start(home.path(), "file", &["--config", "own.toml", "--data", "meshstore-data"]);
+    json(&["state", "put", "greeting", "hello", "--timeout", "60s", "--endpoints", client]);
+    drop(with_file);
+
+    let mut refused = Served::start(home.path(), "refused", &["--client", client, "--peer", peer, "--http", http]);
+    let code = until("its end", async || refused.process.try_wait().unwrap()).await.code();
+    let said = fs::read_to_string(&refused.log).unwrap();
+    assert!(code == Some(2) && said.contains("create the empty file meshstore-data/NO_CONFIG"), "{said}");
+
+    File::create(home.path().join("meshstore-data/NO_CONFIG")).unwrap();
+    let _node = Served::ready(home.path(), &place, &[]).await;
+    assert_eq!(json(&["state", "get", "greeting", "--endpoints", client])["value"], "hello");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_tells_two_clusters_apart_whose_nodes_have_the_same_id() {
+    let (one, other) = tokio::join!(Cluster::start(1, Settings::default()), Cluster::start(1, Settings::default()));
+    let (code, found) = doctor(&["--endpoints", &[one.endpoints(), other.endpoints()].concat().join(",")]);
+    assert!(code == 5 && found.contains("belong to different clusters"), "{found}");
+}
+
 /// At the default ports, so in namespaces of its own, whose end also ends the nodes.
 #[test]
 fn the_first_node_without_its_data_forms_no_second_cluster() {
@@ -145,6 +173,7 @@ async fn what_init_writes_is_checked_started_and_examined() {
     assert!(code == 2 && said.contains("node-2.crt is not valid for localhost"), "{said}");
     fs::write(&file, &written).unwrap();
     assert_eq!(json(&["config", "check", text(&file)])["nodes"], serde_json::json!([1, 2, 3]));
+    assert_eq!(run(&["config", "check", text(&file), "--config", "other.toml"]).0, 2);
     fs::rename(tls("ca.crt"), tls("away")).unwrap();
     assert!(run(&["config", "check", text(&file)]).2.contains("ca.crt does not exist"));
     fs::rename(tls("away"), tls("ca.crt")).unwrap();

@@ -1,6 +1,6 @@
 //! `meshstore config check`: what would keep a node from starting, or from being reached, as far as files can tell.
 
-use std::path::PathBuf;
+use std::{env, path::PathBuf};
 
 use clap::Args;
 use meshstore_platform::{
@@ -24,6 +24,13 @@ pub(crate) struct Check {
 impl Check {
     pub(super) fn run(self, out: &Output) -> Result<(), Failure> {
         let Self { file, mut setup } = self;
+        let is_typed = |config: &&PathBuf| env::var_os("MESHSTORE_CONFIG").is_none_or(|set| set != config.as_os_str());
+        if let (Some(file), Some(config)) = (&file, setup.config.as_ref().filter(is_typed))
+            && file != config
+        {
+            let (file, config) = (file.display(), config.display());
+            return Err(Failure::usage(format!("both {file} and --config {config} name a file: pass only one")));
+        }
         setup.config = Some(file.unwrap_or_else(|| setup.file().to_owned()));
         let cluster = Cluster::load(setup.file())?;
         let mut notes = notes_on(&cluster);

@@ -63,7 +63,7 @@ pub(super) enum Command {
     },
     /// Check a cluster.toml and the certificates that it names, without starting a node
     #[command(
-        after_help = "The command contacts no node. It checks all nodes of the file, or the one that you name, and exits with 2 at the first mistake. Pass the options that you would pass to `meshstore serve`.\n\nExamples:\n  meshstore config check\n  meshstore config check /etc/meshstore/cluster.toml --node 2"
+        after_help = "The command contacts no node. It checks all nodes of the file, or the one that you name, and exits with 2 at the first mistake. The options mean the same as for `meshstore serve`.\n\nExamples:\n  meshstore config check\n  meshstore config check /etc/meshstore/cluster.toml --node 2"
     )]
     Check(check::Check),
 }

@@ -47,7 +47,8 @@ pub(super) async fn examine(client: &Client) -> Result<Vec<Finding>, Failure> {
     };
     let mut findings = vec![rules::voters(newest.members.iter().filter(|member| member.voter).count())];
     findings.extend(newest.members.iter().filter(|member| !statuses.contains_key(&member.node_id)).map(silent));
-    if statuses.values().any(|(_, status)| status.cluster_id != newest.cluster_id) {
+    // Not in `statuses`, which has only one of two nodes with the same id.
+    if answers.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
         let seen = Finding::ok("members", "the nodes that answer belong to different clusters");
         findings.push(
             seen.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),

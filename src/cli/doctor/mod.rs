@@ -31,7 +31,7 @@ pub(super) struct Doctor {
 enum Command {
     /// Check this machine before its node starts: ports, disk, limits, and the way to the other nodes
     #[command(
-        after_help = "Pass the options that you would pass to `meshstore serve`. The command writes a temporary file of 200 KiB, to time the disk.\n\nExamples:\n  meshstore doctor machine\n  meshstore doctor machine --config cluster.toml --node 2 --data /var/lib/meshstore"
+        after_help = "The options mean the same as for `meshstore serve`. The command writes a temporary file of 200 KiB, to time the disk.\n\nExamples:\n  meshstore doctor machine\n  meshstore doctor machine --config cluster.toml --node 2 --data /var/lib/meshstore"
     )]
     Machine(Setup),
 }

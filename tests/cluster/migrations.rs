@@ -24,8 +24,10 @@ async fn insert(users: &Documents, from: usize, to: usize) {
             .map(|n| json!({ "_id": format!("{n:06}"), "mail": format!("{n}@x"), "n": n.to_string() }))
             .collect();
         if let Err(error) = users.insert_many(&documents).await {
-            // The migration has taken effect meanwhile, so the documents need the new layout.
-            assert!(matches!(error, Error::InvalidArgument { .. }), "{error}");
+            // The migration has taken effect meanwhile, so the documents need the new layout. If the first attempt went to the
+            // killed leader, the client cannot know that it had no effect, and reports the refusal as an unknown outcome.
+            let after_a_loss = matches!(&error, Error::Unknown(why) if why.contains("was refused: invalid document"));
+            assert!(after_a_loss || matches!(error, Error::InvalidArgument { .. }), "{error}");
             let numbers = part.iter().map(|n| json!({ "_id": format!("{n:06}"), "email": format!("{n}@x"), "n": n }));
             users.insert_many(numbers).await.unwrap();
         }

@@ -29,10 +29,11 @@ const ANSWER: Duration = Duration::from_millis(250);
 /// The longest time that a call waits.
 const LONGEST: Duration = Duration::from_secs(3);
 
-/// When a call with this deadline stops waiting.
+/// When a call with this deadline stops waiting. It may use half of a short time, or its caller would ask in a busy loop.
 fn patience(deadline: Instant) -> Instant {
-    let latest = deadline.checked_sub(ANSWER).unwrap_or(deadline);
-    latest.min(Instant::now() + LONGEST)
+    let now = Instant::now();
+    let left = deadline.saturating_duration_since(now);
+    now + left.saturating_sub(ANSWER).max(left / 2).min(LONGEST)
 }
 
 /// Waits until a lock changes. Returns false if none did in time. Errors: `Unavailable` when the node stops.
@@ -109,4 +110,15 @@ pub async fn observe(
 pub async fn check_fence(node: &Node, fence: &Fence, deadline: Instant) -> Result<()> {
     let (view, _) = node.read(ReadMode::Linearizable, None, deadline).await?;
     lock::check_fence(&view, fence)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_waits_for_a_while_and_leaves_time_to_answer() {
+        let waits_ms = |ms| (patience(Instant::now() + Duration::from_millis(ms)) - Instant::now()).as_millis();
+        assert_eq!([0, 200, 1_000, 10_000].map(waits_ms), [0, 100, 750, 3_000]);
+    }
 }

@@ -92,6 +92,22 @@ describe('Cluster', () => {
     await expectSound(page, { failedCalls: true });
   });
 
+  // A page may call only the consoles that its node named when the page was loaded.
+  test('a node names all consoles from its start, also while it waits for the first leader', async () => {
+    const named = new Set();
+    let [isStarted, asking] = [false];
+    const keepAsking = (url) =>
+      until(`the console at ${url}`, async () => {
+        const answer = await fetch(`${url}/console/node`).catch(() => undefined);
+        if (answer?.ok) named.add((await answer.json()).consoles.map(({ nodeId }) => nodeId).join());
+        return isStarted && answer?.ok;
+      });
+    await start({ size: 3, prepare: ({ consoles }) => void (asking = Promise.all(consoles.map(keepAsking))) });
+    isStarted = true;
+    await asking;
+    expect([...named]).toEqual(['1,2,3']);
+  });
+
   test('nodes that freeze or die turn red, also the one of the page, and also without a quorum', async () => {
     const cluster = await start({ size: 3 });
     const leader = await cluster.leader();

@@ -56,6 +56,10 @@ impl Node {
     /// they do not answer. Any node can do this.
     pub async fn consoles(&self, mut known: BTreeMap<NodeId, Option<String>>) -> BTreeMap<NodeId, Option<String>> {
         let mut members = self.shared.consensus.members().all;
+        // A new node learns the members from its first leader. Until then it cannot tell who is none.
+        if members.is_empty() {
+            return known;
+        }
         known.retain(|id, _| members.remove(id).is_some() || *id == self.id());
         for (id, answer) in self.ask_members(&members).await {
             known.extend(answer.ok().map(|answer| (id, Some(answer.console_url).filter(|url| !url.is_empty()))));

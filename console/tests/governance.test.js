@@ -265,7 +265,7 @@ describe('migrations', () => {
 
   async function beginAndPause() {
     await begin(2, 'email', EMAIL);
-    await until('the first documents', async () => (await last()).work[0]?.done || is('APPLIED'));
+    await until('its list of work', async () => (await last()).work.length > 0 || is('APPLIED'));
     await steer('PAUSE');
   }
 

@@ -287,6 +287,8 @@ test('hostile names are text, and coordinates may come from the state of a node'
   await page.getByRole('dialog').waitFor();
   await expectSound(page);
   await page.getByRole('dialog').getByRole('button', { name: 'Confirm' }).click();
+  // The page moves up when this goes, and a click at that moment would miss.
+  await page.getByRole('region', { name: 'Waiting change' }).waitFor({ state: 'detached' });
   await tab(page, 'Routing table');
   await page.getByRole('searchbox', { name: 'Search: Routing table' }).fill('onerror');
   await page.getByRole('link', { name: `${HOSTILE}/${long}` }).click();

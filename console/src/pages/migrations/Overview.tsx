@@ -120,7 +120,7 @@ function Live({ service, seen, onChange }: { service: string; seen: Migration; o
   const { value } = useRead(
     async (call) => (runs ? (await migrationsOf(service, call, seen.version - 1n))[0] : undefined),
     [runs],
-    { everyMs: runs ? RUNNING_EVERY_MS : undefined },
+    { everyMs: runs ? RUNNING_EVERY_MS : undefined, after: seen },
   );
   return <Card service={service} migration={value ?? seen} onChange={onChange} />;
 }

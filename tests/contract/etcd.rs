@@ -25,7 +25,11 @@ impl Etcd {
     /// At the last node, once the cluster is ready.
     async fn of(nodes: &Nodes) -> Self {
         nodes.ready().await;
-        Self(Channel::from_shared(format!("http://{}", nodes.endpoints.last().unwrap())).unwrap().connect_lazy())
+        Self::at(nodes.endpoints.last().unwrap())
+    }
+
+    fn at(endpoint: &str) -> Self {
+        Self(Channel::from_shared(format!("http://{endpoint}")).unwrap().connect_lazy())
     }
 
     async fn grpc(&self) -> Grpc<Channel> {
@@ -235,6 +239,24 @@ async fn a_past_that_is_not_kept_is_compacted() {
     };
     assert_eq!(ended.compact_revision, cleared + 1);
     assert!(errors::COMPACTED.is(&etcd.range(last).await.unwrap_err()));
+    nodes.stop().await;
+}
+
+/// A follower may pass on the leader's answer to a compaction before it has applied the compaction itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_knows_the_compaction_that_its_node_has_just_acknowledged() {
+    let nodes = Nodes::start(3, "memory").await;
+    nodes.ready().await;
+    for endpoint in &nodes.endpoints {
+        let etcd = Etcd::at(endpoint);
+        for _ in 0..30 {
+            let (first, revision) = (etcd.put(put("a", "1")).await.unwrap(), etcd.put(put("a", "2")).await.unwrap());
+            let compaction = wire::CompactionRequest { revision, ..Default::default() };
+            etcd.call::<wire::Done>(path::COMPACT, compaction).await.unwrap();
+            let told = next(&mut etcd.watch(first).await).await;
+            assert_eq!((told.canceled, told.compact_revision), (true, revision), "at {endpoint}");
+        }
+    }
     nodes.stop().await;
 }
 

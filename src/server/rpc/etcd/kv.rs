@@ -1,11 +1,8 @@
 //! etcd's service `KV`, and the hash of its keys.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
 use meshstore_api::{
@@ -15,7 +12,6 @@ use meshstore_api::{
 use meshstore_core::{Commit, View};
 use meshstore_domain::lease;
 use meshstore_etcd::{
-    FIRST_REVISION,
     keys::Keys,
     past::{self, History},
     range::{self, Room},
@@ -38,8 +34,6 @@ use crate::{
 
 /// How often a write is decided beside others, before it waits until it is alone.
 const SHARED_DECISIONS: usize = 2;
-/// How long a serializable read waits for this node to apply what it has acknowledged: several heartbeats.
-const CATCH_UP: Duration = Duration::from_millis(500);
 
 /// The changes that a node keeps for watchers.
 pub(super) struct Ring<'n>(pub(super) &'n Node);
@@ -199,11 +193,7 @@ impl Etcd {
         let (view, _) = match is_serializable {
             false => self.node.read(ReadMode::Linearizable, None, call.deadline).await?,
             true => {
-                let answered = self.kept.answered();
-                if answered > self.node.revision().max(FIRST_REVISION) {
-                    // A node that is cut off answers anyway.
-                    let _ = tokio::time::timeout(CATCH_UP, self.node.changed_since(answered - 1)).await;
-                }
+                self.kept.catch_up(&self.node).await;
                 self.node.read(ReadMode::AtLeast(0), None, call.deadline).await?
             }
         };

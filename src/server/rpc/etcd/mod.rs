@@ -12,9 +12,12 @@ mod kv;
 mod lease;
 mod watch;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::SeqCst},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
 };
 
 use meshstore_api::model::{
@@ -32,6 +35,9 @@ use tonic::Streaming;
 
 pub use self::edge::Edge;
 use super::{audit::Auditor, handlers::Handlers, methods::Method, needs::Needs};
+
+/// How long a read or a watch waits for this node to apply what it has acknowledged: several heartbeats.
+const CATCH_UP: Duration = Duration::from_millis(500);
 
 /// What the handlers of a node share, however they are reached.
 #[derive(Clone, Default)]
@@ -57,6 +63,14 @@ impl Kept {
 
     fn note_answered(&self, revision: u64) {
         self.answered.fetch_max(revision, SeqCst);
+    }
+
+    /// Waits until the node has applied what it has acknowledged, but only a moment: a node that is cut off answers anyway.
+    async fn catch_up(&self, node: &Node) {
+        let answered = self.answered();
+        if answered > node.revision().max(FIRST_REVISION) {
+            let _ = tokio::time::timeout(CATCH_UP, node.changed_since(answered - 1)).await;
+        }
     }
 }
 

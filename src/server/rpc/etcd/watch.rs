@@ -105,12 +105,16 @@ impl Served {
                 }
             }
             if let Some(request) = request.transpose()?.and_then(|request| request.request_union) {
-                self.take(request).map_err(told)?;
+                self.take(request).await.map_err(told)?;
             }
         }
     }
 
-    fn take(&mut self, request: RequestUnion) -> Result<()> {
+    async fn take(&mut self, request: RequestUnion) -> Result<()> {
+        if matches!(&request, RequestUnion::CreateRequest(create) if create.start_revision > 0) {
+            // A compaction that this node has acknowledged may have removed the start.
+            self.kept.catch_up(&self.node).await;
+        }
         let now = self.node.revision().max(self.kept.answered()).max(FIRST_REVISION);
         match request {
             RequestUnion::CreateRequest(create) => {

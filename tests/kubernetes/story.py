@@ -19,6 +19,8 @@ FUNCTIONS = "".join(re.findall(r"^\w+\(\) \{(?: [^\n]*\}|\n.*?\n\})\n", MANUAL, 
 # `kubectl exec` needs a real kubelet. As with a container runtime, standard input is a pipe that belongs to the pod's user.
 KUBECTL = """#!/bin/bash
 [ "${{*:1:6}}" = "-n meshstore exec -i service/meshstore --" ] || exec {programs}/kubectl "$@"
+# The kubelet writes this file just after it has reported the first pod as ready.
+until [ -e {home}/exec ]; do sleep 0.05; done
 cat | {{ chown 65532 /dev/stdin; sh {home}/exec "${{@:7}}"; }}
 """
 
@@ -153,6 +155,8 @@ class Story:
         self.intact("one pod at another address", 1, 2, 3)
 
         self.budget_allows(1)
+        # A leader that restarts quickly may be elected again, and then no other pod could pass writes on to it.
+        self.insist("mesh member transfer 3")
         dns.outdated = {"meshstore-2": []}
         self.crash(2)
         until("questions for the name", lambda: len(dns.misled) > 20)

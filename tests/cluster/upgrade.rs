@@ -222,6 +222,12 @@ async fn only_the_operator_ends_the_way_back() {
     until("node 2 to be added", async || client.cluster().add(2, &added.peer, false).await.ok()).await;
     cluster.voter(2).await;
     client.cluster().transfer_leadership(2).await.unwrap();
+    // This also tells node 2 the level of node 1, without which it would raise none anyway.
+    let second = cluster.node(2).pinned();
+    until("node 2 to keep the way back", async || {
+        second.cluster().examine().await.ok().filter(|it| it.session_checks_off)
+    })
+    .await;
     cluster.client().state().put("key", "in another session").await.unwrap();
     assert!(cluster.node(2).status(false).await.unwrap().feature_level < features::MOMENTS);
 

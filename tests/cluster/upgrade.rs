@@ -222,7 +222,7 @@ async fn only_the_operator_ends_the_way_back() {
     until("node 2 to be added", async || client.cluster().add(2, &added.peer, false).await.ok()).await;
     cluster.voter(2).await;
     client.cluster().transfer_leadership(2).await.unwrap();
-    // This also tells node 2 the level of node 1, without which it would raise none anyway.
+    // `examine` also makes node 2 ask for node 1's level. Until it knows that, the put below could not raise the level.
     let second = cluster.node(2).pinned();
     until("node 2 to keep the way back", async || {
         second.cluster().examine().await.ok().filter(|it| it.session_checks_off)

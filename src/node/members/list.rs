@@ -56,7 +56,7 @@ impl Node {
     /// they do not answer. Any node can do this.
     pub async fn consoles(&self, mut known: BTreeMap<NodeId, Option<String>>) -> BTreeMap<NodeId, Option<String>> {
         let mut members = self.shared.consensus.members().all;
-        // A new node learns the members from its first leader. Until then it cannot tell who is none.
+        // A new node learns the members from its first leader. Until then it keeps the consoles it knows.
         if members.is_empty() {
             return known;
         }

@@ -29,7 +29,8 @@ const ANSWER: Duration = Duration::from_millis(250);
 /// The longest time that a call waits.
 const LONGEST: Duration = Duration::from_secs(3);
 
-/// When a call with this deadline stops waiting. It may use half of a short time, or its caller would ask in a busy loop.
+/// When a call with this deadline stops waiting. If the deadline is near, the call still waits for half of the time that is
+/// left; otherwise its caller would ask in a busy loop.
 fn patience(deadline: Instant) -> Instant {
     let now = Instant::now();
     let left = deadline.saturating_duration_since(now);

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use super::{
+    heartbeat,
     peers::{Client, Install, Lane, Peers, is_odd, said},
     pipeline::{self, Answers, Sent},
     snapshot::{Outgoing, SILENCE, SnapshotSource},
@@ -275,6 +276,20 @@ impl<D> PeerConnection<D> {
     }
 }
 
+impl<D: SnapshotSource> PeerConnection<D> {
+    /// Sends appends in a stream, or one at a time to a node that does not know streams.
+    pub(super) fn append_all(
+        &mut self,
+        input: impl Stream<Item = Append> + Send + Unpin + 'static,
+        option: RPCOption,
+    ) -> BoxFuture<'_, Result<Answers<'_>>> {
+        if self.one_at_a_time.is_some_and(|until| Instant::now() < until) {
+            return stream_append_sequential(self, input, option);
+        }
+        Box::pin(ready(Ok(pipeline::answers(self, input, option))))
+    }
+}
+
 impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     type SnapshotData = D;
 
@@ -297,10 +312,10 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
-        if self.one_at_a_time.is_some_and(|until| Instant::now() < until) {
-            return stream_append_sequential(self, input, option);
+        match self.appends {
+            Lane::Liveness => Box::pin(heartbeat::answers(self, input, option)),
+            _ => self.append_all(input, option),
         }
-        Box::pin(ready(Ok(pipeline::answers(self, input, option))))
     }
 
     async fn vote(&mut self, rpc: Ballot, option: RPCOption) -> Result<Balloted> {

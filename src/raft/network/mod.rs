@@ -4,10 +4,11 @@
 //! [`identity`] is who this node is and how every call says so, [`peers`] keeps the connections, [`member_addresses`] knows which
 //! process is a member, [`adapter`] is what openraft calls, `pipeline` keeps several appends under way, and [`snapshot`]
 //! streams a snapshot. Nothing here retries, since openraft does: every failure is reported as one after which it tries
-//! again.
+//! again. Only `heartbeat` repeats a message, while its answer is late.
 
 pub mod adapter;
 mod follows;
+mod heartbeat;
 pub mod identity;
 pub mod member_addresses;
 mod pacing;

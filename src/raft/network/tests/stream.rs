@@ -252,3 +252,20 @@ async fn who_is_removed_meanwhile_is_refused() {
     give.send(append_at(4)).unwrap();
     unreachable_says(&answers.next().await.unwrap().unwrap_err(), "its id is retired");
 }
+
+#[tokio::test]
+async fn a_heartbeat_is_repeated_while_its_answer_is_late() {
+    let node = FakeNode::second().await;
+    let mut peer = factory(first()).new_heartbeat_client(2, &node.member()).await;
+    node.raft.released.send_replace(0);
+    let (heartbeat, interval) = (append_of(vec![]), Duration::from_millis(10));
+    let mut answers = peer.stream_append(stream::iter([heartbeat.clone()]), RPCOption::new(interval)).await.unwrap();
+    while node.raft.seen().len() < 3 {
+        let answer = tokio::time::timeout(interval, answers.next()).await;
+        assert!(answer.is_err(), "the node answers the repetitions, but openraft must wait for the first: {answer:?}");
+    }
+    node.raft.released.send_replace(usize::MAX);
+    let answers: Vec<_> = answers.map(|answer| answer.unwrap().unwrap()).collect().await;
+    assert_eq!(answers, [at(2)]);
+    assert!(node.raft.seen().iter().all(|seen| *seen == format!("append {heartbeat}")));
+}

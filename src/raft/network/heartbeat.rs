@@ -1,0 +1,64 @@
+//! Repeats a heartbeat until it is answered.
+//!
+//! A follower answers a heartbeat only when it has synced the entries that came before it, and openraft sends the next heartbeat
+//! only after that answer, or after [`PATIENCE`](crate::runtime::PATIENCE). Without repetitions, followers whose disks stall for a
+//! second would hear nothing, and would elect another leader.
+//!
+//! To the follower a repetition is a duplicated message, which Raft tolerates. Its answer is ignored, so it never counts for the
+//! leader's quorum or lease.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{Stream, StreamExt, stream};
+use openraft::network::RPCOption;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::{
+    adapter::{Aside, PeerConnection, Result, unreachable},
+    peers::{Client, Lane, Peers},
+    pipeline::Answers,
+    snapshot::SnapshotSource,
+};
+use crate::wire::Append;
+
+/// A heartbeat is repeated after this many heartbeat intervals. No valid configuration lets a follower wait fewer than four.
+const INTERVALS: u32 = 3;
+
+/// Sends the heartbeat in `input`, and returns its answer. The time limit in `option` is the heartbeat interval.
+pub(super) async fn answers<D: SnapshotSource>(
+    connection: &mut PeerConnection<D>,
+    mut input: impl Stream<Item = Append> + Send + Unpin + 'static,
+    option: RPCOption,
+) -> Result<Answers<'_>> {
+    let Some(heartbeat) = input.next().await else { return Ok(stream::empty().boxed()) };
+    let repeater = Repeater {
+        client: connection.client(Lane::Liveness).map_err(unreachable)?,
+        peers: Arc::clone(&connection.peers),
+        aside: Arc::clone(&connection.aside),
+        heartbeat: heartbeat.clone(),
+    };
+    let repeating = repeater.repeat(option.hard_ttl() * INTERVALS);
+    let answers = connection.append_all(stream::iter([heartbeat]).chain(input), option).await?;
+    // `repeating` never ends. This drives it for as long as openraft waits for the answer.
+    Ok(answers.take_until(repeating).boxed())
+}
+
+struct Repeater {
+    client: Client,
+    peers: Arc<Peers>,
+    aside: Arc<Aside>,
+    heartbeat: Append,
+}
+
+impl Repeater {
+    async fn repeat(mut self, interval: Duration) {
+        let mut due = Instant::now() + interval;
+        loop {
+            sleep_until(due).await;
+            due = Instant::now() + interval;
+            let (request, _) = self.aside.request(&self.peers, self.peers.next_call(), self.heartbeat.clone());
+            // The first heartbeat reports what is wrong with the node or the connection.
+            let _ = timeout_at(due, self.client.append(request)).await;
+        }
+    }
+}

@@ -109,18 +109,20 @@ impl Proposer {
 
     /// Makes a proposal and waits for its outcome.
     pub(super) async fn propose(&self, proposal: &Proposal, deadline: Instant, budget: Duration) -> Result<Answered> {
-        let bytes = codec::encode_payload(proposal);
-        check_encoded(bytes.len())?;
-        let wanted = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.bytes).try_acquire_many_owned(wanted);
-        let room = room.map_err(|_| full("too many bytes are waiting to be proposed"))?;
-        let request = proposal.call.and_then(|call| call.request);
-        let encoded = Encoded { bytes, request, since: Instant::now(), _room: room };
         let answer = tokio::time::timeout_at(deadline, async {
-            match self.entries.begin_alone() {
-                // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
-                Some(_permit) => self.entries.submit_alone(encoded).boxed().await,
-                None => self.queued(encoded).await,
+            loop {
+                let encoded = self.encode(proposal)?;
+                let answer = match self.entries.begin_alone() {
+                    // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
+                    Some(_permit) => self.entries.submit_alone(encoded).boxed().await,
+                    None => self.queued(encoded).await,
+                };
+                let Err(error) = &answer else { return answer };
+                // Only half of the time, so that the caller learns that nothing was written instead of timing out.
+                let at_most = deadline.saturating_duration_since(Instant::now()) / 2;
+                if !self.entries.consensus.wait_for_quorum(error, at_most).boxed().await {
+                    return answer;
+                }
             }
         });
         let answer = answer.await.unwrap_or_else(|_| {
@@ -135,6 +137,17 @@ impl Proposer {
             tracing::debug!(entry = %position, ordinal, "proposed, and applied here");
         }
         answer
+    }
+
+    /// Encodes a proposal, and reserves room for its bytes.
+    fn encode(&self, proposal: &Proposal) -> Result<Encoded> {
+        let bytes = codec::encode_payload(proposal);
+        check_encoded(bytes.len())?;
+        let wanted = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let room = Arc::clone(&self.bytes).try_acquire_many_owned(wanted);
+        let room = room.map_err(|_| full("too many bytes are waiting to be proposed"))?;
+        let request = proposal.call.and_then(|call| call.request);
+        Ok(Encoded { bytes, request, since: Instant::now(), _room: room })
     }
 
     /// Queues a proposal and waits for its outcome.

@@ -19,7 +19,7 @@ use meshstore_platform::sabotage::{self, Sabotage};
 use openraft::{
     Config, LinearizerOption, LogIdOptionExt, ReadPolicy, ServerState, SnapshotPolicy,
     async_runtime::{Instant as _, watch::WatchReceiver},
-    errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError},
+    errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError},
     impls::OneshotResponder,
 };
 
@@ -28,6 +28,7 @@ use super::{
     freshness::{Lead, whole_ms},
     log_store::LogStore,
     network::PeerNetwork,
+    quorum_wait::NO_QUORUM,
     runtime::PATIENCE,
     state_machine::{Machine, SnapshotData},
     types::{Command, CommittedLeaderId, LogId, Member, NodeId, Position, Runtime, TypeConfig, position_of},
@@ -440,7 +441,9 @@ pub struct MetricsWatch(openraft::type_config::alias::WatchReceiverOf<TypeConfig
 
 pub(super) fn not_leading(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {
     let leader = forward.and_then(|forward| forward.leader_node.as_ref()).map(|member| member.client_address.clone());
-    Error::Unavailable { reason: "this node is not the leader".into(), leader }
+    let lacks_quorum = forward.is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired);
+    let reason = if lacks_quorum { NO_QUORUM } else { "this node is not the leader" };
+    Error::Unavailable { reason: reason.into(), leader }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::{
     io,
     path::Path,
     sync::{Arc, Condvar, Mutex, PoisonError},
+    time::Duration,
 };
 
 use meshstore::{
@@ -145,7 +146,7 @@ impl Observer for Standing {
     }
 }
 
-/// A cluster of one node in this process.
+/// A cluster whose node 1 runs in this process.
 struct Inside {
     cluster: Cluster,
     stop: oneshot::Sender<()>,
@@ -155,9 +156,13 @@ struct Inside {
 }
 
 impl Inside {
-    /// Starts it, and waits until it is ready.
+    /// Starts a cluster of one node, and waits until it is ready.
     async fn start(environment: Environment, observer: Option<Arc<dyn Observer>>, settings: Settings) -> Self {
-        let cluster = Cluster::new(1, settings);
+        Self::start_in(Cluster::new(1, settings), environment, observer).await
+    }
+
+    /// Starts node 1 of a cluster whose other nodes run, and waits until it is ready.
+    async fn start_in(cluster: Cluster, environment: Environment, observer: Option<Arc<dyn Observer>>) -> Self {
         let node = &cluster.nodes[0];
         let flags = Flags { node: Some(1), data_dir: Some(node.data.clone()), ..Flags::default() };
         let config = Config::load(&node.toml, &flags).unwrap();
@@ -226,6 +231,46 @@ async fn a_node_whose_disk_does_not_sync_says_so() {
     let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
     let inside = Inside::start(Environment { disk, ..real }, None, Settings::default()).await;
     stands_still(inside, &gate, "the disk does not respond").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_waits_for_a_follower_whose_disk_stalls() {
+    let gate = Gate::default();
+    let _opens = Opens(gate.clone());
+    let real = Environment::real();
+    let disk = Arc::new(Hanging { inner: real.disk.clone(), gate: gate.clone() });
+    // Writes wait until the stall has lasted four times `election_max_ms`, which leaves a busy machine enough time.
+    let mut cluster =
+        Cluster::new(2, Settings { storage: "", raft: "election_min_ms = 1000\nelection_max_ms = 4000\n" });
+    cluster.node(2).start();
+    let mut inside = Inside::start_in(cluster, Environment { disk, ..real }, None).await;
+    let client = inside.cluster.client();
+    until("node 2 to lead", async || client.cluster().transfer_leadership(2).await.ok()).await;
+    client.state().put("before", "1").await.unwrap();
+    let leader = inside.cluster.node(2);
+    // Without retries.
+    let put = |key: &str, seconds| {
+        let mut put = tonic::Request::new(PutStateRequest { key: key.into(), ..Default::default() });
+        put.set_timeout(Duration::from_secs(seconds));
+        let mut mesh = MeshClient::new(channel(&leader.client));
+        tokio::spawn(async move { mesh.put_state(put).await.map_err(Error::from) })
+    };
+
+    gate.set(true);
+    let in_the_log = put("in the log", 60);
+    let says_so = async || http_get(&leader.http, "/readyz").await.filter(|(_, why)| why.contains("no quorum answers"));
+    until("the leader to miss its quorum", says_so).await;
+    let patient = put("patient", 60);
+    let refused = put("impatient", 4).await.unwrap().unwrap_err();
+    let Error::Unavailable { reason, .. } = &refused else { panic!("{refused}") };
+    assert_eq!(reason, "this node is leader, but no quorum answers it in time");
+    gate.set(false);
+
+    in_the_log.await.unwrap().unwrap();
+    patient.await.unwrap().unwrap();
+    assert!(matches!(client.state().get("impatient").await, Err(Error::NotFound { .. })));
+    drop(client);
+    inside.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

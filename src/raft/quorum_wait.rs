@@ -1,0 +1,52 @@
+//! Lets a write wait while the leader's quorum is silent for a moment.
+//!
+//! openraft refuses writes once no quorum has answered for the longest election timeout. A slow sync on the followers is enough for
+//! that, and a caller who does not retry would get an error from a healthy cluster. A leader that is cut off must still refuse
+//! soon, so that callers look for the next one.
+
+use std::time::Duration;
+
+use meshstore_api::error::Error;
+use openraft::{
+    RaftMetrics, ServerState,
+    async_runtime::{Instant as _, watch::WatchReceiver},
+};
+
+use super::{consensus::Consensus, types::TypeConfig};
+
+/// Why openraft has refused such a write. It is certain not to be in the log.
+pub(super) const NO_QUORUM: &str = "this node is leader, but no quorum answers it in time";
+/// Writes wait until the quorum has been silent for this many of the longest election timeouts.
+const TIMEOUTS: u32 = 4;
+
+impl Consensus {
+    /// Whether a write that failed with this error should be proposed again. If it lacked only a quorum, this waits until one
+    /// answers or the node no longer leads, but not longer than `at_most`.
+    pub async fn wait_for_quorum(&self, error: &Error, at_most: Duration) -> bool {
+        if !matches!(error, Error::Unavailable { reason, .. } if reason == NO_QUORUM) {
+            return false;
+        }
+        let timeout = Duration::from_millis(self.raft().config().election_timeout_max);
+        let mut metrics = self.raft().metrics();
+        // A leader that was just elected has had no answer yet.
+        let left =
+            silence(&metrics.borrow_watched()).map_or(timeout, |since| (timeout * TIMEOUTS).saturating_sub(since));
+        let lacks_quorum = |metrics: &RaftMetrics<TypeConfig>| {
+            metrics.state == ServerState::Leader && silence(metrics).is_none_or(|since| since >= timeout)
+        };
+        let ended = async {
+            while lacks_quorum(&metrics.borrow_watched()) {
+                if metrics.changed().await.is_err() {
+                    return false;
+                }
+            }
+            true
+        };
+        tokio::time::timeout(left.min(at_most), ended).await.unwrap_or(false)
+    }
+}
+
+/// How long ago the newest append was sent that a quorum has answered.
+fn silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+    metrics.last_quorum_acked.map(|acked| acked.into_inner().elapsed())
+}

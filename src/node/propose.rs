@@ -20,7 +20,10 @@ use meshstore_api::{
 };
 use meshstore_core::batch::{self, Requests};
 use meshstore_platform::Clock;
-use meshstore_raft::consensus::{Consensus, Leadership};
+use meshstore_raft::{
+    consensus::{Consensus, Leadership},
+    quorum_wait::is_no_quorum,
+};
 use meshstore_store::codec::{self, Kind};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
@@ -109,18 +112,22 @@ impl Proposer {
 
     /// Makes a proposal and waits for its outcome.
     pub(super) async fn propose(&self, proposal: &Proposal, deadline: Instant, budget: Duration) -> Result<Answered> {
-        let answer = tokio::time::timeout_at(deadline, async {
+        let mut encoded = self.encode(proposal)?;
+        // A write waits for a silent quorum for at most half of its time, so that its caller gets a refusal and not a timeout.
+        let halfway = encoded.since + deadline.saturating_duration_since(encoded.since) / 2;
+        let answer = tokio::time::timeout_at(deadline, async move {
             loop {
-                let encoded = self.encode(proposal)?;
                 let answer = match self.entries.begin_alone() {
                     // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
                     Some(_permit) => self.entries.submit_alone(encoded).boxed().await,
                     None => self.queued(encoded).await,
                 };
-                let Err(error) = &answer else { return answer };
-                // Only half of the time, so that the caller learns that nothing was written instead of timing out.
-                let at_most = deadline.saturating_duration_since(Instant::now()) / 2;
-                if !self.entries.consensus.wait_for_quorum(error, at_most).boxed().await {
+                if !answer.as_ref().is_err_and(is_no_quorum) {
+                    return answer;
+                }
+                // Encoded before the wait, so that its bytes count against the limit meanwhile.
+                encoded = self.encode(proposal)?;
+                if !self.entries.consensus.wait_for_quorum(halfway).boxed().await {
                     return answer;
                 }
             }

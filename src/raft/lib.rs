@@ -22,7 +22,7 @@ pub mod network;
 pub mod offline;
 pub mod peer;
 mod progress;
-mod quorum_wait;
+pub mod quorum_wait;
 pub mod runtime;
 pub mod snapshot;
 pub mod space;

@@ -11,6 +11,7 @@ use openraft::{
     RaftMetrics, ServerState,
     async_runtime::{Instant as _, watch::WatchReceiver},
 };
+use tokio::time::{Instant, timeout_at};
 
 use super::{consensus::Consensus, types::TypeConfig};
 
@@ -19,13 +20,15 @@ pub(super) const NO_QUORUM: &str = "this node is leader, but no quorum answers i
 /// Writes wait until the quorum has been silent for this many of the longest election timeouts.
 const TIMEOUTS: u32 = 4;
 
+/// Whether a write was refused only because the quorum is silent.
+pub fn is_no_quorum(error: &Error) -> bool {
+    matches!(error, Error::Unavailable { reason, .. } if reason == NO_QUORUM)
+}
+
 impl Consensus {
-    /// Whether a write that failed with this error should be proposed again. If it lacked only a quorum, this waits until one
-    /// answers or the node no longer leads, but not longer than `at_most`.
-    pub async fn wait_for_quorum(&self, error: &Error, at_most: Duration) -> bool {
-        if !matches!(error, Error::Unavailable { reason, .. } if reason == NO_QUORUM) {
-            return false;
-        }
+    /// Waits until a quorum answers or this node no longer leads. Returns false if it gave up: at `until`, or because the quorum
+    /// has been silent for too long.
+    pub async fn wait_for_quorum(&self, until: Instant) -> bool {
         let timeout = Duration::from_millis(self.raft().config().election_timeout_max);
         let mut metrics = self.raft().metrics();
         // A leader that was just elected has had no answer yet.
@@ -42,7 +45,7 @@ impl Consensus {
             }
             true
         };
-        tokio::time::timeout(left.min(at_most), ended).await.unwrap_or(false)
+        timeout_at(until.min(Instant::now() + left), ended).await.unwrap_or(false)
     }
 }
 

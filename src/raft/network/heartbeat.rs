@@ -1,8 +1,11 @@
-//! Repeats a heartbeat until it is answered.
+//! Repeats a heartbeat while the follower waits for its disk.
 //!
 //! A follower answers a heartbeat only when it has synced the entries that came before it, and openraft sends the next heartbeat
 //! only after that answer, or after [`PATIENCE`](crate::runtime::PATIENCE). Without repetitions, followers whose disks stall for a
 //! second would hear nothing, and would elect another leader.
+//!
+//! A heartbeat is repeated only if the follower promptly says that it still follows, for which it needs no disk. If the network
+//! is what delays the answer, this leader can commit nothing, and must not keep the followers from replacing it.
 //!
 //! To the follower a repetition is a duplicated message, which Raft tolerates. Its answer is ignored, so it never counts for the
 //! leader's quorum or lease.
@@ -11,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{Stream, StreamExt, stream};
 use openraft::network::RPCOption;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     adapter::{Aside, PeerConnection, Result, unreachable},
@@ -19,7 +22,10 @@ use super::{
     pipeline::Answers,
     snapshot::SnapshotSource,
 };
-use crate::wire::Append;
+use crate::{
+    types::{NodeId, StoredVote},
+    wire::Append,
+};
 
 /// A heartbeat is repeated after this many heartbeat intervals. No valid configuration lets a follower wait fewer than four.
 const INTERVALS: u32 = 3;
@@ -33,6 +39,7 @@ pub(super) async fn answers<D: SnapshotSource>(
     let Some(heartbeat) = input.next().await else { return Ok(stream::empty().boxed()) };
     let repeater = Repeater {
         client: connection.client(Lane::Liveness).map_err(unreachable)?,
+        node: connection.node,
         peers: Arc::clone(&connection.peers),
         aside: Arc::clone(&connection.aside),
         heartbeat: heartbeat.clone(),
@@ -45,6 +52,7 @@ pub(super) async fn answers<D: SnapshotSource>(
 
 struct Repeater {
     client: Client,
+    node: NodeId,
     peers: Arc<Peers>,
     aside: Arc<Aside>,
     heartbeat: Append,
@@ -52,13 +60,17 @@ struct Repeater {
 
 impl Repeater {
     async fn repeat(mut self, interval: Duration) {
+        let term = StoredVote::from(self.heartbeat.vote).term;
         let mut due = Instant::now() + interval;
         loop {
             sleep_until(due).await;
             due = Instant::now() + interval;
+            if self.peers.follows(self.node, term, interval).await != Some(true) {
+                continue;
+            }
             let (request, _) = self.aside.request(&self.peers, self.peers.next_call(), self.heartbeat.clone());
             // The first heartbeat reports what is wrong with the node or the connection.
-            let _ = timeout_at(due, self.client.append(request)).await;
+            let _ = timeout(interval, self.client.append(request)).await;
         }
     }
 }

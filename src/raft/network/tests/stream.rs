@@ -254,18 +254,20 @@ async fn who_is_removed_meanwhile_is_refused() {
 }
 
 #[tokio::test]
-async fn a_heartbeat_is_repeated_while_its_answer_is_late() {
-    let node = FakeNode::second().await;
-    let mut peer = factory(first()).new_heartbeat_client(2, &node.member()).await;
-    node.raft.released.send_replace(0);
-    let (heartbeat, interval) = (append_of(vec![]), Duration::from_millis(10));
-    let mut answers = peer.stream_append(stream::iter([heartbeat.clone()]), RPCOption::new(interval)).await.unwrap();
-    while node.raft.seen().len() < 3 {
-        let answer = tokio::time::timeout(interval, answers.next()).await;
-        assert!(answer.is_err(), "the node answers the repetitions, but openraft must wait for the first: {answer:?}");
+async fn a_late_heartbeat_is_repeated_only_to_a_node_that_says_it_follows() {
+    for follows in [true, false] {
+        let (node, peers) = (FakeNode::second().await, peers(first()));
+        node.raft.released.send_replace(0);
+        node.standing.follows.store(follows, Ordering::SeqCst);
+        peers.set_members(voters([(2, node.member())]));
+        let mut network = PeerNetwork::<Scripted>::new(&Environment::real(), peers);
+        let mut peer = network.new_heartbeat_client(2, &node.member()).await;
+        let (heartbeat, interval) = (append_of(vec![]), RPCOption::new(Duration::from_millis(30)));
+        let answers = peer.stream_append(stream::iter([heartbeat.clone()]), interval).await.unwrap();
+        let answers: Vec<_> = answers.collect().await;
+        assert!(matches!(answers[..], [Err(RPCError::Timeout(_))]), "answers to repetitions do not count: {answers:?}");
+        let seen = node.raft.seen();
+        assert_eq!(seen.len() > 1, follows, "{seen:?}");
+        assert!(seen.iter().all(|seen| *seen == format!("append {heartbeat}")), "{seen:?}");
     }
-    node.raft.released.send_replace(usize::MAX);
-    let answers: Vec<_> = answers.map(|answer| answer.unwrap().unwrap()).collect().await;
-    assert_eq!(answers, [at(2)]);
-    assert!(node.raft.seen().iter().all(|seen| *seen == format!("append {heartbeat}")));
 }

@@ -38,14 +38,17 @@ use tokio::task::JoinSet;
 
 /// Number of cases that run at the same time. Most of the time they wait for the cluster.
 const AT_ONCE: usize = 4;
-/// Cases whose names contain one of these texts run alone: they check the state or the counters of the whole cluster, or hold a
-/// transaction open that would be aborted if another case created a namespace.
+/// Cases whose names contain one of these texts run alone. They check the state or the counters of the whole cluster; or hold a
+/// transaction open that would be aborted if another case created a namespace; or change the leader, which would fail the calls
+/// that other cases make without retries.
 const ALONE: &[&str] = &[
     "a_namespace_is_watched_by_its_name",
+    "an_index_that_is_created_while_others_write",
     "held_",
     "insight",
     "keys_are_attached_in_transactions",
     "large_messages",
+    "locks_and_queues_outlive_a_change_of_the_leader",
     "members",
     "retention",
     "status",

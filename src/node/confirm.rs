@@ -40,15 +40,16 @@ impl Confirm {
         Self { follows: Follows::new(Arc::clone(&peers)), peers, log, progress, rests_until: Mutex::default() }
     }
 
-    /// The leader's index that covers every write acknowledged before the call; `None` if openraft must find it.
+    /// The leader's commit index, once a quorum has confirmed that it still leads; `None` if openraft must find it.
     pub(super) async fn index(&self, consensus: &Consensus, term: u64) -> Option<u64> {
         let applied = self.progress.borrow().position;
         let votes_for_itself =
             self.log.vote().is_some_and(|vote| (vote.term, vote.node) == (term, self.peers.identity().node()));
-        // With an entry of its own term, everything is applied that earlier leaders have acknowledged.
+        // With an entry of its own term, everything is applied that earlier leaders have committed.
         if applied.term < term || !votes_for_itself || self.rests() {
             return None;
         }
+        let committed = consensus.commit_index(applied.index);
         let nearest = consensus.nearest_quorum()?;
         let time = consensus.quorum_distance().unwrap_or_default() * 2 + LATE;
         let answers = join_all(nearest.into_iter().map(|node| self.follows.ask(node, term, time))).await;
@@ -56,7 +57,7 @@ impl Confirm {
         if !confirmed {
             *self.rests_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + REST);
         }
-        confirmed.then_some(applied.index)
+        confirmed.then_some(committed)
     }
 
     fn rests(&self) -> bool {

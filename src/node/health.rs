@@ -156,14 +156,18 @@ impl Node {
         let applied = shared.machine.progress().borrow().position.index;
         let (stuck, lagging) =
             shared.measures.pace.lock().unwrap_or_else(PoisonError::into_inner).see(now, applied, committed);
+        let leader = match self.leadership() {
+            Leadership::Me { .. } => Leader::Me,
+            Leadership::Other { id, .. } => Leader::Other(id),
+            Leadership::Unknown => Leader::Unknown,
+        };
         Vitals {
             diverged: self.has_diverged(),
-            leader: match self.leadership() {
-                Leadership::Me { .. } => Leader::Me,
-                Leadership::Other { id, .. } => Leader::Other(id),
-                Leadership::Unknown => Leader::Unknown,
+            leader,
+            age_ms: match leader {
+                Leader::Me => shared.network.freshness().lead().map_or(u64::MAX, |lead| lead.quorum_age_ms),
+                Leader::Other(_) | Leader::Unknown => self.age_ms(),
             },
-            age_ms: self.age_ms(),
             behind: committed.saturating_sub(applied),
             stuck,
             lagging,

@@ -152,25 +152,25 @@ impl Shared {
     }
 
     async fn propose(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_answered(&proposal, deadline).await.map(|answered| answered.outcome)
+        self.propose_answered(&proposal, None, deadline).await.map(|answered| answered.outcome)
     }
 
-    async fn propose_answered(&self, proposal: &Proposal, deadline: Instant) -> Result<Answered> {
+    async fn propose_answered(&self, proposal: &Proposal, term: Option<u64>, deadline: Instant) -> Result<Answered> {
         self.check_room(proposal)?;
-        self.propose_unchecked(proposal, deadline).await
+        self.propose_unchecked(proposal, term, deadline).await
     }
 
     /// Proposes even if the disks are short of space.
     async fn propose_anyway(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_unchecked(&proposal, deadline).await.map(|answered| answered.outcome)
+        self.propose_unchecked(&proposal, None, deadline).await.map(|answered| answered.outcome)
     }
 
-    async fn propose_unchecked(&self, proposal: &Proposal, deadline: Instant) -> Result<Answered> {
+    async fn propose_unchecked(&self, proposal: &Proposal, term: Option<u64>, deadline: Instant) -> Result<Answered> {
         self.check_state()?;
         let budget = deadline.saturating_duration_since(Instant::now());
         let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         let span = spans::start("propose");
-        let answer = proposer.ok_or_else(stopping)?.propose(proposal, deadline, budget).await;
+        let answer = proposer.ok_or_else(stopping)?.propose(proposal, term, deadline, budget).await;
         if let Some(span) = span {
             self.trace_proposal(&span, &answer);
         }
@@ -274,10 +274,15 @@ impl Node {
     /// (too much is queued, or there is no room on the disks), `Unknown`, `DeadlineExceeded`, `InvalidArgument` if it
     /// is too large.
     pub async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
-        self.propose_answered(request, deadline).await.map(|answered| answered.outcome)
+        self.propose_in(None, request, deadline).await
     }
 
-    async fn propose_answered(&self, request: Request, deadline: Instant) -> Result<Answered> {
+    /// As [`Node::propose`]. If a term is given and this node leads in another, the transaction is refused with `Unavailable`.
+    pub async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
+        self.propose_answered(request, term, deadline).await.map(|answered| answered.outcome)
+    }
+
+    async fn propose_answered(&self, request: Request, term: Option<u64>, deadline: Instant) -> Result<Answered> {
         let shared = &self.shared;
         let Request { principal, attempt, guards, transaction, permit } = request;
         check_size(&transaction)?;
@@ -286,7 +291,7 @@ impl Node {
         loop {
             let permitted = permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;
             proposal.guards.security_revision = permitted;
-            let answered = shared.propose_answered(&proposal, deadline).await?;
+            let answered = shared.propose_answered(&proposal, term, deadline).await?;
             // Nothing was applied, perhaps because the permissions have changed. Then they are checked again.
             if answered.outcome != Outcome::Raced || shared.security_revision() == permitted {
                 return Ok(answered);

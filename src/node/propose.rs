@@ -63,6 +63,8 @@ struct Encoded {
     bytes: Vec<u8>,
     /// See [`meshstore_api::model::proposal::Call`].
     request: Option<u64>,
+    /// The only term in which it may be appended; `None`: any.
+    term: Option<u64>,
     since: Instant,
     _room: OwnedSemaphorePermit,
 }
@@ -110,9 +112,15 @@ impl Proposer {
         (waiting, limits::QUEUED_BYTES.saturating_sub(self.bytes.available_permits()))
     }
 
-    /// Makes a proposal and waits for its outcome.
-    pub(super) async fn propose(&self, proposal: &Proposal, deadline: Instant, budget: Duration) -> Result<Answered> {
-        let mut encoded = self.encode(proposal)?;
+    /// Makes a proposal, only in `term` if one is given, and waits for its outcome.
+    pub(super) async fn propose(
+        &self,
+        proposal: &Proposal,
+        term: Option<u64>,
+        deadline: Instant,
+        budget: Duration,
+    ) -> Result<Answered> {
+        let mut encoded = self.encode(proposal, term)?;
         // A write waits for a silent quorum for at most half of its time, so that its caller gets a refusal and not a timeout.
         let halfway = encoded.since + deadline.saturating_duration_since(encoded.since) / 2;
         let answer = tokio::time::timeout_at(deadline, async move {
@@ -126,7 +134,7 @@ impl Proposer {
                     return answer;
                 }
                 // Encoded before the wait, so that its bytes count against the limit meanwhile.
-                encoded = self.encode(proposal)?;
+                encoded = self.encode(proposal, term)?;
                 if !self.entries.consensus.wait_for_quorum(halfway).boxed().await {
                     return answer;
                 }
@@ -147,14 +155,14 @@ impl Proposer {
     }
 
     /// Encodes a proposal, and reserves room for its bytes.
-    fn encode(&self, proposal: &Proposal) -> Result<Encoded> {
+    fn encode(&self, proposal: &Proposal, term: Option<u64>) -> Result<Encoded> {
         let bytes = codec::encode_payload(proposal);
         check_encoded(bytes.len())?;
         let wanted = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.bytes).try_acquire_many_owned(wanted);
         let room = room.map_err(|_| full("too many bytes are waiting to be proposed"))?;
         let request = proposal.call.and_then(|call| call.request);
-        Ok(Encoded { bytes, request, since: Instant::now(), _room: room })
+        Ok(Encoded { bytes, request, term, since: Instant::now(), _room: room })
     }
 
     /// Queues a proposal and waits for its outcome.
@@ -251,9 +259,14 @@ impl Entries {
         is_idle.then(|| Arc::clone(&self.in_flight).try_acquire_owned().ok()).flatten()
     }
 
-    /// Packs an entry and stamps it with the time. Errors: this node does not lead.
+    /// Packs an entry and stamps it with the time. Errors: this node does not lead, or not in the term that a proposal needs.
     fn prepare<'e>(&self, proposals: impl ExactSizeIterator<Item = &'e Encoded> + Clone) -> Prepared {
         match self.consensus.leadership() {
+            Leadership::Me { term }
+                if proposals.clone().any(|proposal| proposal.term.is_some_and(|own| own != term)) =>
+            {
+                Err(Error::Unavailable { reason: "the leader changed while the write waited".into(), leader: None })
+            }
             Leadership::Me { term } => {
                 self.measures.entries.fetch_add(1, Relaxed);
                 self.measures.proposals.fetch_add(proposals.len() as u64, Relaxed);
@@ -352,6 +365,7 @@ mod tests {
         let encoded = |proposal: &Proposal| Encoded {
             bytes: codec::encode_payload(proposal),
             request: None,
+            term: None,
             since: Instant::now(),
             _room: Arc::clone(&room).try_acquire_owned().unwrap(),
         };

@@ -52,7 +52,7 @@ impl Node {
     /// Errors: those of [`Node::propose`]; `NotFound` if it was made by an earlier attempt and has been purged since.
     pub async fn propose_placed(&self, request: Request, deadline: Instant) -> Result<(Outcome, Placed)> {
         let earlier = request.attempt.filter(|attempt| attempt.attempt > 1).map(Call::from);
-        let Answered { outcome, placed } = self.propose_answered(request, deadline).await?;
+        let Answered { outcome, placed } = self.propose_answered(request, None, deadline).await?;
         match earlier {
             // Only the log knows which attempt was executed: the first one that is in it.
             Some(call) => Ok((outcome, self.find(call, placed.position.index).await?)),

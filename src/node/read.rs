@@ -17,7 +17,7 @@ use meshstore_core::{
     view::Source,
 };
 use meshstore_platform::sabotage::{self, Sabotage};
-use meshstore_raft::{consensus::Leadership, state_machine::Progress};
+use meshstore_raft::state_machine::Progress;
 use meshstore_store as storage;
 use meshstore_store::ViewError;
 use tokio::{sync::watch, time::Instant};
@@ -101,14 +101,35 @@ impl Node {
 
     /// How old the data here may be, in milliseconds; `u64::MAX` if this node has not heard from a leader.
     pub fn age_ms(&self) -> u64 {
-        let shared = &self.shared;
-        match shared.consensus.leadership() {
-            Leadership::Me { .. } => shared.network.freshness().lead().map_or(u64::MAX, |lead| lead.quorum_age_ms),
-            _ => {
-                let applied = shared.machine.progress().borrow().position.index;
-                shared.network.freshness().age_ms(applied)
-            }
+        let freshness = self.shared.network.freshness();
+        if self.leads().is_none() {
+            return freshness.age_ms(self.applied_index());
         }
+        let Some(lead) = freshness.lead() else { return u64::MAX };
+        let applied = self.applied_index();
+        // Asked in any case, since that also clears away the moments that are covered.
+        let age_ms = freshness.age_ms(applied);
+        if applied >= lead.applied_index { lead.quorum_age_ms } else { age_ms }
+    }
+
+    /// On the leader: waits until it has applied all that its followers may have shown. Asks nobody, so another may lead already
+    /// and have more. Returns the term in which it leads: if an entry of that term is committed later, there was no other.
+    ///
+    /// Errors: `DeadlineExceeded`; `Unavailable` when the node stops.
+    pub async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        let term = self.leads();
+        let applied_index = self.applied_index();
+        let committed = self.shared.consensus.commit_index(applied_index);
+        if applied_index < committed {
+            let budget = deadline.saturating_duration_since(Instant::now());
+            let mut progress = self.shared.machine.progress();
+            applied(&mut progress, |progress| progress.position.index >= committed, (deadline, budget)).await?;
+        }
+        Ok(term)
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.shared.machine.progress().borrow().position.index
     }
 
     /// Waits until a linearizable read succeeds here, as long as that takes. Errors: `Unavailable` when the node stops.

@@ -1,9 +1,12 @@
 //! The read index: what a linearizable read must show.
 //!
-//! A linearizable read needs an index that covers every write acknowledged before it began. The leader finds it by a round to
-//! a quorum, a follower asks the leader. One round serves all reads that arrived before it *started*; later ones wait for the
-//! next. A round costs each node the same, however many reads it serves. So after a round that served several, the next one
-//! waits a moment for most of those readers. A single reader never waits, and makes its round itself, in its own task.
+//! A linearizable read must show all that any call showed or wrote that ended before it began, on whichever node. So it needs the
+//! leader's commit index; what the leader has applied may be less than a follower has shown.
+//!
+//! The leader confirms its index by a round to a quorum, a follower asks the leader. One round serves all reads that arrived before
+//! it *started*; later ones wait for the next. A round costs each node the same, however many reads it serves. So after a round
+//! that served several, the next one waits a moment for most of those readers. A single reader never waits, and makes its round
+//! itself, in its own task.
 //!
 //! Where [reads under the lease](super::lease_reads) are allowed, the leader needs no round.
 

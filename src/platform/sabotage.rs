@@ -1,6 +1,6 @@
 //! Deliberate bugs, with which the tests prove that they would find such bugs.
 //!
-//! They are compiled only with the feature `sabotage`, which no release has. The environment variable `MESHSTORE_SABOTAGE`
+//! They are compiled only with the feature `sabotage`, which tests have and no release. The environment variable `MESHSTORE_SABOTAGE`
 //! selects one. Without the feature, [`on`] is a constant `false`. `scripts/sabotage` shows that each bug is found.
 
 /// A deliberate bug.
@@ -22,11 +22,13 @@ pub enum Sabotage {
     SessionSkipped,
     /// The log is purged up to the applied position instead of the flushed one.
     PurgeEarly,
+    /// The leader takes what it has applied for all that is committed, although followers may be further.
+    AppliedReadIndex,
 }
 
 impl Sabotage {
     /// All of them.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::StaleRead,
         Self::NoReadIndex,
         Self::LongLease,
@@ -35,6 +37,7 @@ impl Sabotage {
         Self::ApplyTwice,
         Self::SessionSkipped,
         Self::PurgeEarly,
+        Self::AppliedReadIndex,
     ];
 
     /// Its name in `MESHSTORE_SABOTAGE`.
@@ -48,6 +51,7 @@ impl Sabotage {
             Self::ApplyTwice => "apply-twice",
             Self::SessionSkipped => "session-skipped",
             Self::PurgeEarly => "purge-early",
+            Self::AppliedReadIndex => "applied-read-index",
         }
     }
 }

@@ -226,8 +226,8 @@ impl Consensus {
         }
     }
 
-    /// The ReadIndex: an index that covers every write acknowledged before the call. Only a leader can tell it, after a round
-    /// to a quorum.
+    /// The ReadIndex: an index that covers all that any node had applied before the call. Only a leader can tell it, after a
+    /// round to a quorum.
     pub async fn read_index(&self) -> Result<u64, Error> {
         let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
         // The previous heartbeat may still be under way, and the next is sent only after its answer.
@@ -246,13 +246,12 @@ impl Consensus {
         }
     }
 
-    /// On the leader: an index that covers every write acknowledged before the call, without asking a quorum; `None` if it must
-    /// be asked. `applied` returns the last applied position.
+    /// On the leader: the ReadIndex, without asking a quorum; `None` if it must be asked. `applied` returns the last applied
+    /// position.
     ///
     /// A node that has heard of a leader votes for no other for the longest election timeout, and after a restart for the
     /// shortest ([`super::vote_hold`]). So within the shortest, counted from when a quorum last followed this node, nobody else
-    /// can have been elected, and every acknowledged write is applied here. A tenth is left for clocks that run at different
-    /// rates.
+    /// can have been elected and have committed anything. A tenth is left for clocks that run at different rates.
     pub fn leased_index(&self, applied: impl FnOnce() -> Position) -> Option<u64> {
         let lease = Duration::from_millis(self.raft.config().election_timeout_min) * 9 / 10;
         let lease = if sabotage::on(Sabotage::LongLease) { lease * 100 } else { lease };
@@ -378,14 +377,27 @@ impl Consensus {
         })
     }
 
-    /// On the leader: how fresh its applied state is. `None` until it has applied an entry of its own term: before that,
-    /// earlier leaders may have acknowledged writes that it has not applied. `applied` returns the last applied position.
+    /// On the leader: its commit index, and how long ago it was known to be the newest. `None` until it has applied an entry of
+    /// its own term: before that, earlier leaders may have committed more than it knows. `applied` returns the last applied
+    /// position.
     pub fn lead(&self, applied: impl FnOnce() -> Position) -> Option<Lead> {
         let quorum_age_ms = self.quorum_age_ms()?;
         let Leadership::Me { term } = self.leadership() else { return None };
-        // Read last, so that it covers everything that was acknowledged before that quorum was heard.
+        // Read last, so that it covers everything that was applied before that quorum was heard.
         let applied = applied();
-        (applied.term >= term).then_some(Lead { quorum_age_ms, applied_index: applied.index })
+        (applied.term >= term).then(|| Lead { quorum_age_ms, applied_index: self.commit_index(applied.index) })
+    }
+
+    /// On the leader: an index that is committed, and beyond which no node has applied anything of this leader's term. `applied`
+    /// is the index that is applied here, which may be less: apply waits when storage cannot keep up.
+    ///
+    /// Followers apply only what they are told, so this is taken from the appends as they leave. The commit index in openraft's
+    /// metrics and the one in the log will not do: both are written after the followers are told.
+    pub fn commit_index(&self, applied: u64) -> u64 {
+        if sabotage::on(Sabotage::AppliedReadIndex) {
+            return applied;
+        }
+        applied.max(self.followers.announced())
     }
 
     /// On the leader: how long ago a quorum last followed it, in milliseconds.

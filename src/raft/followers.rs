@@ -1,4 +1,5 @@
-//! What this node knows of the others by their answers: when each of them last followed it, and how long answers take.
+//! What this node knows of the others: when each of them last followed it, how long answers take, and how far they may have
+//! applied the log.
 //!
 //! A node that accepts an append follows this leader at that moment, which is later than the moment at which the append was
 //! made. openraft notes the same moments, but by a clock that stands still while the machine is suspended: a leader that was
@@ -6,7 +7,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -14,10 +18,12 @@ use meshstore_platform::Clock;
 
 use super::types::NodeId;
 
-/// What is known of the other nodes by their answers.
+/// See the module's text.
 pub struct Followers {
     clock: Arc<dyn Clock>,
     known: Mutex<Known>,
+    /// The highest commit index that this node has sent to another.
+    announced: AtomicU64,
 }
 
 #[derive(Default)]
@@ -44,7 +50,7 @@ const FRESH: Duration = Duration::from_secs(10);
 impl Followers {
     /// Nobody has answered yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, known: Mutex::default() }
+        Self { clock, known: Mutex::default(), announced: AtomicU64::default() }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -55,6 +61,16 @@ impl Followers {
     /// The current time, on the monotonic clock.
     pub fn now(&self) -> Duration {
         self.clock.monotonic()
+    }
+
+    /// Notes a commit index, before an append with it leaves this node.
+    pub(crate) fn announce(&self, committed: u64) {
+        self.announced.fetch_max(committed, Ordering::SeqCst);
+    }
+
+    /// The highest commit index that this node has sent to another.
+    pub(crate) fn announced(&self) -> u64 {
+        self.announced.load(Ordering::SeqCst)
     }
 
     /// A node has taken an append that was made at this moment.

@@ -1,14 +1,16 @@
 //! The age of this node's data, for reads that may be stale.
 //!
-//! The age is the time since a moment for which it is *known* that everything acknowledged before is applied here. The moment
-//! at which a heartbeat arrives is none: a delayed heartbeat would make old data look fresh. So each answer to an append
-//! carries a *pulse* (process, monotonic time), and the next append on that connection echoes it: that append was sent later
-//! than the pulse. It also says what the leader had applied when it was sent, and how long ago the leader had heard from a
-//! quorum. (Otherwise a leader that is cut off together with one follower would look fresh for ever.) Once that index is
-//! applied here, everything that was acknowledged before the pulse minus the quorum's age is, too.
+//! The age is the time since a moment for which it is *known* that everything is applied here that any node had applied by then.
+//! The moment at which a heartbeat arrives is none: a delayed heartbeat would make old data look fresh. So each answer to an
+//! append carries a *pulse* (process, monotonic time), and the next append on that connection echoes it: that append was sent
+//! later than the pulse. It also says what the leader's commit index was when it was sent, and how long ago the leader had heard
+//! from a quorum. (Otherwise a leader that is cut off together with one follower would look fresh for ever.) Once that index is
+//! applied here, the pulse minus the quorum's age is such a moment.
 //!
 //! Raft's commit index in the same message cannot be used: openraft may build a message, and then wait for the previous
 //! answer. The index would then be older than the pulse that is sent with it.
+//!
+//! A leader may apply later than its followers. Then its age is measured in the same way, by the moments of its own appends.
 
 use std::{
     collections::VecDeque,
@@ -19,13 +21,12 @@ use std::{
 use meshstore_api::proto::v1::Pulse;
 use meshstore_platform::Clock;
 
-/// How fresh a leader's state is.
+/// What a leader knows to be the newest state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lead {
     /// How long ago it heard from a quorum, in milliseconds, rounded up.
     pub quorum_age_ms: u64,
-    /// The index that it has applied, which includes an entry of its own term. So everything is applied that was acknowledged
-    /// before that quorum was heard, by this leader or by earlier ones.
+    /// No node had applied more than this index when that quorum was heard, under this leader or an earlier one. It is committed.
     pub applied_index: u64,
 }
 
@@ -35,13 +36,13 @@ pub struct Freshness {
     /// A random number for this process. Pulses of an earlier process are ignored, since its clock had another beginning.
     life: u64,
     heard: Mutex<Heard>,
-    /// Returns how fresh this node's state is while it leads. Set once Raft runs.
+    /// Returns this node's [`Lead`] while it leads. Set once Raft runs.
     lead: OnceLock<Box<dyn Fn() -> Option<Lead> + Send + Sync>>,
 }
 
 #[derive(Default)]
 struct Heard {
-    /// Up to this moment (monotonic) everything acknowledged is applied here.
+    /// Everything is applied here that any node had applied up to this moment (monotonic).
     covered: Option<Duration>,
     /// Moments that will be covered once an index is applied; in order.
     pending: VecDeque<(Duration, u64)>,
@@ -80,20 +81,27 @@ impl Freshness {
         let _ = self.lead.set(Box::new(ask));
     }
 
-    /// How fresh this node's state is, as the leader; `None` if it has not yet applied an entry of its own term, or does not
-    /// lead.
+    /// This node's [`Lead`]; `None` if it has not yet applied an entry of its own term, or does not lead. The moment is noted, for
+    /// the age of its own data.
     pub fn lead(&self) -> Option<Lead> {
-        self.lead.get().and_then(|ask| ask())
+        let now = self.clock.monotonic();
+        let lead = self.lead.get()?()?;
+        self.note(now, lead);
+        Some(lead)
     }
 
-    /// Notes an append of a leader. It was sent after this node's answer with the pulse `echo`, when the leader's state was
-    /// as fresh as `lead` says.
+    /// Notes an append of a leader. It was sent after this node's answer with the pulse `echo`, when the leader knew
+    /// what `lead` says.
     pub fn heard(&self, echo: Option<Pulse>, lead: Option<Lead>) {
         // A pulse from the future was never sent by this node.
         let given = |echo: &Pulse| echo.life == self.life && echo.at_ms <= self.pulse().at_ms;
         let (Some(echo), Some(lead)) = (echo.filter(given), lead) else { return };
-        let sent_after = Duration::from_millis(echo.at_ms);
-        let mut at = sent_after.saturating_sub(Duration::from_millis(lead.quorum_age_ms));
+        self.note(Duration::from_millis(echo.at_ms), lead);
+    }
+
+    /// Notes what a leader knew at some time after the moment `after`.
+    fn note(&self, after: Duration, lead: Lead) {
+        let mut at = after.saturating_sub(Duration::from_millis(lead.quorum_age_ms));
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((before, _)) = heard.pending.pop_back_if(|(_, index)| *index == lead.applied_index) {
             at = at.max(before);
@@ -108,7 +116,7 @@ impl Freshness {
         heard.pending.push_back((at, lead.applied_index));
     }
 
-    /// Whether a leader was heard since this process started.
+    /// Whether this process has heard a leader, or was one.
     pub fn has_heard(&self) -> bool {
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         heard.covered.is_some() || !heard.pending.is_empty()

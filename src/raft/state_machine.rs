@@ -77,6 +77,11 @@ pub trait Observer: Send + Sync + 'static {
     fn loses_a_record(&self, _position: Position) -> bool {
         false
     }
+
+    /// For tests: whether the next entry is to wait, as it does while storage cannot keep up.
+    fn holds_up_apply(&self) -> bool {
+        false
+    }
 }
 
 /// The files of a snapshot, on their way out or in.
@@ -319,8 +324,9 @@ impl Machine {
     }
 
     async fn ready_for_writes(&self) {
+        let is_held_up = || self.inner.observer.as_ref().is_some_and(|observer| observer.holds_up_apply());
         // Polls, because a flush has many steps and nothing signals the end of the last one.
-        while self.inner.store.is_backed_up() && !self.core().at_rest {
+        while (self.inner.store.is_backed_up() || is_held_up()) && !self.core().at_rest {
             tokio::time::sleep(BACKED_UP_CHECK).await;
         }
     }

@@ -156,14 +156,13 @@ pub fn append(request: Append) -> v1::AppendRequest {
     }
 }
 
-/// Adds to an append how fresh its sender's state is at this moment.
+/// Adds to an append what its sender knows to be the newest state at this moment.
 pub fn set_lead(request: &mut v1::AppendRequest, lead: Option<Lead>) {
     request.quorum_age_ms = lead.map_or(u64::MAX, |lead| lead.quorum_age_ms);
     request.applied_index = lead.map(|lead| lead.applied_index);
 }
 
-/// How fresh the state of an append's sender was; `None` if it did not know. Older programs do not say how far they have
-/// applied.
+/// What an append's sender knew to be the newest state; `None` if it did not know. Older programs do not say it.
 pub fn lead(request: &v1::AppendRequest) -> Option<Lead> {
     let applied_index = request.applied_index.filter(|_| request.quorum_age_ms != u64::MAX)?;
     Some(Lead { quorum_age_ms: request.quorum_age_ms, applied_index })

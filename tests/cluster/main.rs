@@ -50,6 +50,7 @@ mod garbage;
 mod harness;
 mod health;
 mod indexes;
+mod lagging_leader;
 mod large;
 mod lease_reads;
 mod load;

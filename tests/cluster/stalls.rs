@@ -147,8 +147,8 @@ impl Observer for Standing {
 }
 
 /// A cluster whose node 1 runs in this process.
-struct Inside {
-    cluster: Cluster,
+pub struct Inside {
+    pub cluster: Cluster,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
     /// Raft has its own runtime, as in a real node, so that blocked threads stop nothing else.
@@ -162,7 +162,7 @@ impl Inside {
     }
 
     /// Starts node 1 of a cluster whose other nodes run, and waits until it is ready.
-    async fn start_in(cluster: Cluster, environment: Environment, observer: Option<Arc<dyn Observer>>) -> Self {
+    pub async fn start_in(cluster: Cluster, environment: Environment, observer: Option<Arc<dyn Observer>>) -> Self {
         let node = &cluster.nodes[0];
         let flags = Flags { node: Some(1), data_dir: Some(node.data.clone()), ..Flags::default() };
         let config = Config::load(&node.toml, &flags).unwrap();
@@ -191,7 +191,7 @@ impl Inside {
         assert_eq!(http_get(&node.http, "/livez").await.map(|(code, _)| code), Some(200), "it lives");
     }
 
-    async fn stop(self) {
+    pub async fn stop(self) {
         drop(self.stop);
         self.serving.await.unwrap();
         self.raft.shutdown_background();

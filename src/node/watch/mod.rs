@@ -190,6 +190,10 @@ impl Observer for Hub {
     fn loses_a_record(&self, position: Position) -> bool {
         self.beside.as_ref().is_some_and(|beside| beside.loses_a_record(position))
     }
+
+    fn holds_up_apply(&self) -> bool {
+        self.beside.as_ref().is_some_and(|beside| beside.holds_up_apply())
+    }
 }
 
 /// One watcher of this node's changes.

@@ -144,12 +144,14 @@ impl Aside {
         }
     }
 
-    /// Encodes an append. Returns the total size of its entries, too.
+    /// Encodes an append; none is sent without passing here. Returns the total size of its entries, too.
     pub(super) fn request(&self, peers: &Peers, call: u64, append: Append) -> (AppendRequest, u64) {
+        let committed = append.leader_commit.map_or(0, |committed| committed.index);
         let mut request = wire::append(append);
         // The order matters: what the leader says of its own state must be newer than the pulse that it echoes.
         request.echo = *lock(&self.pulse);
         wire::set_lead(&mut request, peers.freshness().lead());
+        peers.followers().announce(committed);
         request.call = call;
         request.sum = wire::append_sum(&request);
         let bytes = request.entries.iter().map(|entry| entry.len() as u64).sum();

@@ -269,7 +269,7 @@ impl Peers {
         follows.ok()
     }
 
-    /// Asks the leader for an index that covers all writes acknowledged before this call.
+    /// Asks the leader for an index that covers all that any node had applied before this call.
     ///
     /// Errors: `Unavailable`, if it does not answer in time or is not the leader.
     pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {

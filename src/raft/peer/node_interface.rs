@@ -113,7 +113,7 @@ pub trait Scribe: Send + Sync + 'static {
 
 /// Where the leader's read index comes from.
 pub trait ReadIndexSource: Send + Sync + 'static {
-    /// An index that covers all writes acknowledged before this call.
+    /// An index that covers all that any node had applied before this call.
     ///
     /// Errors: `Unavailable` if this node does not lead.
     fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>>;

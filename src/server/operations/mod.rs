@@ -5,8 +5,10 @@
 //! ReadIndex round. That state may be behind, but then the guards fail and no harm is done. Only a refusal, or the finding that
 //! there is nothing to change, is checked on the newest state before it is returned.
 //!
-//! Guards cannot protect a decision that depends on what a view *lacks* ("change all documents that match"). So a new leader
-//! reads linearizably until it has applied an entry of its own term, and with it everything that was acknowledged before.
+//! Guards cannot protect a decision that depends on what a view *lacks* ("change all documents that match"). So the state at
+//! hand must have all that any node has shown before the call: a leader first applies what it has told its followers is committed,
+//! and a new leader reads linearizably until it has applied an entry of its own term. The change is proposed only in the term in
+//! which the call began, since a leader in between may have written more.
 //!
 //! This module knows neither gRPC nor Raft: it uses a store through [`Core`], which a node implements, and so does each backend
 //! that needs no cluster.
@@ -51,6 +53,11 @@ pub trait Core: Send + Sync {
     /// Whether the state at hand contains everything that was acknowledged before. It may not on a node that has just become
     /// leader.
     fn is_current(&self) -> bool;
+    /// Waits until the state at hand also contains what other nodes may have shown. Returns the term for which that holds, if this
+    /// is the leader of a cluster. Errors: those of a read.
+    fn catch_up(&self, _deadline: Instant) -> impl Future<Output = Result<Option<u64>>> + Send {
+        async { Ok(None) }
+    }
     /// Opens a view that is as fresh as `mode` demands, at `revision` if one is given. Errors: those of a read.
     fn read(
         &self,
@@ -60,6 +67,15 @@ pub trait Core: Send + Sync {
     ) -> impl Future<Output = Result<(View, ReadStamp)>> + Send;
     /// Proposes a transaction. Errors: those of a write.
     fn propose(&self, request: Request, deadline: Instant) -> impl Future<Output = Result<Outcome>> + Send;
+    /// Like [`propose`](Self::propose), but only in the term that [`catch_up`](Self::catch_up) has returned.
+    fn propose_in(
+        &self,
+        _term: Option<u64>,
+        request: Request,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Outcome>> + Send {
+        self.propose(request, deadline)
+    }
     /// Closes a call of a session with a refusal, so that no late attempt can execute it. If it was executed already, returns its
     /// outcome. Errors: those of a write.
     fn refuse(
@@ -104,12 +120,20 @@ impl Core for Node {
         Self::is_current(self)
     }
 
+    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        Self::catch_up(self, deadline).await
+    }
+
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         Self::read(self, mode, revision, deadline).await
     }
 
     async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
         Self::propose(self, request, deadline).await
+    }
+
+    async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
+        Self::propose_in(self, term, request, deadline).await
     }
 
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
@@ -244,6 +268,7 @@ pub async fn change<C: Core, T>(
     let Caller { principal, attempt, deadline, .. } = caller.clone();
     let session = attempt.map(|attempt| attempt.session);
     // Guards do not cover what a view lacks, so a view that may lack something is not used.
+    let term = core.catch_up(deadline).await?;
     let mut newest = !core.is_current();
     loop {
         let view = match newest {
@@ -258,7 +283,7 @@ pub async fn change<C: Core, T>(
                 let guards = Guards { compares, ..Guards::default() };
                 let (principal, permit) = (principal.clone(), permissions::relied_on(caller.permit.as_ref()));
                 let request = Request { principal, attempt, guards, transaction, permit };
-                match core.propose(request, deadline).await? {
+                match core.propose_in(term, request, deadline).await? {
                     Outcome::Raced => {
                         newest = true;
                         continue;

@@ -66,10 +66,13 @@ impl Insight {
         })
     }
 
-    /// The header of an answer about archives.
-    fn header(&self, view: &View) -> Option<v1::ReadHeader> {
-        let stamp = ReadStamp { revision: view.revision(), age_ms: self.node.age_ms() };
-        Some(read_header(stamp, self.node.id()))
+    /// The state at hand, and the header of an answer about archives that is based on it.
+    fn at_hand(&self) -> Result<(View, Option<v1::ReadHeader>)> {
+        // The age is taken first, so that the view is no older.
+        let age_ms = self.node.age_ms();
+        let view = self.node.view_at_hand()?;
+        let header = read_header(ReadStamp { revision: view.revision(), age_ms }, self.node.id());
+        Ok((view, Some(header)))
     }
 
     /// Checks that the actor may see the archives of a collection. Returns the cluster and the full name of the collection.
@@ -159,11 +162,11 @@ impl handlers::Insight for Insight {
         request: Request<v1::ListArchivesRequest>,
     ) -> Answer<v1::ListArchivesResponse> {
         let (_, actor, request) = open(request).await?;
-        let view = self.node.view_at_hand()?;
+        let (view, header) = self.at_hand()?;
         let (cluster, collection) = self.archived(&view, &actor, (&request.collection, &request.cluster))?;
         let of = Of { cluster: &cluster, collection: &collection };
         let archives = self.archives()?.list(of, &request.behind).await?.into_iter().map(Into::into).collect();
-        Ok(Response::new(v1::ListArchivesResponse { header: self.header(&view), archives }))
+        Ok(Response::new(v1::ListArchivesResponse { header, archives }))
     }
 
     async fn read_archive(
@@ -171,13 +174,13 @@ impl handlers::Insight for Insight {
         request: Request<v1::ReadArchiveRequest>,
     ) -> Answer<v1::ReadArchiveResponse> {
         let (_, actor, request) = open(request).await?;
-        let view = self.node.view_at_hand()?;
+        let (view, header) = self.at_hand()?;
         let (cluster, collection) = self.archived(&view, &actor, (&request.collection, &request.cluster))?;
         let (of, name) = (Of { cluster: &cluster, collection: &collection }, &request.name);
         let part = self.archives()?.read(of, name, (request.offset, PART_BYTES)).await?;
         let missing = || Error::NotFound { kind: kind::ARCHIVE, name: format!("{name} of {collection}") };
         let (data, length) = part.ok_or_else(missing)?;
-        Ok(Response::new(v1::ReadArchiveResponse { header: self.header(&view), data, length }))
+        Ok(Response::new(v1::ReadArchiveResponse { header, data, length }))
     }
 }
 

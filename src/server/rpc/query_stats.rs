@@ -286,6 +286,10 @@ impl<C: Core> Core for Overheard<'_, C> {
         self.core.is_current()
     }
 
+    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        self.core.catch_up(deadline).await
+    }
+
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         let (view, stamp) = self.core.read(mode, revision, deadline).await?;
         Ok((self.shown(view), stamp))
@@ -293,6 +297,10 @@ impl<C: Core> Core for Overheard<'_, C> {
 
     async fn propose(&self, request: node::Request, deadline: Instant) -> Result<Outcome> {
         self.core.propose(request, deadline).await
+    }
+
+    async fn propose_in(&self, term: Option<u64>, request: node::Request, deadline: Instant) -> Result<Outcome> {
+        self.core.propose_in(term, request, deadline).await
     }
 
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {

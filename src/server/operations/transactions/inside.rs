@@ -235,6 +235,10 @@ impl<H: Home> Core for Inside<'_, H> {
         true
     }
 
+    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        self.home.catch_up(deadline).await
+    }
+
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         let began = self.revision();
         let fits = match (mode, began) {

@@ -59,6 +59,13 @@ impl<H: Home> Core for Place<'_, H> {
         }
     }
 
+    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        match self {
+            Self::Store(home) => home.catch_up(deadline).await,
+            Self::Inside(inside) => inside.catch_up(deadline).await,
+        }
+    }
+
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         match self {
             Self::Store(home) => home.read(mode, revision, deadline).await,
@@ -67,8 +74,13 @@ impl<H: Home> Core for Place<'_, H> {
     }
 
     async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
+        self.propose_in(None, request, deadline).await
+    }
+
+    async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
         match self {
-            Self::Store(home) => home.propose(request, deadline).await,
+            Self::Store(home) => home.propose_in(term, request, deadline).await,
+            // A transaction ends with its term anyway.
             Self::Inside(inside) => Box::pin(inside.propose(request, deadline)).await,
         }
     }

@@ -76,6 +76,11 @@ async fn short_history_of_registers_in_a_cut_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn short_history_of_reads_under_a_leader_that_lags() {
+    short_history(6, 3, &["freshness", "register", "etcd"], &["lag-leader"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn short_history_of_sets_and_messages_on_bad_disks() {
     let nemeses = ["power", "power-all", "failing-sync", "slow-sync", "read-only", "flip", "kill-at-sync"];
     short_history(2, 3, &["set", "messages"], &nemeses).await;

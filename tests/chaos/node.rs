@@ -85,7 +85,8 @@ impl Node {
         let words = [&self.enter[..], &[self.binary.to_str().unwrap().to_owned()]].concat();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("MESHSTORE_")) {
+        let is_setting = |name: &str| name.starts_with("MESHSTORE_") && name != "MESHSTORE_SABOTAGE";
+        for (name, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
             command.env_remove(name);
         }
         if let (Some(file), Some(library)) = (&self.clock, faketime()) {
@@ -183,11 +184,27 @@ impl Node {
 
     /// Changes the results of system calls of this process. `calls` and `what` are in the syntax of strace's option `inject`.
     pub fn inject(&mut self, calls: &str, what: &str) {
-        let Some(pid) = self.pid() else { return };
+        if let Some(pid) = self.pid() {
+            self.trace(&["-f", "-p", &pid.to_string()], calls, what);
+        }
+    }
+
+    /// The same for the thread with this name only. Returns whether there is one.
+    pub fn inject_into_thread(&mut self, name: &str, calls: &str, what: &str) -> bool {
+        let Some(threads) = self.pid().and_then(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()) else {
+            return false;
+        };
+        let has_name = |thread: &Path| fs::read_to_string(thread.join("comm")).is_ok_and(|comm| comm.trim() == name);
+        let Some(thread) = threads.flatten().find(|thread| has_name(&thread.path())) else { return false };
+        self.trace(&["-p", &thread.file_name().to_string_lossy()], calls, what);
+        true
+    }
+
+    fn trace(&mut self, whom: &[&str], calls: &str, what: &str) {
         self.detach();
-        let arguments = ["-f", "-qq", "-o", "/dev/null", "-e", &format!("trace={calls}"), "-e"];
         let mut command = Command::new("strace");
-        command.args(arguments).arg(format!("inject={calls}:{what}")).args(["-p", &pid.to_string()]);
+        command.args(["-qq", "-o", "/dev/null", "-e", &format!("trace={calls}"), "-e"]);
+        command.arg(format!("inject={calls}:{what}")).args(whom);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         self.tracer = Some(command.spawn().unwrap());
     }

@@ -20,6 +20,7 @@ mod append;
 mod bank;
 mod constraints;
 mod expiry;
+mod freshness;
 mod generate;
 #[path = "../support/history/mod.rs"]
 mod history;

@@ -138,15 +138,27 @@ pub fn run() {
 
 /// Runs one seed twice, in a process of its own. Returns why it failed, if it did.
 pub fn run_twice(seed: u64, length: Duration) -> Result<(), String> {
+    let outcome = run_apart(seed, length, "SIMULATION_TWICE", "1");
+    assert!(outcome.twice || outcome.failed.is_some());
+    outcome.failed.map_or(Ok(()), Err)
+}
+
+/// Runs one seed with a deliberate bug, in a process of its own. Returns why it failed, if it did.
+#[cfg(feature = "sabotage")]
+pub fn run_with(bug: meshstore::environment::sabotage::Sabotage, seed: u64, length: Duration) -> Option<String> {
+    run_apart(seed, length, "MESHSTORE_SABOTAGE", bug.name()).failed
+}
+
+/// Runs one seed in a process of its own, in which a variable has this value.
+fn run_apart(seed: u64, length: Duration, variable: &str, value: &str) -> Outcome {
     let mut command = worker(seed, 1, 1);
-    command.env("SIMULATION_SECONDS", length.as_secs().to_string()).env("SIMULATION_TWICE", "1");
-    let mut failed = Err("the worker did nothing".to_owned());
+    command.env("SIMULATION_SECONDS", length.as_secs().to_string()).env(variable, value);
+    let mut ended = None;
     follow(command.spawn().unwrap(), |outcome| {
-        assert!(outcome.twice);
-        failed = outcome.failed.map_or(Ok(()), Err);
+        ended = Some(outcome);
         true
     });
-    failed
+    ended.expect("the worker did nothing")
 }
 
 fn worker(first: u64, count: u64, every: u64) -> Command {

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicI64, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -28,6 +28,9 @@ use super::{faults::DISK_STEP, support::sim_disk::SimDisk};
 /// 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: u64 = 1_767_225_600_000;
 
+/// For how long a node that lags applies entries each time, in milliseconds: longer than between two of its attempts.
+const APPLY_WINDOW_MS: u64 = 5;
+
 /// Settings that faults change while a node runs.
 pub struct Knobs {
     /// How far the wall clock is ahead, in milliseconds.
@@ -36,11 +39,21 @@ pub struct Knobs {
     slept_ms: AtomicU64,
     /// Longest duration of a disk step, in microseconds.
     disk_step_us: AtomicU64,
+    /// Entries are applied only once in so many milliseconds; 0: at once.
+    apply_every_ms: AtomicU64,
+    /// Whether storage loses the next record.
+    loses_record: AtomicBool,
 }
 
 impl Default for Knobs {
     fn default() -> Self {
-        let knobs = Self { clock_ms: AtomicI64::new(0), slept_ms: AtomicU64::new(0), disk_step_us: AtomicU64::new(0) };
+        let knobs = Self {
+            clock_ms: AtomicI64::new(0),
+            slept_ms: AtomicU64::new(0),
+            disk_step_us: AtomicU64::new(0),
+            apply_every_ms: AtomicU64::new(0),
+            loses_record: AtomicBool::new(false),
+        };
         knobs.set_disk_step(DISK_STEP);
         knobs
     }
@@ -57,6 +70,25 @@ impl Knobs {
 
     pub fn set_disk_step(&self, most: Duration) {
         self.disk_step_us.store(u64::try_from(most.as_micros()).unwrap(), Ordering::SeqCst);
+    }
+
+    pub fn set_apply_every(&self, period: Duration) {
+        self.apply_every_ms.store(u64::try_from(period.as_millis()).unwrap(), Ordering::SeqCst);
+    }
+
+    pub fn holds_up_apply(&self) -> bool {
+        let now_ms = u64::try_from(turmoil::sim_elapsed().unwrap_or_default().as_millis()).unwrap();
+        let in_period = now_ms.checked_rem(self.apply_every_ms.load(Ordering::SeqCst));
+        in_period.is_some_and(|in_period| in_period >= APPLY_WINDOW_MS)
+    }
+
+    pub fn lose_next_record(&self) {
+        self.loses_record.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether storage loses a record now.
+    pub fn take_loss(&self) -> bool {
+        self.loses_record.swap(false, Ordering::SeqCst)
     }
 }
 

@@ -47,6 +47,10 @@ pub enum Fault {
     Fill(u64, u64),
     /// Each step of the node's disk takes up to this long.
     SlowDisk(u64, Duration),
+    /// The current leader applies entries only once in this time, so its followers are ahead of it.
+    LeaderLags(Duration),
+    /// All nodes apply entries at once again.
+    LagEnds,
     /// The node's wall clock is ahead by this many milliseconds.
     Clock(u64, i64),
     /// The node's machine wakes up after sleeping for this long.
@@ -160,6 +164,23 @@ pub fn sleeps(rng: &mut StdRng, nodes: u64, length: Duration) -> Vec<(Duration, 
         at = wakes + Duration::from_millis(rng.random_range(1_000..20_000));
     }
     sleeps
+}
+
+/// In one seed of two, leaders now and then apply later than their followers. Without this a leader is always first, since apply
+/// takes no simulated time.
+pub fn lags(rng: &mut StdRng, length: Duration) -> Vec<(Duration, Fault)> {
+    let mut lags = Vec::new();
+    if !rng.random_bool(0.5) {
+        return lags;
+    }
+    let mut at = Duration::from_millis(rng.random_range(1_000..4_000));
+    while at < length {
+        let ends = at + Duration::from_millis(rng.random_range(1_000..5_000));
+        lags.push((at, Fault::LeaderLags(Duration::from_millis(rng.random_range(20..400)))));
+        lags.push((ends, Fault::LagEnds));
+        at = ends + Duration::from_millis(rng.random_range(500..6_000));
+    }
+    lags
 }
 
 /// Length of a storm.

@@ -3,14 +3,13 @@
 
 use std::{
     fmt::Write as _,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use meshstore::{model::Position, raft::state_machine::Observer, state::Commit};
+
+use super::environment::Knobs;
 
 /// An event at a simulated time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,9 +65,9 @@ impl Ledger {
         self.0.lock().unwrap().iter().filter(|(_, event)| matches!(event, Event::Leads { .. })).count()
     }
 
-    /// Records what a node does. Once `loses` is set, the storage of the node loses the next record.
-    pub fn observer(&self, node: u64, loses: Arc<AtomicBool>) -> Arc<dyn Observer> {
-        Arc::new(NodeObserver { node, ledger: self.clone(), loses })
+    /// Records what a node does, and causes the faults of its apply.
+    pub fn observer(&self, node: u64, knobs: Arc<Knobs>) -> Arc<dyn Observer> {
+        Arc::new(NodeObserver { node, ledger: self.clone(), knobs })
     }
 
     /// A readable account of a failed seed, without the applied entries.
@@ -86,7 +85,7 @@ impl Ledger {
 struct NodeObserver {
     node: u64,
     ledger: Ledger,
-    loses: Arc<AtomicBool>,
+    knobs: Arc<Knobs>,
 }
 
 impl Observer for NodeObserver {
@@ -99,6 +98,10 @@ impl Observer for NodeObserver {
     }
 
     fn loses_a_record(&self, _: Position) -> bool {
-        self.loses.swap(false, Ordering::SeqCst)
+        self.knobs.take_loss()
+    }
+
+    fn holds_up_apply(&self) -> bool {
+        self.knobs.holds_up_apply()
     }
 }

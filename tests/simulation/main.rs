@@ -104,6 +104,18 @@ fn all_invariants_hold_in_share_4() {
     run_share(3);
 }
 
+/// Two of the seeds that always run: in one the leader asks a quorum, in the other it reads under its lease.
+#[cfg(feature = "sabotage")]
+#[test]
+fn the_fixed_seeds_catch_a_read_that_goes_back() {
+    let bug = meshstore::environment::sabotage::Sabotage::AppliedReadIndex;
+    for (seed, under_lease) in [(25_u64, false), (32, true)] {
+        assert!(seed < SHARES as u64 * SEEDS.0 && seed.is_multiple_of(world::LEASE_READS) == under_lease);
+        let why = campaign::run_with(bug, seed, LENGTH).unwrap_or_else(|| panic!("seed {seed} notices nothing"));
+        assert!(why.contains("went back: Linearizable"), "{why}");
+    }
+}
+
 /// Runs seeds that once found a bug. One of them takes longer than all other tests; the tests are named so that they start first,
 /// and the long one does not delay the end.
 fn run_found(share: usize) {

@@ -7,7 +7,7 @@ use std::{
     rc::Rc,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -54,8 +54,10 @@ const CHURN: u64 = 0xC0_4E5;
 const DISTANCE: u64 = 0xD1_57A;
 /// Mixed into the seed for machines that sleep.
 const SLEEPS: u64 = 0x51_EE9;
+/// Mixed into the seed for leaders that lag.
+const LAGS: u64 = 0x1A65;
 /// In one seed of so many, the leader answers reads without asking a quorum.
-const LEASE_READS: u64 = 4;
+pub const LEASE_READS: u64 = 4;
 /// How many calls may begin in a quarter of a second. Without a limit one seed in ten has ten times as many calls as the others,
 /// and takes as long as all of them together.
 const CALLS: u64 = 15;
@@ -102,8 +104,6 @@ struct Host {
     running: bool,
     /// Whether the node may stop by itself: the plan tells it to, or breaks its disk.
     excused: Rc<RefCell<bool>>,
-    /// When set, the node's storage loses the next record.
-    loses: Arc<AtomicBool>,
     /// Set when the node has stopped by itself.
     ended: Rc<Cell<Option<Then>>>,
     /// The node was removed and does not run. Its machine still exists, and refuses connections.
@@ -227,6 +227,7 @@ pub fn run_script(seed: u64, length: Duration, script: Script) -> Report {
     }
     if !scripted {
         faults.extend(faults::sleeps(&mut StdRng::seed_from_u64(seed ^ SLEEPS), settings.nodes, length));
+        faults.extend(faults::lags(&mut StdRng::seed_from_u64(seed ^ LAGS), length));
     }
     faults.extend(coming.faults.iter().cloned());
     faults.sort_by_key(|(at, _)| *at);
@@ -286,18 +287,17 @@ fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger
         stop: Arc::default(),
         running: true,
         excused: Rc::default(),
-        loses: Arc::default(),
         ended: Rc::default(),
         gone: Rc::default(),
         gate: if id > settings.nodes { Gate::default() } else { Gate::opened() },
     };
-    let (loses, ended) = (host.loses.clone(), host.ended.clone());
+    let ended = host.ended.clone();
     let (disk, knobs, stop) = (host.disk.clone(), host.knobs.clone(), host.stop.clone());
     let (excused, ledger, seed) = (host.excused.clone(), ledger.clone(), rng.random::<u64>());
     let (gate, gone) = (host.gate.clone(), host.gone.clone());
     sim.host(format!("n{id}"), move || {
         let life = Life { id, settings, disk: disk.clone(), knobs: knobs.clone(), stop: stop.clone(), seed };
-        let running = life.run(ledger.clone(), excused.clone(), loses.clone(), ended.clone());
+        let running = life.run(ledger.clone(), excused.clone(), ended.clone());
         let (gate, gone) = (gate.clone(), gone.get());
         async move {
             if gone {
@@ -355,11 +355,7 @@ impl World<'_> {
         let name = |id: u64| format!("n{id}");
         match fault {
             Fault::Crash(id, loss) => self.crash(id, loss),
-            Fault::CrashLeader(loss) => {
-                if let Some(leader) = self.ledger.leader() {
-                    self.crash(leader, loss);
-                }
-            }
+            Fault::CrashLeader(loss) => self.at_leader(|world, leader| world.crash(leader, loss)),
             Fault::Coup => {
                 self.coup = Some(self.ledger.elections());
                 if let Some(leader) = self.ledger.leader() {
@@ -373,11 +369,7 @@ impl World<'_> {
                 self.host(id).stop.notify_one();
             }
             Fault::Cut(pairs) => self.cut(&pairs),
-            Fault::CutLeader => {
-                if let Some(leader) = self.ledger.leader() {
-                    self.cut_off(leader);
-                }
-            }
+            Fault::CutLeader => self.at_leader(Self::cut_off),
             Fault::Mend => {
                 let ids = 1..=self.hosts.len() as u64;
                 for (a, b) in ids.clone().flat_map(|a| ids.clone().map(move |b| (a, b))).filter(|(a, b)| a < b) {
@@ -407,17 +399,24 @@ impl World<'_> {
                 self.host(id).disk.fill_up(left);
             }
             Fault::SlowDisk(id, step) => self.host(id).knobs.set_disk_step(step),
-            Fault::LoseRecord(id) => self.host(id).loses.store(true, Ordering::SeqCst),
-            Fault::LeaderLosesRecord => {
-                if let Some(leader) = self.ledger.leader() {
-                    self.host(leader).loses.store(true, Ordering::SeqCst);
-                }
+            Fault::LeaderLags(period) => {
+                self.at_leader(|world, leader| world.host(leader).knobs.set_apply_every(period));
             }
+            Fault::LagEnds => self.hosts.iter().for_each(|host| host.knobs.set_apply_every(Duration::ZERO)),
+            Fault::LoseRecord(id) => self.host(id).knobs.lose_next_record(),
+            Fault::LeaderLosesRecord => self.at_leader(|world, leader| world.host(leader).knobs.lose_next_record()),
             Fault::Clock(id, ahead_ms) => self.host(id).knobs.set_clock(ahead_ms),
             // A node that still leads does not sleep: its clock would jump, and expire leases and sessions of clients for which
             // no time has passed.
             Fault::Wake(id, _) if self.ledger.leader() == Some(id) => {}
             Fault::Wake(id, slept) => self.host(id).knobs.sleep(slept),
+        }
+    }
+
+    /// Causes a fault at the node that last became leader, if one has.
+    fn at_leader(&mut self, fault: impl FnOnce(&mut Self, u64)) {
+        if let Some(leader) = self.ledger.leader() {
+            fault(self, leader);
         }
     }
 
@@ -499,6 +498,7 @@ impl World<'_> {
         self.inflict(Fault::Mend);
         self.inflict(Fault::Delay(faults::DELAY));
         self.inflict(Fault::Lose(0));
+        self.inflict(Fault::LagEnds);
         if self.distant {
             self.inflict(Fault::Distance(faults::DELAY));
         }
@@ -558,20 +558,14 @@ struct Life {
 }
 
 impl Life {
-    async fn run(
-        self,
-        ledger: Ledger,
-        excused: Rc<RefCell<bool>>,
-        loses: Arc<AtomicBool>,
-        then: Rc<Cell<Option<Then>>>,
-    ) -> turmoil::Result {
+    async fn run(self, ledger: Ledger, excused: Rc<RefCell<bool>>, then: Rc<Cell<Option<Then>>>) -> turmoil::Result {
         let id = self.id;
         ledger.record(Event::Started { node: id });
         let config = config(id, self.settings);
         // Each start makes other random choices, but the same ones in every run of the seed.
         let life = self.seed ^ turmoil::sim_elapsed().unwrap_or_default().as_nanos() as u64;
         let environment = environment::environment(&self.disk, &self.knobs, life);
-        let observer = Some(ledger.observer(id, loses));
+        let observer = Some(ledger.observer(id, self.knobs.clone()));
         let runtime = tokio::runtime::Handle::current();
         let ended = server::serve(environment, config, observer, runtime, self.stop.notified()).await;
         let asks = ended.as_ref().err().is_some_and(meshstore::error::Fault::asks_for_rebuild);

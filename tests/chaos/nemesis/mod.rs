@@ -14,6 +14,7 @@ mod processes;
 use std::{collections::BTreeSet, path::PathBuf};
 
 use rand::{Rng, rngs::StdRng};
+use tokio::task::JoinSet;
 
 use super::{
     cluster::{Cluster, Settings},
@@ -51,6 +52,7 @@ pub enum Nemesis {
     FailingSync,
     LyingSync,
     SlowSync,
+    LeaderLags,
     DiskFull,
     ReadOnly,
     FlippedBit,
@@ -110,6 +112,7 @@ pub const ALL: &[(Nemesis, &str, Needs, &str)] = &[
     (FailingSync, "failing-sync", Needs::Tracing, "fsync and fdatasync of one node fail with EIO"),
     (LyingSync, "lying-sync", Needs::Tracing, "fsync of one node does nothing; then SIGKILL"),
     (SlowSync, "slow-sync", Needs::Tracing, "each sync of one node takes 300 ms more"),
+    (LeaderLags, "lag-leader", Needs::Tracing, "the leader's flushes are slow, so it applies later than its followers"),
     (DiskFull, "full", Needs::Volumes, "the disk of one node is full"),
     (ReadOnly, "read-only", Needs::Volumes, "the file system of one node takes no more writes"),
     (FlippedBit, "flip", Needs::Nothing, "one bit of a stopped node's files"),
@@ -139,12 +142,23 @@ pub struct World {
     broken: BTreeSet<u64>,
     /// Nodes that are to be removed; the outcome may be unknown.
     leaving: BTreeSet<u64>,
+    /// Tasks that write large values, to fill memtables.
+    ballast: JoinSet<()>,
 }
 
 impl World {
     pub fn new(cluster: Cluster, rng: StdRng, other_binary: Option<PathBuf>) -> Self {
         let (broken, leaving) = (BTreeSet::new(), BTreeSet::new());
-        Self { cluster, rng, other_binary, violations: Vec::new(), aside: Vec::new(), broken, leaving }
+        Self {
+            cluster,
+            rng,
+            other_binary,
+            violations: Vec::new(),
+            aside: Vec::new(),
+            broken,
+            leaving,
+            ballast: JoinSet::new(),
+        }
     }
 
     /// Whether the directory of a node was moved aside. Its place may be empty, or hold a damaged copy.
@@ -270,6 +284,7 @@ impl Nemesis {
             | Duplicates | Reorder | Damage => network::inject(self, world).await,
             PowerCutOne | PowerCutAll | FailingSync | LyingSync | SlowSync | DiskFull | ReadOnly | FlippedBit
             | Truncated | Wiped => disk::inject(self, world).await,
+            LeaderLags => disk::lag_leader(world).await,
             Copied => copies::inject(world).await,
             ClockJump | ClockRate | StarvedProcessor => machine::inject(self, world),
             Replace | ReplaceLeader | Transfer => members::inject(self, world).await,

@@ -1,5 +1,5 @@
-//! Checks reads of all consistency modes. A linearizable read shows every write acknowledged before it began; a read of at least
-//! a revision shows that revision; a stale read shows every write acknowledged longer ago than the allowed age.
+//! Checks reads of all consistency modes. A linearizable read shows every revision that a write or a read had shown before it
+//! began; a stale read every revision that was shown longer ago than the allowed age; a read of at least a revision shows that one.
 
 use serde::Serialize;
 
@@ -23,38 +23,55 @@ type Op = Operation<Call, Reply>;
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
-    let mut writes: Vec<(&Op, u64)> = Vec::new();
-    for operation in history {
-        if let (Call::Write, Some(reply)) = (operation.call, operation.reply()) {
-            writes.push((operation, reply.revision));
-        }
-    }
-    // Sorted by end, each with the highest revision acknowledged until then.
-    writes.sort_by_key(|(write, _)| write.end);
-    let mut highest = 0;
-    for (_, revision) in &mut writes {
-        highest = highest.max(*revision);
-        *revision = highest;
-    }
-    let known = |before: &dyn Fn(&Op) -> bool| {
-        let count = writes.partition_point(|(write, _)| before(write));
-        count.checked_sub(1).map_or(0, |last| writes[last].1)
-    };
-    for read in history {
-        let Some(Reply { revision }) = read.reply().copied() else { continue };
-        let needed = match read.call {
+    let newest = Newest::of(history);
+    for read in history.iter().filter(|operation| operation.is_ok()) {
+        let (shown, mode) = (revision(read), read.call);
+        let earlier = match mode {
             Call::Write => continue,
-            Call::Linearizable => known(&|write| write.end < read.start),
-            Call::AtLeast(needed) => needed,
+            Call::Linearizable => newest.among(|earlier| earlier.end < read.start),
             Call::Stale { max_age_ms } => {
                 let since = read.start.ns.saturating_sub(max_age_ms * 1_000_000);
-                known(&|write| write.end.ns < since)
+                newest.among(|earlier| earlier.end.ns < since)
+            }
+            Call::AtLeast(least) => {
+                if shown < least {
+                    problems.add(|| format!("stale: {mode:?} showed revision {shown}, {}", place(read)));
+                }
+                continue;
             }
         };
-        if revision < needed {
-            problems
-                .add(|| format!("stale: {:?} showed revision {revision}, not {needed}, {}", read.call, place(read)));
+        if let Some(earlier) = earlier.filter(|earlier| shown < revision(earlier)) {
+            problems.add(|| {
+                let before = format!("{:?} had shown {}, {}", earlier.call, revision(earlier), place(earlier));
+                format!("went back: {mode:?} showed revision {shown}, {}; {before}", place(read))
+            });
         }
     }
     problems.verdict()
+}
+
+fn revision(answered: &Op) -> u64 {
+    answered.reply().map_or(0, |reply| reply.revision)
+}
+
+/// The answered calls in the order of their ends, each with the call that had shown the highest revision until then.
+struct Newest<'h>(Vec<(&'h Op, &'h Op)>);
+
+impl<'h> Newest<'h> {
+    fn of(history: &'h [Op]) -> Self {
+        let mut answered: Vec<&Op> = history.iter().filter(|operation| operation.is_ok()).collect();
+        answered.sort_by_key(|operation| operation.end);
+        let mut newest: Option<&Op> = None;
+        let with_newest = |operation: &'h Op| {
+            newest = newest.filter(|newest| revision(newest) >= revision(operation));
+            (operation, *newest.get_or_insert(operation))
+        };
+        Self(answered.into_iter().map(with_newest).collect())
+    }
+
+    /// The call with the highest revision, of those that ended early enough.
+    fn among(&self, has_ended: impl Fn(&Op) -> bool) -> Option<&'h Op> {
+        let count = self.0.partition_point(|(operation, _)| has_ended(operation));
+        self.0[..count].last().map(|(_, newest)| *newest)
+    }
 }

@@ -1,4 +1,4 @@
-//! Reads of all consistency modes, each from a random node: none may be older than its mode allows.
+//! Reads of all consistency modes, from one node after the other without a pause: none may be older than its mode allows.
 
 use std::{
     sync::{
@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore::{
-    Result,
+    Client, Result,
     client::{PageRequest, ReadMode},
 };
 use rand::Rng;
@@ -48,10 +48,22 @@ impl Freshness {
         seat.record(&self.recorder, Call::Write, write).await;
     }
 
-    async fn read(&self, seat: &mut Seat, call: Call) -> Option<Reply> {
-        let endpoint = seat.somewhere();
-        let pinned = seat.client.clone().pin(&endpoint).expect("an endpoint");
-        let state = pinned.with_read(mode(&call)).state();
+    /// Reads at each node, until one does not answer.
+    async fn read_at_each_node(&self, seat: &mut Seat) {
+        for client in seat.each_node() {
+            let call = match seat.rng.random_range(0..4) {
+                0 => Call::AtLeast(self.acknowledged.load(Ordering::SeqCst)),
+                1 => Call::Stale { max_age_ms: seat.rng.random_range(10..2_000) },
+                _ => Call::Linearizable,
+            };
+            if self.read(seat, client, call).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn read(&self, seat: &Seat, client: Client, call: Call) -> Option<Reply> {
+        let state = client.with_read(mode(&call)).state();
         let read = async {
             let page = state.list("freshness/", PageRequest { limit: 1, ..PageRequest::default() }).await?;
             Ok(Some(Reply { revision: page.revision }))
@@ -68,23 +80,18 @@ impl Workload for Freshness {
     fn work(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while seat.next().await {
-                let call = match seat.rng.random_range(0..10) {
-                    0..4 => {
-                        self.write(&seat).await;
-                        continue;
-                    }
-                    4..6 => Call::Linearizable,
-                    6..8 => Call::AtLeast(self.acknowledged.load(Ordering::SeqCst)),
-                    _ => Call::Stale { max_age_ms: seat.rng.random_range(10..2_000) },
-                };
-                self.read(&mut seat, call).await;
+                if seat.rng.random_bool(0.4) {
+                    self.write(&seat).await;
+                } else {
+                    self.read_at_each_node(&mut seat).await;
+                }
             }
         })
     }
 
-    fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
+    fn conclude(self: Arc<Self>, seat: Seat) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            while self.read(&mut seat, Call::Linearizable).await.is_none() {}
+            while self.read(&seat, seat.client.clone(), Call::Linearizable).await.is_none() {}
             Ok(())
         })
     }

@@ -38,7 +38,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore::{Client, Result};
-use rand::{Rng, rngs::StdRng};
+use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use serde::Serialize;
 use tonic::transport::Channel;
 
@@ -63,6 +63,9 @@ pub struct Stage {
 
 /// Period of the rate limit. It is short, so that some calls are under way at most times, however short the clients' pauses are.
 const TURN: Duration = Duration::from_millis(250);
+
+/// Time limit of a read that only one node may answer. It is short, since that node may be down.
+const AT_ONE_NODE: Duration = Duration::from_millis(500);
 
 impl Stage {
     pub fn new(
@@ -122,6 +125,15 @@ impl Seat {
     fn somewhere(&mut self) -> String {
         let at = self.rng.random_range(0..self.stage.endpoints.len());
         self.stage.endpoints[at].clone()
+    }
+
+    /// A client for one read at each node, in a random order. Otherwise linearizable reads go to the leader, and a node that shows
+    /// less than another has just shown is never noticed.
+    fn each_node(&mut self) -> Vec<Client> {
+        let mut endpoints = self.stage.endpoints.clone();
+        endpoints.shuffle(&mut self.rng);
+        let pinned = |endpoint: &String| self.client.clone().with_deadline(AT_ONE_NODE).pin(endpoint).unwrap();
+        endpoints.iter().map(pinned).collect()
     }
 
     /// Makes a call and records it. An answer of `Ok(None)` means that the call certainly changed nothing.

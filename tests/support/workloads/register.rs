@@ -63,7 +63,8 @@ impl Register {
         let client = seat.client.clone();
         let to = self.written.fetch_add(1, Ordering::SeqCst) + 1;
         match seat.rng.random_range(0..10) {
-            0..4 => drop(self.read(seat, key).await),
+            0..2 => drop(self.read(seat, &client, key).await),
+            2..4 => self.read_at_each_node(seat, key).await,
             choice @ 4..8 if self.through_etcd => {
                 let to = (choice < 7).then_some(to);
                 let write = etcd::write(connected(seat), name(key), to).map_ok(|()| Some(Reply::Written));
@@ -97,10 +98,20 @@ impl Register {
         }
     }
 
-    async fn read(&self, seat: &mut Seat, key: u64) -> Option<Reply> {
+    /// Reads as often as there are nodes, without a pause, until one does not answer.
+    async fn read_at_each_node(&self, seat: &mut Seat, key: u64) {
+        for client in seat.each_node() {
+            if self.read(seat, &client, key).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Through etcd's API each read goes to a random node, and `client` is not used.
+    async fn read(&self, seat: &mut Seat, client: &Client, key: u64) -> Option<Reply> {
         let read = match self.through_etcd {
             true => etcd::read(connected(seat), name(key)).left_future(),
-            false => read(&seat.client, key).map_ok(|(value, _)| value).right_future(),
+            false => read(client, key).map_ok(|(value, _)| value).right_future(),
         };
         seat.record(&self.recorder, Call { key, action: Action::Read }, read.map_ok(|value| Some(Reply::Read(value))))
             .await
@@ -123,8 +134,9 @@ impl Workload for Register {
     fn conclude(self: Arc<Self>, mut seat: Seat) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let keys = self.begun.load(Ordering::SeqCst) / (LIVE * OPERATIONS) * LIVE + LIVE;
+            let client = seat.client.clone();
             for key in 0..keys {
-                while self.read(&mut seat, key).await.is_none() {
+                while self.read(&mut seat, &client, key).await.is_none() {
                     // A call at a removed node fails at once, and simulated time passes only while somebody waits.
                     tokio::time::sleep(std::time::Duration::from_millis(10)).await;
                 }

@@ -59,11 +59,8 @@ pub struct Consensus {
     followers: Arc<Followers>,
     hold: VoteHold,
     /// The last term in which this node has asked another to take the lead.
-    offered: Arc<AtomicU64>,
+    pub(super) offered: Arc<AtomicU64>,
 }
-
-/// How long the waits below take at most: until a leader is known, or until another node has taken over.
-const HAND_OVER: Duration = Duration::from_secs(3);
 
 /// Who leads, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -297,40 +294,6 @@ impl Consensus {
             let answers = heard.get(id).and_then(Option::as_ref).is_some_and(|heard| heard.elapsed() <= within);
             answers && matched.as_ref().map_or(0, |matched| matched.index) < needed
         })
-    }
-
-    /// On the leader: [`RaftStatus::furthest_voter`]. If no eligible voter is known to be close it waits a while: a leader
-    /// that was just elected has yet to learn how much of the log the others have.
-    pub async fn voter_to_lead(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let mut watch = self.watch();
-        let found = async {
-            loop {
-                let status = self.status().ok().filter(|status| status.role == "leader")?;
-                status.members.iter().find(|(id, _, voter)| *voter && eligible(*id))?;
-                if let Some(voter) = status.furthest_voter(&eligible) {
-                    return Some(voter);
-                }
-                self.changed(&mut watch).await.ok()?;
-            }
-        };
-        tokio::time::timeout(HAND_OVER, found).await.ok().flatten()
-    }
-
-    /// Asks a member to take the lead, and waits a while until this node no longer has it.
-    pub async fn hand_over(&self, to: NodeId) {
-        if let Leadership::Me { term } = self.leadership() {
-            self.offered.fetch_max(term, Ordering::AcqRel);
-        }
-        // Best effort: if it fails the others elect after their timeout.
-        let _ = self.raft.trigger().transfer_leader(to).await;
-        let not_leading = |metrics: &openraft::RaftMetrics<TypeConfig>| metrics.state != ServerState::Leader;
-        let _ = self.raft.wait(Some(HAND_OVER)).metrics(not_leading, "leadership handed over").await;
-    }
-
-    /// Waits a while until it is known who leads.
-    pub async fn leader_known(&self) {
-        let known = |metrics: &openraft::RaftMetrics<TypeConfig>| metrics.current_leader.is_some();
-        let _ = self.raft.wait(Some(HAND_OVER)).metrics(known, "the leader is known").await;
     }
 
     /// Resolves when anything that [`Consensus::status`] shows has changed; an error when Raft has stopped.

@@ -1,5 +1,5 @@
 //! Tests log, storage and state machine together, driven as openraft does: its own test suite, restarts after every kind of step,
-//! a kill at every change of the disk, equal states on all paths, and failing syncs.
+//! a kill at every change of the disk, equal states on all paths, and failing syncs. `guards` runs them under openraft itself.
 
 #![allow(
     clippy::unwrap_used,
@@ -11,6 +11,7 @@
     reason = "a test"
 )]
 
+mod guards;
 mod history;
 mod kills;
 mod one_state;

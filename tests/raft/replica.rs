@@ -27,7 +27,7 @@ use meshstore::{
         network::snapshot::SnapshotSource,
         peer::{SnapshotReceiver, SnapshotSink},
         snapshot::Receiver,
-        state_machine::{Machine, Snapshot, SnapshotData, SnapshotMeta},
+        state_machine::{Machine, Observer, Snapshot, SnapshotData, SnapshotMeta},
         types::{LogEntry, StoredMembership, StoredVote, log_id_of, position_of},
         wire::SnapshotHead,
     },
@@ -38,7 +38,7 @@ use openraft::{
     StorageHelper,
     storage::{RaftLogStorage, RaftStateMachine},
 };
-use tokio::runtime::Runtime;
+use tokio::{runtime::Runtime, task::JoinHandle};
 
 use crate::support::sim_disk::SimDisk;
 
@@ -80,6 +80,10 @@ pub struct Replica {
 impl Replica {
     /// Opens everything as `node::start` does. Limits are small, so that a few entries fill batches, segments and files.
     pub fn open(disk: &SimDisk) -> Result<Self, Fault> {
+        Self::open_observed(disk, None)
+    }
+
+    pub fn open_observed(disk: &SimDisk, observer: Option<Arc<dyn Observer>>) -> Result<Self, Fault> {
         let clock = HandClock::default();
         let environment = Environment {
             disk: Arc::new(disk.clone()),
@@ -101,7 +105,7 @@ impl Replica {
             log.set_purge_floor(checkpoint.position);
         }
         // Nothing needs to handle faults here, since callers get them, too.
-        let machine = Machine::open(environment, store, Checks::new(4_096), None, Arc::new(drop))?;
+        let machine = Machine::open(environment, store, Checks::new(4_096), observer, Arc::new(drop))?;
         let workers = [writer].into_iter().chain(workers.into_iter().map(|(_, worker, _)| worker)).collect();
         let runtime = Arc::new(tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap());
         Ok(Self { log, machine, workers, clock, runtime })
@@ -158,6 +162,17 @@ impl Replica {
                 tokio::task::yield_now().await;
             }
         })
+    }
+
+    /// Runs the future as a task, and lets all tasks get as far as they can while the disk does nothing.
+    pub fn begin<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+        let task = self.runtime.spawn(future);
+        self.runtime.block_on(async {
+            for _ in 0..1_000 {
+                tokio::task::yield_now().await;
+            }
+        });
+        task
     }
 
     pub fn store(&self) -> &Store {

@@ -15,7 +15,7 @@ use std::{
     convert::Infallible,
     future::poll_fn,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Poll, Waker},
+    task::{Poll, Waker, ready},
     time::Duration,
 };
 
@@ -158,6 +158,18 @@ impl Flow {
     }
 }
 
+/// Ends `input` after an append that has no entries, although committed ones follow. These were purged, and openraft has made another
+/// plan for the follower. But it looks at that only when the stream ends, and would send such appends for ever.
+fn until_purged(mut input: impl Stream<Item = Append> + Unpin) -> impl Stream<Item = Append> + Unpin {
+    let mut has_ended = false;
+    stream::poll_fn(move |cx| {
+        let next = if has_ended { None } else { ready!(input.poll_next_unpin(cx)) };
+        has_ended =
+            next.as_ref().is_none_or(|append| append.entries.is_empty() && append.leader_commit > append.prev_log_id);
+        Poll::Ready(next)
+    })
+}
+
 /// Sends the appends of `input`, and returns their answers. The stream is opened only when there is an append to send, since
 /// openraft delays the next one after a failure.
 pub(super) fn answers<'s, D: 'static>(
@@ -165,7 +177,7 @@ pub(super) fn answers<'s, D: 'static>(
     input: impl Stream<Item = Append> + Send + Unpin + 'static,
     option: RPCOption,
 ) -> Answers<'s> {
-    let opening = Some(Stage::Opening(connection, input, option));
+    let opening = Some(Stage::Opening(connection, until_purged(input), option));
     let answers = stream::unfold(opening, |stage| async move {
         let mut incoming = match stage? {
             Stage::Opening(connection, mut input, option) => {

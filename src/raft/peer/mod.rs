@@ -5,17 +5,16 @@
 
 mod append;
 pub mod check;
+mod group;
 mod node_interface;
 pub mod receive;
 mod unformed;
 
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::Future, sync::Arc};
 
 pub use check::{Caller, IdentityLayer, Process};
-use futures_util::{
-    StreamExt, TryStreamExt,
-    stream::{self, BoxStream},
-};
+use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
+pub use group::Group;
 use meshstore_api::{
     limits,
     proto::v1::{
@@ -30,12 +29,7 @@ use meshstore_store::codec::DecodeError;
 pub use node_interface::{
     Admission, Adopt, Joined, Newcomer, ReadIndexSource, Scribe, SnapshotStock, Standing, Stocked,
 };
-use openraft::{
-    Raft, RaftState,
-    errors::{Fatal, RaftError},
-    raft::{StreamAppendError, StreamAppendResult},
-    storage::RaftStateMachine,
-};
+use openraft::errors::Fatal;
 pub use receive::{SnapshotReceiver, SnapshotSink};
 use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status, Streaming};
@@ -49,16 +43,11 @@ use super::{
         snapshot::served,
     },
     space::Space,
-    types::{Member, NodeId, Runtime, TypeConfig, Vote},
-    vote_hold::VoteHold,
-    wire::{self, Append, Appended, Ballot, Balloted, Installed, Snapshot, SnapshotMeta, Transfer, Transferred},
+    types::{Member, NodeId, TypeConfig, Vote},
+    wire::{self, Append, Appended, Ballot, Balloted, Installed, SnapshotMeta, Transfer, Transferred},
 };
 use crate::types::position_of;
 
-/// Pause between two checks whether the last entry of a received snapshot is known to be committed, and the most checks. Together they
-/// last for several heartbeats.
-const COMMIT_CHECK: Duration = Duration::from_millis(10);
-const COMMIT_CHECKS: usize = 100;
 /// Snapshots that may be sent at once to peers that ask.
 const FETCHES: usize = 2;
 
@@ -102,118 +91,6 @@ pub trait Consensus: Send + Sync + 'static {
         meta: SnapshotMeta,
         data: <Self::Receiver as SnapshotReceiver>::Data,
     ) -> impl Future<Output = Result<Installed, Fatal<TypeConfig>>> + Send;
-}
-
-/// openraft, and where its snapshots are received.
-pub struct Group<SM: RaftStateMachine<TypeConfig>, R> {
-    raft: Raft<TypeConfig, SM>,
-    receiver: R,
-    hold: VoteHold,
-}
-
-impl<SM: RaftStateMachine<TypeConfig>, R> Group<SM, R> {
-    /// Around a running Raft. Votes are refused as `hold` says.
-    pub fn new(raft: Raft<TypeConfig, SM>, receiver: R, hold: VoteHold) -> Self {
-        Self { raft, receiver, hold }
-    }
-}
-
-impl<SM, R> Consensus for Group<SM, R>
-where
-    SM: RaftStateMachine<TypeConfig>,
-    R: SnapshotReceiver<Data = SM::SnapshotData>,
-{
-    type Receiver = R;
-
-    async fn append(&self, request: Append) -> Result<Appended, Fatal<TypeConfig>> {
-        self.raft.append_entries(request).await.map_err(fatal)
-    }
-
-    fn append_all(
-        &self,
-        requests: BoxStream<'static, Append>,
-    ) -> BoxStream<'static, Result<Appended, Fatal<TypeConfig>>> {
-        let appended = |result: StreamAppendResult<TypeConfig>| match result {
-            Ok(last) => Appended::PartialSuccess(last),
-            Err(StreamAppendError::Conflict(_)) => Appended::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(vote),
-        };
-        let raft = self.raft.clone();
-        // It spawns a task, which needs a seed although it makes no random choices.
-        let answers = Runtime::scope(0, async move { raft.stream_append(requests).boxed() });
-        stream::once(answers).flatten().map_ok(appended).boxed()
-    }
-
-    async fn vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
-        if self.hold.refuses(&request) {
-            return self.refused().await;
-        }
-        self.raft.vote(request).await.map_err(fatal)
-    }
-
-    async fn pre_vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
-        if self.hold.refuses(&request) {
-            return self.refused().await;
-        }
-        self.raft.pre_vote(request).await.map_err(fatal)
-    }
-
-    async fn transfer(&self, request: Transfer) -> Result<Transferred, Fatal<TypeConfig>> {
-        self.raft.handle_transfer_leader(request).await
-    }
-
-    fn receiver(&self) -> &R {
-        &self.receiver
-    }
-
-    async fn install(
-        &self,
-        vote: Vote,
-        meta: SnapshotMeta,
-        data: SM::SnapshotData,
-    ) -> Result<Installed, Fatal<TypeConfig>> {
-        self.learn_commit(vote, &meta).await?;
-        self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: data }).await
-    }
-}
-
-impl<SM, R> Group<SM, R>
-where
-    SM: RaftStateMachine<TypeConfig>,
-{
-    /// The answer to a candidate that gets no vote.
-    async fn refused(&self) -> Result<Balloted, Fatal<TypeConfig>> {
-        let answer =
-            |state: &RaftState<TypeConfig>| Balloted::new(state.vote_ref(), state.log_ids.last().copied(), false);
-        self.raft.with_raft_state(answer).await
-    }
-
-    /// Waits for a heartbeat if the log already has what a snapshot ends with, and this node does not know yet that it is committed.
-    ///
-    /// If the answers to its appends come too late, a leader sends a snapshot to a node that already has the entries. openraft skips
-    /// such a snapshot only if it knows that the entries are committed. Otherwise it installs the snapshot over the newer end of the log.
-    async fn learn_commit(&self, vote: Vote, meta: &SnapshotMeta) -> Result<(), Fatal<TypeConfig>> {
-        let Some(last) = meta.last_log_id else { return Ok(()) };
-        for _ in 0..COMMIT_CHECKS {
-            let waits = move |state: &RaftState<TypeConfig>| {
-                let is_committed = state.local_committed().is_some_and(|committed| *committed >= last);
-                *state.vote_ref() == vote && !is_committed && state.log_ids.get(last.index) == Some(last)
-            };
-            if !self.raft.with_raft_state(waits).await? {
-                break;
-            }
-            // openraft has no event for a new commit index, so the state is polled.
-            tokio::time::sleep(COMMIT_CHECK).await;
-        }
-        Ok(())
-    }
-}
-
-fn fatal(error: RaftError<TypeConfig>) -> Fatal<TypeConfig> {
-    match error {
-        RaftError::Fatal(fatal) => fatal,
-        RaftError::APIError(never) => match never {},
-    }
 }
 
 /// The `Peer` service of one node. Cheap to clone.

@@ -46,6 +46,17 @@ async fn some_are_under_way_at_once_and_all_are_answered_in_order() {
 }
 
 #[tokio::test]
+async fn a_stream_ends_when_its_next_entries_are_purged() {
+    let node = FakeNode::second().await;
+    let mut peer = connect(&node).await;
+    let commit = |index| Append { prev_log_id: at(3), leader_commit: at(index), ..append_of(vec![]) };
+    let input = stream::iter([append_at(3), commit(3), commit(9), commit(9), commit(9)]);
+    let answers: Vec<_> = peer.stream_append(input, option()).await.unwrap().collect().await;
+    assert_eq!(answers.into_iter().last().unwrap().unwrap(), Ok(at(3)));
+    assert_eq!(node.raft.seen().len(), 3, "news of a commit does not end it, the first append that lacks entries does");
+}
+
+#[tokio::test]
 async fn nothing_follows_what_was_not_taken() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;

@@ -1,0 +1,141 @@
+//! Hands the messages of other nodes to openraft, and guards against what it does wrong with some of them.
+
+use futures_util::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use openraft::{
+    Raft, RaftState,
+    errors::{Fatal, RaftError},
+    raft::{StreamAppendError, StreamAppendResult},
+    storage::RaftStateMachine,
+};
+
+use super::{Consensus, SnapshotReceiver};
+use crate::{
+    types::{LogId, Runtime, StoredVote, TypeConfig, Vote, position_of},
+    vote_hold::VoteHold,
+    wire::{Append, Appended, Ballot, Balloted, Installed, Snapshot, SnapshotMeta, Transfer, Transferred},
+};
+
+/// openraft, and where its snapshots are received.
+pub struct Group<SM: RaftStateMachine<TypeConfig>, R> {
+    raft: Raft<TypeConfig, SM>,
+    receiver: R,
+    hold: VoteHold,
+}
+
+impl<SM: RaftStateMachine<TypeConfig>, R> Group<SM, R> {
+    /// Around a running Raft. Votes are refused as `hold` says.
+    pub fn new(raft: Raft<TypeConfig, SM>, receiver: R, hold: VoteHold) -> Self {
+        Self { raft, receiver, hold }
+    }
+}
+
+impl<SM, R> Consensus for Group<SM, R>
+where
+    SM: RaftStateMachine<TypeConfig>,
+    R: SnapshotReceiver<Data = SM::SnapshotData>,
+{
+    type Receiver = R;
+
+    async fn append(&self, request: Append) -> Result<Appended, Fatal<TypeConfig>> {
+        self.raft.append_entries(without_later_commit(request)).await.map_err(fatal)
+    }
+
+    fn append_all(
+        &self,
+        requests: BoxStream<'static, Append>,
+    ) -> BoxStream<'static, Result<Appended, Fatal<TypeConfig>>> {
+        let appended = |result: StreamAppendResult<TypeConfig>| match result {
+            Ok(last) => Appended::PartialSuccess(last),
+            Err(StreamAppendError::Conflict(_)) => Appended::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => Appended::HigherVote(vote),
+        };
+        let raft = self.raft.clone();
+        // It spawns a task, which needs a seed although it makes no random choices.
+        let answers = Runtime::scope(0, async move { raft.stream_append(requests.map(without_later_commit)).boxed() });
+        stream::once(answers).flatten().map_ok(appended).boxed()
+    }
+
+    async fn vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+        if self.hold.refuses(&request) {
+            return self.refused().await;
+        }
+        self.raft.vote(request).await.map_err(fatal)
+    }
+
+    async fn pre_vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+        if self.hold.refuses(&request) {
+            return self.refused().await;
+        }
+        self.raft.pre_vote(request).await.map_err(fatal)
+    }
+
+    async fn transfer(&self, request: Transfer) -> Result<Transferred, Fatal<TypeConfig>> {
+        self.raft.handle_transfer_leader(request).await
+    }
+
+    fn receiver(&self) -> &R {
+        &self.receiver
+    }
+
+    /// openraft gets the snapshot between two empty appends, such as its sender might have sent. Both say that the snapshot's last
+    /// entry is committed, and each is answered when all that came before it is on disk.
+    ///
+    /// * After the first, openraft skips the snapshot if the log has that entry. It would otherwise install it over the newer end
+    ///   of the log. And no writes of the log are queued any more, behind which the snapshot would wait while apply overtakes it
+    ///   and misses the entries that it replaces.
+    /// * The second is for a snapshot that is skipped: openraft answers at once, although the entries may not be synced yet.
+    async fn install(
+        &self,
+        vote: Vote,
+        meta: SnapshotMeta,
+        data: SM::SnapshotData,
+    ) -> Result<Installed, Fatal<TypeConfig>> {
+        let last = meta.last_log_id;
+        let in_log = self.if_in_log(last).await?;
+        self.append(Append { vote, prev_log_id: in_log, entries: Vec::new(), leader_commit: last }).await?;
+        let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: data }).await?;
+        let synced = self.append(Append { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last }).await?;
+        Ok(match synced {
+            Appended::HigherVote(vote) => Installed { vote },
+            _ => installed,
+        })
+    }
+}
+
+impl<SM, R> Group<SM, R>
+where
+    SM: RaftStateMachine<TypeConfig>,
+{
+    /// The answer to a candidate that gets no vote.
+    async fn refused(&self) -> Result<Balloted, Fatal<TypeConfig>> {
+        let answer =
+            |state: &RaftState<TypeConfig>| Balloted::new(state.vote_ref(), state.log_ids.last().copied(), false);
+        self.raft.with_raft_state(answer).await
+    }
+
+    /// `entry`, if the log has it.
+    async fn if_in_log(&self, entry: Option<LogId>) -> Result<Option<LogId>, Fatal<TypeConfig>> {
+        let find =
+            move |state: &RaftState<TypeConfig>| entry.filter(|entry| state.log_ids.get(entry.index) == Some(*entry));
+        self.raft.with_raft_state(find).await
+    }
+}
+
+/// Removes a commit index of a later term than the append's own. If a leader is elected again while the stream of its earlier term
+/// makes an append, openraft puts the new index into it. The entries that this node has from the earlier term may have been
+/// replaced since, and must not be taken for committed.
+fn without_later_commit(append: Append) -> Append {
+    let term = StoredVote::from(append.vote).term;
+    let leader_commit = append.leader_commit.filter(|committed| position_of(*committed).term <= term);
+    Append { leader_commit, ..append }
+}
+
+fn fatal(error: RaftError<TypeConfig>) -> Fatal<TypeConfig> {
+    match error {
+        RaftError::Fatal(fatal) => fatal,
+        RaftError::APIError(never) => match never {},
+    }
+}

@@ -1,0 +1,249 @@
+//! Provokes the known defects of our version of openraft, against which `src/raft` has guards. The test plays the other nodes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream};
+use meshstore::{
+    environment::Environment,
+    model::Position,
+    raft::{
+        consensus::{Consensus, Leadership, Timing},
+        freshness::Freshness,
+        log_store::LogStore,
+        network::{PeerNetwork, Peers, identity::Identity},
+        peer::{Consensus as _, Group},
+        snapshot::Receiver,
+        space::Space,
+        state_machine::{Machine, Observer},
+        types::{LogEntry, LogId, Member, StoredVote, Vote, log_id_of},
+        wire::{Append, Appended, Installed},
+    },
+    state::Commit,
+};
+use openraft::storage::RaftLogReader;
+use tokio::task::JoinHandle;
+
+use crate::{
+    history::{history, strays, term_of, undisturbed},
+    replica::{CLUSTER, Replica, receive},
+    support::sim_disk::SimDisk,
+};
+
+/// The node under test.
+const OWN: u64 = 2;
+/// Anything that takes longer never happens.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Holds up apply while it is set.
+#[derive(Default)]
+struct Lag(AtomicBool);
+
+impl Observer for Lag {
+    fn committed(&self, _: Position, _: &[Commit]) {}
+
+    fn holds_up_apply(&self) -> bool {
+        self.0.load(SeqCst)
+    }
+}
+
+/// A replica with a running Raft, which stands for no election.
+struct Node {
+    replica: Replica,
+    consensus: Consensus,
+    group: Arc<Group<Machine, Receiver>>,
+    lag: Arc<Lag>,
+    history: Vec<LogEntry>,
+}
+
+/// The vote for node 1 as the leader of a term.
+fn leader(term: u64) -> Vote {
+    StoredVote { term, node: 1, committed: true }.into()
+}
+
+/// The entry of the history with this index.
+fn at(index: u64) -> Option<LogId> {
+    Some(log_id_of(Position { term: term_of(index), index }))
+}
+
+impl Node {
+    fn start() -> Self {
+        let lag = Arc::new(Lag::default());
+        let mut replica = Replica::open_observed(&SimDisk::new(0), Some(lag.clone())).unwrap();
+        let environment = Environment::real();
+        let freshness = Arc::new(Freshness::new(environment.clock.clone()));
+        let space = Arc::new(Space::new(environment.clock.clone(), "data".as_ref()));
+        let peers = Peers::new(environment.net.clone(), Identity::new(OWN, 2, Some(CLUSTER)), freshness, space);
+        let timing = Timing { heartbeat_ms: 50, election_min_ms: 300, election_max_ms: 500, keep_entries: 0 };
+        let (log, machine) = (LogStore::new(replica.log.clone()), replica.machine.clone());
+        let start = async {
+            let network = PeerNetwork::new(&environment, peers);
+            let consensus = Consensus::build(OWN, ("guards", timing), 0, log, machine, network).await.unwrap();
+            consensus.set_stands_for_election(false);
+            consensus.run(0).await;
+            consensus
+        };
+        let consensus = replica.finish(start).unwrap();
+        let receiver = Receiver::new(replica.store().clone(), Arc::new(drop));
+        let group = Arc::new(Group::new(consensus.raft().clone(), receiver, consensus.hold()));
+        Self { replica, consensus, group, lag, history: history(1, 18) }
+    }
+
+    /// An append with these entries of the history.
+    fn entries(&self, term: u64, indexes: std::ops::Range<u64>, committed: Option<LogId>) -> Append {
+        Append {
+            vote: leader(term),
+            prev_log_id: indexes.start.checked_sub(1).and_then(at),
+            entries: indexes.map(|index| self.history[index as usize].clone()).collect(),
+            leader_commit: committed,
+        }
+    }
+
+    /// Sends an append. The disk does nothing yet.
+    fn send(&self, append: Append) -> JoinHandle<Appended> {
+        let group = self.group.clone();
+        self.replica.begin(async move { group.append(append).await.unwrap() })
+    }
+
+    /// Sends a snapshot of the history up to an index. The disk does nothing yet.
+    fn send_snapshot(&self, term: u64, last: usize) -> JoinHandle<Installed> {
+        let mut source = Replica::open(&SimDisk::new(1)).unwrap();
+        source.append(&self.history[..=last]).unwrap();
+        source.apply(self.history[..=last].to_vec()).unwrap();
+        source.flush().unwrap();
+        let snapshot = source.snapshot();
+        let received = receive(self.replica.store(), &snapshot.meta, snapshot.snapshot).unwrap();
+        let group = self.group.clone();
+        self.replica.begin(async move { group.install(leader(term), snapshot.meta, received).await.unwrap() })
+    }
+
+    fn answer<T>(&mut self, sent: JoinHandle<T>) -> T {
+        self.finish(sent).unwrap()
+    }
+
+    fn finish<T>(&mut self, future: impl Future<Output = T>) -> T {
+        self.replica.finish(async { tokio::time::timeout(LIMIT, future).await }).unwrap().expect("it ends")
+    }
+
+    /// Waits until an index is applied, and checks that the state is that of the history.
+    fn assert_reaches(&mut self, index: usize) {
+        let mut progress = self.replica.machine.progress();
+        self.finish(async { drop(progress.wait_for(|progress| progress.position.index >= index as u64).await) });
+        assert!(self.replica.seen() == undisturbed(&self.history)[index], "the state differs from the history's");
+        self.consensus.check_running().unwrap();
+    }
+}
+
+#[test]
+fn the_commit_index_of_a_later_term_commits_no_entries_of_an_earlier_one() {
+    for in_a_stream in [false, true] {
+        let mut node = Node::start();
+        let mut late = node.entries(3, 0..6, at(8));
+        late.entries.extend(strays(6));
+        let group = node.group.clone();
+        let answer = node.finish(async {
+            match in_a_stream {
+                true => group.append_all(stream::iter([late]).boxed()).next().await.unwrap(),
+                false => group.append(late).await,
+            }
+        });
+        assert!(matches!(answer, Ok(Appended::Success | Appended::PartialSuccess(_))), "{answer:?}");
+        assert_eq!(node.replica.log.committed(), None);
+        let sent = node.send(node.entries(4, 6..9, at(8)));
+        node.answer(sent);
+        node.assert_reaches(8);
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_skipped_is_acknowledged_when_the_entries_are_synced() {
+    let mut node = Node::start();
+    let sent = node.send(node.entries(2, 0..1, None));
+    node.answer(sent);
+    let _unsynced = node.send(node.entries(2, 1..6, at(5)));
+    let snapshot = node.send_snapshot(2, 5);
+    assert!(!snapshot.is_finished(), "the leader would count entries that a power cut takes away");
+    assert_eq!(node.answer(snapshot).vote, leader(2));
+    assert_eq!(*node.replica.log.durable_index().borrow(), 5);
+    node.assert_reaches(5);
+}
+
+#[test]
+fn a_snapshot_is_not_installed_over_a_log_that_has_more() {
+    let mut node = Node::start();
+    let sent = node.send(node.entries(4, 0..9, None));
+    node.answer(sent);
+    let snapshot = node.send_snapshot(4, 5);
+    assert_eq!(node.answer(snapshot).vote, leader(4));
+    assert_eq!(node.replica.log.bounds(), (None, Some(Position { term: 4, index: 8 })));
+    node.assert_reaches(5);
+}
+
+#[test]
+fn the_snapshot_of_a_deposed_leader_is_refused() {
+    let mut node = Node::start();
+    let sent = node.send(node.entries(4, 0..3, at(2)));
+    node.answer(sent);
+    let snapshot = node.send_snapshot(2, 5);
+    assert_eq!(node.answer(snapshot).vote, leader(4));
+    node.assert_reaches(2);
+}
+
+#[test]
+fn apply_does_not_overtake_a_snapshot_that_waits_for_its_turn() {
+    let mut node = Node::start();
+    node.lag.0.store(true, SeqCst);
+    let sent = node.send(node.entries(4, 0..3, at(2)));
+    node.answer(sent);
+    // This one waits for apply, and all that follows waits for it: entries, a new leader who finds them one by one, its snapshot.
+    let first = node.send_snapshot(4, 6);
+    let _queued = [node.entries(4, 7..10, None), node.entries(6, 8..8, None), node.entries(6, 9..9, None)]
+        .map(|append| node.send(append));
+    let second = node.send_snapshot(6, 14);
+    node.lag.0.store(false, SeqCst);
+    node.answer(first);
+    assert_eq!(node.answer(second).vote, leader(6));
+    node.assert_reaches(14);
+}
+
+#[test]
+fn a_reader_whose_first_entries_were_purged_gets_none() {
+    let history = history(1, 9);
+    let mut replica = Replica::open(&SimDisk::new(0)).unwrap();
+    replica.append(&history).unwrap();
+    replica.apply(history.clone()).unwrap();
+    replica.flush().unwrap();
+    replica.purge(Position { term: term_of(4), index: 4 }).unwrap();
+    let log = LogStore::new(replica.log.clone());
+    let mut read = |start| replica.finish(log.clone().limited_get_log_entries(start, 9)).unwrap().unwrap().len();
+    assert_eq!([3, 4, 5].map(&mut read), [0, 0, 4]);
+}
+
+#[test]
+fn a_leader_whose_successor_never_takes_over_is_elected_again() {
+    let mut node = Node::start();
+    let consensus = node.consensus.clone();
+    let leads_after = async |earlier: u64| {
+        let mut watch = consensus.watch();
+        loop {
+            match consensus.leadership() {
+                Leadership::Me { term } if term > earlier => return term,
+                _ => consensus.changed(&mut watch).await.unwrap(),
+            }
+        }
+    };
+    node.finish(async {
+        consensus.set_stands_for_election(true);
+        consensus.initialise(BTreeMap::from([(OWN, Member::default())])).await.unwrap();
+        let term = leads_after(0).await;
+        consensus.hand_over(OWN + 1).await;
+        leads_after(term).await;
+        consensus.read_index().await.unwrap();
+    });
+}

@@ -72,6 +72,19 @@ fn every_step_of_the_verification_shows_the_same_data() {
 }
 
 #[test]
+fn a_file_with_more_chunks_than_are_cached_shows_the_same_data() {
+    let mut place = Place::new();
+    place.options.flush_bytes = 1 << 20;
+    let mut bench = place.open(Model::default());
+    // About 70 chunks in one file.
+    write(&mut bench, 0..24_000);
+    bench.flush().unwrap();
+    let bench = place.open(kill(bench));
+    assert_eq!(verified(&bench), 0, "the files are read, not the index");
+    bench.check_latest();
+}
+
+#[test]
 fn writes_that_never_pause_neither_get_lost_nor_hold_up_the_index() {
     let (place, model) = killed();
     let (index, mut bench) = (place.index(), place.open(model));

@@ -1,9 +1,10 @@
 //! Watches through HTTP/2, on a node that is alone and has no network.
 
-use std::{io, path::Path, time::Duration};
+use std::{collections::HashSet, io, path::Path, time::Duration};
 
 use futures_util::future::{self, BoxFuture};
 use hyper_util::rt::TokioIo;
+use meshstore_api::model::watch::{Keys, Start, Target, WatchRequest};
 use meshstore_api::proto::v1::{
     StorageSetRequest, StorageValue, policy_client::PolicyClient, storage_client::StorageClient, storage_value,
     watch_client::WatchClient, watch_request, watch_response,
@@ -226,12 +227,10 @@ async fn a_message_for_many_is_encoded_once() {
         encoded.fetch_add(usize::from(matches!(told, Told::Changes { .. })), SeqCst);
         framed(&v1::WatchResponse::from(told))
     };
-    let (actor, deadline) = (Actor::new(&Principal::Anonymous, "").unwrap(), Instant::now() + Duration::from_secs(9));
     let mut many = Vec::new();
     for _ in 0..100 {
         let request = v1::WatchRequest { progress_ms: limits::WATCH_PROGRESS_MAX_MS, ..values("shop") };
-        let request = request.try_into().unwrap();
-        let mut watch = operations::watch::Watch::open(node, &actor, request, deadline).await.unwrap();
+        let mut watch = open(node, request.try_into().unwrap()).await;
         watch.next(encode).await.unwrap();
         many.push((watch, Vec::new()));
     }
@@ -249,6 +248,116 @@ async fn a_message_for_many_is_encoded_once() {
     assert!(many.iter().all(|(_, told)| *told == many[0].1));
     assert_eq!(encoded.load(SeqCst), 30);
     drop(many);
+    alone.running.stop().await.unwrap();
+}
+
+/// Opens a watch without a connection, so that the test decides when it makes its messages.
+async fn open(node: &Node, request: WatchRequest) -> operations::watch::Watch {
+    let (actor, deadline) = (Actor::new(&Principal::Anonymous, "").unwrap(), Instant::now() + Duration::from_secs(9));
+    operations::watch::Watch::open(node, &actor, request, deadline).await.unwrap()
+}
+
+/// The encoded changes of a watch, up to the one with this value.
+async fn changes_until(watch: &mut operations::watch::Watch, value: &str) -> Vec<u8> {
+    let encode = |told: Told| match told {
+        Told::Changes { .. } => framed(&v1::WatchResponse::from(told)),
+        _ => Ok(Default::default()),
+    };
+    let mut changes = Vec::new();
+    while !changes.windows(value.len()).any(|part| part == value.as_bytes()) {
+        changes.extend_from_slice(&watch.next(encode).await.unwrap());
+    }
+    changes
+}
+
+#[tokio::test]
+async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
+    const LAST: &str = "\"the last value\"";
+    let alone = Alone::start().await;
+    let (channel, node) = (alone.connect().await, &alone.running.node);
+    let first = set(&channel, "shop", "a", "0").await;
+    for (namespace, key) in [("shop", "b"), ("shop", "a"), ("other", "a"), ("shop", "ab"), ("shop", "a")] {
+        set(&channel, namespace, key, "1").await;
+    }
+    let value = Some(StorageValue { value: Some(storage_value::Value::Json("2".into())) });
+    let attributes = Some(r#"{"of": "b"}"#.into());
+    let marked = v1::SetValue { key: "b".into(), value, metadata_json: attributes, ..v1::SetValue::default() };
+    let marked = StorageSetRequest { attempt: None, namespace: "shop".into(), set: Some(marked) };
+    StorageClient::new(channel.clone()).set(marked).await.unwrap();
+    set(&channel, "shop", "a", LAST).await;
+    set(&channel, "other", "a", LAST).await;
+    let request = |namespace: &str, keys, attributes| WatchRequest {
+        target: Target::Values { namespace: namespace.into(), keys, attributes },
+        start: Start::After(first),
+        ..often("").try_into().unwrap()
+    };
+    let plain = request("shop", Keys::All, false);
+    let requests = [
+        WatchRequest { previous: !plain.previous, ..plain.clone() },
+        request("other", Keys::All, false),
+        request("shop", Keys::One("a".into()), false),
+        request("shop", Keys::Prefix("a".into()), false),
+        request("shop", Keys::All, true),
+        plain,
+    ];
+    let mut expected = Vec::new();
+    for request in &requests {
+        expected.push(changes_until(&mut open(node, request.clone()).await, LAST).await);
+    }
+    assert_eq!(expected.iter().collect::<HashSet<_>>().len(), requests.len(), "each is told something else");
+
+    // Of each pair the first leaves its messages for the second.
+    let mut watches = Vec::new();
+    for request in requests.iter().chain(&requests) {
+        watches.push(open(node, request.clone()).await);
+    }
+    for (number, watch) in watches.iter_mut().enumerate() {
+        let number = number % requests.len();
+        assert!(changes_until(watch, LAST).await == expected[number], "{:?}", requests[number]);
+    }
+    drop(watches);
+    alone.running.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn who_takes_shared_messages_notices_that_the_values_have_moved() {
+    let alone = Alone::start().await;
+    let (channel, node) = (alone.connect().await, &alone.running.node);
+    set(&channel, "shop", "a", "0").await;
+    let mut giver = open(node, often("shop").try_into().unwrap()).await;
+    let mut taker = open(node, often("shop").try_into().unwrap()).await;
+    let clear = v1::StorageClearRequest { attempt: None, namespace: Some("shop".into()) };
+    StorageClient::new(channel.clone()).clear(clear).await.unwrap();
+    set(&channel, "shop", "a", "\"shared\"").await;
+    assert!(changes_until(&mut giver, "shared").await == changes_until(&mut taker, "shared").await);
+    // Nobody makes this message for the taker, so he has to know where the values are now.
+    set(&channel, "shop", "a", "\"his own\"").await;
+    let own = tokio::time::timeout(Duration::from_secs(60), changes_until(&mut taker, "his own")).await;
+    assert!(own.expect("the change comes") == changes_until(&mut giver, "his own").await);
+    drop((giver, taker));
+    alone.running.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_transaction_of_several_messages_reaches_each_watcher_whole() {
+    let alone = Alone::start().await;
+    let (channel, node) = (alone.connect().await, &alone.running.node);
+    set(&channel, "shop", "a", "0").await;
+    let mut giver = open(node, often("shop").try_into().unwrap()).await;
+    let mut taker = open(node, often("shop").try_into().unwrap()).await;
+    let large = |key: &str| {
+        let json = format!("\"{}\"", key.repeat(limits::PAGE_BYTES / 2));
+        let value = Some(StorageValue { value: Some(storage_value::Value::Json(json)) });
+        v1::SetValue { key: key.into(), value, ..v1::SetValue::default() }
+    };
+    let sets = ["b", "c", "d"].map(large).into();
+    let many = v1::StorageSetManyRequest { namespace: "shop".into(), sets, ..v1::StorageSetManyRequest::default() };
+    StorageClient::new(channel.clone()).set_many(many).await.unwrap();
+    set(&channel, "shop", "a", "\"the end\"").await;
+    let given = changes_until(&mut giver, "the end").await;
+    assert_eq!(messages(&given), 3, "two for the transaction");
+    assert!(changes_until(&mut taker, "the end").await == given);
+    drop((giver, taker));
     alone.running.stop().await.unwrap();
 }
 

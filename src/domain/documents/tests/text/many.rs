@@ -13,12 +13,18 @@ use meshstore_api::{
     Error, Result,
     error::Fault,
     model::{
+        ScopeId,
         document::{DocumentQuery, FoundDocuments, IndexSpec, NewDocument, Permission},
         keyspace,
         query::SortField,
     },
 };
-use meshstore_core::{View, view::Source};
+use meshstore_core::{
+    View,
+    cache::{Cache, ScopeCache},
+    scope::Account,
+    view::Source,
+};
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -174,6 +180,55 @@ fn documents_that_a_caller_does_not_see_change_no_score() {
         let expected: Vec<_> = named(&expected).into_iter().map(|(id, score)| (Bytes::from(id), score)).collect();
         let all: Vec<_> = all.into_iter().map(|found| (found.key, found.score_millionths)).collect();
         assert!(all == expected, "{terms:?}");
+    }
+}
+
+/// A store that does not change, with the cache of a node.
+struct Cached {
+    store: View,
+    cache: Cache,
+}
+
+impl Source for Cached {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        Source::get(&self.store, key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        Source::range(&self.store, start, end, limit)
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        panic!("{fault}")
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.cache.of(scope, Account::default(), self.store.revision())
+    }
+}
+
+#[test]
+fn cached_scores_reach_neither_another_search_nor_a_caller_who_sees_less() {
+    let plain = Many::new().view;
+    let cached = View::new(plain.revision(), Box::new(Cached { store: plain.clone(), cache: Cache::new(1 << 30) }));
+    let name = shop().full_name(COLLECTION).unwrap();
+    let collection = access::open_for(&plain, &shop(), &name, Permission::Read).unwrap().0;
+    let index = index::of_text(&collection).unwrap();
+    let is_own = |key: &Bytes| Ok(key.ends_with(b"7"));
+    // Each differs from the first in one part of a search.
+    let texts = ["milk", "milk cot", "milk cof*", "milk \"cot milk\"", "milk -cocoa", "milk -\"cot milk\""];
+    for round in 0..2 {
+        for (text, sees_all) in texts.into_iter().flat_map(|text| [(text, false), (text, true)]) {
+            let wanted = Wanted::parse(&json!({ "$search": text }).to_string(), "").unwrap();
+            let search = |view: &View| {
+                let ranked = index.search(view, &wanted, if sees_all { None } else { Some(&is_own) }).unwrap();
+                let read_index = ranked.examined() > 0;
+                (ranked.part(view, Part { ranked: true, after: None, most: Some(200) }).unwrap(), read_index)
+            };
+            let (found, read_index) = search(&cached);
+            assert!(found == search(&plain).0, "{text}, round {round}, sees all: {sees_all}");
+            assert_eq!(read_index, round == 0 || !sees_all, "{text}, round {round}, sees all: {sees_all}");
+        }
     }
 }
 

@@ -28,7 +28,7 @@ use meshstore_domain::{
 };
 use tokio::time::timeout;
 
-use super::{Caller, Core, Decision, Done, apart, change, made_but};
+use super::{Caller, Core, Decision, DependsOn, Done, apart, change, change_depending, made_but};
 use crate::operations::kv::Freshness;
 
 /// How long a declaration waits to find out which feature level all members know.
@@ -171,7 +171,9 @@ pub async fn insert<C: Core>(
     (documents, each): (&[NewDocument], bool),
 ) -> Result<(u64, Vec<Inserted>)> {
     let repeated = is_repeated(&caller);
-    let done = change(core, caller, |view| {
+    // Documents that are refused one by one leave no guard.
+    let depends_on = if each { DependsOn::View } else { DependsOn::Guards };
+    let done = change_depending(core, caller, depends_on, |view| {
         let mut found = write::insert(view, actor, name, (documents, each))?;
         if found.refuses_some() {
             // Refusing a document reveals what is stored.

@@ -19,7 +19,7 @@ use meshstore_domain::{
 };
 use tokio::time::Instant;
 
-use super::{Caller, Core, Decision, change};
+use super::{Caller, Core, Decision, DependsOn, change, change_depending};
 
 /// A decision without anything else to answer.
 fn only(write: Write) -> Decision<()> {
@@ -41,7 +41,9 @@ pub async fn set<C: Core>(
         let mut found = write::set(view, &principal, namespace, sets.clone(), per_key)?;
         Ok(Decision { write: found.write.take(), found })
     };
-    let done = change(core, caller, decide).await?;
+    // Values that are refused one by one leave no guard.
+    let depends_on = if per_key { DependsOn::View } else { DependsOn::Guards };
+    let done = change_depending(core, caller, depends_on, decide).await?;
     let keys = || sets.iter().map(|set| set.key.clone()).collect();
     let found = done.found.unwrap_or_else(|| Sets::executed_before(keys(), per_key));
     Ok((done.revision, found.results(done.outcome.as_ref())))

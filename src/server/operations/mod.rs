@@ -257,6 +257,15 @@ pub(crate) fn apart<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
+/// What a decision depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DependsOn {
+    /// Only what its guards and constraints check again when it is applied. It need not wait for the leader to catch up.
+    Guards,
+    /// Possibly more, such as which records match a filter.
+    View,
+}
+
 /// Decides on a call and proposes the result, until it has taken effect or cannot.
 ///
 /// Errors: those of `decide`; those of a write.
@@ -265,10 +274,23 @@ pub async fn change<C: Core, T>(
     caller: Caller,
     decide: impl Fn(&View) -> Result<Decision<T>>,
 ) -> Result<Done<T>> {
+    change_depending(core, caller, DependsOn::View, decide).await
+}
+
+/// As [`change`], for the most frequent writes, which may depend on less.
+pub(crate) async fn change_depending<C: Core, T>(
+    core: &C,
+    caller: Caller,
+    depends_on: DependsOn,
+    decide: impl Fn(&View) -> Result<Decision<T>>,
+) -> Result<Done<T>> {
     let Caller { principal, attempt, deadline, .. } = caller.clone();
     let session = attempt.map(|attempt| attempt.session);
     // Guards do not cover what a view lacks, so a view that may lack something is not used.
-    let term = core.catch_up(deadline).await?;
+    let term = match depends_on {
+        DependsOn::Guards => None,
+        DependsOn::View => core.catch_up(deadline).await?,
+    };
     let mut newest = !core.is_current();
     loop {
         let view = match newest {

@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use super::Etcd;
 use crate::{
-    operations::{Caller, Decision, Done, apart, change},
+    operations::{Caller, Decision, DependsOn, Done, apart, change_depending},
     rpc::{
         Call,
         audit::{About, Open, Shown},
@@ -137,7 +137,7 @@ impl Etcd {
             }
             let principal = call.principal.clone();
             let decide = |view: &View| Ok(Decision { write: Some(txn::overwrite(view, &principal, &put)?), found: () });
-            let done = self.change(call.caller(None)?, decide).await?;
+            let done = self.change(call.caller(None)?, DependsOn::Guards, decide).await?;
             let prev_kv = put.prev_kv.then(|| txn::replaced(&self.node.blind(), done.outcome.as_ref())).transpose()?;
             Ok(wire::PutResponse { header: self.header(done.revision), prev_kv: prev_kv.flatten() })
         };
@@ -174,7 +174,7 @@ impl Etcd {
     pub(super) async fn compact(self: Arc<Self>, request: Request<wire::CompactionRequest>) -> Answer<wire::Done> {
         let (call, wire::CompactionRequest { revision, .. }) = Call::open(request).await?;
         let decide = |view: &View| Ok(Decision { write: Some(past::compact(view, revision)?), found: () });
-        let done = self.change(call.caller(None)?, decide).await?;
+        let done = self.change(call.caller(None)?, DependsOn::View, decide).await?;
         Ok(Response::new(wire::Done { header: self.header(done.revision) }))
     }
 
@@ -220,7 +220,7 @@ impl Etcd {
             Ok(Decision { write, found })
         };
         let (revision, mut answer) = if txn::writes(txn) {
-            let Done { revision, found, .. } = self.change(call.caller(None)?, decide).await?;
+            let Done { revision, found, .. } = self.change(call.caller(None)?, DependsOn::View, decide).await?;
             (revision, found.unwrap_or_default())
         } else {
             let view = self.view(&call, false).await?;
@@ -232,7 +232,12 @@ impl Etcd {
 
     /// Makes a change. etcd never refuses one because of other writers. So one that keeps losing races waits for those under way,
     /// and holds back the next ones.
-    async fn change<T>(&self, caller: Caller, decide: impl Fn(&View) -> Result<Decision<T>> + Sync) -> Result<Done<T>> {
+    async fn change<T>(
+        &self,
+        caller: Caller,
+        depends_on: DependsOn,
+        decide: impl Fn(&View) -> Result<Decision<T>> + Sync,
+    ) -> Result<Done<T>> {
         let (node, deadline) = (self.node.as_ref(), caller.deadline);
         node.require(features::ETCD, deadline).await?;
         let crowded = || Error::Conflict("what the request reads".into());
@@ -242,12 +247,12 @@ impl Etcd {
             _ => Err(crowded()),
         };
         let shared = tokio::time::timeout_at(deadline, self.kept.turns.read()).await.map_err(|_| crowded())?;
-        match change(node, caller.clone(), for_a_while).await {
+        match change_depending(node, caller.clone(), depends_on, for_a_while).await {
             Err(Error::Conflict(_)) => drop(shared),
             done => return done,
         }
         let _alone = tokio::time::timeout_at(deadline, self.kept.turns.write()).await.map_err(|_| crowded())?;
-        Box::pin(change(node, caller, &decide)).await
+        Box::pin(change_depending(node, caller, depends_on, &decide)).await
     }
 
     /// Begins to record a call, if the configuration asks for that.

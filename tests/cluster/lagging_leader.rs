@@ -1,28 +1,21 @@
 //! A leader that applies later than its follower neither shows nor decides on less than the follower has shown.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use meshstore::{
     Error,
     client::{Declaration, ReadMode},
     config::{Config, Flags},
     environment::Environment,
-    model::{Position, transaction::Transaction},
+    model::transaction::Transaction,
     node::{self, Faults, Parts, Request},
-    raft::state_machine::Observer,
-    state::Commit,
 };
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::{
     harness::{Cluster, Settings, until},
+    lag::Lag,
     stalls::Inside,
 };
 
@@ -30,18 +23,6 @@ use crate::{
 const PATIENT: Duration = Duration::from_secs(60);
 /// Time limit of the read that must not be answered.
 const IMPATIENT: Duration = Duration::from_secs(1);
-
-/// Holds up apply while it is set.
-#[derive(Default)]
-struct Lag(AtomicBool);
-
-impl Observer for Lag {
-    fn committed(&self, _: Position, _: &[Commit]) {}
-
-    fn holds_up_apply(&self) -> bool {
-        self.0.load(SeqCst)
-    }
-}
 
 async fn nothing_goes_back(lease_reads: bool) {
     // Long timeouts, so that a busy machine neither ends the lease nor causes an election.
@@ -71,7 +52,7 @@ async fn nothing_goes_back(lease_reads: bool) {
         .await;
     }
 
-    lag.0.store(true, SeqCst);
+    lag.begin();
     let meanwhile = async {
         let shown = follower.broker("shop").collection("jobs");
         until("the follower to show the second job", async || shown.get("second").await.ok()).await;
@@ -80,7 +61,7 @@ async fn nothing_goes_back(lease_reads: bool) {
             let counted = counted.count(&json!({})).await;
             let stale = leader.clone().with_deadline(IMPATIENT).with_read(ReadMode::Stale(IMPATIENT / 2));
             let stale = stale.state().get("counter").await;
-            lag.0.store(false, SeqCst);
+            lag.end();
             (counted, stale)
         };
         let all = json!({});

@@ -50,6 +50,8 @@ mod garbage;
 mod harness;
 mod health;
 mod indexes;
+#[path = "../support/lag.rs"]
+mod lag;
 mod lagging_leader;
 mod large;
 mod lease_reads;

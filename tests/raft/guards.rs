@@ -1,13 +1,6 @@
 //! Provokes the known defects of our version of openraft, against which `src/raft` has guards. The test plays the other nodes.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use meshstore::{
@@ -21,17 +14,17 @@ use meshstore::{
         peer::{Consensus as _, Group},
         snapshot::Receiver,
         space::Space,
-        state_machine::{Machine, Observer},
+        state_machine::Machine,
         types::{LogEntry, LogId, Member, StoredVote, Vote, log_id_of},
         wire::{Append, Appended, Installed},
     },
-    state::Commit,
 };
 use openraft::storage::RaftLogReader;
 use tokio::task::JoinHandle;
 
 use crate::{
     history::{history, strays, term_of, undisturbed},
+    lag::Lag,
     replica::{CLUSTER, Replica, receive},
     support::sim_disk::SimDisk,
 };
@@ -40,18 +33,6 @@ use crate::{
 const OWN: u64 = 2;
 /// Anything that takes longer never happens.
 const LIMIT: Duration = Duration::from_secs(60);
-
-/// Holds up apply while it is set.
-#[derive(Default)]
-struct Lag(AtomicBool);
-
-impl Observer for Lag {
-    fn committed(&self, _: Position, _: &[Commit]) {}
-
-    fn holds_up_apply(&self) -> bool {
-        self.0.load(SeqCst)
-    }
-}
 
 /// A replica with a running Raft, which stands for no election.
 struct Node {
@@ -198,7 +179,7 @@ fn the_snapshot_of_a_deposed_leader_is_refused() {
 #[test]
 fn apply_does_not_overtake_a_snapshot_that_waits_for_its_turn() {
     let mut node = Node::start();
-    node.lag.0.store(true, SeqCst);
+    node.lag.begin();
     let sent = node.send(node.entries(4, 0..3, at(2)));
     node.answer(sent);
     // This one waits for apply, and all that follows waits for it: entries, a new leader who finds them one by one, its snapshot.
@@ -206,7 +187,7 @@ fn apply_does_not_overtake_a_snapshot_that_waits_for_its_turn() {
     let _queued = [node.entries(4, 7..10, None), node.entries(6, 8..8, None), node.entries(6, 9..9, None)]
         .map(|append| node.send(append));
     let second = node.send_snapshot(6, 14);
-    node.lag.0.store(false, SeqCst);
+    node.lag.end();
     node.answer(first);
     assert_eq!(node.answer(second).vote, leader(6));
     node.assert_reaches(14);

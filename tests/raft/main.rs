@@ -14,6 +14,8 @@
 mod guards;
 mod history;
 mod kills;
+#[path = "../support/lag.rs"]
+mod lag;
 mod one_state;
 mod reopening;
 mod replica;

@@ -83,10 +83,10 @@ where
     /// openraft gets the snapshot between two empty appends, such as its sender might have sent. Both say that the snapshot's last
     /// entry is committed, and each is answered when all that came before it is on disk.
     ///
-    /// * After the first, openraft skips the snapshot if the log has that entry. It would otherwise install it over the newer end
-    ///   of the log. And no writes of the log are queued any more, behind which the snapshot would wait while apply overtakes it
-    ///   and misses the entries that it replaces.
-    /// * The second is for a snapshot that is skipped: openraft answers at once, although the entries may not be synced yet.
+    /// * The first makes openraft skip the snapshot if the log has that entry, instead of installing it over newer entries.
+    /// * It also empties openraft's queue. If the snapshot waited there, apply could overtake it and look for entries that openraft
+    ///   already counts as purged.
+    /// * The second waits for the disk if the snapshot was skipped. openraft would answer before the entries are synced.
     async fn install(
         &self,
         vote: Vote,

@@ -5,10 +5,12 @@
 //! ReadIndex round. That state may be behind, but then the guards fail and no harm is done. Only a refusal, or the finding that
 //! there is nothing to change, is checked on the newest state before it is returned.
 //!
-//! Guards cannot protect a decision that depends on what a view *lacks* ("change all documents that match"). So the state at
-//! hand must have all that any node has shown before the call: a leader first applies what it has told its followers is committed,
-//! and a new leader reads linearizably until it has applied an entry of its own term. The change is proposed only in the term in
-//! which the call began, since a leader in between may have written more.
+//! Guards cannot protect a decision that depends on what a view *lacks* ("change all documents that match"). It needs a state that
+//! has all that any node has shown before the call:
+//!
+//! * A new leader reads linearizably until it has applied an entry of its own term.
+//! * Any leader first applies what it has told its followers is committed, and proposes the change only in that same term. Writes
+//!   that depend only on their guards skip this ([`DependsOn`]).
 //!
 //! This module knows neither gRPC nor Raft: it uses a store through [`Core`], which a node implements, and so does each backend
 //! that needs no cluster.
@@ -260,7 +262,7 @@ pub(crate) fn apart<T>(work: impl FnOnce() -> T) -> T {
 /// What a decision depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DependsOn {
-    /// Only what its guards and constraints check again when it is applied. It need not wait for the leader to catch up.
+    /// Only what its guards and constraints check again when it is applied.
     Guards,
     /// Possibly more, such as which records match a filter.
     View,
@@ -277,7 +279,7 @@ pub async fn change<C: Core, T>(
     change_depending(core, caller, DependsOn::View, decide).await
 }
 
-/// As [`change`], for the most frequent writes, which may depend on less.
+/// Like [`change`], but a decision that depends only on its guards does not wait for the leader to catch up.
 pub(crate) async fn change_depending<C: Core, T>(
     core: &C,
     caller: Caller,

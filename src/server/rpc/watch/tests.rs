@@ -220,7 +220,8 @@ fn messages(mut bytes: &[u8]) -> usize {
 #[tokio::test]
 async fn a_message_for_many_is_encoded_once() {
     let alone = Alone::start().await;
-    let (channel, node) = (alone.connect().await, &alone.running.node);
+    let channel = alone.connect().await;
+    let node = &alone.running.node;
     set(&channel, "shop", "a", "0").await;
     let encoded = AtomicUsize::new(0);
     let encode = |told: Told| {
@@ -253,7 +254,8 @@ async fn a_message_for_many_is_encoded_once() {
 
 /// Opens a watch without a connection, so that the test decides when it makes its messages.
 async fn open(node: &Node, request: WatchRequest) -> operations::watch::Watch {
-    let (actor, deadline) = (Actor::new(&Principal::Anonymous, "").unwrap(), Instant::now() + Duration::from_secs(9));
+    let actor = Actor::new(&Principal::Anonymous, "").unwrap();
+    let deadline = Instant::now() + Duration::from_secs(9);
     operations::watch::Watch::open(node, &actor, request, deadline).await.unwrap()
 }
 
@@ -274,7 +276,8 @@ async fn changes_until(watch: &mut operations::watch::Watch, value: &str) -> Vec
 async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
     const LAST: &str = "\"the last value\"";
     let alone = Alone::start().await;
-    let (channel, node) = (alone.connect().await, &alone.running.node);
+    let channel = alone.connect().await;
+    let node = &alone.running.node;
     let first = set(&channel, "shop", "a", "0").await;
     for (namespace, key) in [("shop", "b"), ("shop", "a"), ("other", "a"), ("shop", "ab"), ("shop", "a")] {
         set(&channel, namespace, key, "1").await;
@@ -322,7 +325,8 @@ async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
 #[tokio::test]
 async fn who_takes_shared_messages_notices_that_the_values_have_moved() {
     let alone = Alone::start().await;
-    let (channel, node) = (alone.connect().await, &alone.running.node);
+    let channel = alone.connect().await;
+    let node = &alone.running.node;
     set(&channel, "shop", "a", "0").await;
     let mut giver = open(node, often("shop").try_into().unwrap()).await;
     let mut taker = open(node, often("shop").try_into().unwrap()).await;
@@ -341,7 +345,8 @@ async fn who_takes_shared_messages_notices_that_the_values_have_moved() {
 #[tokio::test]
 async fn a_transaction_of_several_messages_reaches_each_watcher_whole() {
     let alone = Alone::start().await;
-    let (channel, node) = (alone.connect().await, &alone.running.node);
+    let channel = alone.connect().await;
+    let node = &alone.running.node;
     set(&channel, "shop", "a", "0").await;
     let mut giver = open(node, often("shop").try_into().unwrap()).await;
     let mut taker = open(node, often("shop").try_into().unwrap()).await;

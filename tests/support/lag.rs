@@ -1,0 +1,27 @@
+//! Lets a test hold up the apply of a node.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use meshstore::{model::Position, raft::state_machine::Observer, state::Commit};
+
+/// An observer that holds up apply between [`Lag::begin`] and [`Lag::end`].
+#[derive(Default)]
+pub struct Lag(AtomicBool);
+
+impl Lag {
+    pub fn begin(&self) {
+        self.0.store(true, SeqCst);
+    }
+
+    pub fn end(&self) {
+        self.0.store(false, SeqCst);
+    }
+}
+
+impl Observer for Lag {
+    fn committed(&self, _: Position, _: &[Commit]) {}
+
+    fn holds_up_apply(&self) -> bool {
+        self.0.load(SeqCst)
+    }
+}

@@ -114,8 +114,16 @@ pub const WATCH_PROGRESS_DEFAULT_MS: u64 = 5_000;
 pub const CALLS_PER_PRINCIPAL: usize = 10_000;
 /// Size of the pieces in which answers are passed to a connection, in bytes.
 pub const PIECE_BYTES: usize = 32 << 10;
-/// Most bytes of unread answers on a node. Beyond this, new calls are refused.
-pub const UNREAD_BYTES: usize = 256 << 20;
+/// Most bytes that all calls hold on a node, unless the configuration has another limit.
+pub const MEMORY_BYTES: usize = 1 << 30;
+/// The part of [`MEMORY_BYTES`] that the large calls of one principal can fill, for example with answers that it does not read.
+pub const UNREAD_BYTES: usize = MEMORY_BYTES / 4;
+/// Most bytes that the calls without credentials of one connection hold.
+pub const STRANGER_BYTES: usize = 128 << 10;
+/// Most connections of a listener on which nobody has authenticated. Beyond this, the oldest is closed.
+pub const STRANGERS: usize = 1_024;
+/// Longest time in which a caller may send nothing in the middle of a request, in milliseconds.
+pub const SILENCE_MS: u64 = 30_000;
 /// Most proposals that wait to be put into a log entry. Beyond this, new ones are refused.
 pub const QUEUED_PROPOSALS: usize = 16_384;
 /// Most bytes of proposals that wait to be put into a log entry. Beyond this, new ones are refused.

@@ -25,17 +25,24 @@ const KEY_OVERHEAD_BYTES: usize = 32;
 pub struct Room {
     most: usize,
     left: usize,
+    was_too_small: bool,
 }
 
 impl Room {
     /// Room for so many bytes.
     pub fn new(bytes: usize) -> Self {
-        Self { most: bytes, left: bytes }
+        Self { most: bytes, left: bytes, was_too_small: false }
+    }
+
+    /// Whether a read was refused for lack of room.
+    pub fn was_too_small(&self) -> bool {
+        self.was_too_small
     }
 
     /// Errors: `Refused`.
     pub(crate) fn take(&mut self, found: &KeyValue) -> Result<()> {
         self.left = self.left.checked_sub(found.encoded_len() + KEY_OVERHEAD_BYTES).ok_or_else(|| {
+            self.was_too_small = true;
             let most = self.most >> 20;
             Error::Refused(format!("the answer would have more than {most} MiB; ask for fewer keys, with a limit"))
         })?;

@@ -24,6 +24,8 @@ use crate::{
 const NO_WATCH: i64 = -1;
 /// Once events of so many bytes are made, they must be sent before more are.
 const QUEUED_BYTES: usize = 1 << 20;
+/// The most memory that a watch takes while it is told nothing.
+pub const WATCH_BYTES: usize = 2 * (size_of::<Watch>() + limits::KEY_BYTES);
 
 struct Watch {
     span: Span,
@@ -79,8 +81,7 @@ impl Watches {
             (self.by_id.len() >= limits::WATCHES, "this stream has too many watches; cancel some, or open another"),
         ];
         if let Some((_, reason)) = refusals.into_iter().find(|(applies, _)| *applies) {
-            let refused = WatchResponse { created: true, canceled: true, ..message(NO_WATCH, now) };
-            self.outbox.push_back(WatchResponse { cancel_reason: reason.into(), ..refused });
+            self.refuse(reason, now);
             return Ok(());
         }
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
@@ -103,6 +104,21 @@ impl Watches {
             _ => drop(self.by_id.insert(id, watch)),
         }
         Ok(())
+    }
+
+    /// Answers a request for a watch with a refusal. `now`: the present revision.
+    pub fn refuse(&mut self, reason: &str, now: u64) {
+        let refused = WatchResponse { created: true, canceled: true, ..message(NO_WATCH, now) };
+        self.outbox.push_back(WatchResponse { cancel_reason: reason.into(), ..refused });
+    }
+
+    /// About how much memory the watches and their messages take.
+    pub fn bytes(&self) -> usize {
+        let events = self.outbox.iter().flat_map(|message| &message.events);
+        self.by_id.len() * WATCH_BYTES
+            + self.ended.len() * 2 * size_of::<i64>()
+            + self.outbox.len() * size_of::<WatchResponse>()
+            + events.chain(self.by_id.values().flat_map(|watch| &watch.unsent)).map(event_bytes).sum::<usize>()
     }
 
     fn free_id(&mut self) -> i64 {
@@ -162,7 +178,7 @@ impl Watches {
                 let whole = decoded.take().map_or_else(|| event(view, changed, commit.revision), Ok)?;
                 let whole = decoded.insert(whole).clone();
                 let told = Event { prev_kv: whole.prev_kv.filter(|_| watch.wants_previous), ..whole };
-                self.queued_bytes += size_of::<Event>() + told.encoded_len();
+                self.queued_bytes += event_bytes(&told);
                 watch.unsent.push(told);
             }
             watch.advance(*id, commit.revision, &mut self.outbox);
@@ -238,6 +254,10 @@ impl Watch {
             outbox.push_back(last);
         }
     }
+}
+
+fn event_bytes(event: &Event) -> usize {
+    size_of::<Event>() + event.encoded_len()
 }
 
 fn event(view: &View, &Changed { key, old, new }: &Changed<'_>, revision: u64) -> Result<Event> {

@@ -8,7 +8,10 @@ use std::{
     fmt, io,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -89,6 +92,7 @@ pub struct Io {
     local: Option<SocketAddr>,
     remote: Option<SocketAddr>,
     connection: Connection,
+    bytes_read: Arc<AtomicU64>,
     /// Counts the connection towards the limit of its listener.
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -96,7 +100,14 @@ pub struct Io {
 impl Io {
     /// A connection over `stream`, with the addresses of its ends as far as known.
     pub fn new(stream: impl ByteStream + 'static, local: Option<SocketAddr>, remote: Option<SocketAddr>) -> Self {
-        Self { stream: Box::new(stream), local, remote, connection: Connection::default(), _place: None }
+        Self {
+            stream: Box::new(stream),
+            local,
+            remote,
+            connection: Connection::default(),
+            bytes_read: Arc::default(),
+            _place: None,
+        }
     }
 
     /// Adds what the connection has proven.
@@ -119,6 +130,11 @@ impl Io {
     pub fn remote_address(&self) -> Option<SocketAddr> {
         self.remote
     }
+
+    /// Counts the bytes that are read from it.
+    pub fn bytes_read(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.bytes_read)
+    }
 }
 
 impl fmt::Debug for Io {
@@ -137,12 +153,10 @@ impl Connected for Io {
 
 impl AsyncRead for Io {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        // This is called at least whenever the other end answers a keep-alive ping, so a stuck connection is noticed in time.
-        if self.connection.unread.is_stuck() {
-            tracing::warn!(remote = ?self.remote, "closing a connection: the client does not read its answers");
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        self.bytes_read.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+        read
     }
 }
 

@@ -8,6 +8,7 @@
 
 pub mod backup;
 mod console;
+mod listener;
 pub mod operations;
 pub mod rpc;
 mod supervisor;
@@ -18,7 +19,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::TryStreamExt;
 use meshstore_api::{error::Fault, limits, model::audit::Rules, proto::status::status_from_error};
 use meshstore_core::View;
 use meshstore_domain::{audit, documents, kv, mesh, topology};
@@ -36,7 +36,7 @@ use tokio::{
     sync::watch,
     task::{JoinHandle, JoinSet},
 };
-use tonic::transport::Server;
+use tonic::service::Routes;
 use tower::{Layer as _, ServiceBuilder, util::BoxCloneSyncService};
 
 pub use self::supervisor::WhenReady;
@@ -50,7 +50,6 @@ use crate::{
         direct::Direct,
         forward::{self, Forward, ForwardLayer, LeaderView},
         http::Http,
-        joined_writes::JoinedWrites,
         load_limits::{Bound, Pressure},
         query_stats::Remembered,
         trace::Trace,
@@ -59,10 +58,6 @@ use crate::{
     },
 };
 
-/// Idle connections are pinged this often, and closed if the answer takes longer than [`KEEP_ALIVE_ANSWER`].
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// How long the answer to a ping may take.
-const KEEP_ALIVE_ANSWER: Duration = Duration::from_secs(5);
 /// How long open calls may continue after the node was told to stop.
 const DRAIN: Duration = Duration::from_secs(5);
 
@@ -156,11 +151,11 @@ async fn serve_with(
         console_url: config.console_url(&config.node),
         etcd: rpc::etcd::Kept::new(&config),
     };
-    let (passed_on, keeper) = (kept.clone(), Arc::clone(&doors));
-    let calls =
-        move |node: &Node| rpc::forwarded_routes(&Arc::new(node.clone()), passed_on.clone(), keeper.authority(node));
+    let pressure = Pressure::with_memory(config.cluster.limits.calls_per_principal, config.memory_bytes);
+    let calls = Arc::new(Calls::new(config.log.slow_call, pressure));
+    let forwarded = forwarded_calls(kept.clone(), Arc::clone(&doors), Arc::clone(calls.pressure()));
     let parts =
-        node::Parts { environment: doors.peers.clone(), observer, faults: faults.clone(), calls: Box::new(calls) };
+        node::Parts { environment: doors.peers.clone(), observer, faults: faults.clone(), calls: Box::new(forwarded) };
     let starting = raft.spawn(node::start(parts, config.clone()));
     let running = tokio::select! {
         started = starting => started.map_err(|error| Fault::new(format!("starting panicked: {error}")))??,
@@ -178,7 +173,6 @@ async fn serve_with(
     watching.spawn(transactions.keep(running.node.clone()));
     watching.spawn(trail.clone().keep(running.node.clone()));
     let (drain, drained) = watch::channel(false);
-    let calls = Arc::new(Calls::new(config.log.slow_call, Pressure::new(config.cluster.limits.calls_per_principal)));
     let (clients, api) = serve_clients(&doors, &config, (&running.node, &calls, kept), drained).await?;
     let console = Arc::new(Console::new(&config, api, doors.security.clone(), environment.clock.random()));
     watching.spawn(Arc::clone(&console).follow_members(running.node.clone()));
@@ -193,6 +187,11 @@ async fn serve_with(
         return Err(fault);
     }
     shut_down((running, trail), raft, drain, clients).await
+}
+
+/// Makes the services for the calls that other nodes forward, once there is a node.
+fn forwarded_calls(kept: rpc::Kept, doors: Arc<Doors>, pressure: Arc<Pressure>) -> impl Fn(&Node) -> Routes {
+    move |node| rpc::forwarded_routes_within(&Arc::new(node.clone()), kept.clone(), doors.authority(node), &pressure)
 }
 
 /// Registers the background work of the layers, which the node does while it leads.
@@ -295,36 +294,24 @@ async fn serve_clients(
     let handlers = count.layer(ruled.clone());
     let door = BoxCloneSyncService::new(count.layer(authenticate.layer(ruled)));
     let etcd = rpc::etcd::Edge::new(node, kept.etcd, door, doors.security.clone(), calls.pressure(), drain.clone());
-    let routes = routes.add_service(rpc::multiplexed(BoxCloneSyncService::new(handlers), drain.clone()));
+    let routes = rpc::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
     let routes = routes.add_service(health);
     let routes = routes.add_service(rpc::reflection::service()?).add_service(rpc::reflection::first_service()?);
-    let connections = net::incoming(listener).map_ok(rpc::authority_header::understood).map_ok(JoinedWrites::new);
     let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.pressure()));
     let checks = ServiceBuilder::new().layer(web).layer(count).layer(authenticate).layer(rules).into_inner();
-    let api = BoxCloneSyncService::new(checks.layer(routes.clone().prepare()));
-    let server = Server::builder()
-        .accept_http1(true)
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_ANSWER))
-        // Handlers enforce the deadlines of calls. This limit is for requests whose message never ends.
-        .timeout(Duration::from_millis(limits::DEADLINE_MAX_MS))
-        .max_concurrent_streams(Some(limits::STREAMS_PER_CONNECTION))
-        .layer(etcd)
-        .layer(checks)
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(connections, async move {
-            // A dropped sender means that the node has ended, too.
-            let _ = drain.wait_for(|drain| *drain).await;
-        });
+    let api = rpc::Api::new(checks.layer(routes.prepare()));
+    // Without TLS nobody authenticates.
+    let most_strangers = if doors.security.is_some() { limits::STRANGERS } else { usize::MAX };
+    let stop = async move {
+        // A dropped sender means that the node has ended, too.
+        let _ = drain.wait_for(|drain| *drain).await;
+    };
+    let server = listener::serve(listener, rpc::Api::new(etcd.layer(api.clone())), most_strangers, stop);
     tracing::info!(%address, tls = doors.security.is_some(), "serving clients");
-    let faults = node.faults().clone();
     let serving = tokio::spawn(async move {
-        let served = tokio::select! {
-            served = server => served,
-            () = keep_health => Ok(()),
-        };
-        if let Err(error) = served {
-            faults.report(Fault::new(format!("the client listener failed: {error}")));
+        tokio::select! {
+            () = server => {}
+            () = keep_health => {}
         }
     });
     Ok((serving, api))

@@ -131,9 +131,10 @@ fn values_must_be_in_range() {
     refused(20, "segment_mib = 0", "20: segment_mib must be from 1 to 1024 (given: 0)");
     refused(21, "check_entries = 0", "21: check_entries must be from 1 to 1000000 (given: 0)");
     refused(42, "calls_per_principal = 0", "42: calls_per_principal must be from 1 to 1000000 (given: 0)");
-    refused(47, "reads = \"late\"", "47: reads = \"late\": must be \"sync\", \"batched\" or \"off\"");
-    refused(48, "keep_days = 0", "48: keep_days must be from 1 to 36500 (given: 0)");
+    refused(48, "reads = \"late\"", "48: reads = \"late\": must be \"sync\", \"batched\" or \"off\"");
+    refused(49, "keep_days = 0", "49: keep_days must be from 1 to 36500 (given: 0)");
     refused(43, "watch_mib = 0", "43: watch_mib must be from 1 to 16384 (given: 0)");
+    refused(44, "memory_mib = 127", "44: memory_mib must be from 128 to 1048576 (given: 127)");
     refused(4, "name = \"\"", "4: the cluster's name must have 1 to 64 printable characters");
 }
 

@@ -27,6 +27,7 @@ pub(super) struct Checked {
     pub(super) origins: Vec<String>,
     pub(super) console: Console,
     pub(super) audits_etcd: bool,
+    pub(super) memory_bytes: usize,
     pub(super) lines: AddressSpans,
 }
 
@@ -90,6 +91,7 @@ struct RaftTable {
 struct LimitsTable {
     calls_per_principal: Option<Spanned<u64>>,
     watch_mib: Option<Spanned<u64>>,
+    memory_mib: Option<Spanned<u64>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -161,6 +163,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<Checked, Invalid> {
     let storage = storage(&source, &file.storage)?;
     let raft = raft(&source, &file.raft)?;
     let limits = limits(&source, &file.limits)?;
+    let memory_bytes = memory_bytes(&source, &file.limits)?;
     let audit = audit(&source, &file.audit)?;
     let backup = file.backup.as_ref().map(|table| backup::read(&source, table)).transpose()?;
     let (nodes, lines) = nodes(&source, &file.node)?;
@@ -168,7 +171,7 @@ pub(super) fn read(text: &str, path: &Path) -> Result<Checked, Invalid> {
     let origins = cors::read(&source, &file.cors)?;
     let console = console::read(&source, &file.console)?;
     let cluster = Cluster { name: name.clone(), storage, raft, limits, audit, backup, nodes };
-    Ok(Checked { cluster, tls, origins, console, audits_etcd: file.audit.etcd.unwrap_or(false), lines })
+    Ok(Checked { cluster, tls, origins, console, audits_etcd: file.audit.etcd.unwrap_or(false), memory_bytes, lines })
 }
 
 fn storage(source: &Source<'_>, table: &StorageTable) -> Result<Storage, Invalid> {
@@ -195,6 +198,12 @@ fn limits(source: &Source<'_>, table: &LimitsTable) -> Result<Limits, Invalid> {
     let watch_mib = source.number("watch_mib", table.watch_mib.as_ref(), 64, 1..16_385)?;
     let size = |number| usize::try_from(number).unwrap_or(usize::MAX);
     Ok(Limits { calls_per_principal: size(calls), watch_bytes: size(watch_mib << 20) })
+}
+
+fn memory_bytes(source: &Source<'_>, table: &LimitsTable) -> Result<usize, Invalid> {
+    let default = limits::MEMORY_BYTES as u64 >> 20;
+    let memory_mib = source.number("memory_mib", table.memory_mib.as_ref(), default, 128..1_048_577)?;
+    Ok(usize::try_from(memory_mib << 20).unwrap_or(usize::MAX))
 }
 
 fn audit(source: &Source<'_>, table: &AuditTable) -> Result<Rules, Invalid> {

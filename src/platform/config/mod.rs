@@ -56,8 +56,10 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// The origins of the web pages that may call this node, as browsers send them.
     pub origins: Vec<String>,
-    /// Whether the audit trail records calls of etcd's API.
+    /// Whether the audit trail records calls on etcd's keys.
     pub audits_etcd: bool,
+    /// The memory that all calls on this node may hold, in bytes.
+    pub memory_bytes: usize,
     /// What the console may do.
     pub console: Console,
     /// What is logged, and how.
@@ -254,6 +256,7 @@ impl Config {
             origins: file.origins,
             console: file.console,
             audits_etcd: file.audits_etcd,
+            memory_bytes: file.memory_bytes,
             retires: true,
             data_dir,
             tls,

@@ -38,6 +38,7 @@ use meshstore_api::{
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
+    sync::watch,
     time::Instant,
 };
 
@@ -67,6 +68,7 @@ pub struct Security {
     clock: Arc<dyn Clock>,
     credentials: ArcSwap<Credentials>,
     tokens: ArcSwap<Tokens>,
+    new_tokens: watch::Sender<()>,
     /// The content that was read last, valid or not, so that each problem is logged only once.
     seen: Mutex<Seen>,
 }
@@ -99,6 +101,7 @@ impl Security {
             clock: Arc::clone(clock),
             credentials: ArcSwap::from_pointee(credentials),
             tokens: ArcSwap::from_pointee(tokens),
+            new_tokens: watch::Sender::new(()),
             seen: Mutex::new(seen),
         }))
     }
@@ -170,6 +173,11 @@ impl Security {
         }
     }
 
+    /// Tells when the tokens are replaced, so that calls which last long can authenticate their callers again.
+    pub fn new_tokens(&self) -> watch::Receiver<()> {
+        self.new_tokens.subscribe()
+    }
+
     /// When this node's certificate expires, in milliseconds since 1970.
     pub fn expires_at_ms(&self) -> u64 {
         self.credentials().until_ms
@@ -197,7 +205,7 @@ impl Security {
         if new.tokens != seen.tokens {
             done.push(match tokens(&new, &self.files) {
                 Ok(tokens) => {
-                    self.tokens.store(Arc::new(tokens));
+                    self.new_tokens.send_modify(|()| self.tokens.store(Arc::new(tokens)));
                     Reloaded::Taken("tokens")
                 }
                 Err(rule) => Reloaded::Kept(rule),

@@ -22,7 +22,7 @@ use http::{
     HeaderMap, HeaderValue, Method, StatusCode,
     header::{AUTHORIZATION, CACHE_CONTROL, COOKIE, ORIGIN},
 };
-use meshstore_api::{Error, Result, limits};
+use meshstore_api::{Error, Result};
 use meshstore_node::Node;
 use meshstore_platform::{
     config::Config,
@@ -34,7 +34,10 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 
 use self::{login::Login, sites::Sites};
-use crate::rpc::{Api, methods, web::refusal};
+use crate::rpc::{
+    Api, methods,
+    web::{not_for_pages, refusal},
+};
 
 /// The header in which the page sends the token against forged requests.
 const REQUEST_TOKEN: &str = "x-request-token";
@@ -146,6 +149,9 @@ impl Console {
     }
 
     async fn call(&self, mut request: Request, connection: Connection) -> Result<Response> {
+        if meshstore_etcd::wire::is_etcd(request.uri().path()) {
+            return Err(not_for_pages());
+        }
         if self.read_only && !only_reads(request.uri().path()) {
             return Err(Error::PermissionDenied("this console is read-only; see [console] in cluster.toml".into()));
         }
@@ -158,12 +164,8 @@ impl Console {
         // Only the token counts: a browser sends a certificate without a login. Where there are tokens, the connection has TLS or
         // does not leave the machine (`Config::console_is_off`).
         request.extensions_mut().insert(Connection { proof: Proof::Encrypted, ..connection });
-        // Handlers enforce the deadlines of calls. This limit is for requests whose message never ends.
-        let longest = Duration::from_millis(limits::DEADLINE_MAX_MS);
-        Ok(match tokio::time::timeout(longest, self.api.clone().oneshot(request.map(Body::new))).await {
-            Ok(Ok(answer)) => answer.into_response(),
-            Err(_) => StatusCode::REQUEST_TIMEOUT.into_response(),
-        })
+        let Ok(answer) = self.api.clone().oneshot(request.map(Body::new)).await;
+        Ok(answer.into_response())
     }
 }
 

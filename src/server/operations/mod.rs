@@ -25,7 +25,7 @@ pub mod lock;
 pub mod migrations;
 pub mod permissions;
 pub mod registry;
-mod search;
+pub(crate) mod search;
 pub mod searches;
 pub mod transactions;
 pub mod watch;

@@ -46,6 +46,8 @@ pub struct Authority {
     node: Node,
     known: Mutex<Known>,
     paces: Mutex<Paces>,
+    /// The same for calls on leases and sessions.
+    upkeep: Mutex<Paces>,
     /// When a caller without full administration rights last changed the rules. Locked during such a change.
     changed: tokio::sync::Mutex<Option<Instant>>,
     /// The principals that are changing rules or waiting to.
@@ -104,6 +106,7 @@ impl Authority {
             node,
             known: Mutex::default(),
             paces: Mutex::default(),
+            upkeep: Mutex::default(),
             changed: tokio::sync::Mutex::default(),
             changing: Mutex::default(),
         }
@@ -137,6 +140,15 @@ impl Authority {
     /// Whether the principal's rules allow this, by the state at hand.
     pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
         self.caller(principal).is_ok_and(|(_, caller)| caller.rules.iter().any(|rule| rule.covers(needed)))
+    }
+
+    /// Counts a write on leases or sessions. These have the caller's quota once more for themselves, so that a caller who has
+    /// used it up on data does not lose its locks. Errors: `ResourceExhausted`.
+    pub(crate) fn count_upkeep(&self, principal: &Principal) -> Result<()> {
+        match self.caller(principal)?.1.calls_per_second {
+            0 => Ok(()),
+            rate => lock(&self.upkeep).take(principal, rate, Instant::now()),
+        }
     }
 
     /// Checks that a principal may do all that a call needs. `counts`: whether the call counts towards his rate limit.

@@ -19,11 +19,13 @@ use meshstore_core::{View, cache::ScopeCache, view::Source};
 use meshstore_platform::executor::{Executor, run_blocking};
 use tokio::time::{Instant, timeout_at};
 
-use super::searches::{Purpose, SHORT, Searches};
+use super::searches::{Purpose, SHORT, Search, Searches};
 
 /// How much a search may read and examine before it gets a thread of its own: about as much as a page of a list. It may not take
 /// longer than [`SHORT`] either.
 const ALLOWANCE: usize = 512;
+/// The memory that such a search takes at most.
+pub(crate) const ATTEMPT_BYTES: usize = ALLOWANCE << 10;
 
 impl Searches {
     /// Runs a search of this principal to its end.
@@ -36,21 +38,37 @@ impl Searches {
         view: View,
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let started = Instant::now();
-        let left = Arc::new(AtomicUsize::new(ALLOWANCE));
-        let allowance = Allowance { view: view.clone(), left: Arc::clone(&left), until: started + SHORT };
-        let found = search(&View::new(view.revision(), Box::new(allowance)));
-        if left.load(Ordering::Relaxed) > 0 {
-            return found;
+        match attempt(&view, &search) {
+            Some(found) => found,
+            None => self.begin(Purpose::Read, principal, deadline).await?.finish(executor, view, search).await,
         }
-        let begun = self.begin(Purpose::Read, principal, deadline).await?;
+    }
+}
+
+/// Runs a search if it is short; `None` if it is not, and needs a turn.
+pub(crate) fn attempt<T>(view: &View, search: impl Fn(&View) -> Result<T>) -> Option<Result<T>> {
+    let left = Arc::new(AtomicUsize::new(ALLOWANCE));
+    let allowance = Allowance { view: view.clone(), left: Arc::clone(&left), until: Instant::now() + SHORT };
+    let found = search(&View::new(view.revision(), Box::new(allowance)));
+    (left.load(Ordering::Relaxed) > 0).then_some(found)
+}
+
+impl Search {
+    /// Runs a search that has its turn, on a thread of its own. Errors: those of the search; `DeadlineExceeded`.
+    pub(crate) async fn finish<T: Send + 'static>(
+        self,
+        executor: &dyn Executor,
+        view: View,
+        search: impl Fn(&View) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (begun, deadline) = (self.begun, self.deadline);
         // The search is given up when this is dropped, so also at the deadline.
-        let _waits = begun.waits();
-        let searching = run_blocking(executor, "query", move || Ok(search(&begun.view(view))));
+        let _waits = self.waits();
+        let searching = run_blocking(executor, "query", move || Ok(search(&self.view(view))));
         match timeout_at(deadline, searching).await {
             Ok(found) => found.map_err(|fault| Error::Unexpected(fault.to_string()))?,
             Err(_) => Err(Error::DeadlineExceeded {
-                deadline_ms: u64::try_from(deadline.saturating_duration_since(started).as_millis()).unwrap_or(u64::MAX),
+                deadline_ms: u64::try_from(deadline.saturating_duration_since(begun).as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the search to finish; narrow it, or add an index".into(),
                 may_have_applied: false,
             }),

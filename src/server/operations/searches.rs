@@ -96,8 +96,8 @@ pub struct Search {
     _place: Turn,
     processors: Turns,
     principal: Arc<str>,
-    begun: Instant,
-    deadline: Instant,
+    pub(super) begun: Instant,
+    pub(super) deadline: Instant,
     wanted: Arc<AtomicBool>,
 }
 

@@ -49,6 +49,11 @@ impl About {
     pub(super) fn of(service: &str, collection: &str, filter: &str) -> Self {
         Self { service: cut(service), collection: cut(collection), filter: cut(filter) }
     }
+
+    /// For a call on etcd's keys, with the first key that it names.
+    pub(super) fn of_etcd_key(key: &[u8]) -> Self {
+        Self::of("", "", &serde_json::json!({ "key": String::from_utf8_lossy(key) }).to_string())
+    }
 }
 
 /// What an answer shows to the caller.
@@ -124,12 +129,12 @@ pub(super) struct Audited<S> {
 }
 
 /// Implements a service trait for [`Audited`], given the name of each operation, what a call concerns, and how many items it
-/// shows. Calls under `others` are not recorded.
+/// shows. Calls under `others` are not recorded, nor are those whose condition after `if` is false.
 macro_rules! audited {
     (
         $trait:path, for $service:ident;
-        changes { $($change:ident($changed:ident) -> $done:ident: $change_name:literal, |$wish:ident| $wished:expr;)* }
-        reads { $($read:ident($asked:ident) -> $told:ident: $read_name:literal, |$question:ident| $about:expr, |$answer:ident| $count:expr;)* }
+        changes { $($change:ident($changed:ident) -> $done:ident: $change_name:literal, |$wish:ident| $wished:expr $(, if $change_counts:expr)?;)* }
+        reads { $($read:ident($asked:ident) -> $told:ident: $read_name:literal, |$question:ident| $about:expr, |$answer:ident| $count:expr $(, if $read_counts:expr)?;)* }
         others { $($other:ident($wanted:ident) -> $given:ident;)* }
     ) => {
         // The names must be in the list of operations, so that a search for an unknown name can say which ones exist.
@@ -138,12 +143,18 @@ macro_rules! audited {
 
         impl $trait for Audited<$service> {
             $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<v1::$changed>) -> Answer<v1::$done> {
+                $(if !$change_counts(request.get_ref()) {
+                    return self.service.clone().$change(request).await;
+                })?
                 let open = self.auditor.begin(&mut request, ($change_name, true), |$wish| $wished).await?;
                 let answer = self.service.clone().$change(request).await;
                 self.auditor.end(open, answer, |_| Shown::default()).await
             })*
 
             $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<v1::$asked>) -> Answer<v1::$told> {
+                $(if !$read_counts(request.get_ref()) {
+                    return self.service.clone().$read(request).await;
+                })?
                 let open = self.auditor.begin(&mut request, ($read_name, false), |$question| $about).await?;
                 let answer = self.service.clone().$read(request).await;
                 let shown = |$answer: &v1::$told| Shown {

@@ -12,6 +12,7 @@
 use std::{
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures_util::future::{Either, Ready, ready};
@@ -30,11 +31,15 @@ use meshstore_platform::{
     net::{Connection, Proof},
     security::{Access, Security, decide},
 };
+use tokio::sync::watch;
 use tonic::Status;
 use tower::{Layer, Service};
 
-use super::{goes_on, health, methods, principal_of};
+use super::{health, methods, principal_of, shape::Shape};
 use crate::operations::permissions::Authority;
+
+/// How often a long call's credentials are checked for expiry.
+const EXPIRY_CHECK: Duration = Duration::from_secs(10);
 
 /// A check that every call must pass.
 pub trait Gate {
@@ -66,10 +71,9 @@ impl Gate for Authenticate {
         }
         let principal = security.authenticate(&connection.proof, request.headers())?;
         request.extensions_mut().insert(principal);
-        if goes_on(request.uri().path()) {
-            let headers = request.headers().get_all(AUTHORIZATION).iter();
-            let headers = headers.map(|header| (AUTHORIZATION, header.clone())).collect();
-            let credentials = Credentials { security: Arc::clone(security), proof: connection.proof, headers };
+        let shape = Shape::of(request.uri().path());
+        if shape.streams_requests || shape.streams_answers {
+            let credentials = Credentials::new(security, connection.proof, request.headers());
             request.extensions_mut().insert(credentials);
         }
         Ok(())
@@ -82,9 +86,35 @@ pub(super) struct Credentials {
     security: Arc<Security>,
     proof: Proof,
     headers: HeaderMap,
+    new_tokens: watch::Receiver<()>,
 }
 
 impl Credentials {
+    pub(super) fn new(security: &Arc<Security>, proof: Proof, headers: &HeaderMap) -> Self {
+        let headers = headers.get_all(AUTHORIZATION).iter().map(|header| (AUTHORIZATION, header.clone())).collect();
+        Self { security: Arc::clone(security), proof, headers, new_tokens: security.new_tokens() }
+    }
+
+    /// Whether the node has read new tokens since this was last asked.
+    pub(super) fn take_news(&mut self) -> bool {
+        let has_news = self.new_tokens.has_changed().unwrap_or(true);
+        if has_news {
+            self.new_tokens.mark_unchanged();
+        }
+        has_news
+    }
+
+    /// Resolves with the refusal as soon as the node refuses these credentials.
+    pub(super) async fn revoked(mut self) -> Error {
+        loop {
+            if let Err(refusal) = self.authenticate() {
+                return refusal;
+            }
+            // The sender lives as long as `security` does.
+            let _ = tokio::time::timeout(EXPIRY_CHECK, self.new_tokens.changed()).await;
+        }
+    }
+
     /// Authenticates the caller again. Errors: `Unauthenticated`.
     pub(super) fn authenticate(&self) -> Result<Principal, Error> {
         self.security.authenticate(&self.proof, &self.headers)
@@ -107,6 +137,8 @@ impl Authorise {
 pub(super) struct Asked {
     pub(super) access: Access,
     pub(super) authority: Arc<Authority>,
+    /// Whether the call writes to the log on a lease or a session.
+    pub(super) is_upkeep: bool,
 }
 
 impl Asked {
@@ -127,7 +159,8 @@ impl Gate for Authorise {
         let principal = principal_of(request.extensions());
         let Some(access) = access(&principal, request.uri().path())? else { return Ok(()) };
         if !is_operator(&principal) {
-            request.extensions_mut().insert(Asked { access, authority: Arc::clone(authority) });
+            let is_upkeep = is_upkeep(access, request.uri().path());
+            request.extensions_mut().insert(Asked { access, authority: Arc::clone(authority), is_upkeep });
         }
         Ok(())
     }
@@ -145,6 +178,14 @@ fn access(principal: &Principal, path: &str) -> Result<Option<Access>, Status> {
         Error::PermissionDenied(denied.to_string())
     })?;
     Ok(Some(access))
+}
+
+fn is_upkeep(access: Access, path: &str) -> bool {
+    match access {
+        Access::Of(permission, Surface::Leases) => permission > Permission::Read,
+        Access::Known => path.starts_with("/meshstore.v1.Session/"),
+        _ => false,
+    }
 }
 
 /// Refuses a fence on a call that would ignore it. Errors: `InvalidArgument`.

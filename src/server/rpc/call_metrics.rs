@@ -117,6 +117,8 @@ impl Calls {
         let (calls, unread) = (self.pressure.calls() as u64, self.pressure.unread_bytes() as u64);
         text.metric("calls_under_way", "gauge", "Calls of clients whose answers are not made or not read.", calls);
         text.metric("unread_bytes", "gauge", "Bytes of answers that are made and not read.", unread);
+        let reserved = self.pressure.reserved_bytes() as u64;
+        text.metric("reserved_bytes", "gauge", "Memory that calls have reserved from their budget.", reserved);
         text.head("call_seconds", "histogram", "How long calls of clients took.");
         for (method, counters) in of().filter(|(_, counters)| counters.times.count() > 0) {
             text.histogram("call_seconds", &format!("method=\"{method}\""), &counters.times);

@@ -11,13 +11,15 @@ use std::{
 use bytes::Bytes;
 use futures_util::{
     FutureExt as _,
-    future::{BoxFuture, Either, ready},
+    future::{BoxFuture, Either},
 };
-use meshstore_api::limits;
 use tonic::{Request, Status, body::Body, metadata::MetadataMap, service::Routes};
 use tower::Service;
 
-use super::handlers::{Handlers, Reply};
+use super::{
+    handlers::{Handlers, Reply},
+    shape::check_size,
+};
 
 /// The message of a multiplexed call, as an extension of the request. The body has the same content.
 #[derive(Clone)]
@@ -56,15 +58,6 @@ fn encoded(answer: &dyn Reply, alone: Option<Alone>) -> Result<http::Response<Bo
     Ok(response)
 }
 
-/// Enforces the limit that tonic enforces for separate calls.
-fn check_size(what: &str, bytes: usize) -> Result<(), Status> {
-    let most = limits::CLIENT_DECODE_BYTES;
-    if bytes <= most {
-        return Ok(());
-    }
-    Err(Status::out_of_range(format!("the {what} has {bytes} bytes; at most {most} are allowed")))
-}
-
 impl Service<http::Request<Body>> for Direct {
     type Response = http::Response<Body>;
     type Error = Infallible;
@@ -78,9 +71,6 @@ impl Service<http::Request<Body>> for Direct {
         if self.handlers.takes_whole(request.uri().path())
             && let Some(Asked(message)) = request.extensions_mut().remove()
         {
-            if let Err(status) = check_size("request", message.len()) {
-                return Either::Left(ready(Ok(status.into_http())).boxed());
-            }
             let (mut parts, _) = request.into_parts();
             let alone = parts.extensions.remove();
             let (path, metadata) = (parts.uri, MetadataMap::from_headers(parts.headers));

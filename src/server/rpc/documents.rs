@@ -55,7 +55,9 @@ impl Broker {
 
     /// Waits for its turn to make a change that may have to search many documents.
     async fn search(&self, call: &Call) -> Result<Search> {
-        self.searches.begin(Purpose::Change, &call.principal, call.deadline).await
+        let turn = self.searches.begin(Purpose::Change, &call.principal, call.deadline).await?;
+        call.reserve_answer(meshstore_api::limits::TRANSACTION_BYTES).await?;
+        Ok(turn)
     }
 
     /// An id for a document without one, greater than all ids that were generated before.

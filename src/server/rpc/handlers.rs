@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 use futures_util::{
-    FutureExt as _,
+    FutureExt as _, TryFutureExt as _,
     future::{BoxFuture, ready},
     stream::BoxStream,
 };
@@ -31,7 +31,10 @@ use tonic::{
 use tonic_prost::ProstCodec;
 use tower::Service;
 
-use super::watch::encoded::opened;
+use super::{
+    load_limits::{Memory, Part},
+    watch::encoded::{self, opened},
+};
 
 /// The answer of a handler.
 pub(super) type Answer<T> = Result<Response<T>, Status>;
@@ -151,8 +154,7 @@ impl Handlers {
         let service = Arc::clone(service);
         let stream = move |request| {
             let called = Called(Arc::clone(&service), call);
-            let mut grpc = grpc(ProstCodec::<A, Q>::default()).max_encoding_message_size(usize::MAX);
-            async move { grpc.streaming(called, request).await }.boxed()
+            async move { opened(grpc(ProstCodec::<A, Q>::default()).streaming(called, request).await) }.boxed()
         };
         self.enter(path, Handler::Stream(Box::new(stream)));
     }
@@ -216,7 +218,10 @@ impl UnaryService<Bytes> for Unary {
     type Future = BoxFuture<'static, Answer<Box<dyn Reply>>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        self.handlers.call(&self.path, request)
+        let memory: Memory = request.extensions().get().cloned().unwrap_or_default();
+        // The answer is encoded when the connection has room for it, which the caller may put off.
+        let count = move |answer: &Response<Box<dyn Reply>>| memory.count(Part::Answer, answer.get_ref().bytes());
+        self.handlers.call(&self.path, request).inspect_ok(count).boxed()
     }
 }
 
@@ -250,14 +255,15 @@ where
 
 impl<S, Q, A, F> StreamingService<Q> for Called<S, fn(Arc<S>, Request<Streaming<Q>>) -> F>
 where
-    F: Future<Output = Answer<BoxStream<'static, Result<A, Status>>>>,
+    A: Message + 'static,
+    F: Future<Output = Answer<BoxStream<'static, Result<A, Status>>>> + Send + 'static,
 {
     type Response = A;
     type ResponseStream = BoxStream<'static, Result<A, Status>>;
-    type Future = F;
+    type Future = BoxFuture<'static, F::Output>;
 
-    fn call(&mut self, request: Request<Streaming<Q>>) -> F {
-        self.1(Arc::clone(&self.0), request)
+    fn call(&mut self, request: Request<Streaming<Q>>) -> Self::Future {
+        self.1(Arc::clone(&self.0), request).map_ok(encoded::one_by_one).boxed()
     }
 }
 

@@ -7,29 +7,28 @@
 //! Health must not depend on anything that can hang with the node. Metrics do, since they wait for apply, so they are made on a
 //! thread of their own.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{future::pending, sync::Arc};
 
 use axum::{
-    Router,
-    extract::{ConnectInfo, Request, State, connect_info::Connected},
+    Extension, Router,
+    extract::{Request, State},
     http::{StatusCode, header::ORIGIN},
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse as _, Response},
     routing::get,
-    serve::IncomingStream,
 };
-use meshstore_api::error::Fault;
+use meshstore_api::{error::Fault, limits};
 use meshstore_node::{Node, Vitals};
-use meshstore_platform::{
-    Environment,
-    net::{Connection, Io, Listener, next_connection},
-};
+use meshstore_platform::{Environment, net::Connection};
 use tokio::sync::{Semaphore, watch};
+use tonic::body::Body;
+use tower::ServiceExt;
 
 use crate::{
     backup::Backups,
     console::Console,
-    rpc::{call_metrics::Calls, metrics},
+    listener,
+    rpc::{Api, call_metrics::Calls, metrics},
 };
 
 /// Most requests for metrics that are served at once.
@@ -114,10 +113,10 @@ impl Http {
             .route("/metrics", get(show))
             .route_layer(from_fn_with_state(watch.clone(), for_consoles))
             .fallback(console)
-            .with_state(watch)
-            .into_make_service_with_connect_info::<Caller>();
-        // Runs until the end of the runtime. If it failed, the node would still work.
-        tokio::spawn(async move { axum::serve(Accept(listener), router).await });
+            .with_state(watch);
+        let api = ServiceExt::<Request<Body>>::map_response(router, |answer: Response| answer.map(Body::new));
+        // Runs until the end of the runtime.
+        tokio::spawn(listener::serve(listener, Api::new(api), limits::STRANGERS, pending::<()>()));
         Ok(self)
     }
 
@@ -163,7 +162,7 @@ async fn show(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, Strin
 
 async fn console(
     State(phase): State<watch::Receiver<Phase>>,
-    ConnectInfo(Caller(connection)): ConnectInfo<Caller>,
+    Extension(connection): Extension<Connection>,
     request: Request,
 ) -> Response {
     let current = phase.borrow().clone();
@@ -181,32 +180,4 @@ async fn for_consoles(State(phase): State<watch::Receiver<Phase>>, request: Requ
         console.share(origin, answer.headers_mut());
     }
     answer
-}
-
-/// The connection of a request.
-#[derive(Clone)]
-struct Caller(Connection);
-
-impl Connected<IncomingStream<'_, Accept>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, Accept>) -> Self {
-        Self(tonic::transport::server::Connected::connect_info(stream.io()))
-    }
-}
-
-/// Adapts our listener to axum.
-struct Accept(Box<dyn Listener>);
-
-impl axum::serve::Listener for Accept {
-    type Io = Io;
-    type Addr = Option<SocketAddr>;
-
-    async fn accept(&mut self) -> (Io, Option<SocketAddr>) {
-        let io = next_connection(&mut *self.0).await;
-        let remote = io.remote_address();
-        (io, remote)
-    }
-
-    fn local_addr(&self) -> io::Result<Option<SocketAddr>> {
-        self.0.local_address().map(Some)
-    }
 }

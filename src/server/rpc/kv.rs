@@ -1,5 +1,7 @@
 //! The `Storage` service: the storage contract, with its transactions.
 
+mod audited;
+
 use std::sync::Arc;
 
 use meshstore_api::{

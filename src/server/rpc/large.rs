@@ -47,7 +47,7 @@ use super::{Call, exact_revision, needs};
 use crate::operations::permissions::relied_on;
 
 /// A caller who sends nothing for so long is disconnected, because others wait for its place.
-const SILENCE: Duration = Duration::from_secs(30);
+const SILENCE: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// When a caller who was refused for lack of places should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 /// If the queue asks for a longer delay than this, the disk is full, and waiting does not help.

@@ -1,41 +1,53 @@
-//! Limits the load that callers can put on a node: the number of calls that one principal has under way, and the bytes of answers
-//! that nobody reads. A call beyond a limit is refused at little cost, with a time after which to retry.
+//! Limits the load that callers can put on a node: the calls that one principal has under way, the memory that calls hold, and
+//! the time that they take. A call beyond a limit waits, or is refused at little cost, with a time after which to retry.
 //!
-//! A call is under way until its answer was read. The HTTP/2 library takes a whole answer as soon as it has room for one byte of
-//! it. So answers are passed to the connection in pieces, each only when there is room for the next one. What a slow reader has
-//! not read then stays here, where it is counted. If it stays too long, the whole connection is closed, since a single call
-//! cannot be ended from here ([`Unread`]). At most one piece for each open call of a connection is in the connection's own
-//! buffers.
+//! Every call passes [`Bound`], whichever door it came through, and gets its `Memory` from the node's one `budget`. The layer
+//! reserves for the `request`, by an `estimate` of what it becomes, and counts the `answer` until it is read. A handler reserves
+//! for what it builds. An edge has a `Memory` of its own from the same budget, for what it converts.
+
+mod answer;
+mod budget;
+pub(crate) mod estimate;
+mod request;
 
 use std::{
-    collections::HashMap,
-    pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    task::{Context, Poll, ready},
+    task::{Context, Poll},
 };
 
 use bytes::Bytes;
-use futures_util::{TryFutureExt, future::BoxFuture};
-use http::{Request, Response};
-use http_body::{Body as HttpBody, Frame, SizeHint};
-use meshstore_api::{error::Error, limits, model::Principal};
-use meshstore_platform::{net::Connection, unread::Unread};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, pending, ready},
+};
+use http::{Extensions, Request, Response};
+use meshstore_api::{Result, limits, model::Principal};
+use meshstore_platform::{net::Connection, security::Access, unread::Unread};
+use tokio::time::{sleep_until, timeout_at};
 use tonic::{Status, body::Body};
-use tower::{Layer, Service};
+use tower::{BoxError, Layer, Service};
 
-use super::{direct::Answered, goes_on, health, principal_of};
-
-/// When a refused caller should retry, in milliseconds.
-const RETRY_AFTER_MS: u64 = 100;
+pub(crate) use self::budget::{Memory, Part};
+use self::{
+    answer::{Metered, Pieces},
+    budget::{Budget, Owner, Stage},
+};
+use super::{
+    auth::Credentials,
+    direct::{Answered, Asked},
+    forward::Forwarded,
+    goes_on, health, methods, multiplex, principal_of,
+    shape::Shape,
+    timeout::Timeout,
+};
+use crate::listener::Link;
 
 /// The calls under way on a node.
 pub struct Pressure {
-    calls_per_principal: usize,
-    /// Only principals with calls under way are in the map.
-    calls: Mutex<HashMap<Principal, usize>>,
+    budget: Arc<Budget>,
     /// Bytes of answers that were not read yet.
     unread: AtomicUsize,
 }
@@ -43,12 +55,22 @@ pub struct Pressure {
 impl Pressure {
     /// No calls are under way yet. `calls_per_principal` is the limit for each principal.
     pub fn new(calls_per_principal: usize) -> Self {
-        Self { calls_per_principal, calls: Mutex::default(), unread: AtomicUsize::new(0) }
+        Self::with_memory(calls_per_principal, limits::MEMORY_BYTES)
+    }
+
+    /// The same with another budget for the memory of all calls.
+    pub fn with_memory(calls_per_principal: usize, memory_bytes: usize) -> Self {
+        Self { budget: Arc::new(Budget::new(memory_bytes, calls_per_principal)), unread: AtomicUsize::new(0) }
     }
 
     /// The number of calls under way.
     pub(super) fn calls(&self) -> usize {
-        self.under_way().values().sum()
+        self.budget.calls()
+    }
+
+    /// Bytes that calls have reserved.
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.budget.held()
     }
 
     /// Bytes of answers that were not read yet.
@@ -56,50 +78,27 @@ impl Pressure {
         self.unread.load(Relaxed)
     }
 
-    /// Hands out an answer in pieces, and counts what is not read of it. For answers that an outer layer has translated.
-    pub(super) fn in_pieces(self: &Arc<Self>, answer: Body, connection: &Connection) -> Body {
-        Body::new(Pieces::new(answer, (Arc::clone(self), None), Arc::clone(&connection.unread)))
+    /// The memory for what an edge converts of a call. `principal` is `None` if the caller is not authenticated.
+    ///
+    /// Errors: `ResourceExhausted`.
+    pub(super) fn admit_to_edge(&self, principal: Option<Principal>, extensions: &Extensions) -> Result<Memory> {
+        self.budget.admit(owner(principal, extensions), Stage::Edge)
     }
 
-    /// Admits a call. Errors: `ResourceExhausted`.
-    fn admit(self: &Arc<Self>, principal: Principal) -> Result<Place, Error> {
-        let full = |reason: String| Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS };
-        if self.unread_bytes() >= limits::UNREAD_BYTES {
-            return Err(full(format!("clients have not read {} MiB of answers", limits::UNREAD_BYTES >> 20)));
-        }
-        let mut calls = self.under_way();
-        let under_way = calls.entry(principal.clone()).or_default();
-        if *under_way >= self.calls_per_principal {
-            return Err(full(format!(
-                "{principal} has {under_way} calls in progress on this node, which is the limit"
-            )));
-        }
-        *under_way += 1;
-        drop(calls);
-        Ok(Place { pressure: Arc::clone(self), principal })
-    }
-
-    fn under_way(&self) -> MutexGuard<'_, HashMap<Principal, usize>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Hands out an answer in pieces, and counts what is not read of it.
+    pub(super) fn in_pieces(self: &Arc<Self>, answer: Body, memory: Memory, unread: Arc<Unread>) -> Body {
+        Body::new(Pieces::new(answer, Arc::clone(self), memory, unread))
     }
 }
 
-/// Counts a call as under way until it is dropped.
-struct Place {
-    pressure: Arc<Pressure>,
-    principal: Principal,
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let mut calls = self.pressure.under_way();
-        if let Some(under_way) = calls.get_mut(&self.principal) {
-            *under_way -= 1;
-            if *under_way == 0 {
-                calls.remove(&self.principal);
-            }
-        }
+/// Whose share a call uses. The connection of an authenticated caller is no stranger's from then on.
+fn owner(principal: Option<Principal>, extensions: &Extensions) -> Owner {
+    let link = extensions.get::<Link>();
+    let Some(principal) = principal else { return Owner::Stranger(link.map_or(0, Link::number)) };
+    if let Some(link) = link {
+        link.authenticated();
     }
+    Owner::Principal(principal)
 }
 
 /// The layer that enforces the limits. It must come after the layers that authenticate the caller.
@@ -121,11 +120,11 @@ pub struct Bounded<S> {
     inner: S,
 }
 
-impl<S, B> Service<Request<B>> for Bounded<S>
+impl<S, B, R> Service<Request<B>> for Bounded<S>
 where
-    S: Service<Request<B>, Response = Response<Body>>,
-    S::Future: Send + 'static,
-    S::Error: Send + 'static,
+    S: Service<Request<Body>, Response = Response<R>, Future: Send + 'static, Error: Send> + Clone + Send + 'static,
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    R: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     type Response = Response<Body>;
     type Error = S::Error;
@@ -136,98 +135,122 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // Health is answered under pressure, too.
-        if request.uri().path().starts_with(health::PATHS) {
-            return Box::pin(self.inner.call(request));
+        let mut request = request.map(Body::new);
+        if methods::method(request.uri().path()).is_some_and(|method| method.access == Access::Peer) {
+            // Raft must never wait for clients.
+            return self.inner.call(request).map(|answer| Ok(answer?.map(Body::new))).boxed();
         }
-        let place = match self.pressure.admit(principal_of(request.extensions())) {
-            Ok(place) => place,
-            Err(error) => return Box::pin(std::future::ready(Ok(Status::from(error).into_http()))),
+        let call = match Admitted::new(&self.pressure, &mut request) {
+            Ok(call) => call,
+            Err(status) => return ready(Ok(status.into_http())).boxed(),
         };
-        let unread = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.unread));
-        // Long streams such as watches have limits of their own.
-        let goes_on = goes_on(request.uri().path());
-        Box::pin(self.inner.call(request).map_ok(move |answer| {
-            if answer.extensions().get::<Answered>().is_some() {
-                // The answer becomes part of a multiplexed answer, which is split into pieces itself.
-                return answer;
-            }
-            let (pressure, place) = (Arc::clone(&place.pressure), Some(place).filter(|_| !goes_on));
-            answer.map(|body| Body::new(Pieces::new(body, (pressure, place), unread.unwrap_or_default())))
-        }))
+        if request.extensions().get::<Asked>().is_some() {
+            return self.inner.call(request).map(move |answer| Ok(call.answer(answer?.map(Body::new)))).boxed();
+        }
+        let clone = self.inner.clone();
+        call.serve(request, std::mem::replace(&mut self.inner, clone)).boxed()
     }
 }
 
-/// An answer that is handed out in pieces.
-struct Pieces {
-    inner: Body,
+/// A call that has its memory.
+struct Admitted {
     pressure: Arc<Pressure>,
-    /// Counts the call as under way until its answer is read.
-    _place: Option<Place>,
+    memory: Memory,
+    shape: &'static Shape,
     unread: Arc<Unread>,
-    /// The part of the inner body's last frame that was not handed out yet.
-    rest: Bytes,
-    /// The number and length of the last piece that was handed out.
-    handed: Option<(u64, usize)>,
+    /// What ends its stream of answers early; `None` if this layer neither ends nor holds back its answers.
+    end: Option<BoxFuture<'static, Status>>,
 }
 
-impl Pieces {
-    fn new(inner: Body, (pressure, place): (Arc<Pressure>, Option<Place>), unread: Arc<Unread>) -> Self {
-        Self { inner, pressure, _place: place, unread, rest: Bytes::new(), handed: None }
-    }
-
-    /// Notes that the last piece was taken, because the connection asks for the next.
-    fn taken(&mut self) {
-        if let Some((number, bytes)) = self.handed.take() {
-            self.unread.taken(number);
-            self.pressure.unread.fetch_sub(bytes, Relaxed);
+impl Admitted {
+    fn new(pressure: &Arc<Pressure>, request: &mut Request<Body>) -> Result<Self, Status> {
+        let (path, extensions) = (request.uri().path(), request.extensions());
+        // Health is not authenticated, and must be answered whatever the principals hold.
+        let principal = (!path.starts_with(health::PATHS)).then(|| principal_of(extensions));
+        let memory = pressure.budget.admit(owner(principal, extensions), Stage::Handler)?;
+        let shape = Shape::of(path);
+        if let Some(Asked(message)) = extensions.get() {
+            request::reserve(&memory, shape, message)?;
         }
+        // The connection from another node is shared by its callers, so one slow reader must not cost it.
+        let connection = extensions.get::<Connection>().filter(|_| extensions.get::<Forwarded>().is_none());
+        let unread = connection.map(|connection| Arc::clone(&connection.unread)).unwrap_or_default();
+        // The calls in a multiplexed stream have limits of their own, and must be answered before it ends.
+        let end = (shape.streams_answers && path != multiplex::PATH).then(|| end_of_stream(request));
+        request.extensions_mut().insert(memory.clone());
+        Ok(Self { pressure: Arc::clone(pressure), memory, shape, unread, end })
     }
 
-    fn hand_out(&mut self) -> Frame<Bytes> {
-        let piece = self.rest.split_to(limits::PIECE_BYTES.min(self.rest.len()));
-        self.handed = Some((self.unread.handed(), piece.len()));
-        Frame::data(piece)
+    /// Reads the request and makes the call, within the caller's timeout.
+    async fn serve<S, R>(self, request: Request<Body>, mut inner: S) -> Result<Response<Body>, S::Error>
+    where
+        S: Service<Request<Body>, Response = Response<R>>,
+        R: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let (mut head, body) = request.into_parts();
+        let timeout = Timeout::start(&head.headers);
+        let body = if self.shape.streams_requests {
+            request::stream(body, self.memory.clone(), self.shape, revoked(&head.extensions))
+        } else {
+            let memory = self.memory.clone();
+            match timeout.receive(request::single(body, &memory, self.shape)).await {
+                Ok(body) => body,
+                Err(status) => return Ok(status.into_http()),
+            }
+        };
+        timeout.put_rest(&mut head.headers);
+        let writes = methods::method(head.uri.path()).is_some_and(|method| method.is_leaders);
+        // Handlers answer by the deadline themselves, and say more. This is for one that hangs.
+        Ok(match timeout_at(timeout.deadline(), inner.call(Request::from_parts(head, body))).await {
+            Ok(answer) => self.answer(answer?.map(Body::new)),
+            Err(_) => Status::from(timeout.exceeded("the answer", writes)).into_http(),
+        })
     }
-}
 
-impl HttpBody for Pieces {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        self.taken();
-        if !self.rest.is_empty() {
-            return Poll::Ready(Some(Ok(self.hand_out())));
+    fn answer(self, answer: Response<Body>) -> Response<Body> {
+        let Self { pressure, memory, shape, unread, end } = self;
+        if answer.extensions().get::<Answered>().is_some() {
+            // It becomes part of another answer, which is counted itself.
+            return answer;
         }
-        let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx));
-        Poll::Ready(frame.map(|frame| {
-            frame.map(|frame| match frame.into_data() {
-                Ok(data) => {
-                    self.pressure.unread.fetch_add(data.len(), Relaxed);
-                    self.rest = data;
-                    self.hand_out()
+        if !shape.streams_requests && !shape.streams_answers {
+            memory.count(Part::Request, 0);
+        }
+        answer.map(|body| {
+            let body = match end {
+                // An answer without a body has its status in the headers.
+                Some(end) if !http_body::Body::is_end_stream(&body) => {
+                    Body::new(Metered::new(body, memory.clone(), end))
                 }
-                Err(other) => other,
-            })
-        }))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.inner.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        // The length of a gRPC answer is not known in advance.
-        SizeHint::default()
+                _ => body,
+            };
+            pressure.in_pieces(body, memory, unread)
+        })
     }
 }
 
-impl Drop for Pieces {
-    fn drop(&mut self) {
-        self.taken();
-        self.pressure.unread.fetch_sub(self.rest.len(), Relaxed);
+/// Resolves when the caller's credentials are no longer valid.
+fn revoked(extensions: &Extensions) -> BoxFuture<'static, Status> {
+    match extensions.get::<Credentials>() {
+        Some(credentials) => credentials.clone().revoked().map(Status::from).boxed(),
+        None => pending().boxed(),
     }
+}
+
+/// Resolves when the credentials are revoked, or when a watch has lasted as long as its caller has allowed. For the other streams,
+/// which end by themselves, our clients send the timeout of the opening.
+fn end_of_stream(request: &Request<Body>) -> BoxFuture<'static, Status> {
+    let revoked = revoked(request.extensions());
+    let timeout = Timeout::start(request.headers());
+    let Some(deadline) = timeout.of_stream().filter(|_| goes_on(request.uri().path())) else { return revoked };
+    let end = async move {
+        tokio::select! {
+            biased;
+            status = revoked => status,
+            () = sleep_until(deadline) => timeout.stream_ended().into(),
+        }
+    };
+    end.boxed()
 }
 
 #[cfg(test)]

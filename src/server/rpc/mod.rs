@@ -42,19 +42,22 @@ mod migrations;
 pub mod multiplex;
 mod needs;
 mod policy;
+mod protobuf;
 pub mod query_stats;
 pub mod reflection;
 mod registry;
 mod search;
 mod services;
 mod session;
+mod shape;
+mod timeout;
 mod topology;
 pub mod trace;
 pub mod transaction;
 mod watch;
 pub mod web;
 
-use std::{str::FromStr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -81,11 +84,13 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 
-pub(crate) use self::services::Api;
+pub(crate) use self::services::{Api, forwarded_routes_within, with_multiplexed};
 use self::{
     auth::Asked,
     forward::Forwarded,
+    load_limits::{Memory, Part},
     needs::Needs,
+    timeout::{TIMEOUT, time_allowed},
     transaction::{Entered, Place},
 };
 pub use self::{
@@ -98,8 +103,6 @@ use crate::operations::{
     permissions::{Permit, relied_on},
 };
 
-/// The header with the client's deadline.
-const TIMEOUT: &str = "grpc-timeout";
 /// A node answers this long before the caller's deadline, or a tenth of the time if that is less. Its own answer says what was
 /// being waited for; a timeout in the transport would not.
 const MARGIN: Duration = Duration::from_millis(20);
@@ -122,44 +125,13 @@ pub fn deadline<T>(request: &Request<T>) -> Result<Instant> {
     Ok(Instant::now() + (time - MARGIN.min(time / 10)))
 }
 
-/// How long the caller waits, limited to the longest time that a node waits.
-fn time_allowed(headers: &::http::HeaderMap) -> Result<Duration> {
-    let Some(value) = headers.get(TIMEOUT) else { return Ok(Duration::from_millis(limits::DEADLINE_DEFAULT_MS)) };
-    let text = value.to_str().unwrap_or_default();
-    let time =
-        timeout(text).ok_or_else(|| Error::invalid(TIMEOUT, text, "must be up to 8 digits and one of H M S m u n"))?;
-    Ok(time.min(Duration::from_millis(limits::DEADLINE_MAX_MS)))
-}
-
-/// Parses the value of gRPC's timeout header.
-fn timeout(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    if digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return None;
-    }
-    let number = u64::from_str(digits).ok()?;
-    match unit {
-        "H" => Some(Duration::from_secs(number * 3_600)),
-        "M" => Some(Duration::from_secs(number * 60)),
-        "S" => Some(Duration::from_secs(number)),
-        "m" => Some(Duration::from_millis(number)),
-        "u" => Some(Duration::from_micros(number)),
-        "n" => Some(Duration::from_nanos(number)),
-        _ => None,
-    }
-}
-
 /// Waits for a permit of a semaphore. Errors: `DeadlineExceeded`.
 async fn turn_of(turns: &Arc<Semaphore>, deadline: Instant, waiting_for: &str) -> Result<OwnedSemaphorePermit> {
     let began = Instant::now();
     match tokio::time::timeout_at(deadline, Arc::clone(turns).acquire_owned()).await {
         Ok(Ok(turn)) => Ok(turn),
         Ok(Err(closed)) => Err(Error::Unexpected(closed.to_string())),
-        Err(_) => Err(Error::DeadlineExceeded {
-            deadline_ms: u64::try_from((deadline - began).as_millis()).unwrap_or(u64::MAX),
-            waiting_for: waiting_for.into(),
-            may_have_applied: false,
-        }),
+        Err(_) => Err(timeout::exceeded(deadline - began, waiting_for, false)),
     }
 }
 
@@ -174,6 +146,7 @@ struct Call {
     permit: Option<Permit>,
     /// See [`Needs::sum`].
     sum: Option<u64>,
+    memory: Memory,
 }
 
 impl Call {
@@ -189,20 +162,22 @@ impl Call {
         let (entered, slip) = (request.extensions().get().cloned(), request.extensions().get().cloned());
         let fence = fence(request.metadata())?;
         let permit = match request.extensions().get::<Asked>().cloned() {
-            Some(Asked { access, authority }) => {
+            Some(Asked { access, authority, is_upkeep }) => {
                 let mut needed = request.get_ref().needs(access);
                 // The result of a fenced call reveals whether the lock is held, so the caller must be allowed to read it.
                 let lock = fence.as_ref().map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
-                // Calls on leases and sessions do not count towards the caller's quota. A caller who is held up would otherwise
-                // lose them.
+                if is_upkeep {
+                    authority.count_upkeep(&principal)?;
+                }
                 let counts = !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
                 Some(authority.permit(principal.clone(), (needed, counts), deadline).await?)
             }
             None => None,
         };
         let sum = request.get_ref().sum();
-        let call = Self { principal: principal.to_string(), deadline, fence, entered, slip, permit, sum };
+        let memory = request.extensions().get().cloned().unwrap_or_default();
+        let call = Self { principal: principal.to_string(), deadline, fence, entered, slip, permit, sum, memory };
         Ok((call, request.into_inner()))
     }
 
@@ -233,6 +208,12 @@ impl Call {
     /// Checks the caller's permissions again before answering. They may have been revoked while a read waited.
     fn check_permit(&self) -> Result<()> {
         self.permit.as_ref().map_or(Ok(()), |permit| node::Permit::check(permit).map(drop))
+    }
+
+    /// Waits until there is memory for an answer of so many bytes. Call it right before building the answer, so that the call
+    /// does not hold the memory while it waits for something else. Errors: `ResourceExhausted`.
+    async fn reserve_answer(&self, bytes: usize) -> Result<()> {
+        self.memory.reserve_by(Part::Answer, bytes, self.deadline).await
     }
 
     /// Makes a change. Answers with the revision that contains it.
@@ -303,6 +284,7 @@ impl Call {
         read: impl FnOnce(&View) -> Result<T>,
     ) -> Result<Response<A>, Status> {
         let (view, stamp) = self.view(place, options, revision).await?;
+        self.reserve_answer(limits::ANSWER_BYTES).await?;
         let answer = read(&view)?;
         Ok(Response::new(A::from((read_header(stamp, place.1.id()), answer))))
     }
@@ -352,6 +334,7 @@ impl Call {
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<Response<A>, Status> {
         let (view, stamp) = self.view((place, node), options, revision).await?;
+        self.reserve_answer(limits::ANSWER_BYTES).await?;
         let page = read(&view)?;
         if !page.next_cursor.is_empty() {
             node.keep_for_pages(&view);
@@ -415,9 +398,6 @@ mod tests {
 
     #[test]
     fn a_deadline_that_is_none_is_refused() {
-        for text in ["", "S", "1", "1s", "-1S", "+1S", "123456789S", "1.5S", "1 S"] {
-            assert_eq!(timeout(text).filter(|_| text != "S"), None, "{text}");
-        }
         assert!(matches!(deadline(&with_timeout("soon")), Err(Error::InvalidArgument { .. })));
     }
 

@@ -8,7 +8,7 @@
 //! The calls of a stream are processed concurrently in the task of the stream, and all answers that are ready are sent in one
 //! message. If nobody reads the answers, no calls are processed and no more are accepted.
 //!
-//! The caller is authenticated when the stream is opened, and again every second. A node that stops says so in the stream and
+//! The caller is authenticated when the stream is opened, and again after a second or new tokens. A node that stops says so in the stream and
 //! finishes the calls that still arrive until the client ends it. The client makes its next calls on another connection.
 
 #[cfg(test)]
@@ -120,9 +120,11 @@ impl Caller {
         }
     }
 
-    /// Authenticates the caller again if the last time is too long ago. Errors: `Unauthenticated`.
+    /// Authenticates the caller again if the answer may have changed. Errors: `Unauthenticated`.
     fn check(&mut self) -> Result<(), Error> {
-        if let Some(credentials) = self.credentials.as_ref().filter(|_| self.since.elapsed() >= KNOWN_FOR) {
+        if let Some(credentials) = &mut self.credentials
+            && (credentials.take_news() || self.since.elapsed() >= KNOWN_FOR)
+        {
             self.principal = Some(credentials.authenticate()?);
             self.since = Instant::now();
         }

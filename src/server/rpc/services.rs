@@ -2,15 +2,27 @@
 
 use std::{convert::Infallible, sync::Arc};
 
-use meshstore_api::{limits, proto::v1::calls_server::CallsServer};
+use futures_util::StreamExt as _;
+use meshstore_api::{
+    limits,
+    proto::v1::calls_server::{Calls as _, CallsServer},
+};
 use meshstore_node::Node;
 use tonic::{body::Body, service::Routes};
 use tower::util::BoxCloneSyncService;
 
 use super::{
-    audit, auth::Authorise, cluster, consensus_log, documents, etcd, forward::AcceptForwarded, handlers::Handlers,
-    insight, kv, large, lease, lock, mesh, migrations, multiplex, policy, registry, session, topology, trace::Trace,
-    transaction::Belongs, watch,
+    audit,
+    auth::Authorise,
+    cluster, consensus_log, documents, etcd,
+    forward::AcceptForwarded,
+    handlers::Handlers,
+    insight, kv, large, lease,
+    load_limits::{Bound, Pressure},
+    lock, mesh, migrations, multiplex, policy, registry, session, topology,
+    trace::Trace,
+    transaction::Belongs,
+    watch,
 };
 use crate::{
     backup::Backups,
@@ -48,7 +60,12 @@ pub fn handlers(node: &Arc<Node>, kept: Kept) -> Handlers {
     let broker = documents::Broker::new(node(), searches(), insight.queries.clone());
     let mut handlers = Handlers::default();
     handlers.mesh(&Arc::new(mesh::Mesh::new(node(), large::Uploads::new(node()))));
-    handlers.storage(&Arc::new(kv::Storage::new(node(), transactions, searches())));
+    let storage = kv::Storage::new(node(), transactions, searches());
+    let audits_etcd = etcd.is_audited;
+    match audits_etcd {
+        true => handlers.storage(&auditor.audited(storage)),
+        false => handlers.storage(&Arc::new(storage)),
+    }
     handlers.topology(&Arc::new(topology::Topology::new(node())));
     handlers.broker(&auditor.audited(broker));
     handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
@@ -59,14 +76,29 @@ pub fn handlers(node: &Arc<Node>, kept: Kept) -> Handlers {
     handlers.lease(&Arc::new(lease::Lease::new(node())));
     handlers.lock(&Arc::new(lock::Lock::new(node())));
     etcd::enter(&mut handlers, node(), auditor.clone(), etcd);
-    handlers.watch(&Arc::new(watch::Watch(node(), auditor)));
+    handlers.watch(&Arc::new(watch::Watch { node: node(), auditor, audits_etcd }));
     handlers.consensus_log(&Arc::new(consensus_log::ConsensusLog::new(node())));
     handlers.session(&Arc::new(session::Session::new(node())));
     handlers.cluster(&Arc::new(cluster::Cluster::new(node(), backups, console_url)));
     handlers
 }
 
-/// The service for multiplexed calls, which go to `handlers`.
+/// Adds the stream of multiplexed calls, which go to `handlers`.
+pub(crate) fn with_multiplexed(
+    routes: Routes,
+    handlers: multiplex::Handlers,
+    drain: tokio::sync::watch::Receiver<bool>,
+) -> Routes {
+    let mut stream = Handlers::default();
+    stream.exchange(
+        multiplex::PATH,
+        &Arc::new(multiplex::Multiplex::new(handlers, drain)),
+        |calls, request| async move { Ok(calls.multiplex(request).await?.map(|answers| answers.boxed())) },
+    );
+    Routes::from(routes.into_axum_router().route_service(multiplex::PATH, stream))
+}
+
+/// The same stream as a service for a server of tonic.
 pub fn multiplexed(
     handlers: multiplex::Handlers,
     drain: tokio::sync::watch::Receiver<bool>,
@@ -78,8 +110,18 @@ pub fn multiplexed(
 
 /// The services for the peer listener, which serve calls that other nodes forward.
 pub fn forwarded_routes(node: &Arc<Node>, kept: Kept, authority: Option<Arc<Authority>>) -> Routes {
+    forwarded_routes_within(node, kept, authority, &Arc::new(Pressure::new(limits::CALLS_PER_PRINCIPAL)))
+}
+
+/// The same within the limits of the node's other calls.
+pub(crate) fn forwarded_routes_within(
+    node: &Arc<Node>,
+    kept: Kept,
+    authority: Option<Arc<Authority>>,
+    pressure: &Arc<Pressure>,
+) -> Routes {
     let transactions = kept.transactions.clone();
     let routes = handlers(node, kept).routes().into_axum_router();
-    let routes = routes.layer(Belongs::to(transactions)).layer(Trace);
+    let routes = routes.layer(Belongs::to(transactions)).layer(Trace).layer(Bound(Arc::clone(pressure)));
     Routes::from(routes.layer(Authorise::new(authority)).layer(AcceptForwarded))
 }

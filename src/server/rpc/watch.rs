@@ -1,8 +1,8 @@
 //! The `Watch` service, with a stream for each watch.
 //!
 //! The caller is authenticated and authorised when the watch begins, and again whenever messages are about to be sent
-//! ([`Reader::may_go_on`]), whoever has encoded them. So a revoked token or rule ends the watch at its next message or progress
-//! report. The watch itself checks grants by owners of collections.
+//! ([`Reader::may_go_on`]), whoever has encoded them. So a revoked rule ends the watch at its next message or progress
+//! report. A revoked token ends it at once ([`super::load_limits`]). The watch itself checks grants by owners of collections.
 
 pub(super) mod encoded;
 
@@ -18,7 +18,7 @@ use futures_util::{
 use meshstore_api::{
     Error, Result, limits,
     model::{Principal, document::Permission, watch::Told},
-    proto::v1,
+    proto::v1::{self, watch_request::What},
 };
 use meshstore_domain::documents::access::Actor;
 use meshstore_node::{Node, Permit as _};
@@ -42,21 +42,31 @@ pub(super) const PATH: &str = "/meshstore.v1.Watch/Watch";
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// The `Watch` service.
-pub(super) struct Watch(pub(super) Arc<Node>, pub(super) Auditor);
+pub(super) struct Watch {
+    pub(super) node: Arc<Node>,
+    pub(super) auditor: Auditor,
+    /// Whether watches of etcd's keys are recorded.
+    pub(super) audits_etcd: bool,
+}
 
 /// What tonic would send. A watch sends a body of its own ([`Encoded`]).
 type Messages = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
 impl handlers::Watch for Watch {
     async fn watch(self: Arc<Self>, mut request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
-        let Some(v1::watch_request::What::Documents(documents)) = &request.get_ref().what else {
-            return self.begin(request).await;
+        let about = match &request.get_ref().what {
+            Some(What::Documents(documents)) => {
+                About::of(&documents.service, &documents.collection, &documents.filter_json)
+            }
+            Some(What::Values(values)) if self.audits_etcd && values.namespace == meshstore_etcd::NAMESPACE => {
+                About::of_etcd_key(b"")
+            }
+            _ => return self.begin(request).await,
         };
         // The audit trail records the beginning of the watch, but not its messages.
-        let about = About::of(&documents.service, &documents.collection, &documents.filter_json);
-        let open = self.1.begin(&mut request, ("watch", false), |_| about).await?;
+        let open = self.auditor.begin(&mut request, ("watch", false), |_| about).await?;
         let answer = self.begin(request).await;
-        self.1.end(open, answer, |_| Shown::default()).await
+        self.auditor.end(open, answer, |_| Shown::default()).await
     }
 }
 
@@ -66,12 +76,12 @@ impl Watch {
         let (principal, credentials) = (principal_of(request.extensions()), request.extensions().get().cloned());
         let (mut call, request) = Call::open(request).await?;
         let actor = match &request.what {
-            Some(v1::watch_request::What::Documents(of)) => {
+            Some(What::Documents(of)) => {
                 call.acts((&principal, &of.service), Whose::Collection(&of.collection), Permission::Read).await?
             }
             _ => Actor::new(&principal, "")?,
         };
-        let watch = operations::watch::Watch::open(&self.0, &actor, request.try_into()?, call.deadline).await?;
+        let watch = operations::watch::Watch::open(&self.node, &actor, request.try_into()?, call.deadline).await?;
         let reader = Reader { principal, credentials, permit: call.permit };
         let encode = |told: Told| framed(&v1::WatchResponse::from(told));
         let messages = stream::unfold(Some((watch, reader, place)), move |open| async move {
@@ -82,7 +92,7 @@ impl Watch {
             };
             // The stream ends after an error.
             let open = messages.is_ok().then_some((watch, reader, place));
-            Some((messages, open))
+            Some((messages.map_err(Status::from), open))
         });
         let mut answer = Response::new(stream::empty().boxed());
         answer.extensions_mut().insert(Encoded::new(messages.boxed()));

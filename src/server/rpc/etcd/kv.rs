@@ -19,7 +19,7 @@ use meshstore_etcd::{
     wire::{self, TxnRequest, TxnResponse, request_op, response_op},
 };
 use meshstore_node::Node;
-use serde_json::json;
+use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use super::Etcd;
@@ -29,11 +29,16 @@ use crate::{
         Call,
         audit::{About, Open, Shown},
         handlers::Answer,
+        load_limits::Part,
     },
 };
 
 /// How often a write is decided beside others, before it waits until it is alone.
 const SHARED_DECISIONS: usize = 2;
+/// The size of a range is not known before it is read. It is read with room for each of these sizes in turn.
+const RANGE_ROOMS: [usize; 3] = [2 << 20, 16 << 20, limits::ETCD_RANGE_BYTES];
+/// The memory that an answer takes while it is built, for each byte of its room: short keys are mostly struct.
+const BYTES_PER_BYTE: usize = 3;
 
 /// The changes that a node keeps for watchers.
 pub(super) struct Ring<'n>(pub(super) &'n Node);
@@ -107,17 +112,35 @@ impl Etcd {
         let answer = async {
             let (call, request) = Call::open(request).await?;
             range::check(&request)?;
-            let view = self.view(&call, request.serializable).await?;
-            let mut room = Room::new(limits::ETCD_RANGE_BYTES);
-            let read = || range::read(&mut Keys::of(&view)?, &Ring(&self.node), &request, &mut room);
-            let answer = by_extent(reads_one_present_key(&request), read)?;
-            Ok(Response::new(wire::RangeResponse { header: self.header(view.revision()), ..answer }))
+            Ok(Response::new(self.read_range(&call, &request).await?))
         };
         let shown = |answer: &wire::RangeResponse| Shown {
             revision: answer.header.map_or(0, |header| header.revision.cast_unsigned()),
             count: answer.kvs.len() as u64,
         };
         self.auditor.end(open, answer.await, shown).await
+    }
+
+    async fn read_range(&self, call: &Call, request: &wire::RangeRequest) -> Result<wire::RangeResponse> {
+        let most = limits::ETCD_RANGE_BYTES.min(call.memory.most() / (BYTES_PER_BYTE + 1));
+        let mut rooms = RANGE_ROOMS.into_iter().filter(|bytes| *bytes < most);
+        let mut view = self.view(call, request.serializable).await?;
+        let mut bytes = rooms.next().unwrap_or(most);
+        call.reserve_answer(BYTES_PER_BYTE * bytes).await?;
+        loop {
+            let mut room = Room::new(bytes);
+            let read = || range::read(&mut Keys::of(&view)?, &Ring(&self.node), request, &mut room);
+            let answer = by_extent(reads_one_present_key(request), read);
+            if !room.was_too_small() || bytes == most {
+                return Ok(wire::RangeResponse { header: self.header(view.revision()), ..answer? });
+            }
+            // The wait may be long, so the call holds neither memory nor a view meanwhile.
+            drop(view);
+            call.memory.count(Part::Answer, 0);
+            bytes = rooms.next().unwrap_or(most);
+            call.reserve_answer(BYTES_PER_BYTE * bytes).await?;
+            view = Box::pin(self.view(call, request.serializable)).await?;
+        }
     }
 
     pub(super) async fn put(self: Arc<Self>, mut request: Request<wire::PutRequest>) -> Answer<wire::PutResponse> {
@@ -215,8 +238,14 @@ impl Etcd {
     async fn transact(&self, call: Call, txn: &TxnRequest) -> Result<TxnResponse> {
         txn::check(txn)?;
         let (principal, is_small) = (call.principal.clone(), is_small(txn));
+        if !is_small {
+            call.reserve_answer(limits::MANY_BYTES).await?;
+        }
+        let memory = call.memory.clone();
         let decide = |view: &View| {
             let (write, found) = by_extent(is_small, || txn::decide(view, &Ring(&self.node), &principal, txn))?;
+            // The answer is held until the write is acknowledged. Nothing is proposed yet, so it can still be refused.
+            memory.reserve(Part::Answer, BYTES_PER_BYTE * found.encoded_len())?;
             Ok(Decision { write, found })
         };
         let (revision, mut answer) = if txn::writes(txn) {
@@ -265,7 +294,7 @@ impl Etcd {
         if !self.kept.is_audited {
             return Ok(None);
         }
-        let about = |asked: &T| About::of("", "", &json!({ "key": String::from_utf8_lossy(key(asked)) }).to_string());
+        let about = |asked: &T| About::of_etcd_key(key(asked));
         Box::pin(self.auditor.begin(request, operation, about)).await
     }
 

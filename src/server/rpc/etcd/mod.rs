@@ -14,30 +14,50 @@ mod watch;
 
 use std::{
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
     time::Duration,
 };
 
-use meshstore_api::model::{
-    document::Permission::{self, Admin, Read, Write},
-    policy::{Resource, Rule, Surface},
+use meshstore_api::{
+    Error, limits,
+    model::{
+        document::Permission::{self, Admin, Read, Write},
+        policy::{Resource, Rule, Surface},
+    },
+    proto::json::reflect::DescriptorPool,
 };
 use meshstore_etcd::{
-    FIRST_REVISION, NAMESPACE, txn,
+    FIRST_REVISION, NAMESPACE,
+    errors::TOO_LARGE,
+    txn,
     wire::{self, ResponseHeader, path},
 };
 use meshstore_node::Node;
 use meshstore_platform::{config::Config, security::Access};
 use tokio::sync::RwLock;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 pub use self::edge::Edge;
 use super::{audit::Auditor, handlers::Handlers, methods::Method, needs::Needs};
 
 /// How long a read or a watch waits for this node to apply what it has acknowledged: several heartbeats.
 const CATCH_UP: Duration = Duration::from_millis(500);
+
+/// Empty if the descriptors cannot be read; then no call is known, which a test would show.
+static DESCRIPTORS: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(wire::FILE_DESCRIPTORS).unwrap_or_default());
+
+/// The descriptors of etcd's services and messages.
+pub(super) fn descriptors() -> &'static DescriptorPool {
+    &DESCRIPTORS
+}
+
+/// Refuses a request that is longer than etcd allows.
+pub(super) fn check_length(bytes: usize) -> Result<(), Status> {
+    if bytes <= limits::ETCD_REQUEST_BYTES { Ok(()) } else { Err(Error::from(TOO_LARGE).into()) }
+}
 
 /// What the handlers of a node share, however they are reached.
 #[derive(Clone, Default)]
@@ -48,7 +68,8 @@ pub struct Kept {
     /// applied it, but a member of etcd never shows less than it has acknowledged.
     answered: Arc<AtomicU64>,
     has_tls: bool,
-    is_audited: bool,
+    /// Whether the audit trail records calls on etcd's keys.
+    pub(super) is_audited: bool,
 }
 
 impl Kept {

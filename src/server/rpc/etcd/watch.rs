@@ -14,7 +14,7 @@ use meshstore_core::View;
 use meshstore_domain::kv::raw;
 use meshstore_etcd::{
     FIRST_REVISION, NAMESPACE, errors, past,
-    watch::Watches,
+    watch::{WATCH_BYTES, Watches},
     wire::{ResponseHeader, WatchRequest, WatchResponse, watch_request::RequestUnion},
 };
 use meshstore_node::{Group, Look, Node, Watcher};
@@ -22,7 +22,13 @@ use tokio::{task::coop::consume_budget, time::Instant};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Etcd, Kept, header, kv::Ring};
-use crate::rpc::{Call, handlers::Answer, principal_of, watch::Reader};
+use crate::rpc::{
+    Call,
+    handlers::Answer,
+    load_limits::{Memory, Part},
+    principal_of,
+    watch::Reader,
+};
 
 /// How often an idle watch that has asked for it is told of progress.
 const PROGRESS: Duration = Duration::from_secs(5);
@@ -45,6 +51,8 @@ impl Etcd {
             // Watches go on when the client has no more requests.
             requests: requests.chain(stream::pending()).boxed(),
             watches: Watches::default(),
+            memory: call.memory,
+            held_bytes: 0,
             place: None,
             checked: false,
             values: None,
@@ -73,6 +81,9 @@ struct Served {
     reader: Reader,
     requests: BoxStream<'static, Result<WatchRequest, Status>>,
     watches: Watches,
+    memory: Memory,
+    /// What the watches and their messages took when they were last measured, and what was reserved since.
+    held_bytes: usize,
     place: Option<Place>,
     /// The scope of the keys when it was last looked up.
     values: Option<ScopeId>,
@@ -96,7 +107,7 @@ impl Served {
             consume_budget().await;
             // Requests go first, so that a busy watch can be cancelled.
             let mut request = self.requests.next().now_or_never().flatten();
-            if request.is_none() && !self.step().map_err(told)? && self.watches.outbox.is_empty() {
+            if request.is_none() && !self.measured_step().map_err(told)? && self.watches.outbox.is_empty() {
                 let until = if self.owed_progress.is_some() { Instant::now() + LOOK_AGAIN } else { self.next_progress };
                 tokio::select! {
                     next = self.requests.next() => request = next,
@@ -118,6 +129,11 @@ impl Served {
         let now = self.node.revision().max(self.kept.answered()).max(FIRST_REVISION);
         match request {
             RequestUnion::CreateRequest(create) => {
+                if let Err(refusal) = self.memory.reserve(Part::State, self.held_bytes + WATCH_BYTES) {
+                    self.watches.refuse(&refusal.to_string(), now);
+                    return Ok(());
+                }
+                self.held_bytes += WATCH_BYTES;
                 // The new watch may begin earlier.
                 (self.place, self.checked) = (None, false);
                 self.watches.create(&self.node.view_at_hand()?, now, &create)?;
@@ -126,6 +142,14 @@ impl Served {
             RequestUnion::ProgressRequest(_) => self.owed_progress = Some(now),
         }
         Ok(())
+    }
+
+    /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is room for that.
+    fn measured_step(&mut self) -> Result<bool> {
+        let may_be_more = self.step()?;
+        self.held_bytes = self.watches.bytes();
+        self.memory.count(Part::State, self.held_bytes);
+        Ok(may_be_more)
     }
 
     /// Looks at the next commit. Returns whether there may be more.

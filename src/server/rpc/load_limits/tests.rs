@@ -4,12 +4,14 @@
 use std::convert::Infallible;
 
 use http_body_util::{BodyExt, Full};
-use meshstore_platform::net::Io;
+use meshstore_api::Error;
+use meshstore_platform::net::{Io, Listener};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
-use tonic::{Code, service::Routes, transport::Server};
+use tonic::Code;
 use tower::ServiceExt;
 
-use super::*;
+use super::{budget::RETRY_AFTER_MS, *};
+use crate::{listener, rpc::Api};
 
 const PUT: &str = "/meshstore.v1.Mesh/PutState";
 const BYTES: usize = limits::PIECE_BYTES * 2 + 1;
@@ -72,9 +74,9 @@ async fn an_answer_is_handed_out_in_pieces_and_is_unread_until_the_next_is_wante
 
 #[tokio::test]
 async fn while_too_much_is_unread_nothing_is_taken() {
-    let pressure = Arc::new(Pressure::new(usize::MAX));
+    let pressure = Arc::new(Pressure::with_memory(usize::MAX, 20 * BYTES));
     let (mut bodies, mut refused) = (Vec::new(), false);
-    for _ in 0..limits::UNREAD_BYTES / BYTES + 2 {
+    for _ in 0..12 {
         let response = service(&pressure).oneshot(request(PUT, "a")).await.unwrap();
         refused |= code(&response) == Code::ResourceExhausted;
         let mut body = response.into_body();
@@ -86,6 +88,22 @@ async fn while_too_much_is_unread_nothing_is_taken() {
     drop(bodies);
     let response = service(&pressure).oneshot(request(PUT, "a")).await.unwrap();
     assert_eq!(code(&response), Code::Ok);
+}
+
+/// A listener with a single connection.
+struct Once(Option<DuplexStream>);
+
+impl Listener for Once {
+    fn accept(&mut self) -> BoxFuture<'_, std::io::Result<Io>> {
+        Box::pin(async {
+            let Some(stream) = self.0.take() else { return pending().await };
+            Ok(Io::new(stream, None, None))
+        })
+    }
+
+    fn local_address(&self) -> std::io::Result<std::net::SocketAddr> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// A minimal HTTP/2 client. It reads everything and answers pings, but never opens its window for an answer.
@@ -139,22 +157,21 @@ impl Hoarder {
 async fn a_client_that_never_makes_room_is_cut_off_though_it_answers_pings() {
     const WINDOW: usize = 65_535;
     let pressure = Arc::new(Pressure::new(2));
-    let answer = || async {
-        Response::new(Body::new(Full::new(Bytes::from(vec![7; 4 * WINDOW])).map_err(|never| match never {})))
+    let answer = |_: Request<Body>| async {
+        Ok::<_, Infallible>(Response::new(Body::new(Full::new(Bytes::from(vec![7; 4 * WINDOW])))))
     };
-    let routes = Routes::from(axum::Router::new().fallback(answer));
+    let api = Api::new(Bound(Arc::clone(&pressure)).layer(tower::service_fn(answer)));
     let (ours, theirs) = duplex(1 << 20);
-    let server = Server::builder()
-        .http2_keepalive_interval(Some(std::time::Duration::from_secs(10)))
-        .layer(Bound(Arc::clone(&pressure)))
-        .add_routes(routes)
-        .serve_with_incoming(tokio_stream::iter([Ok::<_, std::io::Error>(Io::new(theirs, None, None))]));
-    let serving = tokio::spawn(server);
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let serving = tokio::spawn(listener::serve(Box::new(Once(Some(theirs))), api, 1, stopped));
     let mut hoarder = Hoarder(ours);
     hoarder.call(PUT).await;
     let (bytes, pings) = hoarder.until_the_end().await;
     assert_eq!(bytes, WINDOW, "what there was room for");
     assert!(pings > 1, "the connection lived");
-    serving.await.unwrap().unwrap();
-    assert_eq!((pressure.calls(), pressure.unread_bytes()), (0, 0), "nothing of it is left");
+    drop(stop);
+    serving.await.unwrap();
+    // The call's own task ends after that of its connection.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert_eq!((pressure.calls(), pressure.unread_bytes(), pressure.reserved_bytes()), (0, 0, 0), "nothing is left");
 }

@@ -1,7 +1,8 @@
 //! The answer of a streaming call whose handler has encoded the messages.
 //!
 //! Watchers share encoded messages, while tonic encodes each message for each stream. So the handler answers with an empty stream
-//! and with a body of its own ([`Encoded`]), which the answer is then sent with ([`opened`]).
+//! and with a body of its own ([`Encoded`]), which the answer is then sent with ([`opened`]). tonic also keeps a buffer of a
+//! stream's largest message for as long as the stream lasts, so other lasting streams go this way, too ([`one_by_one`]).
 
 use std::{
     pin::Pin,
@@ -10,11 +11,14 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{StreamExt as _, stream::BoxStream};
+use futures_util::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
 use http_body::Frame;
 use meshstore_api::{Error, Result, limits};
 use prost::Message;
-use tonic::{Status, body::Body};
+use tonic::{Response, Status, body::Body};
 
 use crate::rpc::forward::{FRAME_BYTES, frame_head};
 
@@ -23,9 +27,13 @@ const TOGETHER_BYTES: usize = 32 << 10;
 
 /// Encodes a message as a stream of gRPC has it: with its length before it. Errors: it is larger than clients accept.
 pub(super) fn framed(message: &impl Message) -> Result<Bytes> {
+    framed_up_to(message, limits::CLIENT_DECODE_BYTES)
+}
+
+fn framed_up_to(message: &impl Message, most: usize) -> Result<Bytes> {
     let length = message.encoded_len();
     let large = || Error::Unexpected(format!("a message has {length} bytes, more than clients accept"));
-    let stated = u32::try_from(length).ok().filter(|_| length <= limits::CLIENT_DECODE_BYTES).ok_or_else(large)?;
+    let stated = u32::try_from(length).ok().filter(|_| length <= most).ok_or_else(large)?;
     let mut framed = BytesMut::with_capacity(FRAME_BYTES + length);
     framed.extend_from_slice(&frame_head(stated));
     message.encode(&mut framed).map_err(|error| Error::Unexpected(error.to_string()))?;
@@ -38,9 +46,19 @@ pub(super) struct Encoded(Arc<Mutex<Option<Body>>>);
 
 impl Encoded {
     /// A body of encoded messages. It ends with the first error.
-    pub(super) fn new(messages: BoxStream<'static, Result<Bytes>>) -> Self {
+    pub(super) fn new(messages: BoxStream<'static, Result<Bytes, Status>>) -> Self {
         Self(Arc::new(Mutex::new(Some(Body::new(Messages { messages, end: End::Open })))))
     }
+}
+
+/// The same answer, with each message encoded into a buffer of its own.
+pub(in crate::rpc) fn one_by_one<A: Message + 'static>(
+    mut answer: Response<BoxStream<'static, Result<A, Status>>>,
+) -> Response<BoxStream<'static, Result<A, Status>>> {
+    let messages = std::mem::replace(answer.get_mut(), stream::empty().boxed());
+    let encoded = messages.map(|message| Ok(framed_up_to(&message?, usize::MAX)?));
+    answer.extensions_mut().insert(Encoded::new(encoded.boxed()));
+    answer
 }
 
 /// Gives an answer the body that its handler has made, if it has made one.
@@ -53,7 +71,7 @@ pub(in crate::rpc) fn opened(mut answer: http::Response<Body>) -> http::Response
 }
 
 struct Messages {
-    messages: BoxStream<'static, Result<Bytes>>,
+    messages: BoxStream<'static, Result<Bytes, Status>>,
     end: End,
 }
 
@@ -78,7 +96,7 @@ impl Messages {
                     }
                     all.extend_from_slice(&bytes);
                 }
-                Poll::Ready(Some(Err(error))) => self.end = End::Reached(error.into()),
+                Poll::Ready(Some(Err(status))) => self.end = End::Reached(status),
                 Poll::Ready(None) => self.end = End::Reached(Status::ok("")),
                 Poll::Pending => break,
             }

@@ -24,8 +24,9 @@ use http::{
     header::{ACCEPT, ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN},
 };
 use meshstore_api::{Error, model::trace::TRACEPARENT};
+use meshstore_etcd::wire;
 use meshstore_platform::net::Connection;
-use tonic::body::Body;
+use tonic::{Status, body::Body};
 use tonic_web::GrpcWebLayer;
 use tower::{Layer, Service, ServiceExt as _};
 
@@ -37,7 +38,8 @@ pub(crate) use self::{
 };
 use super::{
     auth::{Authenticate, Gate as _},
-    load_limits::Pressure,
+    load_limits::{Memory, Part, Pressure},
+    principal_of,
 };
 
 const GRPC: &str = "application/grpc";
@@ -76,7 +78,10 @@ pub struct Translated<S> {
 }
 
 /// The services behind this layer.
-trait Grpc: Service<Request<Body>, Response = Response<Body>, Error: Send, Future: Send> + Clone + Send + 'static {}
+pub(super) trait Grpc:
+    Service<Request<Body>, Response = Response<Body>, Error: Send, Future: Send> + Clone + Send + 'static
+{
+}
 
 impl<S> Grpc for S where
     S: Service<Request<Body>, Response = Response<Body>, Error: Send, Future: Send> + Clone + Send + 'static
@@ -96,8 +101,7 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let kind = content_type(request.headers());
-        if kind.starts_with(GRPC) && !kind.starts_with(GRPC_WEB) && !request.headers().contains_key(ORIGIN) {
+        if is_grpc(request.headers()) && !request.headers().contains_key(ORIGIN) {
             return Either::Left(self.inner.call(request));
         }
         let (edge, inner) = (Arc::clone(&self.edge), self.inner.clone());
@@ -112,6 +116,7 @@ impl Edge {
             Err(error) => return Ok(refusal(None, &error.into())),
         };
         let mut answer = match (request.method(), &page) {
+            (&Method::POST, Some(_)) if wire::is_etcd(request.uri().path()) => refusal(None, &not_for_pages().into()),
             (&Method::POST, _) => self.translate(request, inner).await?,
             (&Method::OPTIONS, Some(page)) => page.preflight(request.headers()),
             (method, _) => {
@@ -131,9 +136,8 @@ impl Edge {
     }
 
     async fn translate<S: Grpc>(&self, mut request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
-        if is_grpc_web(content_type(request.headers())) {
-            *request.headers_mut() = of_the_call(request.headers(), &[CONTENT_TYPE.as_str(), ACCEPT.as_str()]);
-            return GrpcWebLayer::new().layer(inner).oneshot(request).await;
+        if is_grpc_web(request.headers()) {
+            return from_grpc_web(request, inner).await;
         }
         let connect = match Connect::of(&request) {
             Ok(connect) => connect,
@@ -142,12 +146,30 @@ impl Edge {
         let connection = request.extensions().get::<Connection>().cloned().unwrap_or_default();
         // Nothing of an unknown caller is read or parsed. The layers behind this one refuse and count the call.
         let is_known = self.authenticate.check(&mut request).is_ok();
-        let answer = match connect.request(request, is_known).await {
+        let principal = is_known.then(|| principal_of(request.extensions()));
+        let memory = match self.pressure.admit_to_edge(principal, request.extensions()) {
+            Ok(memory) => memory,
+            Err(error) => return Ok(connect.answer(Status::from(error).into_http(), Memory::default()).await),
+        };
+        let answer = match connect.request(request, is_known, &memory).await {
             Ok(request) => inner.oneshot(request).await?,
             Err(status) => status.into_http(),
         };
-        Ok(connect.answer(answer).await.map(|body| self.pressure.in_pieces(body, &connection)))
+        memory.count(Part::Request, 0);
+        let answer = connect.answer(answer, memory.clone()).await;
+        Ok(answer.map(|body| self.pressure.in_pieces(body, memory, connection.unread)))
     }
+}
+
+/// Makes a call of gRPC-Web as one of gRPC.
+pub(super) async fn from_grpc_web<S: Grpc>(mut request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
+    *request.headers_mut() = of_the_call(request.headers(), &[CONTENT_TYPE.as_str(), ACCEPT.as_str()]);
+    GrpcWebLayer::new().layer(inner).oneshot(request).await
+}
+
+/// The refusal of a call of etcd's API from a web page.
+pub(crate) fn not_for_pages() -> Error {
+    Error::PermissionDenied("web pages may not call etcd's API; its keys are in the namespace `etcd` of our own".into())
 }
 
 /// The content type without its parameters; empty if there is none.
@@ -156,8 +178,15 @@ fn content_type(headers: &HeaderMap) -> &str {
     whole.split(';').next().unwrap_or_default().trim()
 }
 
-fn is_grpc_web(kind: &str) -> bool {
-    matches!(kind.strip_prefix(GRPC_WEB), Some("" | "+proto" | "-text" | "-text+proto"))
+/// Whether a request is plain gRPC.
+pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = content_type(headers);
+    kind.starts_with(GRPC) && !kind.starts_with(GRPC_WEB)
+}
+
+/// Whether it is gRPC-Web.
+pub(super) fn is_grpc_web(headers: &HeaderMap) -> bool {
+    matches!(content_type(headers).strip_prefix(GRPC_WEB), Some("" | "+proto" | "-text" | "-text+proto"))
 }
 
 /// The headers that belong to the call, and those named in `more`. The others describe the HTTP request (its length, cookies,

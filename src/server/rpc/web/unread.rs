@@ -1,7 +1,7 @@
 //! Discards the rest of a request that was refused before it was read.
 //!
 //! Otherwise HTTP/2 resets its stream right after the answer. That is allowed, but curl then reports an error of the stream, and
-//! not the refusal, if it was still sending.
+//! not the refusal, if it was still sending. HTTP/1.1 closes the connection, and most clients then never read the answer.
 
 use std::{
     pin::Pin,
@@ -16,7 +16,7 @@ use tonic::{Status, body::Body};
 
 /// For how long, and for how many bytes, the rest is awaited.
 const TIME: Duration = Duration::from_secs(2);
-const BYTES: usize = 64 << 10;
+const BYTES: usize = meshstore_api::limits::HTTP_MESSAGE_BYTES;
 
 /// The same body, whose rest is read if it is dropped early.
 pub(crate) fn read_to_end(body: Body) -> Body {

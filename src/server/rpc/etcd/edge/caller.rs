@@ -7,7 +7,8 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{
-    StreamExt as _, TryStreamExt as _,
+    FutureExt as _, StreamExt as _, TryStreamExt as _,
+    future::{OptionFuture, pending},
     stream::{self, select},
 };
 use http::{
@@ -22,23 +23,24 @@ use meshstore_api::{
     proto::{error_from_status, status::speaks_tls},
 };
 use meshstore_etcd::{
-    errors::{self, AUTH_FAILED, AUTH_NOT_ENABLED, NO_LEADER, STOPPED, USER_EMPTY},
+    errors::{self, AUTH_FAILED, AUTH_NOT_ENABLED, NO_LEADER, STOPPED, TIMED_OUT, USER_EMPTY},
     wire::{self, path},
 };
 use meshstore_platform::net::{Connection, Proof};
 use prost::Message;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Status, body::Body};
 use tower::ServiceExt as _;
 
 use super::{GRPC, Messages, Shared, locks, messages};
 use crate::rpc::{
-    TIMEOUT,
+    auth::Credentials,
     direct::{Alone, Asked},
     etcd::header,
+    load_limits::{Memory, Part},
     methods,
     multiplex::{self, Framed},
-    time_allowed,
+    timeout::{self, Timeout, time_allowed},
     web::frames::{Frame, Frames},
 };
 
@@ -65,6 +67,9 @@ pub(super) struct Caller {
     connection: Connection,
     /// The time that the client allows.
     time: Duration,
+    timeout: Timeout,
+    /// For what the edge holds. Each call of a handler has its own.
+    pub(super) memory: Memory,
     /// Whether the client wants an error if this node has no leader, and not to wait.
     requires_leader: bool,
 }
@@ -94,19 +99,22 @@ impl Caller {
         if let Some(trace) = head.headers.get(TRACEPARENT) {
             headers.insert(TRACEPARENT, trace.clone());
         }
-        let caller = Self {
+        let mut caller = Self {
             shared,
             headers,
             connection: head.extensions.get().cloned().unwrap_or_default(),
             time: time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
+            timeout: Timeout::start(&head.headers),
+            memory: Memory::default(),
             requires_leader: given(["hasleader", "grpc-metadata-hasleader"]).is_some_and(|wanted| wanted == "true"),
         };
-        if path != path::AUTHENTICATE {
-            caller.authenticate(&caller.headers).map_err(|error| match error {
-                Error::Unauthenticated(_) if token.is_none() => USER_EMPTY.into(),
-                error => errors::status(&error),
-            })?;
-        }
+        let principal = (path != path::AUTHENTICATE).then(|| caller.authenticate(&caller.headers));
+        let principal = principal.transpose().map_err(|error| match error {
+            Error::Unauthenticated(_) if token.is_none() => USER_EMPTY.into(),
+            error => errors::status(&error),
+        })?;
+        let memory = caller.shared.pressure.admit_to_edge(principal, &head.extensions);
+        caller.memory = memory.map_err(|error| errors::status(&error))?;
         if caller.lacks_leader() { Err(NO_LEADER.into()) } else { Ok(caller) }
     }
 
@@ -151,33 +159,47 @@ impl Caller {
         let Ok(answer) = self.shared.api.clone().oneshot(request).await;
         match Status::from_header_map(answer.headers()) {
             Some(refused) => Err(translated(refused)),
-            None => {
-                Ok(messages(Frames::checked_by(answer.into_body(), |bytes| Ok(bytes.try_into().unwrap_or(usize::MAX)))))
-            }
+            None => Ok(messages(Frames::of_answer(answer.into_body()), Memory::default())),
         }
     }
 
-    /// The same messages, but with an error when the node stops, or lacks a leader that the client requires.
+    /// The same messages, but with an error when the stream must end.
     pub(super) fn lasting(&self, messages: Messages) -> Messages {
-        let caller = self.clone();
-        let ended = async move {
-            let (mut drain, mut checks) = (caller.shared.drain.clone(), 0);
-            while checks < LEADERLESS_CHECKS {
-                if tokio::time::timeout(Duration::from_secs(1), drain.wait_for(|drain| *drain)).await.is_ok() {
-                    return Some(Err(STOPPED.into()));
-                }
-                checks = if caller.lacks_leader() { checks + 1 } else { 0 };
-            }
-            Some(Err(NO_LEADER.into()))
-        };
+        let ended = self.clone().end_of_stream().map(|status| Some(Err(status)));
         // `None` marks the end of the messages.
         let both = select(messages.map(Some).chain(stream::iter([None])), stream::once(ended));
         both.scan((), |(), next| std::future::ready(next)).boxed()
     }
 
+    /// Resolves when the caller's credentials are revoked, its time is over, or the node cannot go on.
+    async fn end_of_stream(self) -> Status {
+        let revoked = async {
+            let Some(security) = &self.shared.security else { return pending().await };
+            Credentials::new(security, self.connection.proof.clone(), &self.headers).revoked().await
+        };
+        tokio::select! {
+            biased;
+            refusal = revoked => errors::status(&refusal),
+            Some(()) = OptionFuture::from(self.timeout.of_stream().map(sleep_until)) => TIMED_OUT.into(),
+            status = self.until_node_fails() => status,
+        }
+    }
+
+    /// Resolves when the node stops, or lacks a leader that the client requires.
+    async fn until_node_fails(&self) -> Status {
+        let (mut drain, mut checks) = (self.shared.drain.clone(), 0);
+        while checks < LEADERLESS_CHECKS {
+            if tokio::time::timeout(Duration::from_secs(1), drain.wait_for(|drain| *drain)).await.is_ok() {
+                return STOPPED.into();
+            }
+            checks = if self.lacks_leader() { checks + 1 } else { 0 };
+        }
+        NO_LEADER.into()
+    }
+
     /// Counts the unread parts of an answer against the node's limit.
     pub(super) fn in_pieces(&self, answer: Body) -> Body {
-        self.shared.pressure.in_pieces(answer, &self.connection)
+        self.shared.pressure.in_pieces(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
     }
 
     fn lacks_leader(&self) -> bool {
@@ -199,14 +221,15 @@ impl Caller {
             let left = deadline.saturating_duration_since(Instant::now());
             let allowed = if path == path::KEEP_ALIVE { left.min(KEEP_ALIVE) } else { left };
             let mut request = self.request(path, Body::new(Framed::new(message.clone())));
-            if let Ok(allowed) = HeaderValue::try_from(format!("{}m", allowed.as_millis().max(1))) {
-                request.headers_mut().insert(TIMEOUT, allowed);
-            }
+            timeout::put(request.headers_mut(), allowed.max(Duration::from_millis(1)));
             request.extensions_mut().insert(Asked(message.clone()));
             request.extensions_mut().insert(Alone);
             let Ok(answer) = self.shared.api.clone().oneshot(request).await;
             let status = match multiplex::read(answer).await {
-                Ok(answer) => return Ok(self.noted(path, answer)),
+                Ok(answer) => {
+                    self.memory.count(Part::Answer, answer.len());
+                    return Ok(self.noted(path, answer));
+                }
                 Err(status) if status.details().is_empty() => return Err(status),
                 Err(status) => status,
             };

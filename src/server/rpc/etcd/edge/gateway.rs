@@ -3,56 +3,29 @@
 //! Its JSON has the field names of the protos, leaves out what is 0 or empty, and ignores unknown fields. In a stream the requests
 //! follow each other in the body, and each answer is a line `{"result": ...}`.
 
-use std::{
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+mod json;
 
-use bytes::{Buf as _, Bytes, BytesMut};
-use futures_util::{
-    StreamExt as _, TryStreamExt as _,
-    future::ready,
-    stream::{self},
-};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
-use http_body_util::{BodyExt as _, Full, StreamBody};
-use meshstore_api::{
-    limits,
-    proto::json::reflect::{
-        DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,
-    },
-};
-use meshstore_etcd::{
-    VERSION,
-    errors::{self, TIMED_OUT, TOO_LARGE},
-    wire,
-};
-use prost::Message as _;
-use serde::de::IgnoredAny;
+use http_body_util::{Full, StreamBody};
+use meshstore_api::limits;
+use meshstore_etcd::{VERSION, errors::TIMED_OUT, wire};
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 use tonic::{Status, body::Body};
 
+use self::json::{range_in_parts, requests, written};
 use super::{
-    Messages, Shared,
+    Shared,
     caller::{Answer, Caller},
-    check_request,
 };
-use crate::{
-    operations::apart,
-    rpc::{TIMEOUT, time_allowed, web::http_status},
-};
+use crate::rpc::{etcd::descriptors, timeout::Timeout, web::http_status};
 
-/// Most bytes of a request in JSON. Base64 adds a third.
-const JSON_BYTES: usize = 2 * limits::ETCD_REQUEST_BYTES;
-/// Most commas in it. While it is converted each value takes some 300 bytes, however short its text is.
-const JSON_VALUES: usize = 50_000;
-/// The conversion of a longer answer would hold up other calls.
-const SHORT_BYTES: usize = 64 << 10;
-
-/// Empty if the descriptors cannot be read; then no call is known, which a test would show.
-static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(wire::FILE_DESCRIPTORS).unwrap_or_default());
+/// A longer answer to a range is converted key by key, while it is sent.
+const WHOLE_RANGE_BYTES: usize = 256 << 10;
 
 fn after_version(path: &str) -> Option<&str> {
     ["/v3/", "/v3beta/", "/v3alpha/"].into_iter().find_map(|version| path.strip_prefix(version))
@@ -88,19 +61,13 @@ pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Respo
             refused(StatusCode::METHOD_NOT_ALLOWED, &Status::unimplemented("the method must be POST"))
         }
         (_, Some(path)) => {
-            match timeout(patience(&request), call(shared, path, request)).await.unwrap_or(Err(TIMED_OUT.into())) {
+            let deadline = Timeout::start(request.headers()).deadline();
+            match timeout_at(deadline, call(shared, path, request)).await.unwrap_or(Err(TIMED_OUT.into())) {
                 Ok(body) => respond(StatusCode::OK, body),
                 Err(status) => refused(http_status(status.code()), &status),
             }
         }
     }
-}
-
-/// How long a call may take until its answer begins. A little later the listener would end it with the HTTP status 200, which a
-/// script that waits for a lock would take for success.
-fn patience(request: &Request<Body>) -> Duration {
-    let given = request.headers().contains_key(TIMEOUT).then(|| time_allowed(request.headers()).ok()).flatten();
-    given.unwrap_or(Duration::from_millis(limits::DEADLINE_MAX_MS)).mul_f64(0.99)
 }
 
 fn respond(status: StatusCode, body: Body) -> Response<Body> {
@@ -115,8 +82,9 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
     let (head, body) = request.into_parts();
     let caller = Caller::of(shared, &head, path)?;
     let (service, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
-    let method =
-        POOL.get_service_by_name(service).and_then(|service| service.methods().find(|method| method.name() == name));
+    let method = descriptors()
+        .get_service_by_name(service)
+        .and_then(|service| service.methods().find(|method| method.name() == name));
     // An empty body is an empty request.
     let empty = stream::iter([Ok(Bytes::new())]);
     let Some(method) = method else {
@@ -124,7 +92,7 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
         caller.call(path, empty.boxed()).await?;
         return Err(Status::unimplemented(path));
     };
-    let requests = requests(body, method.input());
+    let requests = requests(body, &method, caller.memory.clone());
     let requests = if method.is_client_streaming() { requests } else { requests.chain(empty).boxed() };
     let mut answers = match caller.call(path, requests).await? {
         Answer::One(message) => stream::iter([Ok(message)]).boxed(),
@@ -132,15 +100,24 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
     };
     let kind = method.output();
     if !method.is_server_streaming() {
-        let json = written(&kind, answers.try_next().await?.unwrap_or_default())?;
+        let message = answers.try_next().await?.unwrap_or_default();
+        if path == wire::path::RANGE && message.len() > WHOLE_RANGE_BYTES {
+            let parts = range_in_parts(&kind, message, &caller.memory)?.map_ok(http_body::Frame::data);
+            return Ok(caller.in_pieces(Body::new(StreamBody::new(parts))));
+        }
+        let json = written(&kind, message, &caller.memory)?;
         let is_short = json.len() < limits::PIECE_BYTES;
         let body = Body::new(Full::from(Bytes::from(json)));
         return Ok(if is_short { body } else { caller.in_pieces(body) });
     }
-    let lines = answers.scan(true, move |is_open, answer| {
-        let answer = is_open.then(|| answer.and_then(|message| written(&kind, message)));
-        *is_open = matches!(answer, Some(Ok(_)));
-        ready(answer.map(|answer| Ok::<_, Status>(http_body::Frame::data(line(answer)))))
+    let memory = caller.memory.clone();
+    let answers = answers.map(move |message| written(&kind, message?, &memory)).boxed();
+    // The stream ends with its first error.
+    let lines = stream::unfold(Some(answers), |open| async move {
+        let mut answers = open?;
+        let answer = answers.next().await?;
+        let open = answer.is_ok().then_some(answers);
+        Some((Ok::<_, Status>(http_body::Frame::data(line(answer))), open))
     });
     Ok(caller.in_pieces(Body::new(StreamBody::new(lines))))
 }
@@ -154,80 +131,4 @@ fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
         format!("{}\n", json!({ "error": error })).into()
     };
     answer.map_or_else(failed, |json| [&b"{\"result\":"[..], &json, b"}\n"].concat().into())
-}
-
-/// The requests in a body, encoded.
-fn requests(body: Body, kind: MessageDescriptor) -> Messages {
-    let next = |(mut body, mut read, kind): (Body, BytesMut, MessageDescriptor)| async move {
-        let mut has_ended = false;
-        loop {
-            // Parsing is tried only where a request can end, so that a long one is not parsed again for each of its parts.
-            if has_ended || read.trim_ascii_end().ends_with(b"}") {
-                let mut values = serde_json::Deserializer::from_slice(&read).into_iter::<IgnoredAny>();
-                match (values.next(), values.byte_offset()) {
-                    (Some(Ok(_)), length) => {
-                        let message = parsed(&kind, read.get(..length).unwrap_or_default())?;
-                        read.advance(length);
-                        return Ok(Some((message, (body, read, kind))));
-                    }
-                    (Some(Err(error)), _) if has_ended || !error.is_eof() => return Err(malformed(&error)),
-                    (None, _) => return Ok(None),
-                    (Some(Err(_)), _) => {}
-                }
-            }
-            match body.frame().await.transpose()? {
-                Some(frame) => read.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
-                None => has_ended = true,
-            }
-            if read.len() > JSON_BYTES {
-                return Err(TOO_LARGE.into());
-            }
-        }
-    };
-    stream::try_unfold((body, BytesMut::new(), kind), next).fuse().boxed()
-}
-
-fn malformed(error: &serde_json::Error) -> Status {
-    Status::invalid_argument(format!("the request is not valid JSON for this call: {error}"))
-}
-
-fn parsed(kind: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> {
-    if json.iter().filter(|byte| **byte == b',').count() > JSON_VALUES {
-        return Err(TOO_LARGE.into());
-    }
-    let mut known = serde_json::from_slice(json).map_err(|error| malformed(&error))?;
-    drop_unknown_fields(kind, &mut known);
-    let read = DynamicMessage::deserialize(kind.clone(), known);
-    let message = read.map_err(|error| malformed(&error))?.encode_to_vec();
-    check_request(message.len() as u64).map_err(|error| errors::status(&error))?;
-    Ok(message.into())
-}
-
-/// The deserializer can ignore them, too; but then it takes an unknown name in an enum for 0, and a misspelled compare for another.
-fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
-    match json {
-        Value::Array(items) => items.iter_mut().for_each(|item| drop_unknown_fields(kind, item)),
-        Value::Object(fields) => fields.retain(|name, value| {
-            let field = kind.get_field_by_name(name).or_else(|| kind.get_field_by_json_name(name));
-            if let Some(Kind::Message(inner)) = field.as_ref().map(FieldDescriptor::kind) {
-                drop_unknown_fields(&inner, value);
-            }
-            field.is_some()
-        }),
-        _ => {}
-    }
-}
-
-fn written(kind: &MessageDescriptor, message: Bytes) -> Result<Vec<u8>, Status> {
-    let is_short = message.len() < SHORT_BYTES;
-    let write = || {
-        let unreadable =
-            |error: &dyn std::error::Error| Status::internal(format!("the answer cannot be read: {error}"));
-        let mut json = serde_json::Serializer::new(Vec::with_capacity(2 * message.len()));
-        let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| unreadable(&error))?;
-        let options = SerializeOptions::new().use_proto_field_name(true);
-        message.serialize_with_options(&mut json, &options).map_err(|error| unreadable(&error))?;
-        Ok(json.into_inner())
-    };
-    if is_short { write() } else { apart(write) }
 }

@@ -27,7 +27,8 @@ use meshstore_etcd::{
 use prost::Message;
 use tonic::Status;
 
-use super::caller::{Answer, Caller, decoded};
+use super::caller::{Answer, Caller, decoded, translated};
+use crate::rpc::load_limits::Part;
 
 /// The life of the lease that a candidate without one gets, in seconds.
 const OWN_LEASE: i64 = 60;
@@ -189,12 +190,16 @@ async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Resul
     let events = kvs.into_iter().map(|kv| wire::Event { kv: Some(kv), ..wire::Event::default() }).collect();
     let present = stream::iter([Ok(WatchResponse { header, events, ..WatchResponse::default() })]);
     let (mut known, mut told) = (BTreeMap::new(), None);
+    let memory = caller.memory.clone();
     let elected = move |message: WatchResponse| {
         for event in message.events {
             match (event.r#type(), event.kv) {
                 (EventType::Put, Some(kv)) => known.insert(kv.key.clone(), kv),
                 (_, gone) => gone.and_then(|kv| known.remove(&kv.key)),
             };
+        }
+        if let Err(refusal) = memory.reserve(Part::State, known.values().map(KeyValue::encoded_len).sum()) {
+            return ready(Err(translated(refusal.into())));
         }
         let now = known.values().min_by_key(|kv| kv.create_revision).cloned();
         let kv = now.clone().filter(|_| now != told);

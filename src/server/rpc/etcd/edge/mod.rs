@@ -1,6 +1,6 @@
 //! The outermost layer of the client listener, for clients of etcd. All other requests pass as they are.
 //!
-//! gRPC and the JSON [`gateway`] are two ways to write a call. Both give it to a [`Caller`] as a stream of encoded messages. That
+//! gRPC, gRPC-Web and the JSON [`gateway`] are ways to write a call. All give it to a [`Caller`] as a stream of encoded messages. That
 //! calls the handlers through the node's checks, with the credentials of the client, and so can do nothing that the client may not.
 //!
 //! A request from a web page is not taken: the gateway accepts any content type, so every page could send one.
@@ -10,6 +10,7 @@ mod gateway;
 mod locks;
 
 use std::{
+    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -17,28 +18,30 @@ use std::{
 use bytes::Bytes;
 use futures_util::{
     FutureExt as _, StreamExt as _, TryStreamExt as _,
-    future::{BoxFuture, Either, ready},
+    future::{BoxFuture, Either},
     stream::{self, BoxStream},
 };
 use http::{
     HeaderMap, HeaderValue, Request, Response,
     header::{CONTENT_TYPE, ORIGIN},
 };
-use http_body_util::{BodyExt as _, Full, StreamBody};
-use meshstore_api::{Error, limits};
-use meshstore_etcd::{errors::TOO_LARGE, wire};
+use http_body_util::StreamBody;
+use meshstore_api::limits;
+use meshstore_etcd::{errors::TIMED_OUT, wire};
 use meshstore_node::Node;
 use meshstore_platform::security::Security;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout_at};
 use tonic::{Status, body::Body};
-use tower::{Layer, Service};
+use tower::{Layer, Service, service_fn};
 
 use self::caller::{Answer, Caller, translated};
-use super::Kept;
+use super::{Kept, check_length};
 use crate::rpc::{
     Api,
-    load_limits::Pressure,
+    load_limits::{Memory, Part, Pressure},
+    timeout::Timeout,
     web::{
+        self,
         frames::{Frame, Frames},
         read_to_end,
     },
@@ -103,11 +106,17 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (path, headers) = (request.uri().path(), request.headers());
-        let is_grpc = |kind: &HeaderValue| kind == GRPC || kind == "application/grpc+proto";
-        if wire::is_etcd(path) && headers.get(CONTENT_TYPE).is_some_and(is_grpc) && !headers.contains_key(ORIGIN) {
-            let answer = grpc(Arc::clone(&self.shared), request);
-            Either::Right(answer.map(|answer| Ok(answer.unwrap_or_else(Status::into_http))).boxed())
-        } else if gateway::serves(path) && !headers.contains_key(ORIGIN) {
+        let is_etcd = wire::is_etcd(path);
+        if headers.contains_key(ORIGIN) {
+            Either::Left(self.inner.call(request))
+        } else if is_etcd && web::is_grpc(headers) {
+            Either::Right(grpc(Arc::clone(&self.shared), request).map(Ok).boxed())
+        } else if is_etcd && web::is_grpc_web(headers) {
+            let shared = Arc::clone(&self.shared);
+            let inner = service_fn(move |request| grpc(Arc::clone(&shared), request).map(Ok::<_, Infallible>));
+            let answer = web::from_grpc_web(request.map(read_to_end), inner);
+            Either::Right(answer.map(|Ok(answer)| Ok(answer)).boxed())
+        } else if gateway::serves(path) {
             Either::Right(gateway::answer(Arc::clone(&self.shared), request.map(read_to_end)).map(Ok).boxed())
         } else {
             Either::Left(self.inner.call(request))
@@ -115,15 +124,26 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
     }
 }
 
-async fn grpc(shared: Arc<Shared>, request: Request<Body>) -> Result<Response<Body>, Status> {
+async fn grpc(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
+    let deadline = Timeout::start(request.headers()).deadline();
+    let answer = timeout_at(deadline, grpc_call(shared, request)).await;
+    answer.unwrap_or_else(|_| Err(TIMED_OUT.into())).unwrap_or_else(Status::into_http)
+}
+
+async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let caller = Caller::of(shared, &head, head.uri.path())?;
-    let requests = messages(Frames::checked_by(body, check_request));
-    let body = match caller.call(head.uri.path(), requests).await? {
-        Answer::One(message) if message.len() < limits::PIECE_BYTES => {
-            Body::new(Full::new(Frame::of(message).encoded()).with_trailers(ready(Some(Ok(trailers(&Status::ok("")))))))
+    let frames = Frames::of_request(body, check_length, caller.memory.clone());
+    let body = match caller.call(head.uri.path(), messages(frames, caller.memory.clone())).await? {
+        Answer::One(message) => {
+            let is_short = message.len() < limits::PIECE_BYTES;
+            let frames = [
+                Ok::<_, Status>(http_body::Frame::data(Frame::of(message).encoded())),
+                Ok(http_body::Frame::trailers(trailers(&Status::ok("")))),
+            ];
+            let body = Body::new(StreamBody::new(stream::iter(frames)));
+            if is_short { body } else { caller.in_pieces(body) }
         }
-        Answer::One(message) => caller.in_pieces(framed(stream::once(ready(Ok(message))).boxed())),
         Answer::Many(messages) => caller.in_pieces(framed(messages)),
     };
     let mut answer = Response::new(body);
@@ -131,20 +151,17 @@ async fn grpc(shared: Arc<Shared>, request: Request<Body>) -> Result<Response<Bo
     Ok(answer)
 }
 
-fn check_request(bytes: u64) -> Result<usize, Error> {
-    Ok(usize::try_from(bytes).ok().filter(|bytes| *bytes <= limits::ETCD_REQUEST_BYTES).ok_or(TOO_LARGE)?)
-}
-
-/// The messages of a gRPC body.
-fn messages(frames: Frames) -> Messages {
-    let next = |mut frames: Frames| async move {
+/// The messages of a gRPC body. Each is counted in `memory` until the next is asked for.
+fn messages(frames: Frames, memory: Memory) -> Messages {
+    let next = |(mut frames, memory): (Frames, Memory)| async move {
+        memory.count(Part::Request, 0);
         match frames.next().await? {
-            Some(Frame { flags: 0, message }) => Ok(Some((message, frames))),
+            Some(Frame { flags: 0, message }) => Ok(Some((message, (frames, memory)))),
             Some(_) => Err(Status::unimplemented("compressed messages are not supported")),
             None => Ok(None),
         }
     };
-    stream::try_unfold(frames, next).map_err(translated).boxed()
+    stream::try_unfold((frames, memory), next).map_err(translated).boxed()
 }
 
 /// A gRPC body with these messages, and their first error or success as its status.

@@ -1,0 +1,167 @@
+//! Hands an answer to its connection in pieces.
+//!
+//! The HTTP libraries take a whole answer as soon as they have room for one byte of it. So each piece is passed on only when
+//! there is room for the next one. What a slow reader has not read then stays here, where it is counted. If it stays too long,
+//! the whole connection is closed, since a single call cannot be ended from here ([`Unread`]). At most one piece for each open
+//! call of a connection is in the connection's own buffers.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::HeaderMap;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use meshstore_api::{Error, Result, limits};
+use meshstore_platform::unread::Unread;
+use tonic::{Status, body::Body};
+
+use super::{Memory, Part, Pressure};
+
+type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
+
+/// An answer that is handed out in pieces.
+pub(super) struct Pieces {
+    inner: Body,
+    pressure: Arc<Pressure>,
+    memory: Memory,
+    unread: Arc<Unread>,
+    /// The part of the inner body's last frame that was not handed out yet.
+    rest: Bytes,
+    handed: Option<Handed>,
+}
+
+/// The last piece that was handed out.
+struct Handed {
+    number: u64,
+    bytes: usize,
+}
+
+impl Pieces {
+    pub(super) fn new(inner: Body, pressure: Arc<Pressure>, memory: Memory, unread: Arc<Unread>) -> Self {
+        Self { inner, pressure, memory, unread, rest: Bytes::new(), handed: None }
+    }
+
+    /// Notes that the last piece was taken, because the connection asks for the next.
+    fn taken(&mut self) {
+        let Some(Handed { number, bytes }) = self.handed.take() else { return };
+        self.unread.taken(number);
+        self.pressure.unread.fetch_sub(bytes, Relaxed);
+        if self.rest.is_empty() {
+            // Even an empty rest keeps the frame's buffer alive.
+            self.rest = Bytes::new();
+            self.memory.count(Part::Answer, 0);
+        }
+    }
+
+    fn hand_out(&mut self) -> Frame<Bytes> {
+        let piece = self.rest.split_to(limits::PIECE_BYTES.min(self.rest.len()));
+        self.handed = Some(Handed { number: self.unread.handed(), bytes: piece.len() });
+        Frame::data(piece)
+    }
+}
+
+impl HttpBody for Pieces {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        self.taken();
+        if self.rest.is_empty() {
+            let frame = ready!(Pin::new(&mut self.inner).poll_frame(cx)).transpose()?;
+            self.rest = match frame.map(Frame::into_data) {
+                Some(Ok(data)) => data,
+                Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
+                None => return Poll::Ready(None),
+            };
+            self.pressure.unread.fetch_add(self.rest.len(), Relaxed);
+            self.memory.count(Part::Answer, self.rest.len());
+        }
+        Poll::Ready(Some(Ok(self.hand_out())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty() && self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        // The length of a gRPC answer is not known in advance.
+        SizeHint::default()
+    }
+}
+
+impl Drop for Pieces {
+    fn drop(&mut self) {
+        self.taken();
+        self.pressure.unread.fetch_sub(self.rest.len(), Relaxed);
+    }
+}
+
+/// A gRPC stream whose next message is made only when there is memory for it, and which can be ended from outside.
+pub(super) struct Metered {
+    /// `None` once the stream was ended.
+    inner: Option<Body>,
+    memory: Memory,
+    room: Option<BoxFuture<'static, Result<()>>>,
+    end: BoxFuture<'static, Status>,
+}
+
+impl Metered {
+    /// The stream ends with the status of `end`, if that comes first. The frames of `inner` must be whole messages.
+    pub(super) fn new(inner: Body, memory: Memory, end: BoxFuture<'static, Status>) -> Self {
+        Self { inner: Some(inner), memory, room: None, end }
+    }
+
+    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        if self.room.is_none() {
+            match self.memory.reserve(Part::Answer, limits::ANSWER_BYTES) {
+                Err(Error::ResourceExhausted { .. }) => {}
+                reserved => return Poll::Ready(reserved),
+            }
+        }
+        let memory = self.memory.clone();
+        let wait = async move { memory.wait_for(Part::Answer, limits::ANSWER_BYTES).await };
+        let reserved = ready!(self.room.get_or_insert_with(|| wait.boxed()).poll_unpin(cx));
+        self.room = None;
+        Poll::Ready(reserved)
+    }
+
+    fn end_with(&mut self, status: &Status) -> Polled {
+        (self.inner, self.room) = (None, None);
+        let mut trailers = HeaderMap::new();
+        Poll::Ready(Some(status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+    }
+}
+
+impl HttpBody for Metered {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        if self.inner.is_none() {
+            return Poll::Ready(None);
+        }
+        if let Poll::Ready(status) = self.end.poll_unpin(cx) {
+            return self.end_with(&status);
+        }
+        if let Err(error) = ready!(self.poll_room(cx)) {
+            return self.end_with(&error.into());
+        }
+        let polled = self.inner.as_mut().map_or(Poll::Ready(None), |inner| Pin::new(inner).poll_frame(cx));
+        match &polled {
+            // The reservation stays until the pieces are counted.
+            Poll::Ready(Some(Ok(frame))) if frame.is_data() => return polled,
+            Poll::Ready(_) => self.inner = None,
+            Poll::Pending => {}
+        }
+        self.memory.count(Part::Answer, 0);
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.inner.as_ref().is_none_or(Body::is_end_stream)
+    }
+}

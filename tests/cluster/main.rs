@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `faults`, `restarts` | no data is lost when nodes are killed, paused or restarted |
 //! | `refusals`, `damage` | situations in which a node must refuse to start |
-//! | `garbage` | invalid input from the network |
+//! | `garbage`, `doors` | invalid input from the network; the limits of memory, time and credentials at every door |
 //! | `disk`, `filled` | full disks |
 //! | `repair`, `recover` | storage restored from a peer, and the command `recover` |
 //! | `copies`, `membership`, `upgrade` | copied or moved data directories, members that join and leave, mixed versions |
@@ -42,6 +42,7 @@ mod bursts;
 mod copies;
 mod damage;
 mod disk;
+mod doors;
 mod extract;
 mod faults;
 mod filled;

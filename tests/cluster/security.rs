@@ -26,9 +26,9 @@ use crate::{
 };
 
 /// A cluster with TLS, and the directory of its certificate authority.
-struct Secured {
-    cluster: Cluster,
-    tls: PathBuf,
+pub struct Secured {
+    pub cluster: Cluster,
+    pub tls: PathBuf,
 }
 
 /// Runs the command. Returns the exit code, standard output and standard error.
@@ -43,20 +43,24 @@ fn run(words: &[&str]) -> (i32, String, String) {
 }
 
 #[track_caller]
-fn done(words: &[&str]) -> String {
+pub fn done(words: &[&str]) -> String {
     let (code, stdout, stderr) = run(words);
     assert_eq!(code, 0, "{words:?}: {stderr}");
     stdout
 }
 
-fn file(directory: &Path, name: &str) -> String {
+pub fn file(directory: &Path, name: &str) -> String {
     directory.join(name).to_str().unwrap().to_owned()
 }
 
 impl Secured {
     /// Prepares a cluster, without starting its nodes.
     fn new(count: u64) -> Self {
-        let cluster = Cluster::new(count, Settings::default());
+        Self::with_settings(count, Settings::default())
+    }
+
+    pub fn with_settings(count: u64, settings: Settings) -> Self {
+        let cluster = Cluster::new(count, settings);
         let toml = cluster.nodes[0].toml.clone();
         let tls = toml.parent().unwrap().join("tls");
         done(&["security", "init", tls.to_str().unwrap(), "--config", toml.to_str().unwrap()]);
@@ -93,7 +97,7 @@ impl Secured {
         assert_eq!((code, stderr.as_str()), (0, ""));
     }
 
-    fn ca(&self) -> String {
+    pub fn ca(&self) -> String {
         file(&self.tls, "ca.crt")
     }
 

@@ -1,0 +1,373 @@
+//! The ways into a node: how each writes a call, and how it must tell the call's end.
+
+use std::{convert::Infallible, path::Path, sync::Arc, time::Duration};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
+use http::{HeaderMap, Request, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::{body::Incoming, client::conn::http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use meshstore::proto::{json, v1};
+use prost::Message;
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, client::TlsStream};
+use tonic::{Code, Status, body::Body};
+
+use crate::harness::{Node, http_get};
+
+/// A node may send this much of an answer that is not read.
+const WINDOW: u32 = 8 << 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Door {
+    Grpc,
+    StreamOfCalls,
+    Connect,
+    GrpcWeb,
+    Console,
+    EtcdGrpc,
+    EtcdGrpcWeb,
+    EtcdGateway,
+}
+
+impl Door {
+    pub fn is_etcd(self) -> bool {
+        matches!(self, Self::EtcdGrpc | Self::EtcdGrpcWeb | Self::EtcdGateway)
+    }
+}
+
+/// A call, before a door has written it.
+pub struct Call {
+    pub path: &'static str,
+    pub message: Vec<u8>,
+    /// Its path and text at etcd's gateway.
+    pub gateway: Option<(&'static str, Value)>,
+    pub timeout: Option<Duration>,
+}
+
+impl Call {
+    pub fn new(path: &'static str, message: &impl Message) -> Self {
+        Self { path, message: message.encode_to_vec(), gateway: None, timeout: None }
+    }
+
+    pub fn at_gateway(self, path: &'static str, json: Value) -> Self {
+        Self { gateway: Some((path, json)), ..self }
+    }
+
+    pub fn within(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
+    }
+
+    fn is_watch(&self) -> bool {
+        self.path.ends_with("Watch/Watch")
+    }
+}
+
+pub fn base64(bytes: impl AsRef<[u8]>) -> String {
+    STANDARD.encode(bytes)
+}
+
+fn framed(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
+}
+
+/// Where the first frame ends.
+fn frame_end(frames: &[u8]) -> usize {
+    5 + u32::from_be_bytes(frames[1..5].try_into().unwrap()) as usize
+}
+
+/// A call as a door writes it.
+#[derive(Clone)]
+pub struct Written {
+    path: String,
+    headers: Vec<(&'static str, String)>,
+    body: Bytes,
+    /// Whether the body ends.
+    ends: bool,
+}
+
+impl Written {
+    /// The same without its last byte, and without an end.
+    pub fn unfinished(self) -> Self {
+        Self { body: self.body.slice(..self.body.len() - 1), ends: false, ..self }
+    }
+
+    /// The same with a body that stays open.
+    pub fn left_open(self) -> Self {
+        Self { ends: false, ..self }
+    }
+
+    pub fn with_header(mut self, name: &'static str, value: &str) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    pub fn body(&self) -> &[u8] {
+        &self.body
+    }
+
+    pub fn with_body(self, body: Vec<u8>) -> Self {
+        Self { body: body.into(), ..self }
+    }
+}
+
+/// A caller at a door of a node with TLS.
+pub struct Caller {
+    pub door: Door,
+    address: String,
+    tls: Option<TlsConnector>,
+    /// What proves who calls.
+    credentials: Vec<(&'static str, String)>,
+}
+
+pub fn tls(ca: &Path, protocol: &str) -> TlsConnector {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let mut config =
+        builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
+    config.alpn_protocols = vec![protocol.into()];
+    TlsConnector::from(Arc::new(config))
+}
+
+pub async fn connect_tls(tls: &TlsConnector, address: &str) -> TlsStream<TcpStream> {
+    let host = address.rsplit_once(':').unwrap().0.to_owned();
+    tls.connect(host.try_into().unwrap(), TcpStream::connect(address).await.unwrap()).await.unwrap()
+}
+
+impl Caller {
+    pub async fn new(door: Door, node: &Node, ca: &Path, token: Option<&str>) -> Self {
+        if door != Door::Console {
+            let credentials = token.iter().map(|token| ("authorization", format!("Bearer {token}"))).collect();
+            return Self { door, address: node.client.clone(), tls: Some(tls(ca, "h2")), credentials };
+        }
+        let described: Value = serde_json::from_str(&http_get(&node.http, "/console/node").await.unwrap().1).unwrap();
+        let credentials = vec![("x-request-token", described["requestToken"].as_str().unwrap().to_owned())];
+        let mut caller = Self { door, address: node.http.clone(), tls: None, credentials };
+        if let Some(token) = token {
+            let body = json!({ "token": token }).to_string().into();
+            let headers = caller.credentials.clone();
+            let login = Written { path: "/console/login".into(), headers, body, ends: true };
+            let answer = caller.connect().await.send(login).await;
+            let cookie = answer.response.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+            caller.credentials.push(("cookie", cookie.into()));
+        }
+        caller
+    }
+
+    pub async fn connect(&self) -> Connection {
+        self.connect_with_window(WINDOW).await
+    }
+
+    pub async fn connect_with_window(&self, window: u32) -> Connection {
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder.initial_stream_window_size(window);
+        let sender = match &self.tls {
+            Some(tls) => {
+                let io = TokioIo::new(connect_tls(tls, &self.address).await);
+                let (sender, connection) = builder.handshake(io).await.unwrap();
+                tokio::spawn(connection);
+                sender
+            }
+            None => {
+                let io = TokioIo::new(TcpStream::connect(&self.address).await.unwrap());
+                let (sender, connection) = builder.handshake(io).await.unwrap();
+                tokio::spawn(connection);
+                sender
+            }
+        };
+        Connection { door: self.door, address: self.address.clone(), sender }
+    }
+
+    /// Makes a call on a new connection.
+    pub async fn ask(&self, call: &Call) -> Status {
+        self.connect().await.send(self.write(call)).await.end().await
+    }
+
+    pub fn write(&self, call: &Call) -> Written {
+        self.write_as(self.door, call)
+    }
+
+    /// Writes a call in the protocol of another door.
+    pub fn write_as(&self, door: Door, call: &Call) -> Written {
+        let milliseconds = call.timeout.map(|timeout| timeout.as_millis());
+        let mut timeout = milliseconds.map(|milliseconds| ("grpc-timeout", format!("{milliseconds}m")));
+        let mut path = call.path;
+        let (content_type, body) = match door {
+            Door::Grpc | Door::EtcdGrpc => ("application/grpc", framed(&call.message)),
+            Door::GrpcWeb | Door::EtcdGrpcWeb => ("application/grpc-web+proto", framed(&call.message)),
+            Door::StreamOfCalls => {
+                let header = |(name, value): (&str, String)| v1::CallHeader { name: name.into(), value: value.into() };
+                let headers = timeout.take().map(header).into_iter().collect();
+                let request = call.message.clone().into();
+                let calls = vec![v1::MultiplexedCall { number: 1, method: path.into(), request, headers }];
+                path = "/meshstore.v1.Calls/Multiplex";
+                ("application/grpc", framed(&v1::MultiplexRequest { calls, given_up: vec![] }.encode_to_vec()))
+            }
+            Door::Connect | Door::Console => {
+                timeout = milliseconds.map(|milliseconds| ("connect-timeout-ms", milliseconds.to_string()));
+                let kind = json::method(path).unwrap().input();
+                let message = json::reflect::DynamicMessage::decode(kind, &*call.message).unwrap();
+                let text = serde_json::to_vec(&message).unwrap();
+                if call.is_watch() { ("application/connect+json", framed(&text)) } else { ("application/json", text) }
+            }
+            Door::EtcdGateway => {
+                let (gateway_path, json) = call.gateway.as_ref().unwrap();
+                path = gateway_path;
+                ("application/json", json.to_string().into_bytes())
+            }
+        };
+        let mut headers = self.credentials.clone();
+        headers.push(("content-type", content_type.into()));
+        headers.extend(timeout);
+        Written { path: path.into(), headers, body: body.into(), ends: true }
+    }
+}
+
+#[derive(Clone)]
+pub struct Connection {
+    door: Door,
+    address: String,
+    sender: http2::SendRequest<Body>,
+}
+
+impl Connection {
+    pub fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Sends a call, and waits for the head of its answer.
+    pub async fn send(mut self, call: Written) -> Answer {
+        let mut request = Request::post(format!("http://{}{}", self.address, call.path)).header("host", &self.address);
+        for (name, value) in call.headers {
+            request = request.header(name, value);
+        }
+        let data = stream::iter([Ok::<_, Infallible>(Frame::data(call.body))]);
+        let frames = if call.ends { data.boxed() } else { data.chain(stream::pending()).boxed() };
+        let response = self.sender.send_request(request.body(Body::new(StreamBody::new(frames))).unwrap()).await;
+        Answer { door: self.door, response: response.unwrap(), read: Vec::new(), trailers: HeaderMap::new() }
+    }
+}
+
+pub struct Answer {
+    door: Door,
+    response: Response<Incoming>,
+    read: Vec<u8>,
+    trailers: HeaderMap,
+}
+
+impl Answer {
+    /// Reads until so many bytes have come. Returns the end of the call, if that comes first.
+    pub async fn read(&mut self, bytes: usize) -> Option<Status> {
+        while self.read.len() < bytes {
+            match self.response.body_mut().frame().await.map(|frame| frame.unwrap().into_data()) {
+                Some(Ok(data)) => self.read.extend_from_slice(&data),
+                Some(Err(trailers)) => {
+                    self.trailers = trailers.into_trailers().unwrap();
+                    return Some(self.status());
+                }
+                None => return Some(self.status()),
+            }
+        }
+        None
+    }
+
+    pub async fn end(mut self) -> Status {
+        self.read(usize::MAX).await.unwrap()
+    }
+
+    pub async fn into_body(mut self) -> Vec<u8> {
+        self.read.extend_from_slice(&self.response.into_body().collect().await.unwrap().to_bytes());
+        self.read
+    }
+
+    /// The messages of a gRPC stream that does not end.
+    pub fn messages(self) -> impl Stream<Item = Vec<u8>> {
+        stream::unfold(self, async |mut answer| {
+            assert!(answer.read(5).await.is_none());
+            let end = frame_end(&answer.read);
+            assert!(answer.read(end).await.is_none());
+            let message = answer.read.drain(..end).skip(5).collect();
+            Some((message, answer))
+        })
+    }
+
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.read).into()
+    }
+
+    /// How the call ended. Fails the test if that is not told as the door's protocol specifies.
+    fn status(&self) -> Status {
+        let (http, headers) = (self.response.status(), self.response.headers());
+        let content_type = headers["content-type"].to_str().unwrap();
+        let in_headers = Status::from_header_map(headers);
+        match self.door {
+            Door::Grpc | Door::EtcdGrpc | Door::StreamOfCalls => {
+                assert_eq!((http, content_type), (StatusCode::OK, "application/grpc"));
+                let status = in_headers.or_else(|| Status::from_header_map(&self.trailers)).expect("a status");
+                if self.door != Door::StreamOfCalls || status.code() != Code::Ok {
+                    return status;
+                }
+                let told = v1::MultiplexResponse::decode(self.last_frame().1).unwrap().answers.remove(0).status;
+                told.map_or(status, |told| Status::new(told.code.into(), told.message))
+            }
+            Door::GrpcWeb | Door::EtcdGrpcWeb => {
+                assert_eq!((http, content_type), (StatusCode::OK, "application/grpc-web+proto"));
+                in_headers.unwrap_or_else(|| self.status_in_body())
+            }
+            Door::Connect | Door::Console if content_type == "application/connect+json" => {
+                let (flags, end) = self.last_frame();
+                assert_eq!((http, flags), (StatusCode::OK, 2));
+                connect_status(&serde_json::from_slice::<Value>(end).unwrap()["error"])
+            }
+            Door::Connect | Door::Console => {
+                assert_eq!(content_type, "application/json");
+                let said: Value = serde_json::from_slice(&self.read).unwrap();
+                connect_status(if http == StatusCode::OK { &Value::Null } else { &said })
+            }
+            Door::EtcdGateway => {
+                assert_eq!(content_type, "application/json");
+                let said: Value = serde_json::from_str(self.text().lines().last().unwrap()).unwrap();
+                let (code, message) = match http {
+                    StatusCode::OK => (said["error"]["grpc_code"].as_i64().unwrap_or(0), &said["error"]["message"]),
+                    _ => (said["code"].as_i64().unwrap(), &said["message"]),
+                };
+                Status::new(i32::try_from(code).unwrap().into(), message.as_str().unwrap_or_default())
+            }
+        }
+    }
+
+    fn status_in_body(&self) -> Status {
+        let (flags, text) = self.last_frame();
+        assert_eq!(flags, 0x80);
+        let fields = str::from_utf8(text).unwrap().lines().map(|line| line.split_once(':').unwrap());
+        let trailers = fields.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+        Status::from_header_map(&trailers).unwrap()
+    }
+
+    /// The flags and the content of the last frame.
+    fn last_frame(&self) -> (u8, &[u8]) {
+        let mut rest = self.read.as_slice();
+        loop {
+            let end = frame_end(rest);
+            if end == rest.len() {
+                return (rest[0], &rest[5..]);
+            }
+            rest = &rest[end..];
+        }
+    }
+}
+
+fn connect_status(error: &Value) -> Status {
+    if error.is_null() {
+        return Status::ok("");
+    }
+    let name = error["code"].as_str().unwrap().replace('_', "");
+    let code = (1..=16).map(Code::from).find(|code| format!("{code:?}").eq_ignore_ascii_case(&name));
+    Status::new(code.unwrap(), error["message"].as_str().unwrap())
+}

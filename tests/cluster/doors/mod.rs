@@ -1,0 +1,416 @@
+//! Every door of a node goes through the same table of limits, under a cap on the node's memory.
+//!
+//! A new door is a new [`Door`], and a new limit a new row in [`keeps_the_limits`]. Each flood offers the node several times the
+//! memory that it may take.
+
+mod calls;
+mod door;
+
+use std::{fs, io::Write as _, time::Duration};
+
+use flate2::{Compression, write::GzEncoder};
+use futures_util::{StreamExt as _, future::join_all};
+use meshstore::{limits, proto::v1};
+use meshstore_etcd::wire;
+use prost::Message as _;
+use serde_json::Value;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    task::JoinSet,
+    time::timeout,
+};
+use tonic::Code;
+
+use self::door::{Answer, Call, Caller, Door, Written, connect_tls, tls};
+use crate::{
+    harness::{Node, Settings, http_get, until},
+    security::{Secured, done, file},
+};
+
+const SETTINGS: Settings = Settings {
+    storage: "",
+    raft: "[limits]\nmemory_mib = 128\n[audit]\netcd = true\n[cors]\norigins = [\"https://app.example\"]\n",
+};
+const BUDGET: u64 = 128 << 20;
+/// How much the node's memory may grow: the budget, and as much again for the allocator and the data.
+const CAP: u64 = 2 * BUDGET;
+/// The calls of a flood, and the bytes of each.
+const FLOOD: usize = 600;
+const BYTES: usize = 1_000_000;
+/// The most calls of that size that fit into a principal's share.
+const SHARE: usize = 70;
+/// How long the test waits for what must happen.
+const PATIENCE: Duration = Duration::from_secs(50);
+
+/// A node with TLS and three services that may write everything; `limited` has a quota.
+struct Bench {
+    secured: Secured,
+    tokens: Vec<(&'static str, String)>,
+    /// The node's memory when it had started.
+    resident: u64,
+}
+
+impl Bench {
+    async fn start() -> Self {
+        let mut secured = Secured::with_settings(1, SETTINGS);
+        let directory = secured.tls.to_str().unwrap().to_owned();
+        let token = |name| (name, done(&["security", "token", "add", &directory, "--service", name]).trim().to_owned());
+        let tokens = ["greedy", "modest", "limited"].map(token).into();
+        secured.cluster.start_all().await;
+        let mut bench = Self { secured, tokens, resident: 0 };
+        bench.administer(&["policy", "grant", "service/*", "write", "*"]);
+        bench.administer(&["policy", "quota", "put", "service/limited", "--calls", "1"]);
+        bench.resident = bench.memory("VmRSS:");
+        bench
+    }
+
+    fn node(&self) -> &Node {
+        &self.secured.cluster.nodes[0]
+    }
+
+    fn administer(&self, words: &[&str]) -> String {
+        let (ca, token) = (self.secured.ca(), file(&self.secured.tls, "admin.token"));
+        done(&[&["--endpoints", &self.node().client, "--ca", &ca, "--token-file", &token], words].concat())
+    }
+
+    fn token(&self, name: &str) -> Option<&str> {
+        self.tokens.iter().find(|(known, _)| *known == name).map(|(_, token)| token.as_str())
+    }
+
+    /// A name that is not known calls without credentials.
+    async fn caller(&self, door: Door, name: &str) -> Caller {
+        Caller::new(door, self.node(), self.secured.ca().as_ref(), self.token(name)).await
+    }
+
+    fn memory(&self, field: &str) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.node().process_id())).unwrap();
+        let kib = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+        kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+    }
+
+    /// Checks that the node has stayed under the cap, and serves others.
+    async fn check_it_goes_on(&self, door: Door, during: &str) {
+        let grown = self.memory("VmHWM:") - self.resident;
+        assert!(grown <= CAP, "{door:?}: the node grew by {} MiB during {during}", grown >> 20);
+        let status = self.caller(door, "modest").await.ask(&calls::put(door, "modest", 100_000)).await;
+        assert_eq!(status.code(), Code::Ok, "{door:?}, during {during}: {status}");
+        until("health", async || http_get(&self.node().http, "/readyz").await.filter(|(status, _)| *status == 200))
+            .await;
+    }
+
+    async fn until_nothing_is_reserved(&self) {
+        until("all memory to be given back", async || {
+            self.node().metric("reserved_bytes").await.filter(|held| *held == 0)
+        })
+        .await;
+    }
+}
+
+/// Sends a call [`FLOOD`] times, over several connections. Each task ends with the answer's first bytes.
+async fn flood(caller: &Caller, call: Written) -> JoinSet<(Option<tonic::Status>, Answer)> {
+    let mut answers = JoinSet::new();
+    for _ in 0..FLOOD / 10 {
+        let connection = caller.connect().await;
+        for _ in 0..10 {
+            let (connection, call) = (connection.clone(), call.clone());
+            answers.spawn(async move {
+                let mut answer = connection.send(call).await;
+                (answer.read(4_096).await, answer)
+            });
+        }
+    }
+    answers
+}
+
+async fn next<T: 'static>(tasks: &mut JoinSet<T>) -> T {
+    timeout(PATIENCE, tasks.join_next()).await.expect("an answer").unwrap().unwrap()
+}
+
+async fn keeps_the_limits(door: Door) {
+    let bench = Bench::start().await;
+    strangers_hold_next_to_nothing(&bench, door).await;
+    unfinished_requests_fill_one_share(&bench, door).await;
+    unread_answers_fill_one_share(&bench, door).await;
+    a_request_is_weighed_before_it_is_decoded(&bench, door).await;
+    a_long_request_is_refused(&bench, door).await;
+    a_deadline_is_an_error(&bench, door).await;
+    a_quota_counts_leases(&bench, door).await;
+    pages_may_not_call_etcd(&bench, door).await;
+    a_revoked_token_ends_an_idle_stream(&bench, door).await;
+    bench.check_it_goes_on(door, "the whole table").await;
+    bench.until_nothing_is_reserved().await;
+}
+
+async fn strangers_hold_next_to_nothing(bench: &Bench, door: Door) {
+    let stranger = bench.caller(door, "nobody").await;
+    let mut answers = flood(&stranger, stranger.write(&calls::of_a_stranger(door, BYTES)).unfinished()).await;
+    for _ in 0..FLOOD {
+        let status = next(&mut answers).await.0.unwrap();
+        let refusals = [Code::Unauthenticated, Code::FailedPrecondition, Code::ResourceExhausted];
+        assert!(refusals.contains(&status.code()), "{door:?}: {status}");
+    }
+    bench.check_it_goes_on(door, "requests without credentials").await;
+}
+
+async fn unfinished_requests_fill_one_share(bench: &Bench, door: Door) {
+    let greedy = bench.caller(door, "greedy").await;
+    let mut answers = flood(&greedy, greedy.write(&calls::put(door, "key", BYTES)).unfinished()).await;
+    for _ in SHARE..FLOOD {
+        let status = next(&mut answers).await.0.unwrap();
+        assert_eq!(status.code(), Code::ResourceExhausted, "{door:?}: {status}");
+    }
+    bench.check_it_goes_on(door, "unfinished requests").await;
+    answers.shutdown().await;
+    bench.until_nothing_is_reserved().await;
+}
+
+async fn unread_answers_fill_one_share(bench: &Bench, door: Door) {
+    let greedy = bench.caller(door, "greedy").await;
+    for key in ["large/1", "large/2", "large/3"] {
+        assert_eq!(greedy.ask(&calls::put(door, key, BYTES)).await.code(), Code::Ok);
+    }
+    let list = calls::list(door, b'l');
+    let mut answers = flood(&greedy, greedy.write(&calls::list(door, b'l').within(Duration::from_secs(3)))).await;
+    let (mut unread, mut refused) = (Vec::new(), 0);
+    for _ in 0..FLOOD {
+        match next(&mut answers).await {
+            (None, answer) => unread.push(answer),
+            (Some(status), _) => {
+                // On a busy machine the deadline may pass before the node has said why.
+                let codes = [Code::ResourceExhausted, Code::DeadlineExceeded, Code::Unavailable];
+                assert!(codes.contains(&status.code()), "{door:?}: {status}");
+                refused += usize::from(status.code() == Code::ResourceExhausted);
+            }
+        }
+    }
+    assert!((1..=SHARE).contains(&unread.len()) && refused > 0, "{door:?}: {} unread, {refused} refused", unread.len());
+    bench.check_it_goes_on(door, "unread answers").await;
+    drop(unread);
+    bench.until_nothing_is_reserved().await;
+    assert_eq!(greedy.ask(&list).await.code(), Code::Ok);
+}
+
+async fn a_request_is_weighed_before_it_is_decoded(bench: &Bench, door: Door) {
+    let status = bench.caller(door, "greedy").await.ask(&calls::many_empty_parts(door)).await;
+    assert!(status.message().contains("one call may have 112 MiB"), "{door:?}: {status}");
+}
+
+async fn a_long_request_is_refused(bench: &Bench, door: Door) {
+    let (most, words) = match door.is_etcd() {
+        true => (limits::ETCD_REQUEST_BYTES, "etcdserver: request is too large"),
+        false => (limits::CLIENT_DECODE_BYTES, "at most 4259840 are allowed"),
+    };
+    let status = bench.caller(door, "greedy").await.ask(&calls::put(door, "key", most)).await;
+    assert!(status.message().contains(words), "{door:?}: {status}");
+}
+
+async fn a_deadline_is_an_error(bench: &Bench, door: Door) {
+    let caller = bench.caller(door, "modest").await;
+    let soon = Duration::from_millis(300);
+    let late = if door.is_etcd() { Code::Unavailable } else { Code::DeadlineExceeded };
+    let mut calls = Vec::new();
+    if !door.is_etcd() {
+        calls.push(caller.write(&calls::read_of_the_future().within(soon)));
+    }
+    // In a stream of calls a call begins when it has arrived, and cannot be a stream.
+    if door != Door::StreamOfCalls {
+        calls.push(caller.write(&calls::put(door, "key", 10).within(soon)).unfinished());
+        calls.push(caller.write(&calls::watch(door).within(soon)));
+    }
+    for call in calls {
+        let status = timeout(PATIENCE, caller.connect().await.send(call).await.end()).await.expect("an end");
+        assert_eq!(status.code(), late, "{door:?}: {status}");
+    }
+}
+
+async fn a_quota_counts_leases(bench: &Bench, door: Door) {
+    let limited = bench.caller(door, "limited").await;
+    let grant = calls::grant_lease(door);
+    let codes: Vec<_> = join_all((0..30).map(|_| limited.ask(&grant))).await.iter().map(tonic::Status::code).collect();
+    assert!(codes.contains(&Code::Ok) && codes.contains(&Code::ResourceExhausted), "{door:?}: {codes:?}");
+}
+
+async fn pages_may_not_call_etcd(bench: &Bench, door: Door) {
+    if !door.is_etcd() && door != Door::Console {
+        return;
+    }
+    // The refusal is in JSON, whatever the door.
+    let caller = bench.caller(if door.is_etcd() { Door::Connect } else { door }, "modest").await;
+    let put = calls::put(Door::EtcdGrpcWeb, "key", 1);
+    let call = match door {
+        Door::Console => caller.write_as(Door::EtcdGrpcWeb, &put),
+        _ => caller.write_as(door, &put).with_header("origin", "https://app.example"),
+    };
+    let status = caller.connect().await.send(call).await.end().await;
+    assert!([Code::PermissionDenied, Code::Unimplemented].contains(&status.code()), "{door:?}: {status}");
+}
+
+async fn a_revoked_token_ends_an_idle_stream(bench: &Bench, door: Door) {
+    let greedy = bench.caller(door, "greedy").await;
+    let call = match door {
+        Door::StreamOfCalls => greedy.write(&calls::put(door, "key", 1)).left_open(),
+        _ => greedy.write(&calls::watch(door)),
+    };
+    let mut stream = greedy.connect().await.send(call).await;
+    assert!(stream.read(1).await.is_none());
+    let id = bench.token("greedy").unwrap().split('_').nth(1).unwrap();
+    done(&["security", "token", "revoke", bench.secured.tls.to_str().unwrap(), id]);
+    let status = timeout(PATIENCE, stream.end()).await.expect("an end before the next report of progress");
+    assert_eq!(status.code(), Code::Unauthenticated, "{door:?}: {status}");
+}
+
+macro_rules! doors {
+    ($($name:ident: $door:ident)*) => {$(
+        #[tokio::test(flavor = "multi_thread")]
+        async fn $name() {
+            keeps_the_limits(Door::$door).await;
+        }
+    )*
+
+    /// Does not compile if a door has no test.
+    const _: fn(Door) = |door| match door {
+        $(Door::$door => {})*
+    };};
+}
+
+doors! {
+    grpc_keeps_the_limits: Grpc
+    a_stream_of_calls_keeps_the_limits: StreamOfCalls
+    connect_keeps_the_limits: Connect
+    grpc_web_keeps_the_limits: GrpcWeb
+    the_console_keeps_the_limits: Console
+    etcd_by_grpc_keeps_the_limits: EtcdGrpc
+    etcd_by_grpc_web_keeps_the_limits: EtcdGrpcWeb
+    etcd_by_its_gateway_keeps_the_limits: EtcdGateway
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compressed_body_is_decoded_whole_or_refused() {
+    let bench = Bench::start().await;
+    let caller = bench.caller(Door::Connect, "modest").await;
+    let packed = |text: &str| {
+        let mut member = GzEncoder::new(Vec::new(), Compression::fast());
+        member.write_all(text.as_bytes()).unwrap();
+        member.finish().unwrap()
+    };
+    let put = caller.write(&calls::put(Door::Connect, "key", 1)).with_header("content-encoding", "gzip");
+    let send = async |body: Vec<u8>| caller.connect().await.send(put.clone().with_body(body)).await.end().await;
+    let (first, second) = (packed(r#"{"key": "in-two-"#), packed(r#"members", "value": "aGk="}"#));
+    assert_eq!(send([first, second].concat()).await.code(), Code::Ok);
+    assert_eq!(bench.administer(&["state", "get", "in-two-members", "--raw"]).trim(), "hi");
+    let whole = packed(r#"{"key": "damaged"}"#);
+    for body in [[&whole[..], b"rest"].concat(), whole[..whole.len() - 1].to_vec()] {
+        let status = send(body).await;
+        assert!(status.message().contains("must be gzip"), "{status}");
+    }
+
+    let small_but_large =
+        packed(&format!(r#"{{"sets": [{}{{}}]}}"#, format!(r#"{{"key":"{:100}"}},"#, "").repeat(50_000)));
+    let set_many = Call::new("/meshstore.v1.Storage/SetMany", &v1::StorageSetManyRequest::default());
+    let call = caller.write(&set_many).with_header("content-encoding", "gzip");
+    let connection = caller.connect().await;
+    let sent = (0..50)
+        .map(|_| async { connection.clone().send(call.clone().with_body(small_but_large.clone())).await.end().await });
+    assert!(join_all(sent).await.iter().all(|status| status.code() != Code::Ok));
+    bench.check_it_goes_on(Door::Connect, "compressed requests").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_that_are_too_large_together_are_served_in_turn() {
+    let mut bench = Bench::start().await;
+    let caller = bench.caller(Door::EtcdGateway, "greedy").await;
+    for number in 0..20 {
+        assert_eq!(caller.ask(&calls::put(caller.door, &format!("large/{number}"), BYTES)).await.code(), Code::Ok);
+    }
+    // The data is not what is measured.
+    bench.resident = bench.memory("VmHWM:");
+    let range = caller.write(&calls::list(caller.door, b'l').within(Duration::from_secs(300)));
+    let read = async |_| {
+        let mut answer = caller.connect_with_window(1 << 20).await.send(range.clone()).await;
+        assert!(answer.read(20 * BYTES).await.is_none(), "{}", answer.text());
+        answer.into_body().await
+    };
+    let answers = join_all((0..12).map(read)).await;
+    assert!(answers.iter().all(|answer| answer.len() == answers[0].len()));
+    let said: Value = serde_json::from_slice(&answers[0]).unwrap();
+    assert_eq!((said["kvs"].as_array().unwrap().len(), said["count"].as_str()), (20, Some("20")));
+    assert_eq!(said["kvs"][19]["value"], door::base64(vec![b'x'; BYTES]));
+    bench.check_it_goes_on(caller.door, "large ranges").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_that_share_streams_fill_one_share() {
+    let bench = Bench::start().await;
+    let caller = bench.caller(Door::EtcdGrpc, "greedy").await;
+    let one = caller.write(&calls::watch(caller.door));
+    let many = one.clone().with_body(one.body().repeat(limits::WATCHES));
+    let mut streams = Vec::new();
+    let refusal = 'streams: loop {
+        assert!(streams.len() < 3, "{} watches were taken", streams.len() * limits::WATCHES);
+        let answer = caller.connect_with_window(1 << 20).await.send(many.clone()).await;
+        let mut messages = Box::pin(answer.messages().map(|message| wire::WatchResponse::decode(&*message).unwrap()));
+        for _ in 0..limits::WATCHES {
+            let created = messages.next().await.unwrap();
+            if created.canceled {
+                break 'streams created.cancel_reason;
+            }
+        }
+        streams.push(messages);
+    };
+    assert!(refusal.contains("service/greedy hold its share of the 128 MiB"), "{refusal}");
+    bench.check_it_goes_on(caller.door, "many watches").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_of_etcd_s_keys_covers_our_own_calls() {
+    let bench = Bench::start().await;
+    for namespace in ["etcd", "other"] {
+        bench.administer(&["kv", "set", "leader", "1", "-n", namespace]);
+        bench.administer(&["kv", "delete", "leader", "-n", namespace]);
+    }
+    let trail = bench.administer(&["audit", "list"]);
+    let count = |operation| trail.lines().filter(|line| line.contains(operation)).count();
+    assert_eq!((count("etcd-put"), count("etcd-delete")), (1, 1), "{trail}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn silent_connections_are_closed() {
+    let bench = Bench::start().await;
+    let node = bench.node();
+    let tls = tls(bench.secured.ca().as_ref(), "http/1.1");
+    let beginnings: [&[u8]; 5] = [
+        b"",
+        b"PRI * HTTP",
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        b"GET /livez HTTP/1.1\r\nHost: 127.0.0.1\r\n",
+        b"GET /livez HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n",
+    ];
+    let closed = async |beginning: &[u8]| {
+        let mut client = connect_tls(&tls, &node.client).await;
+        let mut http = TcpStream::connect(&node.http).await.unwrap();
+        client.write_all(beginning).await.unwrap();
+        http.write_all(beginning).await.unwrap();
+        let both =
+            async { (client.read_to_end(&mut Vec::new()).await.ok(), http.read_to_end(&mut Vec::new()).await.ok()) };
+        assert!(timeout(PATIENCE, both).await.is_ok(), "still open after {:?}", String::from_utf8_lossy(beginning));
+    };
+    join_all(beginnings.map(closed)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_too_many_connections_without_credentials_the_oldest_is_closed() {
+    meshstore::environment::net::raise_file_limit();
+    let bench = Bench::start().await;
+    let (known, stranger) = (bench.caller(Door::Console, "modest").await, bench.caller(Door::Console, "nobody").await);
+    let (kept, oldest) = (known.connect().await, stranger.connect().await);
+    let put = known.write(&calls::put(Door::Console, "key", 1));
+    assert_eq!(kept.clone().send(put.clone()).await.end().await.code(), Code::Ok);
+    let mut others = Vec::new();
+    for _ in 0..limits::STRANGERS {
+        others.push(stranger.connect().await);
+    }
+    until("the oldest to be closed", async || oldest.is_closed().then_some(())).await;
+    assert_eq!(kept.send(put).await.end().await.code(), Code::Ok);
+    assert!(!others.last().unwrap().is_closed());
+}

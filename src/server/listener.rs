@@ -5,19 +5,22 @@
 //!
 //! tonic's own server is not used, because its timer answers in gRPC whichever protocol the caller speaks.
 
+mod link;
+
 use std::{
     collections::VecDeque,
     convert::Infallible,
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -25,7 +28,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use meshstore_api::limits;
-use meshstore_platform::net::{Connection, Io, Listener, Proof, next_connection};
+use meshstore_platform::net::{Connection, Io, Listener, next_connection};
 use tokio::{
     sync::watch,
     task::{AbortHandle, JoinSet},
@@ -34,6 +37,7 @@ use tokio::{
 use tonic::{body::Body, transport::server::Connected as _};
 use tower::{BoxError, Service};
 
+pub(crate) use self::link::Link;
 use crate::rpc::{Api, authority_header, joined_writes::JoinedWrites};
 
 /// An idle HTTP/2 connection is pinged after this time, and closed if the answer takes longer than [`PING_ANSWER`].
@@ -47,28 +51,6 @@ const CHECK: Duration = Duration::from_secs(5);
 const PREFACE_BYTES: u64 = 24;
 /// The buffers of an HTTP/1.1 connection, and so the longest head of a request.
 const HTTP_1_BUFFER_BYTES: usize = 64 << 10;
-
-/// Numbers the connections of all listeners.
-static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
-
-/// A connection of a listener. An extension of its requests.
-#[derive(Clone)]
-pub(crate) struct Link {
-    number: u64,
-    is_authenticated: Arc<AtomicBool>,
-}
-
-impl Link {
-    /// Its number in this process.
-    pub(crate) fn number(&self) -> u64 {
-        self.number
-    }
-
-    /// Notes that a call on it was authenticated.
-    pub(crate) fn authenticated(&self) {
-        self.is_authenticated.store(true, Relaxed);
-    }
-}
 
 /// A connection on which nobody had authenticated when it was last looked at.
 struct Stranger {
@@ -91,9 +73,9 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, most_strang
             Some(_) = connections.join_next() => continue,
             io = next_connection(&mut *listener) => authority_header::understood(io),
         };
-        let is_authenticated = Arc::new(AtomicBool::new(matches!(io.proof(), Proof::Certified(_))));
-        let link = Link { number: NEXT_NUMBER.fetch_add(1, Relaxed), is_authenticated };
-        let entry = Entry { api: api.clone(), connection: io.connect_info(), link: link.clone() };
+        let connection = io.connect_info();
+        let link = Link::new(&connection);
+        let entry = Entry { api: api.clone(), connection, link: link.clone() };
         let task = connections.spawn(serve_connection(io, entry, Arc::clone(&protocols), draining.subscribe()));
         strangers.push_back(Stranger { link, task });
         close_oldest(&mut strangers, most_strangers);
@@ -105,7 +87,7 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, most_strang
 
 fn close_oldest(strangers: &mut VecDeque<Stranger>, most: usize) {
     if strangers.len() > limits::STRANGERS.min(most) {
-        strangers.retain(|Stranger { link, task }| !link.is_authenticated.load(Relaxed) && !task.is_finished());
+        strangers.retain(|Stranger { link, task }| !link.is_authenticated() && !task.is_finished());
     }
     if strangers.len() > most
         && let Some(oldest) = strangers.pop_front()
@@ -189,7 +171,7 @@ struct Entry {
 impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>> for Entry {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = <Api as Service<Request<Body>>>::Future;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.api.poll_ready(cx)
@@ -198,6 +180,11 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> S
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         request.extensions_mut().insert(self.connection.clone());
         request.extensions_mut().insert(self.link.clone());
-        self.api.call(request.map(Body::new))
+        let answer = self.api.call(request.map(Body::new));
+        if self.link.is_authenticated() {
+            return answer;
+        }
+        let link = self.link.clone();
+        answer.map_ok(|answer| link.limit(answer)).boxed()
     }
 }

@@ -274,7 +274,7 @@ async fn the_limits_of_the_namespace_and_the_audit_trail_apply() {
     let trail = client.audit().list_all(&AuditFilter::default()).await.unwrap();
     let trail: Vec<_> = trail.iter().map(|one| (one.entry.operation.as_str(), one.entry.filter.as_str())).collect();
     let written = ("etcd-put", r#"{"key":"a"}"#);
-    assert_eq!(trail[..3], [written, written, ("etcd-range", r#"{"key":"\u0000"}"#)]);
+    assert_eq!(trail[..4], [("etcd-txn", r#"{"key":""}"#), written, written, ("etcd-range", r#"{"key":"\u0000"}"#)]);
     nodes.stop().await;
 }
 

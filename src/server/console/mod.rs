@@ -22,7 +22,7 @@ use http::{
     HeaderMap, HeaderValue, Method, StatusCode,
     header::{AUTHORIZATION, CACHE_CONTROL, COOKIE, ORIGIN},
 };
-use meshstore_api::{Error, Result};
+use meshstore_api::{Error, Result, limits};
 use meshstore_node::Node;
 use meshstore_platform::{
     config::Config,
@@ -43,6 +43,8 @@ use crate::rpc::{
 const REQUEST_TOKEN: &str = "x-request-token";
 /// How often the list of consoles is compared with the members. This also asks a new member again if it has not answered.
 const FOLLOW: Duration = Duration::from_secs(1);
+/// How long a request to log in may take to arrive.
+const LOGIN_TIME: Duration = Duration::from_millis(limits::SILENCE_MS);
 
 /// The console of a node.
 pub(crate) struct Console {
@@ -127,7 +129,10 @@ impl Console {
             )));
         }
         match (path, &self.login) {
-            ("/console/login", Some(login)) => login.log_in(request).await,
+            ("/console/login", Some(login)) => {
+                let late = |_| Error::invalid("request", "", format!("must arrive within {} s", LOGIN_TIME.as_secs()));
+                tokio::time::timeout(LOGIN_TIME, login.log_in(request)).await.map_err(late)?
+            }
             ("/console/logout", Some(login)) => Ok(login.log_out()),
             _ => self.call(request, connection).await,
         }

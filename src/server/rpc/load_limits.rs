@@ -157,6 +157,8 @@ struct Admitted {
     pressure: Arc<Pressure>,
     memory: Memory,
     shape: &'static Shape,
+    /// Whether it lasts for as long as the caller wants.
+    goes_on: bool,
     unread: Arc<Unread>,
     /// What ends its stream of answers early; `None` if this layer neither ends nor holds back its answers.
     end: Option<BoxFuture<'static, Status>>,
@@ -177,8 +179,9 @@ impl Admitted {
         let unread = connection.map(|connection| Arc::clone(&connection.unread)).unwrap_or_default();
         // The calls in a multiplexed stream have limits of their own, and must be answered before it ends.
         let end = (shape.streams_answers && path != multiplex::PATH).then(|| end_of_stream(request));
+        let goes_on = goes_on(path);
         request.extensions_mut().insert(memory.clone());
-        Ok(Self { pressure: Arc::clone(pressure), memory, shape, unread, end })
+        Ok(Self { pressure: Arc::clone(pressure), memory, shape, goes_on, unread, end })
     }
 
     /// Reads the request and makes the call, within the caller's timeout.
@@ -208,10 +211,14 @@ impl Admitted {
     }
 
     fn answer(self, answer: Response<Body>) -> Response<Body> {
-        let Self { pressure, memory, shape, unread, end } = self;
+        let Self { pressure, memory, shape, goes_on, unread, end } = self;
         if answer.extensions().get::<Answered>().is_some() {
             // It becomes part of another answer, which is counted itself.
             return answer;
+        }
+        if goes_on {
+            // Watches and streams of calls have limits of their own.
+            memory.stop_counting_call();
         }
         if !shape.streams_requests && !shape.streams_answers {
             memory.count(Part::Request, 0);

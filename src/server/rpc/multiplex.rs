@@ -57,6 +57,10 @@ use super::{
 pub(super) const PATH: &str = "/meshstore.v1.Calls/Multiplex";
 /// Answers are sent when they have this many bytes together, or when no more are ready.
 const ANSWERS_BYTES: usize = 64 << 10;
+/// Most bytes of a call's method and headers, counted as HTTP/2 counts them for a separate call.
+const HEAD_BYTES: usize = 16 << 10;
+/// What HTTP/2 counts for each header beside its name and value.
+const HEADER_BYTES: usize = 32;
 /// How long an authentication is valid.
 const KNOWN_FOR: Duration = Duration::from_secs(1);
 
@@ -131,6 +135,42 @@ impl Caller {
         Ok(())
     }
 
+    /// Makes the HTTP request that gRPC would have received. Errors: `InvalidArgument`.
+    fn request(&self, call: MultiplexedCall) -> Result<http::Request<Body>, Error> {
+        let MultiplexedCall { method, request, headers, .. } = call;
+        if method == PATH {
+            return Err(Error::invalid("method", method, "must not be a stream itself"));
+        }
+        let header_bytes = headers.iter().map(|header| header.name.len() + header.value.len() + HEADER_BYTES);
+        if method.len() + header_bytes.sum::<usize>() > HEAD_BYTES {
+            return Err(Error::invalid("headers", "", format!("must have at most {} KiB", HEAD_BYTES >> 10)));
+        }
+        // Request and values are copied. As parts of the stream's message they would keep all of it in memory, uncounted.
+        let request = Bytes::copy_from_slice(&request);
+        let path = |_| Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState");
+        let mut made = http::Request::new(Body::new(Framed::new(request.clone())));
+        made.extensions_mut().insert(Asked(request));
+        *made.uri_mut() = Uri::try_from(method).map_err(path)?;
+        *made.method_mut() = Method::POST;
+        *made.version_mut() = Version::HTTP_2;
+        self.describe(made.extensions_mut());
+        let into = made.headers_mut();
+        into.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        into.insert(header::TE, HeaderValue::from_static("trailers"));
+        for v1::CallHeader { name, value } in headers {
+            let invalid = || Error::invalid("headers", &name, "must be valid gRPC metadata");
+            let known = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
+            let value = match name.ends_with("-bin") {
+                true => tonic::metadata::BinaryMetadataValue::from_bytes(&value).as_encoded_bytes().to_vec().into(),
+                false => Bytes::copy_from_slice(&value),
+            };
+            into.append(known, HeaderValue::from_maybe_shared(value).map_err(|_| invalid())?);
+        }
+        // The caller is authenticated for the whole stream.
+        into.remove(header::AUTHORIZATION);
+        Ok(made)
+    }
+
     fn describe(&self, extensions: &mut Extensions) {
         if let Some(principal) = &self.principal {
             extensions.insert(principal.clone());
@@ -154,7 +194,7 @@ pub struct Exchange {
     under_way: FuturesUnordered<BoxFuture<'static, MultiplexedAnswer>>,
     /// By the number of each call under way: dropping the sender cancels the call.
     given_up: BTreeMap<u64, oneshot::Sender<Infallible>>,
-    /// Completes when the node stops; `None` once the client was told.
+    /// Completes when the node stops; `None` once the client was told that the stream closes.
     stopping: Option<BoxFuture<'static, ()>>,
     /// The status with which the stream ends once all calls are answered.
     failed: Option<Status>,
@@ -205,7 +245,7 @@ impl Exchange {
         let number = call.number;
         let (handle, given_up) = oneshot::channel();
         self.given_up.insert(number, handle);
-        match self.request(call) {
+        match self.caller.request(call) {
             Ok(request) => {
                 let answer = self.handlers.call(request);
                 self.under_way.push(answered(number, answer, given_up).boxed());
@@ -217,36 +257,6 @@ impl Exchange {
             }
         }
         Ok(())
-    }
-
-    /// Makes the HTTP request that gRPC would have received. Errors: `InvalidArgument`.
-    fn request(&self, call: MultiplexedCall) -> Result<http::Request<Body>, Error> {
-        let MultiplexedCall { method, request, headers, .. } = call;
-        if method == PATH {
-            return Err(Error::invalid("method", method, "must not be a stream itself"));
-        }
-        let path = |_| Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState");
-        let mut made = http::Request::new(Body::new(Framed::new(request.clone())));
-        made.extensions_mut().insert(Asked(request));
-        *made.uri_mut() = Uri::try_from(method).map_err(path)?;
-        *made.method_mut() = Method::POST;
-        *made.version_mut() = Version::HTTP_2;
-        self.caller.describe(made.extensions_mut());
-        let into = made.headers_mut();
-        into.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        into.insert(header::TE, HeaderValue::from_static("trailers"));
-        for v1::CallHeader { name, value } in headers {
-            let invalid = || Error::invalid("headers", &name, "must be valid gRPC metadata");
-            let known = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
-            let value = match name.ends_with("-bin") {
-                true => tonic::metadata::BinaryMetadataValue::from_bytes(&value).as_encoded_bytes().to_vec().into(),
-                false => value,
-            };
-            into.append(known, HeaderValue::from_maybe_shared(value).map_err(|_| invalid())?);
-        }
-        // The caller is authenticated for the whole stream.
-        into.remove(header::AUTHORIZATION);
-        Ok(made)
     }
 
     fn answers(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
@@ -273,7 +283,10 @@ impl Stream for Exchange {
             this.take(cx);
             let before = this.under_way.len();
             let answers = this.answers(cx);
-            let closing = this.stopping.as_mut().is_some_and(|stopping| stopping.poll_unpin(cx).is_ready());
+            // A failure is told only after the last answer. Until then the client must not send further calls here.
+            let fails_later = this.failed.is_some() && !this.under_way.is_empty();
+            let closing =
+                this.stopping.as_mut().is_some_and(|stopping| fails_later || stopping.poll_unpin(cx).is_ready());
             if closing {
                 this.stopping = None;
             }

@@ -48,7 +48,7 @@ impl Shape {
     }
 
     fn new(path: &str, method: &MethodDescriptor) -> Self {
-        // etcd's edge makes a unary call of each message in that stream.
+        // etcd's edge makes a unary call of each message in a stream of keep-alives.
         let may_stream = path != wire::path::KEEP_ALIVE;
         Self {
             request: Some(method.input()),

@@ -66,7 +66,8 @@ impl Timeout {
         Self { began: Instant::now(), given: headers.get(TIMEOUT).and_then(|value| parse(value.to_str().ok()?)) }
     }
 
-    /// When the answer must have begun. The default deadline does not count here, since it begins when the request has arrived.
+    /// When the answer must have begun; without a timeout, after the longest deadline. The handlers' shorter default begins only
+    /// when the request has arrived.
     pub(super) fn deadline(self) -> Instant {
         self.began + self.given.map_or(LONGEST, |given| given.min(LONGEST))
     }

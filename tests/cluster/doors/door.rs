@@ -297,6 +297,10 @@ impl Answer {
         })
     }
 
+    pub fn http_status(&self) -> u16 {
+        self.response.status().as_u16()
+    }
+
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.read).into()
     }

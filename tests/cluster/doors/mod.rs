@@ -414,3 +414,17 @@ async fn of_too_many_connections_without_credentials_the_oldest_is_closed() {
     assert_eq!(kept.send(put).await.end().await.code(), Code::Ok);
     assert!(!others.last().unwrap().is_closed());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_refusals_of_a_stranger_are_limited() {
+    let bench = Bench::start().await;
+    let stranger = bench.caller(Door::EtcdGateway, "nobody").await;
+    let echoed = format!("/v3/{}", "x".repeat(15_000)).leak();
+    let call = stranger.write(&calls::put(stranger.door, "key", 1).at_gateway(echoed, Value::Null));
+    let connection = stranger.connect().await;
+    let mut unread = Vec::new();
+    for _ in 0..20 {
+        unread.push(connection.clone().send(call.clone()).await);
+    }
+    assert_eq!([unread[0].http_status(), unread[19].http_status()], [404, 429]);
+}

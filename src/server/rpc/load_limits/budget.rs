@@ -12,13 +12,18 @@
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    pin::pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use meshstore_api::{Error, Result, limits, model::Principal};
 use tokio::{
     sync::Notify,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 /// When a refused caller should retry, in milliseconds.
@@ -29,6 +34,8 @@ pub(super) const CALL_BYTES: usize = 8 << 10;
 const SMALL_BYTES: usize = 1 << 20;
 /// A call up to this size has room for any answer but a range of etcd.
 const MEDIUM_BYTES: usize = 2 * limits::ANSWER_BYTES;
+/// How often a call tries again that waits behind another.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Whose share a call uses.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -89,14 +96,8 @@ struct Account {
     /// What its calls hold, but for the one that overdraws.
     held: usize,
     is_overdrawn: bool,
-    queues: Option<Arc<Queues>>,
-}
-
-/// Only the first call of each queue tries again when memory is freed.
-#[derive(Default)]
-struct Queues {
-    medium: tokio::sync::Mutex<()>,
-    large: tokio::sync::Mutex<()>,
+    /// Only the first call in it tries again whenever memory is freed.
+    queue: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
 /// What one call holds.
@@ -123,7 +124,7 @@ impl Held {
         (self.request + self.answer + self.state + self.buffer).max(CALL_BYTES)
     }
 
-    /// Only then may it overdraw. What a stream keeps may last for ever.
+    /// Whether the call is large without what a stream keeps, which may last for ever.
     fn needs_much_for_a_while(self) -> bool {
         self.request + self.answer > SMALL_BYTES
     }
@@ -183,7 +184,8 @@ impl Budget {
         account.calls += usize::from(stage == Stage::Handler);
         account.held += CALL_BYTES;
         *total += CALL_BYTES;
-        Ok(Memory(Some(Arc::new(Reservation { budget: Arc::clone(self), owner, stage, held: Mutex::default() }))))
+        let is_counted = AtomicBool::new(stage == Stage::Handler);
+        Ok(Memory(Some(Arc::new(Reservation { budget: Arc::clone(self), owner, is_counted, held: Mutex::default() }))))
     }
 
     /// Whether a call may hold `bytes`, if the account and the `total` of the node do not include it yet.
@@ -257,7 +259,8 @@ pub(crate) struct Memory(Option<Arc<Reservation>>);
 struct Reservation {
     budget: Arc<Budget>,
     owner: Owner,
-    stage: Stage,
+    /// Whether it counts as a call under way.
+    is_counted: AtomicBool,
     held: Mutex<Held>,
 }
 
@@ -300,17 +303,34 @@ impl Memory {
     /// The same without a deadline.
     pub(super) async fn wait_for(&self, part: Part, bytes: usize) -> Result<()> {
         let Some(reservation) = &self.0 else { return Ok(()) };
-        let queues = reservation.queues();
-        let queue = if bytes <= MEDIUM_BYTES { &queues.medium } else { &queues.large };
-        // The first in the queue may be waiting for the call that overdraws, so that one does not queue.
-        let overdraws = lock(&reservation.held).overdraws;
-        let _first = if overdraws { None } else { Some(queue.lock().await) };
+        let queue = reservation.queue();
+        let mut turn = pin!(queue.lock());
+        // The first in the queue may need more than this call, may wait for it, or may not be running since its caller reads nothing.
+        let _first = loop {
+            if let Ok(first) = timeout(LOOK_AGAIN, &mut turn).await {
+                break first;
+            }
+            match self.reserve(part, bytes) {
+                Err(Error::ResourceExhausted { .. }) => {}
+                reserved => return reserved,
+            }
+        };
         loop {
             let freed = reservation.budget.freed.notified();
             match self.reserve(part, bytes) {
                 Err(Error::ResourceExhausted { .. }) => freed.await,
                 reserved => return reserved,
             }
+        }
+    }
+
+    /// Keeps the memory, but no longer counts the call as under way.
+    pub(super) fn stop_counting_call(&self) {
+        if let Some(reservation) = &self.0
+            && reservation.is_counted.swap(false, Relaxed)
+            && let Some(account) = lock(&reservation.budget.ledger).accounts.get_mut(&reservation.owner)
+        {
+            account.calls -= 1;
         }
     }
 
@@ -340,11 +360,15 @@ impl Reservation {
         let others = *total - before.bytes();
         account.remove(before);
         let is_within_share = budget.is_within_share(owner, account, others, after.bytes());
-        after.overdraws = !is_within_share
-            && after.needs_much_for_a_while()
-            && !(may_be_refused && matches!(part, Part::State))
-            && (budget.may_overdraw(owner, account, others, after.bytes()) || before.overdraws && !may_be_refused);
-        if may_be_refused && !is_within_share && !after.overdraws {
+        let may_overdraw = after.needs_much_for_a_while() && budget.may_overdraw(owner, account, others, after.bytes());
+        let is_granted = match part {
+            // A stream grows while it has room for its next answer, which it will give back. Its state must fit without that.
+            Part::State => budget.is_within_share(owner, account, others, after.with(Part::Answer, 0).bytes()),
+            Part::Request | Part::Answer | Part::Buffer => is_within_share || may_overdraw,
+        };
+        // A large call that has overdrawn goes on doing so, even if others have taken the room since.
+        after.overdraws = !is_within_share && (may_overdraw || before.overdraws && after.needs_much_for_a_while());
+        if may_be_refused && !is_granted {
             account.add(before);
             return Err(budget.exhausted(owner));
         }
@@ -358,10 +382,10 @@ impl Reservation {
         Ok(())
     }
 
-    fn queues(&self) -> Arc<Queues> {
+    fn queue(&self) -> Arc<tokio::sync::Mutex<()>> {
         let mut ledger = lock(&self.budget.ledger);
         let account = ledger.accounts.get_mut(&self.owner);
-        account.map(|account| Arc::clone(account.queues.get_or_insert_default())).unwrap_or_default()
+        account.map(|account| Arc::clone(account.queue.get_or_insert_default())).unwrap_or_default()
     }
 }
 
@@ -372,7 +396,7 @@ impl Drop for Reservation {
         ledger.held -= held.bytes();
         if let Some(account) = ledger.accounts.get_mut(&self.owner) {
             account.remove(held);
-            account.calls -= usize::from(self.stage == Stage::Handler);
+            account.calls -= usize::from(*self.is_counted.get_mut());
         }
         ledger.forget_if_empty(&self.owner);
         drop(ledger);
@@ -381,86 +405,4 @@ impl Drop for Reservation {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    const MIB: usize = 1 << 20;
-
-    fn budget() -> Arc<Budget> {
-        Arc::new(Budget::new(1_024 * MIB, usize::MAX))
-    }
-
-    fn call(budget: &Arc<Budget>, name: &str) -> Memory {
-        budget.admit(Owner::Principal(Principal::Service(name.into())), Stage::Handler).unwrap()
-    }
-
-    /// Makes calls of this size until one is refused.
-    fn fill(budget: &Arc<Budget>, name: &str, bytes: usize) -> Vec<Memory> {
-        let admit = || budget.admit(Owner::Principal(Principal::Service(name.into())), Stage::Handler).ok();
-        let next = || admit().filter(|call| call.reserve(Part::Request, bytes).is_ok());
-        std::iter::from_fn(next).collect()
-    }
-
-    #[test]
-    fn large_calls_leave_room_for_small_ones_and_for_other_principals() {
-        let budget = budget();
-        let large = fill(&budget, "greedy", 16 * MIB);
-        assert_eq!(large.len(), 17, "a quarter of the budget, and one call that overdraws");
-        let small = fill(&budget, "greedy", MIB);
-        assert!(!small.is_empty() && budget.held() <= 528 * MIB, "{} MiB", budget.held() / MIB);
-        call(&budget, "modest").reserve(Part::Request, 100 * MIB).unwrap();
-        drop((large, small));
-        assert_eq!((budget.held(), budget.calls(), lock(&budget.ledger).accounts.len()), (0, 0, 0));
-    }
-
-    #[test]
-    fn many_greedy_principals_stay_within_the_budget_and_a_stranger_is_still_heard() {
-        let budget = budget();
-        let held: Vec<_> = (0..50).map(|number| fill(&budget, &number.to_string(), 10 * MIB)).collect();
-        assert!(budget.held() <= 1_024 * MIB && !held[0].is_empty());
-        call(&budget, "modest").reserve(Part::Answer, MIB).unwrap();
-        let stranger = budget.admit(Owner::Stranger(1), Stage::Handler).unwrap();
-        stranger.reserve(Part::Request, limits::STRANGER_BYTES).unwrap();
-        assert!(matches!(stranger.reserve(Part::Request, limits::STRANGER_BYTES + 1), Err(Error::Refused(_))));
-        assert!(budget.admit(Owner::Stranger(1), Stage::Handler).is_err());
-        assert!(budget.admit(Owner::Stranger(2), Stage::Handler).is_ok());
-    }
-
-    #[test]
-    fn what_no_call_can_have_is_not_worth_a_retry() {
-        let refused = call(&budget(), "a").reserve(Part::Request, 900 * MIB);
-        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("may have 896 MiB")), "{refused:?}");
-    }
-
-    #[test]
-    fn the_state_of_a_stream_never_overdraws() {
-        let budget = budget();
-        let stream = call(&budget, "a");
-        assert!(stream.reserve(Part::State, 300 * MIB).is_err());
-        stream.reserve(Part::Answer, 300 * MIB).unwrap();
-        assert!(stream.reserve(Part::State, MIB).is_err());
-        let other = call(&budget, "a");
-        assert!(other.reserve(Part::Answer, 300 * MIB).is_err());
-        stream.count(Part::Answer, 0);
-        other.reserve(Part::Answer, 300 * MIB).unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_call_waits_for_room_until_its_deadline() {
-        let budget = budget();
-        let first = call(&budget, "a");
-        first.reserve(Part::Answer, 384 * MIB).unwrap();
-        let second = call(&budget, "a");
-        let soon = || Instant::now() + Duration::from_secs(1);
-        let late = second.reserve_by(Part::Answer, 384 * MIB, soon()).await;
-        assert!(matches!(late, Err(Error::ResourceExhausted { retry_after_ms: RETRY_AFTER_MS, .. })), "{late:?}");
-        let mut waiting = std::pin::pin!(second.reserve_by(Part::Answer, 384 * MIB, soon()));
-        assert!(waiting.as_mut().now_or_never().is_none());
-        drop(first);
-        waiting.await.unwrap();
-    }
-}
+mod tests;

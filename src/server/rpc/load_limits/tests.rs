@@ -14,6 +14,7 @@ use super::{budget::RETRY_AFTER_MS, *};
 use crate::{listener, rpc::Api};
 
 const PUT: &str = "/meshstore.v1.Mesh/PutState";
+const WATCH: &str = "/meshstore.v1.Watch/Watch";
 const BYTES: usize = limits::PIECE_BYTES * 2 + 1;
 
 fn service(
@@ -54,7 +55,8 @@ async fn a_principal_has_so_many_calls_under_way_until_their_answers_are_read() 
     assert_eq!(pressure.calls(), 2);
     drop(answers);
     assert_eq!((pressure.calls(), pressure.unread_bytes()), (0, 0));
-    assert_eq!(code(&call(PUT, "a").await), Code::Ok);
+    let _watches = [call(WATCH, "a").await, call(WATCH, "a").await];
+    assert_eq!(code(&call(PUT, "a").await), Code::Ok, "open watches are no calls under way");
 }
 
 #[tokio::test]

@@ -186,3 +186,18 @@ async fn a_node_that_stops_says_so_and_works_on_until_the_caller_ends() {
     drop(bench.calls);
     assert!(bench.answers.message().await.unwrap().is_none());
 }
+
+#[test]
+fn a_call_keeps_nothing_of_the_message_that_brought_it() {
+    let message = Bytes::from(b"request, a header's value, and whatever else".to_vec());
+    let call = |headers: usize| MultiplexedCall {
+        number: 1,
+        method: "/Hang".into(),
+        request: message.slice(..7),
+        headers: vec![CallHeader { name: "name".into(), value: message.slice(9..25) }; headers],
+    };
+    let caller = Caller::of(&Extensions::new());
+    let _waiting = caller.request(call(1)).unwrap();
+    assert!(message.is_unique());
+    assert!(matches!(caller.request(call(40_000)), Err(Error::InvalidArgument { field, .. }) if field == "headers"));
+}

@@ -13,7 +13,7 @@ use futures_util::{
 };
 use meshstore_api::model::key::prefix_end;
 use meshstore_etcd::{
-    errors::{COMPACTED, LEADER_KEY_MISSING, NOBODY_ELECTED, NOT_ELECTED, SESSION_EXPIRED},
+    errors::{COMPACTED, LEADER_KEY_MISSING, NOBODY_ELECTED, NOT_ELECTED, SESSION_EXPIRED, TOO_MANY_REQUESTS},
     wire::{
         self, Compare, DeleteRangeRequest, Done, KeyValue, LeaderKey, LeaderResponse, PutRequest, RangeRequest,
         RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
@@ -179,7 +179,15 @@ async fn changes(
     let request = wire::WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch)) };
     let messages = caller.watch(stream::iter([Ok(encoded(&request))]).boxed()).await?;
     let messages = messages.and_then(|message| ready(decoded::<WatchResponse>(message)));
-    Ok(messages.try_filter(|message| ready(!message.created)).boxed())
+    let changes = messages.try_filter_map(|message| {
+        ready(match (message.created, message.canceled) {
+            // The node has no memory for the watch.
+            (true, true) => Err(TOO_MANY_REQUESTS.into()),
+            (true, false) => Ok(None),
+            (false, _) => Ok(Some(message)),
+        })
+    });
+    Ok(changes.boxed())
 }
 
 /// The elected candidate, now and after each change of it or its value.

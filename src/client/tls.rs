@@ -4,7 +4,10 @@
 //! called. The client authenticates by a certificate of its own, or by a token, which is sent with each call, and only over
 //! TLS.
 
-use meshstore_api::{Error, Result, model::text_file};
+use meshstore_api::{
+    Error, Result,
+    model::{pem::check_unencrypted, text_file},
+};
 use tonic::{
     metadata::AsciiMetadataValue,
     transport::{Certificate, ClientTlsConfig, Endpoint, Identity},
@@ -52,6 +55,7 @@ impl Tls {
             if !is_chain(cert) {
                 return Err(Error::invalid("cert", "", "must be a certificate in PEM"));
             }
+            check_unencrypted(key).map_err(|rule| Error::invalid("key", "", rule))?;
             if PrivateKeyDer::from_pem_slice(key).is_err() {
                 return Err(Error::invalid("key", "", "must be a private key in PEM"));
             }

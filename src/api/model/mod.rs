@@ -28,6 +28,7 @@ pub mod lease;
 pub mod mesh;
 pub mod migration;
 pub mod outcome;
+pub mod pem;
 pub mod policy;
 pub mod position;
 pub mod principal;

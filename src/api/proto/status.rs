@@ -24,6 +24,8 @@ pub const DOMAIN: &str = "meshstore";
 pub const CA: &str = "ca";
 /// The field of the `InvalidArgument` for an address that cannot be called the given way. Another address may work.
 pub const ENDPOINT: &str = "endpoint";
+/// The advice for a client at the wrong one of a node's ports.
+const CALL_CLIENT_ADDRESS: &str = "call the node's client address (by default port 7401 of node 1)";
 /// When to retry if the server was too busy to say when, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// Longest status message, in bytes.
@@ -163,6 +165,22 @@ pub fn speaks_tls() -> Error {
     Error::invalid(ENDPOINT, "", "the node speaks TLS: give the certificate of the cluster's authority (--ca)")
 }
 
+/// The error for a client that calls a node's peer address.
+pub fn at_peer_address() -> Error {
+    Error::invalid(
+        ENDPOINT,
+        "",
+        format!("this is a node's peer address, which is only for other nodes: {CALL_CLIENT_ADDRESS}"),
+    )
+}
+
+/// The error for a gRPC call at a node's HTTP address.
+pub fn at_http_address() -> Error {
+    let rule = "this is a node's HTTP address, for the console, health and metrics: clients call its client address, and nodes its \
+                peer address (by default ports 7401 and 7501 of node 1)";
+    Error::invalid(ENDPOINT, "", rule)
+}
+
 /// Reads the details made by [`status_from_error`]; `None` if they are different, perhaps from a newer version.
 fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
     let text = |name: &str| info.metadata.get(name).cloned();
@@ -261,8 +279,13 @@ fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
         }
         Some(Tls::InvalidCertificate(error)) => unavailable(format!("the node's certificate cannot be used: {error}")),
         Some(Tls::InvalidMessage(_)) => {
-            Some(Error::invalid(ENDPOINT, "", "the node does not speak TLS: leave out --ca"))
+            let rule = format!(
+                "the node does not speak TLS: leave out --ca. If it does have TLS, this is its HTTP address: {CALL_CLIENT_ADDRESS}"
+            );
+            Some(Error::invalid(ENDPOINT, "", rule))
         }
+        // Of a node's listeners, only that for HTTP does not offer HTTP/2.
+        Some(Tls::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => Some(at_http_address()),
         _ => None,
     }
 }
@@ -295,8 +318,18 @@ fn from_lost_connection(error: &(dyn std::error::Error + 'static)) -> Option<Err
     if text.contains("INADEQUATE_SECURITY") {
         return Some(speaks_tls());
     }
+    // To h2 an answer in HTTP/1 is a frame that is too long. A damaged frame looks the same, so the outcome stays unknown.
+    if text.contains("FRAME_SIZE_ERROR") {
+        let advice = format!("if this is a node's HTTP address, {CALL_CLIENT_ADDRESS}");
+        return Some(Error::Unknown(format!("the answer is not HTTP/2; {advice}")));
+    }
     let (_, alert) = text.split_once("received fatal alert: ")?;
     let alert = alert.split(|char: char| !char.is_alphanumeric()).next()?;
+    // The client address never insists on a certificate.
+    if alert == "CertificateRequired" {
+        let rule = format!("this address demands a certificate, as a node's peer address does: {CALL_CLIENT_ADDRESS}");
+        return Some(Error::invalid(ENDPOINT, "", rule));
+    }
     // Only alerts of the handshake count. Others may occur during a call.
     let of_certificates = ["AccessDenied", "UnknownCA", "UnsupportedCertificate"].contains(&alert);
     let refused = of_certificates || alert.starts_with("Certificate") || alert == "BadCertificate";

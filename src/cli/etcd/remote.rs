@@ -2,6 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
+use meshstore_api::model::pem::check_unencrypted;
 use meshstore_etcd::{
     errors::INVALID_TOKEN,
     wire::{AuthenticateRequest, AuthenticateResponse, path},
@@ -56,7 +57,11 @@ impl Remote {
         if let Some(ca) = files.ca {
             let trusting = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file(name, ca)?));
             tls = Some(match files.cert.zip(files.key) {
-                Some((cert, key)) => trusting.identity(Identity::from_pem(file(name, cert)?, file(name, key)?)),
+                Some((cert, key)) => {
+                    let key = file(name, key)?;
+                    check_unencrypted(&key).map_err(|rule| Failure::usage(format!("the key for {name} {rule}")))?;
+                    trusting.identity(Identity::from_pem(file(name, cert)?, key))
+                }
                 None => trusting,
             });
         }

@@ -21,7 +21,11 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use meshstore_api::{
     error::Fault,
-    proto::v1::{AdoptRequest, IdentifyRequest, IdentifyResponse, peer_client::PeerClient},
+    proto::{
+        error_from_status,
+        status::{at_http_address, speaks_tls},
+        v1::{AdoptRequest, IdentifyRequest, IdentifyResponse, peer_client::PeerClient},
+    },
 };
 use meshstore_platform::net::{self, ChannelOptions, Net};
 use meshstore_raft::{
@@ -32,7 +36,7 @@ use meshstore_raft::{
     types::{Member, NodeId},
 };
 use tokio::time::Instant;
-use tonic::{Code, transport::Channel};
+use tonic::{Code, Status, transport::Channel};
 
 use super::Directory;
 
@@ -341,8 +345,24 @@ pub(super) async fn identify_all(
 pub async fn identify(channel: Channel) -> Result<IdentifyResponse, String> {
     match tokio::time::timeout(QUESTION, PeerClient::new(channel).identify(IdentifyRequest {})).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(format!("answers {}", said(&status))),
+        Ok(Err(status)) => Err(unidentified(&status)),
         Err(_) => Err("does not answer".into()),
+    }
+}
+
+/// What a failed `Identify` says about the address that was called.
+fn unidentified(status: &Status) -> String {
+    let advice = "use the node's peer address, which `meshstore member list` shows (by default port 7501 of node 1)";
+    match error_from_status(status) {
+        error if error == at_http_address() => format!("is a node's HTTP address: {advice}"),
+        error if error == speaks_tls() => {
+            "speaks TLS, but this node does not: give it a [tls] section, and name only peer addresses".into()
+        }
+        // Every release answers this call at its peer address.
+        _ if status.code() == Code::Unimplemented => {
+            format!("is a node's client address, or no meshstore node: {advice}")
+        }
+        _ => format!("answers {}", said(status)),
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use meshstore_api::model::Principal;
+use meshstore_api::model::{Principal, pem::check_unencrypted};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SanType,
@@ -56,6 +56,7 @@ impl Authority {
 
     /// Opens an existing authority. Errors: the files are not a certificate and key of an authority.
     pub fn open(cert: &str, key: &str) -> Result<Self, String> {
+        check_unencrypted(key.as_bytes()).map_err(|rule| format!("the authority's key {rule}"))?;
         let key = KeyPair::from_pem(key).map_err(|error| format!("the authority's key cannot be used: {error}"))?;
         let der = CertificateDer::from_pem_slice(cert.as_bytes())
             .map_err(|error| format!("the authority's certificate is not PEM: {error}"))?;

@@ -16,7 +16,7 @@ use std::{
 
 use futures_util::future::{BoxFuture, Either, ready};
 use http::{HeaderMap, HeaderName, Request, Response};
-use meshstore_api::model::Principal;
+use meshstore_api::{model::Principal, proto::status::at_peer_address};
 use meshstore_platform::net::{Connection, Proof};
 use tonic::Status;
 use tower::{Layer, Service};
@@ -65,9 +65,12 @@ impl IdentityLayer {
 
     /// The caller of a request.
     ///
-    /// Errors: `PERMISSION_DENIED` if it does not say who it is, or its certificate is for somebody else;
-    /// `FAILED_PRECONDITION` if one of the two nodes is not the one that the other expects.
+    /// Errors: `INVALID_ARGUMENT` if it is a client at the wrong port; `PERMISSION_DENIED` if it does not say who it is, or its
+    /// certificate is for somebody else; `FAILED_PRECONDITION` if one of the two nodes is not the one that the other expects.
     fn check(&self, path: &str, headers: &HeaderMap, proof: &Proof) -> Result<Option<(Caller, Process)>, Status> {
+        if !path.starts_with("/meshstore.v1.Peer/") && !headers.contains_key(&FROM) {
+            return Err(at_peer_address().into());
+        }
         let certified = certified_node(proof)?;
         if path == "/meshstore.v1.Peer/Identify" {
             return Ok(None);

@@ -21,6 +21,8 @@ use super::remote::{ReadOnly, ReadOnlyFile, fill};
 
 /// The beginning of every age file.
 const AGE: &[u8] = b"age-encryption.org/";
+/// The same if it was written as text.
+const ARMORED_AGE: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
 /// The public keys for which backups are encrypted; if there are none, backups are not encrypted.
 #[derive(Clone, Default)]
@@ -141,9 +143,14 @@ impl Key {
 
     /// Reads the text of a file as `age-keygen` writes it. `path` is for messages.
     ///
-    /// Errors: there is no key in it.
-    fn parse(text: &[u8], path: &Path) -> Result<Self, Fault> {
+    /// Errors: there is no key in it; it has a passphrase.
+    pub fn parse(text: &[u8], path: &Path) -> Result<Self, Fault> {
         let path = path.display();
+        if text.starts_with(AGE) || text.starts_with(ARMORED_AGE) {
+            return Err(Fault::new(format!(
+                "{path} is encrypted with a passphrase, which meshstore does not ask for: decrypt it with `age --decrypt FILE`"
+            )));
+        }
         let keys = IdentityFile::from_buffer(text).map_err(|error| Fault::new(format!("{path}: {error}")))?;
         let keys = keys.into_identities().map_err(|error| Fault::new(format!("{path}: {error}")))?;
         if keys.is_empty() {

@@ -17,7 +17,7 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::get,
 };
-use meshstore_api::{error::Fault, limits};
+use meshstore_api::{error::Fault, limits, proto::status::at_http_address};
 use meshstore_node::{Node, Vitals};
 use meshstore_platform::{Environment, net::Connection};
 use tokio::sync::{Semaphore, watch};
@@ -165,6 +165,10 @@ async fn console(
     Extension(connection): Extension<Connection>,
     request: Request,
 ) -> Response {
+    let kind = request.headers().get("content-type");
+    if kind.is_some_and(|kind| kind == "application/grpc" || kind == "application/grpc+proto") {
+        return tonic::Status::from(at_http_address()).into_http();
+    }
     let current = phase.borrow().clone();
     match current {
         Phase::Serving { console, .. } => console.answer(request, connection).await,

@@ -85,7 +85,6 @@ async fn everyone_else_is_told_why_not() {
     let me = "this is node 2 of cluster 0000000000000000000000000000000c with directory \
               000000000000000000000000000000d2";
     let cases = [
-        (HeaderMap::new(), "x-meshstore-from is missing"),
         (says((1, 0xD1), Some(0xE), 2, Some(0xD2)), me),
         (says((1, 0xD1), None, 2, Some(0xD2)), "node 2 of no cluster"),
         (says((1, 0xD1), Some(CLUSTER_ID), 3, Some(0xD2)), "wanted node 3 of cluster"),
@@ -107,6 +106,15 @@ async fn everyone_else_is_told_why_not() {
             assert!(matches!(status.code(), Code::FailedPrecondition | Code::PermissionDenied), "{status}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_caller_that_names_no_node_is_refused() {
+    let refused = async |path| call(Some(CLUSTER_ID), path, HeaderMap::new()).await.unwrap_err();
+    let peer = refused("/meshstore.v1.Peer/Append").await;
+    assert!(peer.code() == Code::PermissionDenied && peer.message().contains("x-meshstore-from is missing"), "{peer}");
+    let client = refused("/meshstore.v1.Mesh/PutState").await;
+    assert!(client.code() == Code::InvalidArgument && client.message().contains("client address"), "{client}");
 }
 
 #[tokio::test]

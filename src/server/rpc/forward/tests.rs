@@ -322,7 +322,7 @@ async fn only_peers_pass_calls_on() {
     let channel = channel(&net, &member.peer_address, &ChannelOptions::default()).unwrap();
     // A client that calls the peer address by mistake.
     let error = SessionClient::new(channel.clone()).open_session(OpenSessionRequest { ttl_ms: 1 }).await.unwrap_err();
-    assert_eq!(error.code(), Code::PermissionDenied, "{error}");
+    assert_eq!(error.code(), Code::InvalidArgument, "{error}");
     // A peer that forwards a call without naming the caller.
     let introduction = identity(1).introduce(2, Some(member.directory));
     let mut client = SessionClient::with_interceptor(channel, introduction);

@@ -1,11 +1,12 @@
 //! Opens a bucket of an object store: which store it is in, with which credentials and settings.
 //!
 //! The options of the place win over the environment, in which other programs may have a store of their own. Proxies come
-//! from the environment; the HTTP client finds them by itself.
+//! from the environment; the HTTP client finds them by itself, but does not name them in its errors.
 
+use hyper_util::client::proxy::matcher::Matcher;
 use object_store::{
-    ClientConfigKey, ObjectStore,
-    aws::{AmazonS3Builder, AmazonS3ConfigKey},
+    ClientConfigKey,
+    aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey},
 };
 
 /// How long one request may take, unless the environment says otherwise. No request moves more than one part.
@@ -19,10 +20,17 @@ const CREDENTIALS: &[&str] = &[
     "AWS_SKIP_SIGNATURE",
 ];
 
+/// An open bucket.
+pub(super) struct Bucket {
+    pub(super) store: AmazonS3,
+    /// The proxy that its requests go to, without a user or password.
+    pub(super) proxy: Option<String>,
+}
+
 /// Opens the bucket with this name. `options`: `endpoint=URL&region=NAME`.
 ///
 /// Errors: an unknown option; an environment that asks for something that is not supported.
-pub(super) fn open(bucket: &str, options: &str) -> Result<impl ObjectStore + use<>, String> {
+pub(super) fn open(bucket: &str, options: &str) -> Result<Bucket, String> {
     let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
@@ -30,7 +38,25 @@ pub(super) fn open(bucket: &str, options: &str) -> Result<impl ObjectStore + use
     let settings = settings(bucket, options, &environment)?;
     // The implementation of TLS is chosen once for the whole process; an error says that this was done.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    settings.build().map_err(|error| error.to_string())
+    let proxy = proxy(&settings);
+    Ok(Bucket { store: settings.build().map_err(|error| error.to_string())?, proxy })
+}
+
+/// The proxy that the HTTP client will choose, by the same rules.
+fn proxy(settings: &AmazonS3Builder) -> Option<String> {
+    let setting = |key| settings.get_config_value(&key);
+    let endpoint = setting(AmazonS3ConfigKey::S3Endpoint).or_else(|| setting(AmazonS3ConfigKey::Endpoint));
+    let region = setting(AmazonS3ConfigKey::Region).unwrap_or_else(|| "us-east-1".into());
+    let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+    let matcher = match setting(AmazonS3ConfigKey::Client(ClientConfigKey::ProxyUrl)) {
+        Some(url) => {
+            let excluded = setting(AmazonS3ConfigKey::Client(ClientConfigKey::ProxyExcludes));
+            Matcher::builder().all(url).no(excluded.unwrap_or_default()).build()
+        }
+        None => Matcher::from_system(),
+    };
+    let chosen = matcher.intercept(&endpoint.parse::<http::Uri>().ok()?)?;
+    Some(chosen.uri().to_string().trim_end_matches('/').to_owned())
 }
 
 fn settings(bucket: &str, options: &str, environment: &[(String, String)]) -> Result<AmazonS3Builder, String> {

@@ -14,6 +14,7 @@
 
 pub mod archive;
 mod bucket;
+mod choice;
 mod description;
 mod document_retention;
 mod key;
@@ -57,37 +58,37 @@ pub enum Named {
 
 /// Finds the backup that a user means: a file; `PLACE/NAME.backup`; or a place, for its newest backup.
 ///
-/// Errors: there is none; the place cannot be read; the path leaves it.
+/// Errors: there is none; the place has backups of several clusters, or cannot be read; the path leaves it.
 pub async fn find(disk: &Arc<dyn Disk>, text: &str) -> Result<Named, Fault> {
-    let (path, options) = text.split_once('?').unwrap_or((text, ""));
-    let (place, name) = match path.rsplit_once('/') {
-        Some((place, last)) if text.contains("://") && last.ends_with(description::DATA) => {
-            (Place::open(disk, &format!("{place}?{options}"))?, Some(last.parse()?))
-        }
-        _ if text.contains("://") || is_directory(disk, Path::new(text)) => (Place::open(disk, text)?, None),
-        _ => return Ok(Named::File(text.into())),
-    };
-    let name = match name {
-        Some(name) => name,
-        None => {
-            let names = place.names().await?;
-            newest(&names).map_err(|why| Fault::new(format!("{why} in {place}")))?
-        }
-    };
-    let description = place.describe(&name).await?;
-    Ok(Named::Stored(place, name, description.into()))
+    find_of_cluster(disk, text, None).await
 }
 
-/// The backup with the highest revision, whatever the clocks said. Errors: there is none, or several clusters write their
-/// backups here, so that it is not clear which is meant.
-fn newest(names: &[Name]) -> Result<Name, &'static str> {
-    let last = names.last().ok_or("there is no backup")?;
-    let mut own = names.iter().filter(|name| name.cluster() == last.cluster());
-    let began = own.next().unwrap_or(last);
-    if names.iter().any(|name| name.cluster() != last.cluster() && name > began) {
-        return Err("name the backup that you mean: there are backups of two clusters");
+/// The same, among the backups of one cluster in a place. `cluster` is its id, or at least the first eight digits of that.
+///
+/// Errors: also if there is a `cluster`, and `text` names a single backup.
+pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&str>) -> Result<Named, Fault> {
+    let (path, options) = text.split_once('?').unwrap_or((text, ""));
+    let is_url = text.contains("://");
+    let is_place = if is_url { !path.ends_with(description::DATA) } else { is_directory(disk, Path::new(text)) };
+    if cluster.is_some() && !is_place {
+        return Err(Fault::new(format!("--cluster chooses among the backups of a place, but {path} is not a place")));
     }
-    Ok(own.chain([began]).max_by_key(|name| name.revision()).unwrap_or(last).clone())
+    let (place, name) = match path.rsplit_once('/') {
+        _ if is_place => {
+            let place = Place::open(disk, text)?;
+            let name = choice::newest(&place.names().await?, cluster);
+            let name = name.map_err(|why| Fault::new(format!("{place} {why}")))?;
+            (place, name)
+        }
+        Some((place, last)) if is_url => (Place::open(disk, &format!("{place}?{options}"))?, last.parse()?),
+        _ => return Ok(Named::File(text.into())),
+    };
+    let description = place.describe(&name).await?;
+    if let Some(cluster) = cluster.filter(|cluster| !description.cluster_id.starts_with(cluster)) {
+        let found = &description.cluster_id;
+        return Err(Fault::new(format!("{place} has no backup of cluster {cluster}, but one of cluster {found}")));
+    }
+    Ok(Named::Stored(place, name, description.into()))
 }
 
 /// Whether a path is a directory that can be listed.
@@ -143,9 +144,14 @@ impl Named {
                 file
             }
         };
-        let file = key::open(Box::new(remote::ReadOnlyFile(remote::Watched { file, told })), &path, key)?;
-        Ok(Kept { file, path })
+        open(file, path, key, told)
     }
+}
+
+/// As [`Named::open`], for a file that is open already. `path` is its name in messages.
+pub fn open(file: Box<dyn File>, path: PathBuf, key: Option<&Key>, told: Told) -> Result<Kept, Fault> {
+    let file = key::open(Box::new(remote::ReadOnlyFile(remote::Watched { file, told })), &path, key)?;
+    Ok(Kept { file, path })
 }
 
 /// Is told how many bytes were read, and how many there are.

@@ -19,7 +19,8 @@ use object_store::{
 use tokio::{io::AsyncWriteExt, runtime::Handle};
 
 use super::{
-    Description, Name, bucket,
+    Description, Name,
+    bucket::{self, Bucket},
     description::{DATA, TEXT},
     remote::{ReadOnlyFile, Remote},
 };
@@ -40,6 +41,8 @@ pub struct Place {
     text: String,
     /// The directory, if it is one.
     directory: Option<PathBuf>,
+    /// The proxy through which an object store is reached.
+    proxy: Option<String>,
 }
 
 impl fmt::Display for Place {
@@ -66,9 +69,9 @@ impl Place {
                 let (path, options) = rest.split_once('?').unwrap_or((rest, ""));
                 let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
                 let prefix = Key::parse(prefix.trim_end_matches('/')).map_err(|error| unusable(&error))?;
-                let store = bucket::open(name, options).map_err(|error| unusable(&error))?;
+                let Bucket { store, proxy } = bucket::open(name, options).map_err(|error| unusable(&error))?;
                 let text = format!("s3://{path}").trim_end_matches('/').to_owned();
-                Ok(Self { store: Arc::new(store), prefix, text, directory: None })
+                Ok(Self { store: Arc::new(store), prefix, text, directory: None, proxy })
             }
             Some(_) => Err(unusable(&"name a directory, file:///DIRECTORY, or s3://BUCKET/PREFIX")),
         }
@@ -94,6 +97,7 @@ impl Place {
             prefix: Key::default(),
             text,
             directory: Some(path.into()),
+            proxy: None,
         })
     }
 
@@ -102,7 +106,18 @@ impl Place {
     }
 
     fn failed(&self, doing: &str, error: &dyn fmt::Display) -> Fault {
-        Fault::new(format!("{doing} {self}: {error}"))
+        Fault::new(format!("{doing} {self}: {}", self.explained(error)))
+    }
+
+    /// The error of a request, with the proxy that it went to: the error itself names only the store.
+    fn explained(&self, error: &dyn fmt::Display) -> String {
+        match &self.proxy {
+            Some(proxy) => format!(
+                "{error}; the request went to the proxy {proxy}, which the environment names. To go without it, add the store's \
+                 host to NO_PROXY"
+            ),
+            None => error.to_string(),
+        }
     }
 
     /// The complete backups, the newest last.
@@ -133,7 +148,7 @@ impl Place {
         let title = format!("{self}/{name}");
         let failed = |error: object_store::Error| match error {
             object_store::Error::NotFound { .. } => Fault::new(format!("there is no backup {title}")),
-            error => Fault::new(format!("cannot read {title}: {error}")),
+            error => Fault::new(format!("cannot read {title}: {}", self.explained(&error))),
         };
         let found = self.store.get(&self.key(name, TEXT)).await.map_err(failed)?;
         Description::decode(&found.bytes().await.map_err(failed)?, &title)
@@ -159,10 +174,13 @@ impl Place {
             let path = directory.join(format!("{name}{DATA}"));
             return disk.open(&path, OpenMode::Read).map_err(|error| Fault::io("opening", &path, &error));
         }
-        let (store, key) = (Arc::clone(&self.store), self.key(name, DATA));
+        let (place, key) = (self.clone(), self.key(name, DATA));
         let fetch = move |range| {
-            let (store, key) = (Arc::clone(&store), key.clone());
-            async move { store.get_range(&key, range).await.map_err(io::Error::other) }.boxed()
+            let (place, key) = (place.clone(), key.clone());
+            async move {
+                place.store.get_range(&key, range).await.map_err(|error| io::Error::other(place.explained(&error)))
+            }
+            .boxed()
         };
         Ok(Box::new(ReadOnlyFile(Remote::new(bytes, Arc::new(fetch)))))
     }

@@ -7,7 +7,10 @@ use meshstore_api::{
     model::features,
     proto::v1::{ExamineResponse, RoundTrip},
 };
-use meshstore_platform::{config::Cluster, net};
+use meshstore_platform::{
+    config::{Address, Cluster, Config},
+    net,
+};
 use meshstore_raft::types::{Member, NodeId};
 use tokio::time::Instant;
 
@@ -16,6 +19,19 @@ use super::Node;
 /// Each member is asked this often. The quickest answer counts, since the first may wait for a connection.
 const ROUNDS: usize = 3;
 
+/// The parts of the configuration that a doctor asks about.
+pub(super) struct Configured {
+    settings: BTreeMap<String, String>,
+    /// The addresses for which the certificate of this node must be valid.
+    tls_addresses: Vec<Address>,
+}
+
+impl Configured {
+    pub(super) fn of(config: &Config) -> Self {
+        Self { settings: settings(&config.cluster), tls_addresses: config.tls_addresses() }
+    }
+}
+
 impl Node {
     /// Measures the round trips to the other members, and reports them with the node's clock, disk, limits and settings.
     pub async fn examine(&self) -> ExamineResponse {
@@ -23,6 +39,7 @@ impl Node {
         let others = self.shared.consensus.members().all.into_iter().filter(|(id, _)| *id != self.id());
         let round_trips = join_all(others.map(|(id, member)| self.round_trip(id, member))).await;
         let (vitals, syncs) = (self.vitals(), self.log_syncs());
+        let configured = &self.shared.configured;
         ExamineResponse {
             received_at_ms,
             round_trips,
@@ -31,9 +48,10 @@ impl Node {
             sync_p99_us: microseconds(syncs.quantile(99)),
             open_files_limit: net::file_limit(),
             not_ready: vitals.check(self.shared.elections).err().unwrap_or_default(),
-            settings: self.shared.settings.clone().into_iter().collect(),
+            settings: configured.settings.clone().into_iter().collect(),
             certificate_expires_at_ms: self.certificate_expires_at_ms(),
             session_checks_off: !self.has_reached(features::REQUESTS) && self.may_go_back(),
+            tls: self.shared.environment.net.security().map(|security| security.report(&configured.tls_addresses)),
             answered_at_ms: self.wall_ms(),
         }
     }
@@ -49,10 +67,12 @@ impl Node {
             let began = Instant::now();
             match self.ask_member(node_id, &member).await {
                 Ok(_) => quickest = quickest.min(began.elapsed()),
-                Err(problem) => return RoundTrip { node_id, microseconds: 0, problem },
+                Err(problem) => return RoundTrip { node_id, problem, ..RoundTrip::default() },
             }
         }
-        RoundTrip { node_id, microseconds: microseconds(quickest), problem: String::new() }
+        // Certificates and host names are checked only when a connection opens, and the one above may be months old.
+        let reconnect_problem = self.ask_at(&member.peer_address).await.err().unwrap_or_default();
+        RoundTrip { node_id, microseconds: microseconds(quickest), problem: String::new(), reconnect_problem }
     }
 }
 
@@ -61,7 +81,7 @@ fn microseconds(time: Duration) -> u64 {
 }
 
 /// The settings that must be equal on all nodes, by their names in `cluster.toml`.
-pub(super) fn settings(Cluster { raft, audit, backup, .. }: &Cluster) -> BTreeMap<String, String> {
+fn settings(Cluster { raft, audit, backup, .. }: &Cluster) -> BTreeMap<String, String> {
     let ms = |time: Duration| time.as_millis().to_string();
     let all = [
         ("heartbeat_ms", ms(raft.heartbeat)),

@@ -42,7 +42,6 @@ mod status;
 mod watch;
 
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -133,8 +132,8 @@ struct Shared {
     /// On the leader: why writes are refused because of the other nodes' disks.
     refusing: ArcSwapOption<String>,
     elections: Elections,
-    /// The settings that must be equal on all nodes.
-    settings: BTreeMap<String, String>,
+    /// What a doctor is told of the configuration.
+    configured: examine::Configured,
     /// Whether this process has started on an empty directory.
     began_empty: bool,
     stopping: AtomicBool,

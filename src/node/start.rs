@@ -142,7 +142,7 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         ids: Default::default(),
         refusing: Default::default(),
         elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
-        settings: examine::settings(&config.cluster),
+        configured: examine::Configured::of(&config),
         began_empty,
         stopping: false.into(),
         tasks: Mutex::default(),

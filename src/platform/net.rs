@@ -25,7 +25,7 @@ use tokio::{
 };
 use tonic::transport::{Channel, Endpoint, server::Connected};
 
-use super::unread::Unread;
+use super::{security::Security, unread::Unread};
 
 /// A network.
 pub trait Net: Send + Sync + 'static {
@@ -35,6 +35,10 @@ pub trait Net: Send + Sync + 'static {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Io>>;
     /// When the certificate of this end expires, in milliseconds since 1970; `None` without TLS.
     fn certificate_expires_at_ms(&self) -> Option<u64> {
+        self.security().map(Security::expires_at_ms)
+    }
+    /// The certificates and tokens of this end; `None` without TLS.
+    fn security(&self) -> Option<&Security> {
         None
     }
 }

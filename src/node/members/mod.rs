@@ -183,7 +183,10 @@ impl Node {
     }
 
     /// Asks whoever is at an address who it is. Errors: what is wrong.
-    async fn ask_at(&self, peer_address: &str) -> Result<(IdentifyResponse, tonic::transport::Channel), String> {
+    pub(super) async fn ask_at(
+        &self,
+        peer_address: &str,
+    ) -> Result<(IdentifyResponse, tonic::transport::Channel), String> {
         let channel = net::channel(&self.shared.environment.net, peer_address, &ChannelOptions::default());
         let channel = channel.map_err(|error| error.to_string())?;
         Ok((identity::identify(channel.clone()).await?, channel))

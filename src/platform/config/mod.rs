@@ -215,6 +215,13 @@ impl Config {
         Self::parse(&text_of(path)?, path, flags)
     }
 
+    /// The addresses at which this node is called with TLS, and for which its certificate must therefore be valid.
+    pub fn tls_addresses(&self) -> Vec<Address> {
+        let Some(tls) = &self.tls else { return Vec::new() };
+        let node = &self.node;
+        [Some(&node.client), Some(&node.peer), tls.http.then_some(&node.http)].into_iter().flatten().cloned().collect()
+    }
+
     /// Joins the text of a file with the flags. `path` is for messages, and relative data directories in
     /// the file are relative to its directory.
     ///
@@ -270,7 +277,12 @@ impl Cluster {
     ///
     /// Errors: the first rule that is broken, with file and line.
     pub fn load(path: &Path) -> Result<Self, Invalid> {
-        Ok(file::read(&text_of(path)?, path)?.cluster)
+        Self::parse(&text_of(path)?, path)
+    }
+
+    /// The same for the text of a file. `path` is as for [`Config::parse`].
+    pub fn parse(text: &str, path: &Path) -> Result<Self, Invalid> {
+        Ok(file::read(text, path)?.cluster)
     }
 }
 

@@ -6,7 +6,10 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use meshstore_api::model::Principal;
+use meshstore_api::{
+    model::{Principal, pem::check_unencrypted},
+    proto::v1::Credential,
+};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig,
     SignatureScheme, SupportedProtocolVersion,
@@ -22,6 +25,7 @@ use rustls::{
 };
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 
+use super::report::certificates_in;
 use crate::{
     Clock,
     net::{Certified, Proof},
@@ -54,6 +58,8 @@ pub(super) struct Credentials {
     pub(super) until_ms: u64,
     /// This node's certificate, and those of intermediate authorities.
     chain: Vec<CertificateDer<'static>>,
+    /// The trusted authorities, and the intermediate ones of the chain.
+    pub(super) authorities: Vec<Credential>,
 }
 
 impl Credentials {
@@ -61,6 +67,7 @@ impl Credentials {
     pub(super) fn new(pem: &Pem, node: u64, clock: &Arc<dyn Clock>, allow_1_2: bool) -> Result<Self, String> {
         let roots = roots(&pem.ca)?;
         let chain: Vec<CertificateDer<'static>> = certificates(&pem.cert)?;
+        check_unencrypted(pem.key.as_bytes()).map_err(|rule| format!("the key {rule}"))?;
         let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes())
             .map_err(|error| format!("the key is not PEM: {error}"))?;
         let time = Arc::new(Time(Arc::clone(clock)));
@@ -90,7 +97,9 @@ impl Credentials {
             .map_err(|error| unusable(&error))?;
         dial.alpn_protocols = vec![b"h2".to_vec()];
         dial.resumption = Resumption::disabled();
-        Ok(Self { clients, verifier: must, peers, http, dial: Arc::new(dial), until_ms, chain })
+        let intermediate = certificates_in(pem.cert.as_bytes()).into_iter().skip(1);
+        let authorities = certificates_in(pem.ca.as_bytes()).into_iter().chain(intermediate).collect();
+        Ok(Self { clients, verifier: must, peers, http, dial: Arc::new(dial), until_ms, chain, authorities })
     }
 
     /// Whether those who connect to this host accept the node's certificate.

@@ -20,6 +20,7 @@ mod credentials;
 pub mod decide;
 pub mod issue;
 mod net;
+mod report;
 pub mod tokens;
 
 use std::{
@@ -50,6 +51,7 @@ use self::{
 pub use self::{
     decide::{Access, Denied, decide},
     net::Callers,
+    report::certificates_in,
 };
 use crate::{Clock, Net, config::Tls, net::Proof};
 

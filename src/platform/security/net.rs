@@ -69,8 +69,8 @@ pub(super) struct TlsNet {
 }
 
 impl Net for TlsNet {
-    fn certificate_expires_at_ms(&self) -> Option<u64> {
-        Some(self.security.expires_at_ms())
+    fn security(&self) -> Option<&Security> {
+        Some(&self.security)
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
@@ -112,7 +112,12 @@ fn explained(error: &io::Error, address: &str) -> io::Error {
         Some(rustls::Error::InvalidCertificate(error)) => {
             invalid(format!("the certificate of {address} {}", fault_of(error)))
         }
-        Some(rustls::Error::InvalidMessage(_)) => invalid(format!("{address} does not speak TLS")),
+        Some(rustls::Error::InvalidMessage(_)) => invalid(format!(
+            "{address} does not speak TLS: its node has no [tls], or this is its HTTP address instead of its peer address"
+        )),
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => {
+            invalid(format!("{address} is a node's HTTP address: use its peer address"))
+        }
         _ => io::Error::new(error.kind(), format!("cannot establish TLS with {address}: {error}")),
     }
 }

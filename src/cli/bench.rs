@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -15,6 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
+use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
 use meshstore_api::Error;
@@ -22,6 +24,7 @@ use meshstore_client::Client;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
     task::JoinSet,
     time::{Instant, sleep_until},
 };
@@ -40,7 +43,8 @@ const LONGEST_US: u64 = 600_000_000;
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
-            The keys are bench/00000000 and so on. Before reads are measured, missing keys are written.\n\n\
+            The keys are bench/00000000 and so on. Before reads are measured, missing keys are written. In the end \
+            the keys are deleted, also after Ctrl-C or a failure.\n\n\
             Examples:\n  \
             meshstore bench\n  \
             meshstore bench --clients 64 --op get --read stale:1s\n  \
@@ -87,6 +91,9 @@ struct Run {
     /// Seed of the random numbers
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
+    /// Leave the keys in the shared state, so that the next run need not write them again
+    #[arg(long)]
+    keep: bool,
 }
 
 /// What a client does.
@@ -130,20 +137,39 @@ impl Run {
             return Err(Failure::usage("--read works only with commands that read, and --op put only writes"));
         }
         let clients = connect(session, self.connections).await?;
+        let mut signals = Signals::catch()?;
+        let measured = signals.until_next(self.measure_all(session, &clients)).await;
+        let cleaned = signals.until_next(self.clean_up(session, &clients)).await;
+        if cleaned.is_err() || self.keep {
+            session
+                .out
+                .note("keys may remain in the shared state; `meshstore state delete --prefix bench/` deletes them");
+        }
+        measured.and(cleaned)
+    }
+
+    /// Measures with each number of clients, and prints the results.
+    async fn measure_all(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
         let value = value(self.value_bytes, self.seed);
         if self.op != Op::Put {
-            fill::missing(&clients, self.keys, &value).await?;
+            fill::missing(clients, self.keys, &value).await?;
         }
         let mut results = Vec::new();
         for count in &self.clients {
-            results.push(self.measure(*count, &clients, value.clone()).await?);
-        }
-        for client in clients {
-            // The session expires by itself if nobody is there to end it.
-            let _ = client.with_deadline(Duration::from_secs(1)).close_session().await;
+            results.push(self.measure(*count, clients, value.clone()).await?);
         }
         let json = Value::Array(results.iter().map(|result| self.json(result)).collect());
         session.out.answer(&json, || self.text(&results))
+    }
+
+    async fn clean_up(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
+        // The sessions end first: writes that were interrupted and are still on their way are then refused, instead of landing
+        // after the deletion. A session that cannot be closed expires by itself.
+        join_all(clients.iter().map(Client::close_session)).await;
+        if self.keep {
+            return Ok(());
+        }
+        fill::delete(&session.outside()?, self.keys).await
     }
 
     async fn measure(&self, count: u32, clients: &[Client], value: Bytes) -> Result<Measured, Failure> {
@@ -156,7 +182,7 @@ impl Run {
             let rng = StdRng::seed_from_u64(self.seed.wrapping_add(u64::from(number)));
             loops.spawn(closed_loop(client.clone(), course.clone(), rng));
         }
-        let progress = tokio::spawn(show_progress(course.clone(), format!("{count} clients")));
+        show_progress(&course, format!("{count} clients")).await;
         let mut latency_us = histogram()?;
         let mut errors = BTreeMap::new();
         while let Some(joined) = loops.join_next().await {
@@ -166,8 +192,6 @@ impl Run {
                 *errors.entry(kind).or_insert(0) += times;
             }
         }
-        // It ends by itself at the same time; whether it could draw does not matter.
-        let _ = progress.await;
         #[expect(clippy::cast_precision_loss, reason = "seconds of a measurement are few")]
         let seconds = self.seconds as f64;
         Ok(Measured { clients: count, seconds, latency_us, errors })
@@ -208,6 +232,28 @@ impl Run {
             }
         }
         text
+    }
+}
+
+/// The signals by which a user or a supervisor ends a command.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    /// From now on these signals no longer end the process.
+    fn catch() -> io::Result<Self> {
+        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+    }
+
+    /// Runs `work` until the next signal. Errors: also `Said`, with the exit code that shells use for that signal.
+    async fn until_next(&mut self, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+        tokio::select! {
+            done = work => done,
+            _ = self.interrupt.recv() => Err(Failure::Said(130)),
+            _ = self.terminate.recv() => Err(Failure::Said(143)),
+        }
     }
 }
 
@@ -285,7 +331,8 @@ fn kind(error: &Error) -> String {
     }
 }
 
-async fn show_progress(course: Arc<Course>, what: String) {
+/// Draws a bar until the measurement ends.
+async fn show_progress(course: &Course, what: String) {
     let total = course.end.saturating_duration_since(Instant::now());
     let bar = ProgressBar::new(u64::try_from(total.as_millis()).unwrap_or(u64::MAX)).with_prefix(what);
     bar.set_style(style("{prefix:>14} [{bar:30}] {msg}"));

@@ -18,9 +18,12 @@ use tokio::{task::JoinSet, time::Instant};
 
 use super::{bench, failure::Failure, options::Session};
 
+/// Prefix of the marker key which says that so many keys of a benchmark are there.
+const FILLED: &str = "bench/filled/";
+
 #[derive(Args, Debug)]
 #[command(after_help = "\
-            The keys are fill/0000000000 and so on.\n\n\
+            The keys are fill/0000000000 and so on. They stay until you delete them.\n\n\
             Example:\n  \
             meshstore bench fill --records 1000000 --value-bytes 100")]
 pub(super) struct Fill {
@@ -60,7 +63,10 @@ impl Fill {
             let _ = client.with_deadline(Duration::from_secs(1)).close_session().await;
         }
         let json = json!({ "records": self.records, "seconds": seconds, "records_per_second": rate });
-        session.out.answer(&json, || format!("{} records in {seconds:.1} s: {rate:.0} a second", self.records))
+        session.out.answer(&json, || {
+            let stay = "they stay in the shared state; `meshstore state delete --prefix fill/` deletes them";
+            format!("{} records in {seconds:.1} s: {rate:.0} a second\n{stay}", self.records)
+        })
     }
 }
 
@@ -68,7 +74,7 @@ impl Fill {
 pub(super) async fn missing(clients: &[Client], keys: u64, value: &Bytes) -> Result<(), Failure> {
     let Some(client) = clients.first() else { return Ok(()) };
     let state = client.clone().with_read(meshstore_client::ReadMode::Linearizable).state();
-    let mark = format!("bench/filled/{keys}");
+    let mark = format!("{FILLED}{keys}");
     match state.get(&mark).await {
         Ok(_) => return Ok(()),
         Err(Error::NotFound { .. }) => {}
@@ -76,6 +82,16 @@ pub(super) async fn missing(clients: &[Client], keys: u64, value: &Bytes) -> Res
     }
     write(clients, 0..keys, 1_024, bench::key, value).await?;
     state.put(&mark, Bytes::new()).await?;
+    Ok(())
+}
+
+/// Deletes the keys of a benchmark that used so many. Others below `bench/` stay, unless they begin with the same zeros.
+pub(super) async fn delete(client: &Client, keys: u64) -> Result<(), Failure> {
+    let (first, last) = (bench::key(0), bench::key(keys.saturating_sub(1)));
+    let prefix: String = first.chars().zip(last.chars()).take_while(|(a, b)| a == b).map(|(same, _)| same).collect();
+    // The markers go first, so that an interruption leaves none that promises keys.
+    client.state().delete_matching(&format!("{FILLED}*")).await?;
+    client.state().delete_matching(&format!("{prefix}*")).await?;
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::harness::{Cluster, Settings, binary, json, run, text};
+use crate::harness::{Cluster, Settings, binary, json, run, text, until};
 
 fn start(cluster: &Cluster, arguments: &[&str]) -> Child {
     let mut command = Command::new(binary());
@@ -93,4 +93,28 @@ async fn a_watch_gives_changes_to_its_command_as_data() {
     let (code, out, _) =
         run(&[&endpoints[..], &["watch", "state", "--current", "--count", "1", "--", "false"]].concat());
     assert!(code == 0 && out.contains("= false  a key"), "{out}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_benchmark_deletes_its_keys_unless_it_is_to_keep_them() {
+    let cluster = Cluster::start(1, Settings::default()).await;
+    let state = cluster.client().state();
+    state.put("bench/notes", "of a user").await.unwrap();
+    let keys = async || state.list_all("bench/").await.unwrap().len();
+    let bench = |more: &[&str]| {
+        start(&cluster, &[&["bench", "--clients", "8", "--keys", "50", "--warm-up", "0"], more].concat())
+    };
+
+    assert!(bench(&["--op", "get", "--seconds", "1", "--keep"]).wait().await.unwrap().success());
+    assert_eq!(keys().await, 52, "the keys, their marker, and the user's");
+    assert!(bench(&["--op", "mixed", "--seconds", "1"]).wait().await.unwrap().success());
+    assert_eq!(keys().await, 1);
+
+    for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
+        let mut running = bench(&["--seconds", "600"]);
+        until("its first keys", async || (keys().await > 1).then_some(())).await;
+        kill_process(Pid::from_raw(running.id().unwrap().try_into().unwrap()).unwrap(), signal).unwrap();
+        assert_eq!(running.wait().await.unwrap().code(), Some(code));
+        assert_eq!(keys().await, 1);
+    }
 }

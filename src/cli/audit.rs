@@ -22,6 +22,7 @@ use super::{
     failure::Failure,
     options::{Part, Session, moment},
     output::{self, List, time},
+    pipe,
     whole_file::{WholeFile, about},
 };
 
@@ -60,7 +61,7 @@ pub(super) enum Command {
         after_help = "Examples:\n  meshstore audit export december.jsonl --since 2026-12-01 --until 2027-01-01\n  meshstore audit export --service shop | jq .operation"
     )]
     Export {
-        /// File to create; it must not exist yet [default: standard output]
+        /// File to create; it must not exist yet [default: -, which is standard output]
         file: Option<PathBuf>,
         #[command(flatten)]
         which: Which,
@@ -209,7 +210,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
 }
 
 async fn export(session: &Session, file: Option<PathBuf>, filter: AuditFilter) -> Result<(), Failure> {
-    let Some(file) = file else {
+    let Some(file) = file.filter(|file| !pipe::is_dash(file)) else {
         let mut out = BufWriter::new(io::stdout());
         write_all(session, &filter, &mut out, &ProgressBar::hidden()).await?;
         return Ok(out.flush()?);

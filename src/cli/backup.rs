@@ -5,6 +5,7 @@ mod kept;
 mod part;
 mod restore;
 mod status;
+mod which;
 
 use std::{
     fs,
@@ -13,13 +14,13 @@ use std::{
     sync::Arc,
 };
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
-use meshstore_node::backup::Kept;
-use meshstore_platform::{Disk, Environment};
-use meshstore_server::backup::{Keep, Key, Named, Told, find};
+use meshstore_platform::Environment;
+use meshstore_server::backup::{Keep, Told};
 
-pub(super) use self::create::fetched;
+use self::which::Which;
+pub(super) use self::{create::fetched, which::private_key};
 use super::{failure::Failure, options::Session, whole_file::about};
 
 /// The exit code after Ctrl-C, as in shells.
@@ -27,8 +28,8 @@ const INTERRUPTED: i32 = 130;
 
 const PLACES: &str = "\
 PLACE is a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=NAME with the credentials in AWS_ACCESS_KEY_ID, \
-AWS_SECRET_ACCESS_KEY and the other usual variables. BACKUP is a file, PLACE/NAME.backup, or just PLACE for the \
-newest backup in it.";
+AWS_SECRET_ACCESS_KEY and the other usual variables. BACKUP is a file, - for standard input, PLACE/NAME.backup, or \
+just PLACE for the newest backup in it. If several clusters have backups there, choose one with --cluster.";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -45,7 +46,7 @@ pub(super) enum Command {
             meshstore backup create s3://backups/mesh --recipient age1...")
     )]
     Create {
-        /// File to create, which must not exist yet; or a place for backups
+        /// File to create, which must not exist yet; - for standard output; or a place for backups
         #[arg(value_name = "FILE|PLACE")]
         to: String,
         /// Encrypt the backup for this public key (from `age-keygen`). May be repeated
@@ -94,9 +95,11 @@ pub(super) enum Command {
         after_help = format!("\
             Needs no running cluster, and changes none. The new cluster has its own id and no sessions, and its \
             revision is 4,294,967,296 higher, so clients notice that the history is a different one. The output \
-            says how to start the node.\n\n\
+            says how to start the node. The options that describe the node mean the same as for `meshstore serve`, so \
+            no cluster.toml is needed. If root runs the command, the files go to the owner of the data directory.\n\n\
             {PLACES}\n\n\
-            Example:\n  \
+            Examples:\n  \
+            meshstore backup restore monday.backup\n  \
             meshstore backup restore /srv/backups --data data/1 \\\n    --config cluster.toml --node 1")
     )]
     Restore(restore::Restore),
@@ -141,16 +144,6 @@ pub(super) enum Command {
     },
 }
 
-/// The backup that a command reads.
-#[derive(Args, Debug)]
-pub(super) struct Which {
-    /// Backup to read: a file, PLACE/NAME.backup, or PLACE for the newest one in it
-    backup: String,
-    /// File with a private key (from `age-keygen`) to decrypt the backup
-    #[arg(long, value_name = "FILE")]
-    identity: Option<PathBuf>,
-}
-
 impl Command {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
@@ -168,21 +161,6 @@ impl Command {
                 kept::prune(&session.out, &place, keep, dry_run).await
             }
         }
-    }
-}
-
-impl Which {
-    /// Finds the backup, and reads the key.
-    async fn find(&self, disk: &Arc<dyn Disk>) -> Result<(Named, Option<Key>), Failure> {
-        let named = find(disk, &self.backup).await?;
-        let key = self.identity.as_deref().map(|path| Key::read(disk, path)).transpose()?;
-        Ok((named, key))
-    }
-
-    /// Finds the backup and opens it.
-    async fn open(&self, environment: &Environment) -> Result<Kept, Failure> {
-        let (named, key) = self.find(&environment.disk).await?;
-        Ok(named.open(&environment.disk, key.as_ref(), watched())?)
     }
 }
 

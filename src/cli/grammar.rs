@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::Path};
 
 use clap::{ArgMatches, Command, CommandFactory, error::ErrorKind};
 
-use super::{Cli, failure::Failure, output::Output, words};
+use super::{Cli, failure::Failure, output::Output, pipe, words};
 
 /// The names that people know from shells, `etcdctl` and `consul`, and the commands for which they stand. In each group a name
 /// goes to the first of these commands that exists, unless the group has a command of that name.
@@ -35,14 +35,19 @@ fn with_other_names(mut group: Command) -> Command {
 pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
     let all = command();
     let arguments = words::arranged(&all, arguments);
-    all.try_get_matches_from(&arguments).map_err(|error| {
+    let matches = all.try_get_matches_from(&arguments).map_err(|error| {
         if !error.use_stderr() {
             return error;
         }
         // In the usage line of an error, clap shows options that come from the environment as if they had to be typed.
         let plain = without_environment(command()).try_get_matches_from(&arguments).err();
         plain.filter(|plain| plain.kind() == error.kind()).unwrap_or(error)
-    })
+    })?;
+    // Building the grammar again takes time, and most command lines have no pipe.
+    if arguments.iter().any(|argument| argument.as_encoded_bytes().ends_with(b"-")) {
+        pipe::check(&command(), &matches)?;
+    }
+    Ok(matches)
 }
 
 fn without_environment(command: Command) -> Command {

@@ -3,7 +3,7 @@
 //! At a terminal it asks for what the options leave open; elsewhere it takes the defaults. It overwrites nothing.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     fs,
     io::{self, IsTerminal, Write as _},
@@ -18,7 +18,7 @@ use super::{
     failure::Failure,
     output::Output,
     security,
-    serve::{FILE, PORTS},
+    serve::{FILE, LAST_ID, PORTS, built_in_data_dir},
 };
 
 const LOOPBACK: &str = "127.0.0.1";
@@ -79,7 +79,10 @@ impl Init {
         let mut files = if plan.tls { security::create_for(&cluster, &self.dir.join(TLS))? } else { Vec::new() };
         fs::File::create_new(&path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(cannot)?;
         files.insert(0, path.display().to_string());
-        Output::new(json).answer(&json!({ "files": files }), || plan.next_steps(&cluster, &self.dir))
+        let earlier = earlier_data(&self.dir);
+        let answer = json!({ "files": files, "earlier_data": earlier.values().collect::<Vec<_>>() });
+        Output::new(json)
+            .answer(&answer, || plan.next_steps(&cluster, &self.dir) + &plan.warning(&cluster, &self.dir, &earlier))
     }
 
     fn plan(&self) -> Result<Plan, Failure> {
@@ -107,6 +110,17 @@ impl Init {
         };
         Ok(Plan { name, hosts, is_local, tls })
     }
+}
+
+/// The data directories that nodes without a file have left in a directory, by node.
+fn earlier_data(dir: &Path) -> BTreeMap<u64, PathBuf> {
+    let has_data = |path: &Path| fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());
+    (1..=LAST_ID).map(|id| (id, within(dir, built_in_data_dir(id)))).filter(|(_, path)| has_data(path)).collect()
+}
+
+/// A path in a directory, as a user would type it.
+fn within(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
+    if dir == Path::new(".") { name.as_ref().into() } else { dir.join(name) }
 }
 
 /// Asks until the answer is understood. Takes the default if there is no terminal.
@@ -191,7 +205,7 @@ impl Plan {
     }
 
     fn next_steps(&self, cluster: &Cluster, dir: &Path) -> String {
-        let file = |name: &str| quoted(&if dir == Path::new(".") { name.into() } else { dir.join(name) });
+        let file = |name: &str| quoted(&within(dir, name));
         let mut text = format!("wrote {}", file(FILE));
         if self.tls {
             let key = file(&format!("{TLS}/ca.key"));
@@ -226,6 +240,35 @@ impl Plan {
             let _ = writeln!(text, "  export MESHSTORE_CA={ca} MESHSTORE_TOKEN_FILE={token}");
         }
         text + "  meshstore doctor\n  meshstore state put greeting hello"
+    }
+
+    /// Says that the new cluster does not use the data of earlier nodes, and how it can. Empty if there is none.
+    fn warning(&self, cluster: &Cluster, dir: &Path, earlier: &BTreeMap<u64, PathBuf>) -> String {
+        if earlier.is_empty() {
+            return String::new();
+        }
+        let listed: Vec<_> = earlier.values().map(|data| quoted(data)).collect();
+        let mut text = format!(
+            "\n\nwarning: the commands above start an empty cluster. The data of an earlier `meshstore serve` is in {}.\n\
+             To go on with that data, stop the earlier nodes, and ",
+            listed.join(", ")
+        );
+        let is_listed = |id: &u64| cluster.nodes.iter().any(|node| node.id == *id);
+        let member = cluster.nodes.iter().find(|node| earlier.contains_key(&node.id));
+        let Some(member) = member.filter(|_| self.is_local && earlier.keys().all(is_listed)) else {
+            return text
+                + "start each under its id in the new file, with its directory as --data.\n\
+                           Start the other nodes with --join. If several nodes get new addresses, they need --moved once.";
+        };
+        text.push_str("start these instead:");
+        let file = quoted(&within(dir, FILE));
+        for node in &cluster.nodes {
+            let from = earlier
+                .get(&node.id)
+                .map_or_else(|| format!("--join {}", member.peer), |data| format!("--data {}", quoted(data)));
+            let _ = write!(text, "\n  meshstore serve --config {file} --node {} {from}", node.id);
+        }
+        text
     }
 }
 

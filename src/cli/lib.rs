@@ -37,6 +37,8 @@ mod message;
 mod node_state;
 mod options;
 mod output;
+mod owner;
+mod pipe;
 mod policy;
 mod recover;
 mod registry;

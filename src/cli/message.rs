@@ -16,6 +16,7 @@ use super::{
     input,
     options::{Part, Session, moment},
     output::{self, List},
+    pipe,
 };
 
 #[derive(Debug, Subcommand)]
@@ -35,7 +36,7 @@ pub(super) enum Command {
         /// Print only the content, exactly as it was stored
         #[arg(long, conflicts_with_all = ["json", "output"])]
         raw: bool,
-        /// Write the content to this file, which appears only when it is complete
+        /// Write the content to this file, which appears only when it is complete; - is standard output
         #[arg(long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
@@ -111,6 +112,12 @@ impl Command {
         match self {
             Self::Store(store) => store.run(session).await,
             Self::Get { id, raw: true, .. } => {
+                content::write_out(session.reader()?.messages().read_large(&id).await?, out).await
+            }
+            Self::Get { id, output: Some(file), .. } if pipe::is_dash(&file) => {
+                if out.json {
+                    return Err(Failure::usage("--output - prints only the content: leave out --json"));
+                }
                 content::write_out(session.reader()?.messages().read_large(&id).await?, out).await
             }
             Self::Get { id, output: Some(file), .. } => {

@@ -15,7 +15,7 @@ use meshstore_client::{
 use meshstore_platform::{Clock, clock::RealClock};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{failure::Failure, output::Output};
+use super::{failure::Failure, output::Output, pipe};
 
 /// The environment variable with the token itself, for systems without files. There is no flag for it, because
 /// everybody on the machine could read that.
@@ -133,7 +133,11 @@ impl Options {
     }
 }
 
+/// The content of a file with certificates, a key or a token; `-` is standard input.
 pub(super) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
+    if pipe::is_dash(path) {
+        return pipe::settings();
+    }
     std::fs::read(path).map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))
 }
 

@@ -8,15 +8,14 @@ use meshstore_node::{
     identity::Held,
     recover::{self, Made, Survey, Survivor},
 };
-use meshstore_platform::{
-    Environment,
-    config::{Config, Flags},
-};
+use meshstore_platform::{Environment, config::Config};
 use serde_json::{Value, json};
 
 use super::{
     failure::Failure,
     output::{self, Output, table},
+    owner::Owner,
+    serve::{Setup, WhichNode},
 };
 
 #[derive(Debug, Subcommand)]
@@ -200,6 +199,7 @@ fn apply(
     let Some(cluster) = cluster else {
         return Err(Failure::usage("--confirm must be the ID of the old cluster, which you give up: 32 hex digits"));
     };
+    let owner = Owner::of(&data)?;
     // The directory says which node it is.
     let node = {
         let held = Held::hold(environment, &data)?;
@@ -209,10 +209,12 @@ fn apply(
         };
         node
     };
-    let flags = Flags { node: Some(node), data_dir: Some(data), insecure: true, ..Flags::default() };
-    let config = Config::load(config, &flags)?;
+    let which = WhichNode { config: Some(config.into()), node: Some(node), data: Some(data), ..WhichNode::default() };
+    let setup = Setup::of_first_node(which);
+    let config = setup.load(setup.flags())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let epoch = runtime.block_on(recover::apply(environment, &config, cluster))?;
+    let epoch = runtime.block_on(recover::apply(environment, &config, cluster));
+    let epoch = owner.hand_over(out, epoch.map_err(Failure::from))?;
     let made = &epoch.made;
     let json = json!({
         "node_id": epoch.node, "old_cluster_id": hex(Some(epoch.old_cluster)), "cluster_id": hex(Some(made.cluster)),
@@ -224,19 +226,19 @@ fn apply(
             format!("Node {} is the only voter of the new cluster {}.", epoch.node, hex(Some(made.cluster))),
             format!("It has all entries up to {}; its revision is {}.", epoch.last, made.revision),
         ];
-        lines.extend(next_steps(&config, made));
+        lines.extend(next_steps(&setup, &config, made));
         lines.join("\n")
     })
 }
 
 /// The next steps for the first node of a new cluster.
-pub(super) fn next_steps(config: &Config, made: &Made) -> Vec<String> {
+pub(super) fn next_steps(setup: &Setup, config: &Config, made: &Made) -> Vec<String> {
     let node = &config.node;
     let before = made
         .before
         .as_ref()
         .map(|before| format!("The old files are in {}. Delete them when you no longer need them.", before.display()));
-    let next = format!("Next: meshstore serve --config FILE --node {} --data {}", node.id, config.data_dir.display());
+    let next = format!("Next: {}", setup.serve_command(config));
     let old = "Do not start the old members: they cannot join. Clients must open new sessions, and read again whatever they have cached.";
     let others = config.cluster.nodes.iter().filter(|other| other.id != node.id);
     let others = others.map(|other| {

@@ -28,6 +28,7 @@ use serde_json::json;
 use super::{
     failure::Failure,
     output::{Output, table},
+    serve::load_cluster,
 };
 
 const CA_CERT: &str = "ca.crt";
@@ -217,7 +218,7 @@ fn file_name(principal: &Principal) -> String {
 }
 
 fn init(out: &Output, dir: &Path, config: &Path, nodes: Vec<Node>, lasts: Lasts, now_ms: u64) -> Result<(), Failure> {
-    let nodes = if nodes.is_empty() { nodes_of(&Cluster::load(config)?) } else { nodes };
+    let nodes = if nodes.is_empty() { nodes_of(&load_cluster(config)?) } else { nodes };
     let mut ids: Vec<u64> = nodes.iter().map(|node| node.id).collect();
     ids.sort_unstable();
     let twice = ids.iter().zip(ids.iter().skip(1)).find(|(one, next)| one == next);

@@ -1,6 +1,9 @@
 //! `meshstore backup create`.
 
-use std::{io::Write, path::Path};
+use std::{
+    io::{self, IsTerminal, Write},
+    path::Path,
+};
 
 use futures_util::{StreamExt, stream};
 use meshstore_client::Backup;
@@ -14,6 +17,7 @@ use super::{
         failure::Failure,
         options::Session,
         output::{fields, visible},
+        pipe,
         whole_file::WholeFile,
     },
     bar, kept,
@@ -22,6 +26,9 @@ use super::{
 pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -> Result<(), Failure> {
     let environment = Environment::real();
     let recipients = Recipients::parse(recipients)?;
+    if pipe::is_dash(to) {
+        return into_pipe(session, &recipients).await;
+    }
     let is_place = to.contains("://") || to.ends_with('/') || backup::is_directory(&environment.disk, Path::new(to));
     if is_place {
         return into_place(session, &environment, to, &recipients).await;
@@ -45,6 +52,23 @@ pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -
             ("revision", revision.to_string()),
             ("encrypted", format!("for {}", recipients.join(", "))),
         ])
+    })
+}
+
+/// Writes the backup to standard output, and nothing else.
+async fn into_pipe(session: &Session, recipients: &Recipients) -> Result<(), Failure> {
+    if session.out.json {
+        return Err(Failure::usage("the backup itself goes to standard output: leave out --json"));
+    }
+    let mut out = io::stdout();
+    if out.is_terminal() {
+        return Err(Failure::usage("standard output is a terminal: pipe the backup into a program, or name a file"));
+    }
+    let written = fetch(session, &mut out, recipients).await.and_then(|_| Ok(out.flush()?));
+    // Other commands end quietly if nobody reads on. Half a backup must not pass for a whole one.
+    written.map_err(|failure| match failure {
+        Failure::OutputClosed => Failure::Failed("standard output was closed before the backup was complete".into()),
+        failure => failure,
     })
 }
 

@@ -30,6 +30,7 @@ pub(super) async fn list(out: &Output, place: &str) -> Result<(), Failure> {
         let rows = found.iter().map(|(name, description)| {
             vec![
                 format!("{name}.backup"),
+                name.cluster().to_owned(),
                 time(name.made_at_ms()),
                 description.revision.to_string(),
                 description.records.to_string(),
@@ -37,7 +38,7 @@ pub(super) async fn list(out: &Output, place: &str) -> Result<(), Failure> {
                 if description.recipients.is_empty() { "no".into() } else { "yes".into() },
             ]
         });
-        table(&["backup", "made at", "revision", "records", "bytes", "encrypted"], rows)
+        table(&["backup", "cluster", "made at", "revision", "records", "bytes", "encrypted"], rows)
     })?;
     // The others are listed even if one is damaged, or was made by a newer program.
     if unreadable.is_empty() { Ok(()) } else { Err(Failure::Failed(visible(&unreadable.join("; ")).into_owned())) }
@@ -53,7 +54,7 @@ pub(super) fn described_json(name: &Name, description: &Description) -> Value {
 }
 
 pub(super) async fn inspect(out: &Output, which: &Which) -> Result<(), Failure> {
-    let kept = which.open(&Environment::real()).await?;
+    let kept = which.open(&Environment::real(), &std::env::temp_dir()).await?;
     let title = kept.path.display().to_string();
     answer(out, &title, &kept.inspect()?)
 }
@@ -95,8 +96,8 @@ pub(super) fn answer(out: &Output, file: &str, (contents, pairs, bytes): &Inspec
 /// Checks a backup; with `room`, also by restoring it in that directory.
 pub(super) async fn verify(out: &Output, which: &Which, room: Option<PathBuf>) -> Result<(), Failure> {
     let environment = Environment::real();
-    let (named, key) = which.find(&environment.disk).await?;
-    if let (Named::Stored(_, _, description), None, None) = (&named, &key, &room)
+    let named = which.find(&environment).await?;
+    if let (Named::Stored(_, _, description), None, None) = (&named, &which.identity, &room)
         && !description.recipients.is_empty()
     {
         named.compare(&environment.disk, watched())?;
@@ -104,7 +105,8 @@ pub(super) async fn verify(out: &Output, which: &Which, room: Option<PathBuf>) -
         let json = json!({ "backup": named.title(), "whole": true, "opened": false, "restored": false });
         return out.answer(&json, || format!("{}: {what}", visible(&named.title())));
     }
-    let kept = named.open(&environment.disk, key.as_ref(), watched())?;
+    let kept = which.open_found(&environment, &named, &room.clone().unwrap_or_else(std::env::temp_dir))?;
+    let title = kept.path.display().to_string();
     let restored = room.is_some();
     let (contents, pairs) = match room {
         Some(room) => {
@@ -115,12 +117,12 @@ pub(super) async fn verify(out: &Output, which: &Which, room: Option<PathBuf>) -
     };
     let hash = format!("{:032x}", contents.state_hash);
     let json = json!({
-        "backup": named.title(), "whole": true, "opened": true, "restored": restored, "revision": contents.revision,
+        "backup": title, "whole": true, "opened": true, "restored": restored, "revision": contents.revision,
         "state_hash": hash, "pairs": pairs,
     });
     out.answer(&json, || {
         let what = if restored { "intact, and restored on trial" } else { "intact" };
-        format!("{}: {what}; revision {}, {pairs} pairs, state hash {hash}", visible(&named.title()), contents.revision)
+        format!("{}: {what}; revision {}, {pairs} pairs, state hash {hash}", visible(&title), contents.revision)
     })
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct Extract {
 impl Extract {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let environment = Environment::real();
-        let kept = self.which.open(&environment).await?;
+        let kept = self.which.open(&environment, &self.room).await?;
         in_private(&environment, &self.room, async |directory: PathBuf| {
             let node = Loopback::restore(kept, &directory).await?;
             let done = match Client::connect([node.endpoint()]).await {

@@ -1,20 +1,17 @@
 //! `meshstore backup restore`: a backup becomes the first node of a new cluster.
 
-use std::path::PathBuf;
-
 use clap::Args;
 use meshstore_node::recover::{self, Restored};
-use meshstore_platform::{
-    Environment,
-    config::{Config, Flags},
-};
+use meshstore_platform::Environment;
 use serde_json::json;
 
 use super::{
     super::{
         failure::Failure,
         output::{Output, visible},
+        owner::{Owner, nearest_existing},
         recover::next_steps,
+        serve::{Setup, WhichNode, mark},
     },
     Which,
 };
@@ -23,15 +20,8 @@ use super::{
 pub(crate) struct Restore {
     #[command(flatten)]
     which: Which,
-    /// Configuration with which the node will be started, which says where it listens
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// ID of the node in that file; may be omitted if the file has only one
-    #[arg(long, value_name = "ID")]
-    node: Option<u64>,
-    /// Data directory of the node, which must be empty or not exist
-    #[arg(long, value_name = "DIR")]
-    data: PathBuf,
+    #[command(flatten)]
+    node: WhichNode,
     /// If the directory already holds a node's data, move it to old-epoch-N inside the directory
     #[arg(long)]
     set_aside: bool,
@@ -40,11 +30,18 @@ pub(crate) struct Restore {
 impl Restore {
     pub(super) async fn run(self, out: &Output) -> Result<(), Failure> {
         let environment = Environment::real();
-        let flags = Flags { node: self.node, data_dir: Some(self.data), insecure: true, ..Flags::default() };
-        let config = Config::load(&self.config, &flags)?;
-        let kept = self.which.open(&environment).await?;
+        let setup = Setup::of_first_node(self.node);
+        let config = setup.load(setup.flags())?;
+        let data = &config.data_dir;
+        let owner = Owner::of(data)?;
+        let kept = self.which.open(&environment, &nearest_existing(data)?).await?;
         let title = kept.path.display().to_string();
-        let Restored { contents, made } = recover::restore(&environment, &config, kept, self.set_aside).await?;
+        let restore = async {
+            let restored = recover::restore(&environment, &config, kept, self.set_aside).await?;
+            mark::set(&environment, data, setup.is_built_in())?;
+            Ok(restored)
+        };
+        let Restored { contents, made } = owner.hand_over(out, restore.await)?;
         let json = json!({
             "backup": title, "node_id": config.node.id, "old_cluster_id": format!("{:032x}", contents.cluster),
             "cluster_id": format!("{:032x}", made.cluster), "restored_revision": contents.revision,
@@ -61,7 +58,7 @@ impl Restore {
                     made.revision
                 ),
             ];
-            lines.extend(next_steps(&config, &made));
+            lines.extend(next_steps(&setup, &config, &made));
             lines.join("\n")
         })
     }

@@ -10,7 +10,12 @@ use meshstore_platform::{
 use meshstore_server::backup::{Backups, Schedule};
 use serde_json::json;
 
-use crate::{failure::Failure, output::Output, serve::Setup};
+use crate::{
+    failure::Failure,
+    input,
+    output::Output,
+    serve::{Setup, load_cluster},
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Check {
@@ -25,19 +30,19 @@ impl Check {
     pub(super) fn run(self, out: &Output) -> Result<(), Failure> {
         let Self { file, mut setup } = self;
         let is_typed = |config: &&PathBuf| env::var_os("MESHSTORE_CONFIG").is_none_or(|set| set != config.as_os_str());
-        if let (Some(file), Some(config)) = (&file, setup.config.as_ref().filter(is_typed))
+        if let (Some(file), Some(config)) = (&file, setup.which.config.as_ref().filter(is_typed))
             && file != config
         {
             let (file, config) = (file.display(), config.display());
             return Err(Failure::usage(format!("both {file} and --config {config} name a file: pass only one")));
         }
-        setup.config = Some(file.unwrap_or_else(|| setup.file().to_owned()));
-        let cluster = Cluster::load(setup.file())?;
+        setup.which.config = Some(file.unwrap_or_else(|| setup.file().to_owned()));
+        let cluster = load_cluster(setup.file())?;
         let mut notes = notes_on(&cluster);
         if setup.flags().data_dir.is_none() && cluster.nodes.iter().any(|node| node.data_dir.is_none()) {
             notes.push("a node without data_dir in the file must be started with --data or MESHSTORE_DATA".into());
         }
-        let ids = setup.node.map_or_else(|| cluster.nodes.iter().map(|node| node.id).collect(), |id| vec![id]);
+        let ids = setup.which.node.map_or_else(|| cluster.nodes.iter().map(|node| node.id).collect(), |id| vec![id]);
         for id in &ids {
             let mut flags = Flags { node: Some(*id), ..setup.flags() };
             // The command that starts the node may name it.
@@ -60,7 +65,11 @@ impl Check {
         out.answer(&json!({ "file": file, "nodes": ids, "notes": notes }), || {
             let listed = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let notes: String = notes.iter().map(|note| format!("\nnote: {note}")).collect();
-            format!("{file} is valid for {} {listed}{notes}", if ids.len() == 1 { "node" } else { "nodes" })
+            format!(
+                "{} is valid for {} {listed}{notes}",
+                input::name(&file),
+                if ids.len() == 1 { "node" } else { "nodes" }
+            )
         })
     }
 }
@@ -83,8 +92,7 @@ fn check_files(setup: &Setup, config: &Config) -> Result<(), String> {
     Schedule::new(&environment, config, Backups::default()).map_err(|fault| fault.to_string())?;
     let Some(tls) = &config.tls else { return Ok(()) };
     let security = Security::open(tls, node.id, &environment.clock).map_err(|fault| fault.to_string())?;
-    let reached = [Some(&node.client), Some(&node.peer), tls.http.then_some(&node.http)];
-    match reached.into_iter().flatten().find(|address| !security.is_valid_for(address.host())) {
+    match config.tls_addresses().into_iter().find(|address| !security.is_valid_for(address.host())) {
         None => Ok(()),
         Some(address) => Err(format!(
             "{} is not valid for {}, so nobody could connect to {address}; make a new one with `meshstore security cert`",

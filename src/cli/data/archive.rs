@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use meshstore_client::{Documents, KeptArchive, OfAll};
-use meshstore_platform::Environment;
-use meshstore_server::backup::{Key, archive::documents};
+use meshstore_server::backup::archive::documents;
 use serde_json::json;
 
 use super::super::{
+    backup::private_key,
     failure::Failure,
     options::Session,
     output::{List, parsed, time, visible},
@@ -83,8 +83,7 @@ impl Command {
                     .list(&["archive", "written at", "documents", "bytes"], List { items, rows, ..List::default() })
             }
             Self::Read { of, name, identity } => {
-                let disk = Environment::real().disk;
-                let key = identity.as_deref().map(|path| Key::read(&disk, path)).transpose()?;
+                let key = identity.as_deref().map(private_key).transpose()?;
                 let (collection, mut found) = of.find(session, service).await?;
                 if let Some(name) = name {
                     found.retain(|one| one.archive.name == name);

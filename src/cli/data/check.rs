@@ -91,7 +91,7 @@ pub(super) async fn all(
     let told = |(name, one): (String, Misfit)| format!("{} of {name}: {} {}", one.id, one.field, one.rule);
     looked.push(("documents fit their schemas", found.into_iter().map(told).collect()));
     if let Some(manifest) = manifest {
-        let text = input::text_up_to(&format!("@{}", manifest.display()), meshstore_api::limits::VALUE_BYTES)?;
+        let text = input::file_text(&manifest.to_string_lossy(), meshstore_api::limits::VALUE_BYTES)?;
         let applied = broker.apply_manifest(&text, (false, true)).await?;
         let others = applied.collections.into_iter().filter(|one| {
             one.created

@@ -57,7 +57,7 @@ fn part_of(name: &str, part: &impl Serialize, digits: &Digits) -> Result<String,
 
 /// The collections that a manifest declares, as an empty temporary node creates them.
 async fn declared(service: &str, manifest: &Path) -> Result<Vec<Collection>, Failure> {
-    let text = input::text_up_to(&format!("@{}", manifest.display()), limits::VALUE_BYTES)?;
+    let text = input::file_text(&manifest.to_string_lossy(), limits::VALUE_BYTES)?;
     in_private(&Environment::real(), &std::env::temp_dir(), async |directory| {
         let node = Loopback::open(&directory).await?;
         let read = async {

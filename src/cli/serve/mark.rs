@@ -3,6 +3,8 @@
 //! Without its file a node would serve its data without TLS, permissions, audit trail and backups, merely because it was started
 //! in another directory. So only a data directory with a mark may run without a file, and a start with a file removes the mark.
 
+use std::path::Path;
+
 use meshstore_api::error::Fault;
 use meshstore_node::identity::Directory;
 use meshstore_platform::{Environment, config::Config, disk::OpenMode};
@@ -13,25 +15,32 @@ use crate::failure::Failure;
 /// An empty file in the data directory.
 const MARK: &str = "NO_CONFIG";
 
-/// Sets or removes the mark. Errors: `Usage` if the directory needs a file; those of [`Directory::open`].
+/// Sets or removes the mark before a start. Errors: `Usage` if the directory needs a file; those of [`Directory::open`].
 pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bool) -> Result<(), Failure> {
-    let (disk, data) = (&environment.disk, &config.data_dir);
+    let data = &config.data_dir;
     let mark = data.join(MARK);
     if mark.exists() == is_built_in {
         return Ok(());
     }
     let directory = Directory::open(environment, data, config.node.id)?;
-    let changed = match (is_built_in, directory.identity().cluster()) {
-        (false, _) => disk.remove_file(&mark),
-        (true, None) => disk.open(&mark, OpenMode::Create).map(drop),
-        (true, Some(_)) => {
-            return Err(Failure::usage(format!(
-                "there is no {FILE} here, but the node in {} has run with a configuration: name it with --config. To run without \
-                 one, and so without TLS and permissions, create the empty file {}",
-                data.display(),
-                mark.display()
-            )));
-        }
-    };
+    if is_built_in && directory.identity().cluster().is_some() {
+        return Err(Failure::usage(format!(
+            "there is no {FILE} here, but the node in {} has run with a configuration: name it with --config. To run without \
+             one, and so without TLS and permissions, create the empty file {}",
+            data.display(),
+            mark.display()
+        )));
+    }
+    set(environment, data, is_built_in)
+}
+
+/// Sets or removes the mark, whatever the directory was used for before.
+pub(crate) fn set(environment: &Environment, data: &Path, is_built_in: bool) -> Result<(), Failure> {
+    let disk = &environment.disk;
+    let mark = data.join(MARK);
+    if mark.exists() == is_built_in {
+        return Ok(());
+    }
+    let changed = if is_built_in { disk.open(&mark, OpenMode::Create).map(drop) } else { disk.remove_file(&mark) };
     Ok(changed.and_then(|()| disk.sync_dir(data)).map_err(|error| Fault::io("cannot change", &mark, &error))?)
 }

@@ -1,7 +1,8 @@
 //! `meshstore serve`.
 
+mod hangup;
 mod lost;
-mod mark;
+pub(super) mod mark;
 mod setup;
 mod welcome;
 
@@ -22,12 +23,13 @@ use meshstore_platform::config::{Config, Engine, Flags, Log};
 use opentelemetry::KeyValue;
 use tracing_subscriber::EnvFilter;
 
-pub(super) use self::setup::{FILE, PORTS, Setup};
-use super::{failure::Failure, options::duration, output::Output, traces::Traces};
+use self::hangup::Hangups;
+pub(super) use self::setup::{FILE, LAST_ID, PORTS, Setup, WhichNode, built_in_data_dir, load_cluster};
+use super::{failure::Failure, options::duration, output::Output, pipe, traces::Traces};
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The node runs until it gets SIGINT or SIGTERM, then it stops cleanly. It logs to standard error. A node that is not in the file needs --node, --peer, --client and --http.\n\nWithout a cluster.toml it runs alone, at 127.0.0.1:7401 and with its data in meshstore-data. With --node N and --join it then joins others, at port 7400 + N and with its data in meshstore-data-N.\n\nExamples:\n  meshstore serve\n  meshstore serve --node 2 --join 127.0.0.1:7501\n  meshstore serve --config cluster.toml --node 1 --data data/1\n  MESHSTORE_NODE=2 MESHSTORE_DATA=/var/lib/meshstore meshstore serve\n  meshstore serve --node 3 --data data/3 --log-level info,meshstore=debug\n  meshstore serve --node 4 --data data/4 --join 127.0.0.1:7501 \\\n    --peer 127.0.0.1:7504 --client 127.0.0.1:7404 --http 127.0.0.1:7604"
+    after_help = "The node runs until it gets SIGINT or SIGTERM, then it stops cleanly. On SIGHUP it reloads its certificates and tokens, if it has any. It logs to standard error. A node that is not in the file needs --node, --peer, --client and --http.\n\nWithout a cluster.toml it runs alone, at 127.0.0.1:7401 and with its data in meshstore-data. With --node N and --join it then joins others, at port 7400 + N and with its data in meshstore-data-N.\n\nExamples:\n  meshstore serve\n  meshstore serve --node 2 --join 127.0.0.1:7501\n  meshstore serve --config cluster.toml --node 1 --data data/1\n  MESHSTORE_NODE=2 MESHSTORE_DATA=/var/lib/meshstore meshstore serve\n  meshstore serve --node 3 --data data/3 --log-level info,meshstore=debug\n  meshstore serve --node 4 --data data/4 --join 127.0.0.1:7501 \\\n    --peer 127.0.0.1:7504 --client 127.0.0.1:7404 --http 127.0.0.1:7604"
 )]
 pub(super) struct Serve {
     #[command(flatten)]
@@ -56,6 +58,12 @@ pub(super) struct Serve {
 
 impl Serve {
     pub(super) fn run(self) -> Result<(), Failure> {
+        let hangups = Hangups::catch()?;
+        if pipe::is_dash(self.setup.file()) {
+            return Err(Failure::usage(
+                "--config -: a node reads its file again when it restarts itself, so name a file",
+            ));
+        }
         let config = self.setup.load(Flags {
             engine: self.engine,
             log_filter: self.log_level,
@@ -66,6 +74,10 @@ impl Serve {
             ..self.setup.flags()
         })?;
         start_log(&config.log)?;
+        // A node with TLS reloads its files on SIGHUP, and logs that itself.
+        if config.tls.is_none() {
+            hangups.log()?;
+        }
         let is_built_in = self.setup.is_built_in();
         if is_built_in {
             lost::refuse_second_cluster(&self.setup.environment(), &config)?;

@@ -1,4 +1,5 @@
-//! Which node this is: the options that `serve`, `config check` and `doctor machine` share, and the configuration made of them.
+//! Which node this is: the options that `serve` shares with the commands that check or prepare a node, and the configuration
+//! made of them.
 //!
 //! Without a file the configuration is built in: node 1 alone, or a node that joins others, at the usual ports of its id.
 
@@ -12,21 +13,25 @@ use std::{
 use clap::{Args, builder::BoolishValueParser};
 use meshstore_platform::{
     Environment,
-    config::{Config, Flags},
+    config::{Cluster, Config, Flags},
     listen_at::ListenAt,
 };
 
-use crate::failure::Failure;
+use crate::{
+    failure::Failure,
+    pipe::{self, STANDARD_INPUT},
+};
 
 /// The configuration file, unless another is named.
 pub(crate) const FILE: &str = "cluster.toml";
 /// Node N listens at these ports plus N, unless it is told otherwise: for clients, for peers, for HTTP.
 pub(crate) const PORTS: [(&str, u64); 3] = [("client", 7400), ("peer", 7500), ("http", 7600)];
 /// The highest id whose usual ports are its own.
-const LAST_ID: u64 = 99;
+pub(crate) const LAST_ID: u64 = 99;
 
-#[derive(Args, Debug)]
-pub(crate) struct Setup {
+/// Which node is meant, where its data is, and where it is reached.
+#[derive(Args, Debug, Default)]
+pub(crate) struct WhichNode {
     /// Configuration file of the cluster, the same for all nodes [default: cluster.toml]
     #[arg(long, env = "MESHSTORE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -35,7 +40,22 @@ pub(crate) struct Setup {
     pub(crate) node: Option<u64>,
     /// Data directory of this node, which no other node may use [default: data_dir of the file]
     #[arg(long, env = "MESHSTORE_DATA", value_name = "DIR")]
-    data: Option<PathBuf>,
+    pub(crate) data: Option<PathBuf>,
+    /// Address for other nodes, if this node is not in the file
+    #[arg(long, env = "MESHSTORE_PEER", value_name = "HOST:PORT")]
+    pub(crate) peer: Option<String>,
+    /// Address for clients, if this node is not in the file
+    #[arg(long, env = "MESHSTORE_CLIENT", value_name = "HOST:PORT")]
+    pub(crate) client: Option<String>,
+    /// Address for health checks, metrics and the console, if this node is not in the file
+    #[arg(long, env = "MESHSTORE_HTTP", value_name = "HOST:PORT")]
+    pub(crate) http: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Setup {
+    #[command(flatten)]
+    pub(crate) which: WhichNode,
     /// Allow plain text on addresses that other machines can reach. Without [tls] in the file, whoever reaches them may
     /// do everything
     #[arg(long, env = "MESHSTORE_INSECURE", value_parser = BoolishValueParser::new())]
@@ -47,51 +67,60 @@ pub(crate) struct Setup {
     /// Join the cluster of these members, given by their addresses for other nodes. Ignored once this node has joined
     #[arg(long, env = "MESHSTORE_JOIN", value_name = "HOST:PORT,...", value_delimiter = ',')]
     join: Vec<String>,
-    /// Address for other nodes, if this node is not in the file
-    #[arg(long, env = "MESHSTORE_PEER", value_name = "HOST:PORT")]
-    peer: Option<String>,
-    /// Address for clients, if this node is not in the file
-    #[arg(long, env = "MESHSTORE_CLIENT", value_name = "HOST:PORT")]
-    client: Option<String>,
-    /// Address for health checks, metrics and the console, if this node is not in the file
-    #[arg(long, env = "MESHSTORE_HTTP", value_name = "HOST:PORT")]
-    http: Option<String>,
 }
 
 impl Setup {
+    /// For the commands that prepare the first node of a new cluster. They open no port, so any address is allowed.
+    pub(crate) fn of_first_node(which: WhichNode) -> Self {
+        Self { which, insecure: true, listen: None, join: Vec::new() }
+    }
+
     pub(crate) fn flags(&self) -> Flags {
         Flags {
-            node: self.node,
-            data_dir: self.data.clone(),
+            node: self.which.node,
+            data_dir: self.which.data.clone(),
             insecure: self.insecure,
             join: self.join.clone(),
-            peer: self.peer.clone(),
-            client: self.client.clone(),
-            http: self.http.clone(),
+            peer: self.which.peer.clone(),
+            client: self.which.client.clone(),
+            http: self.which.http.clone(),
             ..Flags::default()
         }
     }
 
     pub(crate) fn file(&self) -> &Path {
-        self.config.as_deref().unwrap_or(Path::new(FILE))
+        self.which.config.as_deref().unwrap_or(Path::new(FILE))
     }
 
     /// Whether the node runs without a file.
     pub(crate) fn is_built_in(&self) -> bool {
         // A node that is named and joins nobody belongs to a file. Without it, it would found a cluster of its own.
-        let needs_file = self.config.is_some() || (self.node.is_some() && self.join.is_empty());
+        let needs_file = self.which.config.is_some() || (self.which.node.is_some() && self.join.is_empty());
         !needs_file && matches!(Path::new(FILE).try_exists(), Ok(false))
+    }
+
+    /// The command that starts the node with this configuration.
+    pub(crate) fn serve_command(&self, config: &Config) -> String {
+        let file = if self.is_built_in() { String::new() } else { format!(" --config FILE --node {}", config.node.id) };
+        let addresses = PORTS.into_iter().zip([&self.which.client, &self.which.peer, &self.which.http]);
+        let addresses: String =
+            addresses.filter_map(|((name, _), given)| Some(format!(" --{name} {}", given.as_ref()?))).collect();
+        format!("meshstore serve{file} --data {}{addresses}", config.data_dir.display())
     }
 
     /// The configuration of the node. Errors: `Usage`.
     pub(crate) fn load(&self, flags: Flags) -> Result<Config, Failure> {
-        if self.config.is_none() && !self.is_built_in() && matches!(Path::new(FILE).try_exists(), Ok(false)) {
+        if self.which.config.is_none() && !self.is_built_in() && matches!(Path::new(FILE).try_exists(), Ok(false)) {
             return Err(Failure::usage(format!(
                 "cannot read the configuration {FILE}: there is no such file. Name one with --config. To run without one, leave out \
                  --node for the first node, and pass --join for the others"
             )));
         }
-        let config = if self.is_built_in() { built_in(flags)? } else { Config::load(self.file(), &flags)? };
+        let config = match self.file() {
+            _ if self.is_built_in() => built_in(flags)?,
+            file if pipe::is_dash(file) => Config::parse(&pipe::settings_text()?, Path::new(STANDARD_INPUT), &flags)?,
+            file => Config::load(file, &flags)?,
+        };
         let is_open = self.listen.filter(|ip| !ip.is_loopback() && !self.insecure);
         match (is_open, &config.tls) {
             (Some(ip), None) => Err(Failure::usage(format!(
@@ -116,6 +145,19 @@ impl Setup {
     }
 }
 
+/// The cluster that a file describes; `-` is standard input. Errors: `Usage`.
+pub(crate) fn load_cluster(file: &Path) -> Result<Cluster, Failure> {
+    if pipe::is_dash(file) {
+        return Ok(Cluster::parse(&pipe::settings_text()?, Path::new(STANDARD_INPUT))?);
+    }
+    Ok(Cluster::load(file)?)
+}
+
+/// The data directory of a node that runs without a file, unless it is told otherwise.
+pub(crate) fn built_in_data_dir(id: u64) -> PathBuf {
+    if id == 1 { "meshstore-data".into() } else { format!("meshstore-data-{id}").into() }
+}
+
 fn built_in(mut flags: Flags) -> Result<Config, Failure> {
     let id = match flags.node {
         None if flags.join.is_empty() => 1,
@@ -136,7 +178,6 @@ fn built_in(mut flags: Flags) -> Result<Config, Failure> {
         };
         let _ = writeln!(text, "{name} = {}", serde_json::Value::from(address));
     }
-    let suffix = if id == 1 { String::new() } else { format!("-{id}") };
-    flags.data_dir.get_or_insert_with(|| format!("meshstore-data{suffix}").into());
+    flags.data_dir.get_or_insert_with(|| built_in_data_dir(id));
     Ok(Config::parse(&text, Path::new("(built-in configuration)"), &flags)?)
 }

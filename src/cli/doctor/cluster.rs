@@ -6,15 +6,20 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use meshstore_api::{Error, proto::v1::ExamineResponse};
-use meshstore_client::{Client, Member, Status};
+use meshstore_api::{
+    Error,
+    proto::{status::is_of_address, v1::ExamineResponse},
+};
+use meshstore_client::{Client, Status};
 use meshstore_platform::{Clock, clock::RealClock};
 
 use super::{
     Finding, Level,
+    quorum::{Quorum, reason},
     rules::{self, Syncs, shown},
+    tls::{self, End},
 };
-use crate::failure::Failure;
+use crate::{failure::Failure, options::Session, output::visible};
 
 /// A node that has answered.
 struct Examined {
@@ -37,24 +42,19 @@ impl Examined {
     }
 }
 
+/// The status of each address that was asked, or why it gave none.
+type Answers = [(String, meshstore_api::Result<Status>)];
+
 /// Errors: `Unavailable` if no node answers; the caller is not known or not allowed.
-pub(super) async fn examine(client: &Client) -> Result<Vec<Finding>, Failure> {
+pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
+    let client = &session.reader()?;
     let answers = client.cluster().status_of_all(false).await;
     let answered = answers.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
     let statuses: BTreeMap<_, _> = answered.map(|(address, status)| (status.node_id, (address, status))).collect();
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
-        return Err(nobody(answers));
+        return Err(nobody(&answers));
     };
-    let mut findings = vec![rules::voters(newest.members.iter().filter(|member| member.voter).count())];
-    findings.extend(newest.members.iter().filter(|member| !statuses.contains_key(&member.node_id)).map(silent));
-    // Not in `statuses`, which has only one of two nodes with the same id.
-    if answers.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
-        let seen = Finding::ok("members", "the nodes that answer belong to different clusters");
-        findings.push(
-            seen.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),
-        );
-    }
-    let mut nodes = Vec::new();
+    let (mut nodes, mut unexamined) = (Vec::new(), Vec::new());
     let questions =
         statuses.values().map(async |(address, status)| (status.node_id, ask(client, address, status).await));
     for (id, answer) in join_all(questions).await {
@@ -63,16 +63,34 @@ pub(super) async fn examine(client: &Client) -> Result<Vec<Finding>, Failure> {
             Err(error @ (Error::PermissionDenied(_) | Error::Unauthenticated(_))) => return Err(error.into()),
             Err(error) => {
                 let seen = Finding::ok("members", format!("node {id} was not examined: {error}"));
-                findings.push(seen.warning("upgrade it if it runs an older program; otherwise read its log"));
+                unexamined.push(seen.warning("upgrade it if it runs an older program; otherwise read its log"));
             }
         }
     }
-    findings.extend(nodes.iter().filter_map(unready));
-    findings.push(versions(&statuses.values().map(|(_, status)| *status).collect::<Vec<_>>(), &nodes));
-    findings.extend(settings(&nodes));
+    let reached = nodes.iter().flat_map(|node| &node.answer.round_trips).filter(|trip| trip.problem.is_empty());
+    let quorum = Quorum {
+        voters: newest.members.iter().filter(|member| member.voter).map(|member| member.node_id).collect(),
+        running: statuses.keys().copied().chain(reached.map(|trip| trip.node_id)).collect(),
+        serves: nodes.is_empty() || nodes.iter().any(|node| node.answer.not_ready.is_empty()),
+    };
+    let mut findings = vec![quorum.finding()];
+    for member in newest.members.iter().filter(|member| !statuses.contains_key(&member.node_id)) {
+        let answer = answers.iter().find(|(address, _)| address.eq_ignore_ascii_case(&member.client_address));
+        findings.push(quorum.silent(member, answer.and_then(|(_, answer)| answer.as_ref().err())));
+    }
+    findings.extend(endpoints(&answers, newest));
+    findings.extend(unexamined);
+    // Without a quorum no node is ready, which says nothing new.
+    findings.extend(nodes.iter().filter(|_| !quorum.is_lost()).filter_map(unready));
+    findings
+        .push(versions(&statuses.values().map(|(_, status)| *status).collect::<Vec<_>>(), &nodes).needing_all_voters());
+    findings.extend(settings(&nodes).into_iter().map(Finding::needing_all_voters));
     findings.extend(clocks(&nodes));
     findings.extend(distances(&nodes));
+    findings.extend(reconnections(&nodes));
     findings.extend(machines(&nodes));
+    findings.extend(credentials(&nodes, End::of_client(&session.options)?));
+    quorum.postpone(&mut findings);
     Ok(findings)
 }
 
@@ -82,18 +100,34 @@ async fn ask(client: &Client, address: &str, status: &Status) -> meshstore_api::
     Ok(Examined { status: status.clone(), answer, asked_ms, heard_ms: RealClock.wall_ms() })
 }
 
-fn nobody(answers: Vec<(String, meshstore_api::Result<Status>)>) -> Failure {
-    let mut errors = answers.into_iter().filter_map(|(_, answer)| answer.err());
-    errors.find(|error| matches!(error, Error::Unauthenticated(_))).map_or_else(
-        || Failure::Unavailable("no node answers: `meshstore status` says why, and `meshstore doctor machine` checks a machine whose node does not start".into()),
-        Failure::from,
-    )
+fn nobody(answers: &Answers) -> Failure {
+    let errors = || answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().err()?)));
+    if let Some((_, refusal)) = errors().find(|(_, error)| matches!(error, Error::Unauthenticated(_))) {
+        return refusal.clone().into();
+    }
+    let reasons: String = errors().map(|(address, error)| format!("  {address}: {}\n", reason(error))).collect();
+    Failure::Unavailable(format!(
+        "no node answers:\n{}`meshstore doctor machine` checks a machine whose node does not start",
+        visible(&reasons)
+    ))
 }
 
-fn silent(member: &Member) -> Finding {
-    let seen =
-        Finding::ok("ports", format!("node {} does not answer clients at {}", member.node_id, member.client_address));
-    seen.problem("start it, or open this port; if it is gone for good, run `meshstore member remove`")
+/// Endpoints that belong to another cluster, and those that are no client address at all.
+fn endpoints(answers: &Answers, newest: &Status) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if answers.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
+        let seen = Finding::ok("members", "the nodes that answer belong to different clusters");
+        findings.push(
+            seen.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),
+        );
+    }
+    for (address, answer) in answers {
+        let is_member = newest.members.iter().any(|member| member.client_address.eq_ignore_ascii_case(address));
+        if let Some(error) = answer.as_ref().err().filter(|error| is_of_address(error) && !is_member) {
+            findings.push(Finding::ok("ports", error.to_string()).warning("correct this address in --endpoints"));
+        }
+    }
+    findings
 }
 
 fn unready(node: &Examined) -> Option<Finding> {
@@ -185,9 +219,35 @@ fn distances(nodes: &[Examined]) -> Vec<Finding> {
     findings
 }
 
-/// The disk, limits and certificate of each node.
+/// The members that reach each other only until their connection closes.
+fn reconnections(nodes: &[Examined]) -> Vec<Finding> {
+    let trips = nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
+    let failing = trips.filter(|(_, trip)| !trip.reconnect_problem.is_empty()).map(|(node, trip)| {
+        let seen = format!("{} cannot open a new connection to node {}, which {}", node.name(), trip.node_id, trip.reconnect_problem);
+        Finding::ok("ports", seen).problem(
+            "restart neither until this is mended: check that both have the same ca.crt and valid certificates, and that the \
+             port is open",
+        )
+    });
+    failing.collect()
+}
+
+/// The certificates, authorities and tokens of the nodes, and of the doctor as their client.
+fn credentials(nodes: &[Examined], client: Option<End>) -> Vec<Finding> {
+    let end = |node: &Examined| End {
+        name: node.name(),
+        expires_at_ms: node.answer.certificate_expires_at_ms,
+        report: node.answer.tls.clone(),
+    };
+    let nodes: Vec<End> = nodes.iter().map(end).collect();
+    let now_ms = RealClock.wall_ms();
+    let ends: Vec<&End> = nodes.iter().chain(&client).collect();
+    [tls::certificates(&ends, now_ms), tls::tokens(&nodes, now_ms)].concat()
+}
+
+/// The disk and limits of each node.
 fn machines(nodes: &[Examined]) -> Vec<Finding> {
-    let rules: [fn(&Examined) -> Option<Finding>; 4] = [
+    let rules: [fn(&Examined) -> Option<Finding>; 3] = [
         |node| {
             let ExamineResponse { syncs, sync_median_us, sync_p99_us, .. } = node.answer;
             let took = Syncs { median: Duration::from_micros(sync_median_us), p99: Duration::from_micros(sync_p99_us) };
@@ -195,10 +255,6 @@ fn machines(nodes: &[Examined]) -> Vec<Finding> {
         },
         |node| node.status.disk.as_ref().map(|disk| rules::space(&node.name(), disk.free_bytes, disk.needed_bytes)),
         |node| Some(rules::open_files(&node.name(), node.answer.open_files_limit)),
-        |node| {
-            let left_ms = node.answer.certificate_expires_at_ms?.saturating_sub(node.answer.answered_at_ms);
-            Some(rules::certificate(&node.name(), left_ms))
-        },
     ];
     rules.into_iter().flat_map(|rule| nodes.iter().filter_map(rule)).collect()
 }

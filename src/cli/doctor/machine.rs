@@ -1,25 +1,23 @@
 //! Examines this machine for a node that does not run yet.
 
-use std::{
-    io,
-    os::unix::fs::FileExt,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{io, os::unix::fs::FileExt, path::Path, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use meshstore_node::identity::identify;
 use meshstore_platform::{
-    Environment,
+    Environment, Net,
     config::{Address, Config},
-    net,
+    net::{self, ChannelOptions},
+    security::{Callers, Security},
 };
 use tokio::time::Instant;
 
 use super::{
     Finding,
     rules::{self, Syncs},
+    tls::{self, End},
 };
-use crate::{failure::Failure, serve::Setup};
+use crate::{failure::Failure, owner::nearest_existing, serve::Setup};
 
 /// So many blocks are written and synced one by one, unless that takes longer than [`PATIENCE`].
 const SYNCS: u64 = 50;
@@ -41,10 +39,27 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
     for (whom, address) in [("clients", &node.client), ("peers", &node.peer), ("HTTP", &node.http)] {
         findings.push(port(&environment, whom, address).await);
     }
+    // `None` if the node could not call others at all.
+    let peers = match config.tls.as_ref().map(|files| Security::open(files, node.id, &environment.clock)) {
+        None => Some(Arc::clone(&environment.net)),
+        Some(Ok(security)) => {
+            findings.extend(credentials(&security, &config, environment.clock.wall_ms()));
+            Some(security.net(&environment.net, Callers::Peers))
+        }
+        Some(Err(fault)) => {
+            let seen = Finding::ok("certificates", fault.to_string());
+            findings.push(seen.problem(
+                "copy the files of this node here, readable by its user; `meshstore security cert` makes new ones",
+            ));
+            None
+        }
+    };
     let others = config.cluster.nodes.iter().filter(|other| other.id != node.id);
     let others = others.map(|other| (format!("node {} at {}", other.id, other.peer), &other.peer));
     let others = others.chain(config.join.iter().map(|member| (format!("the member at {member}"), member)));
-    findings.extend(join_all(others.map(|(name, address)| way_to(&environment, &config, name, address))).await);
+    findings.extend(
+        join_all(others.map(|(name, address)| way_to(&environment, peers.as_ref(), &config, name, address))).await,
+    );
     findings.extend(disk(&environment, &config).unwrap_or_else(|error| {
         let seen = Finding::ok("disks", format!("cannot write to {}: {error}", config.data_dir.display()));
         vec![seen.problem("run this as the user of the node, and give that user the directory")]
@@ -52,6 +67,15 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
     net::raise_file_limit();
     findings.push(rules::open_files("this shell", net::file_limit()));
     Ok(findings)
+}
+
+fn credentials(security: &Security, config: &Config, now_ms: u64) -> Vec<Finding> {
+    let node = End {
+        name: format!("node {}", config.node.id),
+        expires_at_ms: Some(security.expires_at_ms()),
+        report: Some(security.report(&config.tls_addresses())),
+    };
+    [tls::certificates(&[&node], now_ms), tls::tokens(&[node], now_ms)].concat()
 }
 
 async fn port(environment: &Environment, whom: &str, address: &Address) -> Finding {
@@ -68,7 +92,14 @@ async fn port(environment: &Environment, whom: &str, address: &Address) -> Findi
 }
 
 /// Times a connection to another node. A refusal takes a round trip, too, so that node need not run, unless it is to be joined.
-async fn way_to(environment: &Environment, config: &Config, name: String, address: &Address) -> Finding {
+/// If it runs, it is called over `peers`, as the node will call it.
+async fn way_to(
+    environment: &Environment,
+    peers: Option<&Arc<dyn Net>>,
+    config: &Config,
+    name: String,
+    address: &Address,
+) -> Finding {
     let (election_min, must_run) = (config.cluster.raft.election_min, config.join.contains(address));
     let found = tokio::net::lookup_host(address.to_string()).await.map(|mut all| all.next());
     let Ok(Some(found)) = found else {
@@ -77,7 +108,15 @@ async fn way_to(environment: &Environment, config: &Config, name: String, addres
     };
     let began = Instant::now();
     let failed = match tokio::time::timeout(PATIENCE, environment.net.connect(&found.to_string())).await {
-        Ok(Ok(_)) => return rules::distance(&name, began.elapsed(), election_min),
+        Ok(Ok(_)) => {
+            let distance = rules::distance(&name, began.elapsed(), election_min);
+            let channel =
+                peers.and_then(|peers| net::channel(peers, &address.to_string(), &ChannelOptions::default()).ok());
+            let Some(channel) = channel else { return distance };
+            let Err(problem) = identify(channel).await else { return distance };
+            return Finding::ok("ports", format!("{name} {problem}"))
+                .problem("name its peer address, and give both nodes the same [tls] and ca.crt");
+        }
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && !must_run => {
             return rules::distance(&format!("{name}, which does not run yet"), began.elapsed(), election_min);
         }
@@ -89,7 +128,7 @@ async fn way_to(environment: &Environment, config: &Config, name: String, addres
 }
 
 fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> {
-    let (name, place) = (config.data_dir.display().to_string(), nearest(&config.data_dir)?);
+    let (name, place) = (config.data_dir.display().to_string(), nearest_existing(&config.data_dir)?);
     let mut findings = vec![rules::syncs(&name, time_syncs(&place)?)];
     let kind = u64::try_from(i128::from(rustix::fs::statfs(&place)?.f_type)).unwrap_or_default();
     if let Some((_, why)) = UNFIT.iter().find(|(unfit, _)| *unfit == kind) {
@@ -100,12 +139,6 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
     let needed = config.cluster.storage.reserve_bytes + 2 * config.cluster.raft.segment_bytes;
     findings.push(rules::space(&name, environment.disk.available_bytes(&place)?, needed));
     Ok(findings)
-}
-
-/// The directory, or else the one in which it would be created.
-fn nearest(directory: &Path) -> io::Result<PathBuf> {
-    let absolute = std::path::absolute(directory)?;
-    absolute.ancestors().find(|place| place.exists()).map(Path::to_owned).ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 /// Writes as the log does: into blocks that exist already, with `fdatasync`.

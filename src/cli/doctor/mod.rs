@@ -1,12 +1,16 @@
 //! `meshstore doctor`: looks at a running cluster, or at a machine before its node starts, and says what to change.
 //!
-//! `cluster.rs` and `machine.rs` measure. `rules.rs` has the limits that both judge by. Nothing is changed.
+//! `cluster.rs` and `machine.rs` measure. `rules.rs` has the limits that both judge by, `tls.rs` judges certificates and tokens, and
+//! `quorum.rs` the members that are down. The worst finding comes first, and advice is given only if it can work now. Nothing is
+//! changed.
 
 mod cluster;
 mod machine;
+mod quorum;
 mod rules;
+mod tls;
 
-use std::fmt::Write as _;
+use std::{cmp::Reverse, fmt::Write as _};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -20,7 +24,7 @@ use super::{
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The command asks every member about its clock, disk, limits, version, settings and certificate, and for its round trips to the others. With TLS it needs the permission to administer the cluster. It exits with 5 if it finds a problem; warnings do not count.\n\nExamples:\n  meshstore doctor\n  meshstore doctor --json\n  meshstore doctor machine --config cluster.toml --node 2 --data data/2"
+    after_help = "The command asks every member about its clock, disk, limits, version, settings, certificates and tokens, and for its round trips to the others. The worst findings come first. With TLS it needs the permission to administer the cluster. It exits with 5 if it finds a problem; warnings do not count.\n\nExamples:\n  meshstore doctor\n  meshstore doctor --json\n  meshstore doctor machine --config cluster.toml --node 2 --data data/2"
 )]
 pub(super) struct Doctor {
     #[command(subcommand)]
@@ -29,7 +33,7 @@ pub(super) struct Doctor {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Check this machine before its node starts: ports, disk, limits, and the way to the other nodes
+    /// Check this machine before its node starts: ports, disk, limits, certificates, and the way to the other nodes
     #[command(
         after_help = "The options mean the same as for `meshstore serve`. The command writes a temporary file of 200 KiB, to time the disk.\n\nExamples:\n  meshstore doctor machine\n  meshstore doctor machine --config cluster.toml --node 2 --data /var/lib/meshstore"
     )]
@@ -64,11 +68,13 @@ struct Finding {
     seen: String,
     /// Empty if all is well.
     advice: String,
+    /// Whether the advice restarts nodes or asks all members. While a voter is down, that fails or costs the quorum.
+    needs_all_voters: bool,
 }
 
 impl Finding {
     fn ok(topic: &'static str, seen: impl Into<String>) -> Self {
-        Self { topic, level: Level::Ok, seen: seen.into(), advice: String::new() }
+        Self { topic, level: Level::Ok, seen: seen.into(), advice: String::new(), needs_all_voters: false }
     }
 
     fn warning(self, advice: impl Into<String>) -> Self {
@@ -78,6 +84,10 @@ impl Finding {
     fn problem(self, advice: impl Into<String>) -> Self {
         Self { level: Level::Problem, advice: advice.into(), ..self }
     }
+
+    fn needing_all_voters(self) -> Self {
+        Self { needs_all_voters: true, ..self }
+    }
 }
 
 impl Doctor {
@@ -85,11 +95,13 @@ impl Doctor {
         if session.options.read.is_some() {
             return Err(Failure::usage("--read does not apply: a node always answers with its current state"));
         }
-        let findings = match self.command {
+        let mut findings = match self.command {
             Some(Command::Machine(setup)) => machine::examine(&setup).await?,
-            None => cluster::examine(&session.reader()?).await?,
+            None => cluster::examine(session).await?,
         };
-        let object = |Finding { topic, level, seen, advice }: &Finding| json!({ "topic": topic, "level": level.name(), "seen": seen, "advice": Some(advice).filter(|it| !it.is_empty()) });
+        // The sort is stable, so a lost quorum stays in front of the problems that it causes.
+        findings.sort_by_key(|finding| Reverse(finding.level));
+        let object = |Finding { topic, level, seen, advice, .. }: &Finding| json!({ "topic": topic, "level": level.name(), "seen": seen, "advice": Some(advice).filter(|it| !it.is_empty()) });
         session
             .out
             .answer(&json!({ "findings": findings.iter().map(object).collect::<Vec<_>>() }), || text(&findings))?;
@@ -103,7 +115,7 @@ impl Doctor {
 
 fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
-    for Finding { topic, level, seen, advice } in findings {
+    for Finding { topic, level, seen, advice, .. } in findings {
         let _ = writeln!(text, "{:8} {topic:12} {}", level.name(), visible(seen));
         if !advice.is_empty() {
             let _ = writeln!(text, "{:21} -> {advice}", "");

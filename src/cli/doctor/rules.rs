@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Finding;
+use super::{Finding, Level};
 
 const DAY_MS: u64 = 86_400_000;
 /// Each write waits for a sync on a quorum, so usual syncs above this make every write slow.
@@ -59,7 +59,7 @@ pub(super) fn open_files(of: &str, limit: Option<u64>) -> Finding {
     let Some(limit) = limit else { return Finding::ok("limits", format!("{of}: any number of open files")) };
     let seen = Finding::ok("limits", format!("{of}: {limit} open files, so {} connections of clients", limit / 4));
     if limit < FILES {
-        seen.warning("raise the hard limit to 65536: LimitNOFILE in systemd, or `ulimit -Hn`")
+        seen.warning("raise the hard limit to 65536: LimitNOFILE in systemd, or `ulimit -Hn`").needing_all_voters()
     } else {
         seen
     }
@@ -89,14 +89,29 @@ pub(super) fn distance(between: &str, round_trip: Duration, election_min: Durati
     }
 }
 
-pub(super) fn certificate(of: &str, left_ms: u64) -> Finding {
-    let days = left_ms / DAY_MS;
-    let seen = Finding::ok("certificates", format!("{of}: expires in {days} days"));
-    let advice = "renew it with `meshstore security cert --replace`, and copy it to the node, which needs no restart";
-    match days {
-        0..7 => seen.problem(advice),
-        7..30 => seen.warning(advice),
-        _ => seen,
+/// How bad it is that a certificate or a token has only this long left.
+pub(super) fn urgency(left_ms: u64) -> Level {
+    match left_ms / DAY_MS {
+        0..7 => Level::Problem,
+        7..30 => Level::Warning,
+        _ => Level::Ok,
+    }
+}
+
+pub(super) fn expiry(left_ms: u64) -> String {
+    match left_ms / DAY_MS {
+        _ if left_ms == 0 => "has expired".into(),
+        0 | 1 => format!("expires in {} hours", left_ms / (DAY_MS / 24)),
+        days => format!("expires in {days} days"),
+    }
+}
+
+pub(super) fn certificate(of: &str, left_ms: u64, advice: &str) -> Finding {
+    let seen = Finding::ok("certificates", format!("{of}: {}", expiry(left_ms)));
+    match urgency(left_ms) {
+        Level::Problem => seen.problem(advice),
+        Level::Warning => seen.warning(advice),
+        Level::Ok => seen,
     }
 }
 
@@ -131,7 +146,7 @@ mod tests {
         assert_eq!([None, Some(FILES), Some(1_024)].map(|limit| open_files("", limit).level), [Ok, Ok, Warning]);
         assert_eq!([1_000, 1_001, 60_001].map(|apart| clocks(String::new(), ms(apart)).level), [Ok, Warning, Problem]);
         assert_eq!([250, 251, 301].map(|trip| distance("", ms(trip), ms(300)).level), [Ok, Warning, Problem]);
-        assert_eq!([30, 29, 6].map(|days| certificate("", days * DAY_MS).level), [Ok, Warning, Problem]);
+        assert_eq!([30, 29, 6].map(|days| certificate("", days * DAY_MS, "").level), [Ok, Warning, Problem]);
         assert_eq!([1, 2, 3].map(|count| voters(count).level), [Warning, Warning, Ok]);
     }
 

@@ -1,15 +1,17 @@
-//! A new user's way: one node without a file that grows to five, `init`, `config check` and `doctor`.
+//! A new user's way: one node without a file that grows to five, `init` and `config check`.
 
 use std::{
     fs::{self, File},
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
-use serde_json::Value;
+use rustix::process::{Pid, Signal, kill_process};
 
-use crate::harness::{Cluster, Settings, addresses, binary, http_get, json, run, text, until};
+use crate::{
+    doctor::doctor,
+    harness::{addresses, binary, http_get, json, run, text, until},
+};
 
 /// A `meshstore serve` in a directory. It is killed when it is dropped.
 struct Served {
@@ -44,14 +46,6 @@ impl Drop for Served {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
     }
-}
-
-/// Runs the doctor. Returns its exit code, and each finding as `level topic: seen`.
-fn doctor(arguments: &[&str]) -> (i32, String) {
-    let (code, out, error) = run(&[&["doctor", "--json"], arguments].concat());
-    let answer: Value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{error}"));
-    let line = |one: &Value| format!("{} {}: {}\n", one["level"], one["topic"], one["seen"]).replace('"', "");
-    (code, answer["findings"].as_array().unwrap().iter().map(line).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,13 +96,6 @@ async fn a_node_that_has_run_with_a_file_does_not_run_without_one() {
     File::create(home.path().join("meshstore-data/NO_CONFIG")).unwrap();
     let _node = Served::ready(home.path(), &place, &[]).await;
     assert_eq!(json(&["state", "get", "greeting", "--endpoints", client])["value"], "hello");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_tells_two_clusters_apart_whose_nodes_have_the_same_id() {
-    let (one, other) = tokio::join!(Cluster::start(1, Settings::default()), Cluster::start(1, Settings::default()));
-    let (code, found) = doctor(&["--endpoints", &[one.endpoints(), other.endpoints()].concat().join(",")]);
-    assert!(code == 5 && found.contains("belong to different clusters"), "{found}");
 }
 
 /// At the default ports, so in namespaces of its own, whose end also ends the nodes.
@@ -201,51 +188,63 @@ async fn what_init_writes_is_checked_started_and_examined() {
     assert!(metrics.contains("\nmeshstore_certificate_expiry_seconds 315"), "{metrics}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_finds_what_is_wrong_in_a_cluster() {
-    let mut cluster = Cluster::new(3, Settings::default());
-    let node = cluster.node(2);
-    let other = node.toml.with_file_name("other.toml");
-    fs::write(&other, fs::read_to_string(&node.toml).unwrap().replace("heartbeat_ms = 100", "heartbeat_ms = 90"))
-        .unwrap();
-    (node.toml, node.open_files) = (other, Some(1_024));
-    cluster.start_all().await;
-    cluster.node(3).kill();
-    let (code, found) = doctor(&["--endpoints", &cluster.nodes[0].client]);
-    assert_eq!(code, 5);
-    for line in [
-        "problem ports: node 3 does not answer clients at",
-        "problem settings: heartbeat_ms is 100 on node 1; 90 on node 2\n",
-        "warning limits: node 2: 1024 open files",
-    ] {
-        assert!(found.contains(line), "{line}: {found}");
-    }
-    cluster.node(1).kill();
-    cluster.node(2).kill();
-    assert_eq!(run(&["doctor", "--endpoints", &cluster.nodes[0].client]).0, 4);
+/// Runs the command in a directory, and returns its output. It must succeed.
+fn run_in(home: &Path, arguments: &[&str]) -> String {
+    let output = Command::new(binary()).args(arguments).current_dir(home).stdin(Stdio::null()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
-#[test]
-fn the_doctor_finds_what_would_keep_a_node_from_starting() {
-    let cluster = Cluster::new(2, Settings::default());
-    let node = &cluster.nodes[0];
-    let machine = |data: &Path| doctor(&["machine", "--config", text(&node.toml), "--node", "1", "--data", text(data)]);
-    let (_, found) = machine(&node.data);
-    for line in
-        [&format!("ok ports: {} is free for peers", node.peer), "which does not run yet", "half of the syncs take"]
-    {
-        assert!(found.contains(line), "{line}: {found}");
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_tls_logs_sighup_and_goes_on() {
+    let (home, place) = (tempfile::tempdir().unwrap(), addresses());
+    let (node, _) = Served::ready(home.path(), &place, &[]).await;
+    kill_process(Pid::from_child(&node.process), Signal::HUP).unwrap();
+    until("the line in the log", async || fs::read_to_string(&node.log).unwrap().contains("SIGHUP: ").then_some(()))
+        .await;
+    json(&["state", "put", "greeting", "hello", "--endpoints", &place[0]]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_file_is_restored_without_one() {
+    let (home, place) = (tempfile::tempdir().unwrap(), addresses());
+    let [client, peer, http] = &place;
+    let node = Served::ready(home.path(), &place, &[]).await;
+    json(&["state", "put", "greeting", "hello", "--endpoints", client]);
+    run_in(home.path(), &["backup", "create", "one.backup", "--endpoints", client]);
+    drop(node);
+    fs::remove_dir_all(home.path().join("meshstore-data")).unwrap();
+
+    let said =
+        run_in(home.path(), &["backup", "restore", "one.backup", "--client", client, "--peer", peer, "--http", http]);
+    let next = format!("Next: meshstore serve --data meshstore-data --client {client} --peer {peer} --http {http}\n");
+    assert!(said.contains(&next), "{said}");
+    let _node = Served::ready(home.path(), &place, &[]).await;
+    assert_eq!(json(&["state", "get", "greeting", "--endpoints", client])["value"], "hello");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn init_beside_earlier_data_prints_commands_that_keep_it() {
+    let (home, places) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| addresses()));
+    let node = Served::ready(home.path(), &places[0], &[]).await;
+    json(&["state", "put", "greeting", "hello", "--endpoints", &places[0][0]]);
+    drop(node);
+
+    let mut said = run_in(home.path(), &["init", "--nodes", "2"]);
+    let file = home.path().join("cluster.toml");
+    let mut written = fs::read_to_string(&file).unwrap();
+    for (id, place) in (1..).zip(&places) {
+        for (port, free) in [7400, 7500, 7600].into_iter().zip(place) {
+            written = written.replace(&format!("\"127.0.0.1:{}\"", port + id), &format!("\"{free}\""));
+        }
     }
-    assert!(!node.data.exists());
-    let nobody = &cluster.nodes[1].peer;
-    let joining =
-        ["machine", "--config", text(&node.toml), "--node", "1", "--data", text(&node.data), "--join", nobody];
-    assert!(doctor(&joining).1.contains(&format!("problem ports: cannot reach the member at {nobody}")));
-    let _taken = TcpListener::bind(&node.client).unwrap();
-    let (code, found) = machine(&node.toml.join("below-a-file"));
-    assert_eq!(code, 5);
-    assert!(
-        found.contains("problem ports: cannot listen for clients") && found.contains("problem disks: cannot write"),
-        "{found}"
-    );
+    fs::write(&file, written).unwrap();
+    said = said.replace("--join 127.0.0.1:7501", &format!("--join {}", places[0][1]));
+    let (_, warning) = said.split_once("warning: the commands above start an empty cluster").expect(&said);
+    let commands = warning.lines().filter_map(|line| line.strip_prefix("  meshstore serve "));
+    let start = |(number, line): (usize, &str)| {
+        Served::start(home.path(), &number.to_string(), &line.split(' ').collect::<Vec<_>>())
+    };
+    let _nodes: Vec<_> = commands.enumerate().map(start).collect();
+    assert_eq!(json(&["state", "get", "greeting", "--timeout", "60s", "--endpoints", &places[1][0]])["value"], "hello");
 }

@@ -16,7 +16,8 @@
 //! | `repair`, `recover` | storage restored from a peer, and the command `recover` |
 //! | `copies`, `membership`, `upgrade` | copied or moved data directories, members that join and leave, mixed versions |
 //! | `security`, `health`, `stalls` | TLS, monitoring, nodes that run but make no progress |
-//! | `first_steps`, `manners` | a node without a file, `init`, `config check`, `doctor`; commands that go on running |
+//! | `first_steps`, `manners` | a node without a file, `init`, `config check`; commands that go on running |
+//! | `doctor`, `misdirected`, `pipes` | the command `doctor`; wrong ports and keys with a passphrase; `-` in place of a file |
 //! | `systemd`, `traces` | what a node tells systemd, and an OpenTelemetry collector |
 //! | `lease_reads` | reads that the leader answers without asking a quorum |
 //! | `watches`, `transactions`, `large`, `topology` | watches, held transactions, large messages and topology changes during faults |
@@ -42,6 +43,7 @@ mod bursts;
 mod copies;
 mod damage;
 mod disk;
+mod doctor;
 mod doors;
 mod extract;
 mod faults;
@@ -60,6 +62,8 @@ mod load;
 mod manners;
 mod membership;
 mod migrations;
+mod misdirected;
+mod pipes;
 mod proof;
 mod quick_start;
 mod recover;

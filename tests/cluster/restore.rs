@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -236,7 +237,7 @@ async fn what_cannot_be_restored_says_why_and_changes_nothing() {
     fs::write(&described, description.replace("\"format\": 1", "\"format\": 2")).unwrap();
     refusing.refuses(&place, &["--identity", text(&own)], "has a newer format than this program knows");
     fs::remove_file(&described).unwrap();
-    refusing.refuses(&place, &["--identity", text(&own)], "there is no backup in");
+    refusing.refuses(&place, &["--identity", text(&own)], "has no backup");
 }
 
 /// The same backup with the next format version.
@@ -298,4 +299,79 @@ async fn an_object_store_is_a_place_like_any_other() {
 
     let pruned = allowed_json(&["backup", "prune", &place, "--keep-daily", "0", "--keep-monthly", "0"]).await;
     assert_eq!(pruned["kept"], 2, "both are of the last day");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
+    let (mut cluster, home) = (Cluster::start(1, EAGER).await, tempfile::tempdir().unwrap());
+    let (place, endpoints) = (format!("{}/place/", text(home.path())), cluster.endpoints().join(","));
+    let create = || json(&["backup", "create", &place, "--endpoints", &endpoints]);
+    cluster.client().state().put("precious", "yes").await.unwrap();
+    let precious = create();
+    let id = precious["cluster_id"].as_str().unwrap();
+    cluster.kill_all();
+    serve(&mut cluster, 1, home.path().join("wiped")).await;
+    let empty = create();
+    cluster.kill_all();
+
+    let (_, listed, _) = run(&["backup", "list", &place]);
+    assert!(listed.contains("CLUSTER") && listed.contains(&format!(".backup  {}  ", &id[..8])), "{listed}");
+    let (data, toml) = (home.path().join("restored"), cluster.nodes[0].toml.clone());
+    let restore = ["backup", "restore", &place, "--config", text(&toml), "--data", text(&data)];
+    let (code, _, said) = run(&restore);
+    assert!(
+        code == 1 && said.contains("several clusters") && said.contains(&format!("--cluster {}", &id[..8])),
+        "{said}"
+    );
+    assert!(!data.exists());
+    let one = format!("{place}{}", empty["name"].as_str().unwrap());
+    assert!(run(&["backup", "verify", &one, "--cluster", id]).2.contains("is not a place"));
+
+    let pruned = json(&["backup", "prune", &place, "--keep-daily", "0", "--keep-monthly", "0"]);
+    assert_eq!(pruned["kept"], 2);
+    json(&[&restore[..], &["--cluster", id]].concat());
+    serve(&mut cluster, 1, data).await;
+    assert_eq!(cluster.client().state().get("precious").await.unwrap().value, "yes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_root_restores_belongs_to_the_owner_of_the_directory() {
+    const SERVICE: u32 = 65_532;
+    let (cluster, home) = (Cluster::start(1, EAGER).await, tempfile::tempdir().unwrap());
+    let (backup, of_service) = (home.path().join("one.backup"), home.path().join("service"));
+    fs::create_dir(&of_service).unwrap();
+    if chown(&of_service, Some(SERVICE), Some(SERVICE)).is_err() {
+        return println!("skipped: only root can give files away");
+    }
+    json(&["backup", "create", text(&backup), "--endpoints", &cluster.nodes[0].client]);
+    let restore = |backup: &Path, data: &Path| {
+        run(&[
+            "backup",
+            "restore",
+            text(backup),
+            "--config",
+            text(&cluster.nodes[0].toml),
+            "--data",
+            text(data),
+            "--set-aside",
+        ])
+        .0
+    };
+    let of_root = || {
+        let mut find = Command::new("find");
+        String::from_utf8(find.arg(&of_service).args(["!", "-uid", &SERVICE.to_string()]).output().unwrap().stdout)
+            .unwrap()
+    };
+    let (cut, bytes) = (home.path().join("cut.backup"), fs::read(&backup).unwrap());
+    fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
+    assert_eq!((restore(&cut, &of_service), of_root()), (1, String::new()), "also after a failure");
+    for data in [&of_service, &of_service, &of_service.join("new/deeper")] {
+        assert_eq!((restore(&backup, data), of_root()), (0, String::new()));
+    }
+
+    // A directory that is refused keeps its files as they are.
+    let foreign = of_service.join("new/notes");
+    fs::write(&foreign, "").unwrap();
+    assert_eq!(restore(&backup, &of_service.join("new")), 1);
+    assert_eq!(fs::metadata(&foreign).unwrap().uid(), 0);
 }

@@ -55,7 +55,7 @@ pub fn file(directory: &Path, name: &str) -> String {
 
 impl Secured {
     /// Prepares a cluster, without starting its nodes.
-    fn new(count: u64) -> Self {
+    pub fn new(count: u64) -> Self {
         Self::with_settings(count, Settings::default())
     }
 
@@ -73,7 +73,7 @@ impl Secured {
         Self { cluster, tls }
     }
 
-    async fn start(count: u64) -> Self {
+    pub async fn start(count: u64) -> Self {
         let mut secured = Self::new(count);
         secured.cluster.start_all().await;
         secured

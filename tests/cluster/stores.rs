@@ -47,3 +47,18 @@ async fn a_store_is_asked_through_the_proxy_of_the_environment() {
         run_with(&prune, &[key, secret, ("HTTP_PROXY", bucket.endpoint.as_str()), ("NO_PROXY", "")]).await;
     assert!(code == 0 && out.contains("1 kept"), "{out}{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_that_does_not_answer_is_named_without_its_password() {
+    let ((store, _store), (proxy, _proxy)) = (nowhere().await, nowhere().await);
+    let with_password = proxy.replace("://", "://ada:hidden@");
+    let [key, secret] = Bucket::credentials();
+    let list = async |no_proxy| {
+        let environment =
+            [key, secret, ("HTTP_PROXY", with_password.as_str()), ("NO_PROXY", no_proxy), ("AWS_TIMEOUT", "50ms")];
+        run_with(&["backup", "list", &format!("s3://backups/old?endpoint={store}")], &environment).await
+    };
+    let ((code, _, through), (_, _, direct)) = tokio::join!(list(""), list("127.0.0.1"));
+    assert!(code == 1 && through.contains(&format!("the proxy {proxy},")) && !through.contains("hidden"), "{through}");
+    assert!(direct.contains("cannot list") && !direct.contains("proxy"), "{direct}");
+}

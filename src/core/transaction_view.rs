@@ -249,11 +249,12 @@ fn within_room(reads: &mut Reads) -> Result<()> {
     }
     // The call fails, so it shows nothing that would have to be checked.
     reads.clear();
-    Err(Error::Refused(
-        "the transaction has read more than can be checked at the commit: read less, read whole lists instead of \
-         single records, or use a read-committed transaction"
-            .into(),
-    ))
+    let Room { compares, bytes } = reads.room;
+    Err(Error::Refused(format!(
+        "the transaction has read more than can be checked at the commit, which has room for {compares} more records or \
+         lists with {bytes} bytes of keys: read less, read whole lists instead of single records, or use a \
+         read-committed transaction"
+    )))
 }
 
 impl Source for Shown {
@@ -297,7 +298,9 @@ impl Source for Shown {
             return self.ground.fault(fault);
         }
         tracing::error!(%fault, "what a transaction has written does not fit what it reads");
-        Error::TransactionAborted(format!("its writes do not fit the data that it reads ({fault})"))
+        Error::TransactionAborted(
+            "its writes do not fit the data that it reads; the leader's log has the details".into(),
+        )
     }
 
     fn check(&self) -> Result<()> {

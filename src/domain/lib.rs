@@ -23,6 +23,7 @@ pub mod lock;
 pub mod mesh;
 pub mod policy;
 pub mod query;
+pub mod refusal;
 pub mod registry;
 mod scopes;
 mod search;
@@ -210,7 +211,7 @@ impl Meaning {
                             number for each call, and repeat it only for retries of the same call";
                 Error::invalid("attempt.sequence", sequence.to_string(), rule)
             }
-            _ => Error::Refused(refusal.to_string()),
+            _ => Error::Refused(refusal::described(refusal)),
         }
     }
 

@@ -160,7 +160,7 @@ impl Proposer {
         check_encoded(bytes.len())?;
         let wanted = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.bytes).try_acquire_many_owned(wanted);
-        let room = room.map_err(|_| full("too many bytes are waiting to be proposed"))?;
+        let room = room.map_err(|_| full(format!("{} MiB of writes", limits::QUEUED_BYTES >> 20)))?;
         let request = proposal.call.and_then(|call| call.request);
         Ok(Encoded { bytes, request, term, since: Instant::now(), _room: room })
     }
@@ -169,7 +169,7 @@ impl Proposer {
     async fn queued(&self, encoded: Encoded) -> Result<Answered> {
         let (reply, answer) = oneshot::channel();
         self.queue.try_send(Pending { encoded, reply }).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => full("too many proposals are waiting"),
+            mpsc::error::TrySendError::Full(_) => full(format!("{} writes", limits::QUEUED_PROPOSALS)),
             mpsc::error::TrySendError::Closed(_) => {
                 Error::Unavailable { reason: "the node is stopping".into(), leader: None }
             }
@@ -178,8 +178,9 @@ impl Proposer {
     }
 }
 
-fn full(reason: &str) -> Error {
-    Error::ResourceExhausted { reason: reason.into(), retry_after_ms: RETRY_AFTER_MS }
+fn full(limit: String) -> Error {
+    let reason = format!("{limit} are waiting for the log, which is the limit");
+    Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
 impl Packer {

@@ -7,7 +7,7 @@ use meshstore_api::{
         proposal::{Action, Guards, Proposal},
     },
 };
-use meshstore_core::session::Session;
+use meshstore_core::{constants::SESSIONS, session::Session};
 use tokio::time::Instant;
 
 use super::Node;
@@ -30,7 +30,9 @@ impl Node {
         }
         match self.propose_session(principal, Action::OpenSession { ttl_ms }, deadline).await? {
             Outcome::Applied { revision, .. } => Ok(revision),
-            Outcome::Refused { refusal, .. } => Err(Error::Refused(refusal.to_string())),
+            Outcome::Refused { refusal, .. } => Err(Error::Refused(format!(
+                "{refusal}: the limit is {SESSIONS}; close unused ones, or wait until they expire"
+            ))),
             other => Err(Error::Unexpected(format!("{other:?}"))),
         }
     }

@@ -77,7 +77,8 @@ impl OperationResult {
     }
 }
 
-/// Why the state does not permit a transaction.
+/// Why the state does not permit a transaction. It is displayed with internal keys, for logs; `domain/refusal.rs` has the words
+/// for callers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// Two operations write the same key.

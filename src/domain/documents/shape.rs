@@ -342,8 +342,10 @@ impl Shapes {
             return Ok(());
         }
         Err(Error::Refused(format!(
-            "{collection} has documents that were last written too many migrations ago; write each of them once \
-             (`meshstore doc update` with a filter and a change), then migrate again"
+            "{collection} has documents that were last written too many migrations ago: the changes since \
+             would exceed the limit of {} KiB; write each of them once (`meshstore doc update` with a filter and a \
+             change), then migrate again",
+            BYTES >> 10
         )))
     }
 

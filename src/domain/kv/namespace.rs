@@ -392,8 +392,11 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
                     start = successor(&key.user_bytes());
                     any = true;
                     if clear(open(view, &super::key_text(&key), record)?)? > CLEARED {
-                        let text = "there are too many namespaces to clear at once; clear them one by one";
-                        return Err(Error::Refused(text.into()));
+                        let text = format!(
+                            "there are too many namespaces to clear at once: it would take more than {CLEARED} \
+                             operations, the limit for one transaction; clear them one by one"
+                        );
+                        return Err(Error::Refused(text));
                     }
                 }
                 if ended {

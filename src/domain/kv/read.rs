@@ -187,7 +187,9 @@ pub fn get_many(
         }
         bytes += entry.key.len() + entry.value.len() + entry.metadata.attributes.as_ref().map_or(0, String::len);
         if bytes > limits::MANY_BYTES {
-            return Err(Error::invalid("keys", "", "their values are too large for one answer; ask for fewer"));
+            let most = limits::MANY_BYTES >> 20;
+            let rule = format!("their values are too large for one answer, which holds {most} MiB; ask for fewer");
+            return Err(Error::invalid("keys", "", rule));
         }
         entries.push(entry);
     }

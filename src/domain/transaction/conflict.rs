@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshstore_api::{
     Error, Result,
     model::{
-        Key, Refusal, ScopeId,
-        keyspace::{self, Keyspace},
+        Key, Refusal, ScopeId, keyspace,
         transaction::{Compare, ScopeField},
     },
 };
 use meshstore_core::{Pending, View, pending::Ground};
 
 use crate::{
-    Meaning, consensus_log,
+    Meaning,
     documents::{access, collection::Collection, index},
     kv::namespace::Namespace,
     list::successor,
+    refusal,
 };
 
 /// Describes the first guard that does not hold on a view; `None` if all hold. Errors: those of the view.
@@ -66,38 +66,6 @@ pub fn refused((view, principal): (&View, &str), guards: &[Compare], refusal: &R
         taken.push((*scope, "unique index of its collection".into()));
     }
     Ok(full.unwrap_or_else(|| Meaning { taken, hidden, ..Meaning::default() }.refused(refusal)))
-}
-
-/// Describes a key without reading anything.
-pub(super) fn plain(key: &Key) -> String {
-    let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-    match key.scope().keyspace {
-        keyspace::NAMESPACES => format!("namespace {name}"),
-        keyspace::SCOPE_NUMBERS => "the set of namespaces".into(),
-        keyspace::CONSENSUS_LOG => consensus_log::name_of(key),
-        keyspace::VALUES => format!("the value {name}"),
-        keyspace::ATTRIBUTES => format!("the metadata of {name}"),
-        keyspace::TOPOLOGY => "the topology".into(),
-        // Not everybody may know which one.
-        keyspace::COLLECTIONS => "a collection".into(),
-        keyspace::DOCUMENTS => "a document".into(),
-        keyspace::GRANTS => "a grant on a collection".into(),
-        keyspace::RELATIONS => "which collections refer to others".into(),
-        other => format!("{} {name}", one_of(other)),
-    }
-}
-
-/// What users call a record of this keyspace.
-fn one_of(keyspace: Keyspace) -> String {
-    match keyspace {
-        keyspace::MESSAGES => "message".into(),
-        keyspace::STATE => "state".into(),
-        keyspace::NODE_STATE => "node state".into(),
-        keyspace::ROUTING_TABLE => "route".into(),
-        keyspace::RUNTIME_CONFIG => "config".into(),
-        keyspace::LOCKS => "the lock".into(),
-        other => keyspace::label(other),
-    }
 }
 
 /// The namespaces and collections that a transaction has used, as far as its client may know them.
@@ -149,7 +117,8 @@ impl Names {
     }
 
     fn key(&self, key: &Key) -> String {
-        let (plain, name) = (plain(key), String::from_utf8_lossy(&key.user_bytes()).into_owned());
+        let plain = refusal::record(key);
+        let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
         match (self.namespaces.get(&key.scope()), self.collections.get(&key.scope())) {
             (Some(namespace), _) => format!("{plain} in namespace {}", namespace.name()),
             // Only the collection is named: the document may be another user's.

@@ -46,7 +46,7 @@ use meshstore_core::{
 use meshstore_store::codec;
 
 use self::{asked::Asked, relied::Relied};
-use super::check;
+use super::{check, refusal};
 
 /// Most that a proposal adds to the size of its operations and compares, in bytes.
 const PROPOSAL_BYTES: usize = 4 << 10;
@@ -138,7 +138,8 @@ impl Transaction {
                 Ok(laid) => self.pending = Arc::new(laid),
                 Err(_) if revision < self.laid_over => return Err(begin_anew()),
                 Err(refusal) => {
-                    let text = format!("its writes conflict with what others have changed since it began: {refusal}");
+                    let why = refusal::described(&refusal);
+                    let text = format!("its writes conflict with what others have changed since it began: {why}");
                     return Err(Error::TransactionAborted(text));
                 }
             }
@@ -412,8 +413,12 @@ impl Transaction {
         });
         let records = self.pending.len() + keys.filter(|key| !self.pending.writes(key)).count();
         let compares = self.reads.len() + self.relied.len() + relied.len();
-        check::check_count("transaction", records, limits::TRANSACTION_RECORDS)
-            .and_then(|()| check::check_count("transaction", compares, limits::COMPARES))
+        let within = |count: usize, most: usize, verb: &str| {
+            let rule = || format!("may {verb} at most {most} records; split it");
+            if count <= most { Ok(()) } else { Err(Error::invalid("transaction", format!("{count} records"), rule())) }
+        };
+        within(records, limits::TRANSACTION_RECORDS, "write")?;
+        within(compares, limits::COMPARES, "depend on")
     }
 
     fn since(&self, what: &str) -> Error {
@@ -423,7 +428,7 @@ impl Transaction {
     fn overtaken(&self, key: &Key) -> Error {
         Error::TransactionAborted(format!(
             "{} was changed by others after a write that depends on it",
-            conflict::plain(key)
+            refusal::record(key)
         ))
     }
 }

@@ -64,7 +64,11 @@ impl Queue {
             return Err(closed());
         }
         if waiting.pending.len() >= limits::QUEUED_PROPOSALS || waiting.bytes + bytes > limits::QUEUED_BYTES {
-            let reason = "too many writes are waiting".into();
+            let reason = format!(
+                "too many writes are waiting: the limit is {} writes or {} MiB",
+                limits::QUEUED_PROPOSALS,
+                limits::QUEUED_BYTES >> 20
+            );
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
         }
         waiting.bytes += bytes;

@@ -85,7 +85,7 @@ impl Uploads {
         let mut assembly = Assembly::begin(Announced::try_from(header)?)?;
         let _place = Arc::clone(&self.places).try_acquire_owned().map_err(|error| match error {
             TryAcquireError::NoPermits => Error::ResourceExhausted {
-                reason: "this node is storing as many large messages as it can".into(),
+                reason: format!("this node is storing {} large messages, which is the limit", limits::UPLOADS),
                 retry_after_ms: RETRY_AFTER_MS,
             },
             TryAcquireError::Closed => Error::Unavailable { reason: "the node is stopping".into(), leader: None },

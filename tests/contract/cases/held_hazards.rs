@@ -273,7 +273,8 @@ pub async fn what_could_not_be_committed_is_refused_before(client: &Client) {
         assert_eq!(open.kv(&name).delete_many(keys(part).collect()).await.unwrap().len(), 1_024);
     }
     let why = refused(open.kv(&name).delete_many(keys(3).collect()).await);
-    assert!(why.contains("too many records at once"), "{why}");
+    assert!(why.starts_with("deleting the value 3/"), "{why}");
+    assert!(why.contains("too many records at once: one transaction deletes at most 4096"), "{why}");
     open.commit().await.unwrap();
     assert_eq!(kv.count().await.unwrap(), 1_024);
     // A read that exceeds the limit is refused, and the transaction can continue.

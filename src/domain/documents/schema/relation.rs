@@ -201,9 +201,12 @@ pub(in super::super) fn release(
         let one = without(view, known, key, &targets)?;
         bytes += one.json.len();
         if bytes > limits::TRANSACTION_BYTES {
-            let rule = "the documents that refer to the deleted ones are too large to be changed at once; change some \
-                        of them first";
-            return Err(Error::Refused(rule.into()));
+            let rule = format!(
+                "the documents that refer to the deleted ones are too large to be changed at once: one \
+                 transaction holds {} MiB; change some of them first",
+                limits::TRANSACTION_BYTES >> 20
+            );
+            return Err(Error::Refused(rule));
         }
         changed.push(one);
     }

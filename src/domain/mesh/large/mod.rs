@@ -110,7 +110,7 @@ pub fn begin(upload: UploadId, announced: &Announced) -> Write {
     let room =
         Compare::Scope { scope: OPEN, field: ScopeField::Count, relation: Relation::Less, to: limits::OPEN_UPLOADS };
     let full = Error::ResourceExhausted {
-        reason: "too many large messages are being stored".into(),
+        reason: format!("{} large messages are being stored, which is the limit", limits::OPEN_UPLOADS),
         retry_after_ms: RETRY_AFTER_MS,
     };
     Write {

@@ -36,6 +36,7 @@ use meshstore_domain::{
         self, Policy,
         due::{Due, Part, TOGETHER, delete, look},
     },
+    refusal,
 };
 use meshstore_node::{Node, Request};
 use tokio::time::{Instant, sleep};
@@ -313,7 +314,7 @@ impl Pass<'_> {
         match self.node.propose(request, Instant::now() + PROPOSAL).await? {
             Outcome::Applied { .. } => Ok(Proposed::Applied),
             Outcome::Raced => Ok(Proposed::Raced),
-            Outcome::Refused { refusal, .. } => Ok(Proposed::Refused(refusal.to_string())),
+            Outcome::Refused { refusal, .. } => Ok(Proposed::Refused(refusal::described(&refusal))),
             outcome => Err(Error::Unexpected(format!("{outcome:?}"))),
         }
     }

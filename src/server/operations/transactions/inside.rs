@@ -180,7 +180,8 @@ impl<'a, H: Home> Inside<'a, H> {
         if waiting + bytes <= limits::OPEN_TRANSACTIONS_BYTES {
             return Ok(());
         }
-        Err(full(format!("the open transactions hold {waiting} bytes that are not committed")))
+        let most = limits::OPEN_TRANSACTIONS_BYTES;
+        Err(full(format!("the open transactions hold {waiting} bytes that are not committed; the limit is {most}")))
     }
 }
 

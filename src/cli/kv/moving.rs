@@ -18,6 +18,7 @@ use serde_json::json;
 use super::super::{
     bench,
     failure::Failure,
+    input,
     options::Session,
     whole_file::{WholeFile, about},
 };
@@ -36,7 +37,7 @@ const STARTS: u32 = 3;
 pub(crate) struct Export {
     /// Namespace to export
     namespace: String,
-    /// File to create; it must not exist yet [default: standard output]
+    /// File to create; it must not exist yet. - is standard output [default: standard output]
     file: Option<PathBuf>,
 }
 
@@ -97,7 +98,7 @@ impl Export {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let storage = Remote::new(session.reader()?);
         let Self { namespace, file } = self;
-        let Some(file) = file else {
+        let Some(file) = file.filter(|file| file != Path::new("-")) else {
             let mut out = BufWriter::new(io::stdout());
             transfer::export(&storage, &namespace, &mut out, &mut |_| ()).await?;
             return Ok(());
@@ -132,6 +133,9 @@ impl Import {
             transfer::Failure::Answer(_) | transfer::Failure::File(_) => failure.into(),
             failure => Failure::from(failure).of_file(&file.to_string_lossy()),
         })?;
+        if written + skipped == 0 {
+            session.out.note(&format!("{} is empty: it has no values", input::name(&file.to_string_lossy())));
+        }
         session.out.answer(&json!({ "written": written, "skipped": skipped }), || match skipped {
             0 => format!("{written} values written"),
             _ => format!("{written} values written, {skipped} already existed"),

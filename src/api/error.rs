@@ -6,7 +6,7 @@
 
 use std::{fmt, io, path::Path, sync::Arc};
 
-use crate::limits;
+use crate::{limits, model::lookalike};
 
 /// The result of a user's call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -147,7 +147,11 @@ fn held(newest: &u64) -> String {
 }
 
 fn shown(value: &str) -> String {
-    if value.is_empty() { String::new() } else { format!(" (given: {value})") }
+    match lookalike::odd_space_in(value) {
+        Some(space) => format!(" (given: {value}); it has {space}"),
+        None if value.is_empty() => String::new(),
+        None => format!(" (given: {value})"),
+    }
 }
 
 /// Tells when to retry, unless that is later than any call can wait.

@@ -3,6 +3,7 @@
 //! Forms of other languages that would be misread, such as `=>` and `!==`, are refused, and the error shows the right form. So is
 //! an unquoted text that may contain another condition.
 
+use meshstore_api::model::lookalike;
 use meshstore_client::{Filter, Operator};
 use serde_json::Value as Json;
 
@@ -90,6 +91,9 @@ fn made(text: &str, (field, operator): (&str, Operator), value: &str) -> Result<
             ));
         }
         (value, second) = (first, Some(read(other)?));
+    }
+    if value.starts_with(lookalike::is_quote) && value.ends_with(lookalike::is_quote) {
+        return Err(format!("{text:?} has typographic quotes: replace them with straight ones, like 'name=\"Ada\"'"));
     }
     let operand = operand(value);
     if matches!(operator, Operator::In | Operator::Nin) && !operand.json.starts_with('[') {
@@ -201,6 +205,7 @@ mod tests {
             ("age>17 and age=>20", "\"=>\" is not an operator"),
             ("age<3 or age>9", "JSON form"),
             ("=5", "names no field"),
+            ("name=“Ada”", "typographic quotes"),
             ("age in 18", "a list, like"),
             ("", "FIELD OPERATOR VALUE"),
         ] {

@@ -3,6 +3,7 @@
 use std::{ffi::OsString, path::Path};
 
 use clap::{ArgMatches, Command, CommandFactory, error::ErrorKind};
+use meshstore_api::model::lookalike;
 
 use super::{Cli, failure::Failure, output::Output, pipe, words};
 
@@ -60,8 +61,12 @@ pub(super) fn name(matches: &ArgMatches) -> String {
     inner.fold("meshstore".into(), |outer, (name, _)| format!("{outer} {name}"))
 }
 
-/// A tip for a missing value that was taken for an option because it begins with `--`.
+/// A tip for a mistake that the error does not show: a no-break space in a command that was pasted, or a missing value that was
+/// taken for an option because it begins with `--`.
 pub(super) fn way_out(error: &clap::Error) -> String {
+    if let Some(space) = std::env::args_os().find_map(|argument| lookalike::odd_space_in(&argument.to_string_lossy())) {
+        return format!("\n  tip: the command line has {space}\n");
+    }
     let typed: Vec<_> = std::env::args_os().skip(1).take_while(|argument| argument != "--").collect();
     let option = typed.last().and_then(|last| last.to_str()).filter(|last| last.starts_with("--"));
     match (error.kind(), option) {

@@ -1,6 +1,7 @@
 //! Reads values from an argument, a file, or standard input.
 //!
-//! All commands read text through [`saved`], which accepts what common editors write (UTF-16, byte order marks). Bytes stay unchanged.
+//! All commands read text through [`text_file`], which accepts what common editors write (UTF-16, byte order marks). Bytes stay
+//! unchanged. If a file is refused, [`FileKind`] tells whether it was meant for another reader.
 
 use std::{
     fmt::Display,
@@ -12,7 +13,8 @@ use std::{
 use meshstore_api::{
     limits,
     model::{
-        json::told,
+        file_kind::FileKind,
+        json::told_in,
         text_file::{self, Utf8, Values},
     },
 };
@@ -121,14 +123,15 @@ pub(super) fn json(argument: &str) -> Result<String, Failure> {
     let text = text(argument)?;
     let Err(error) = serde_json::from_str::<IgnoredAny>(&text) else { return Ok(text) };
     if let Some(path) = named(argument)? {
-        return Err(Failure::usage(format!("is not JSON: {}", told(&error))).of_file(path));
+        let why = if text.trim().is_empty() { "it is empty".into() } else { told_in(&text, &error) };
+        return Err(Failure::usage(format!("is not JSON: {why}")).of_file(path));
     }
     if Path::new(&text).is_file() {
         return Err(is_file(&text));
     }
     let shown = output::cell(&output::visible(&text));
     let why = match text.trim_start().starts_with(['{', '[', '"']) {
-        true => told(&error),
+        true => told_in(&text, &error),
         false => format!("write text as '\"{shown}\"'"),
     };
     Err(Failure::usage(format!("{shown} is not JSON: {why}")))
@@ -139,9 +142,9 @@ pub(super) type Source = Values<BufReader<Utf8<Box<dyn Read>>>>;
 /// The same, and their total size in bytes, if it is known.
 pub(super) type Many = (Source, Option<u64>);
 
-/// The JSON values of an argument, which may be more than fit into memory. The limit in bytes is for each value.
+/// The documents of an argument, which may be more than fit into memory. The limit in bytes is for each document.
 pub(super) fn many(argument: &str, most: usize) -> Result<Many, Failure> {
-    let (from, bytes): (Box<dyn Read>, _) = match named(argument)? {
+    let (mut from, bytes): (Box<dyn Read>, _) = match named(argument)? {
         Some("-") => (Box::new(std::io::stdin().lock()), None),
         Some(path) => {
             let file = File::open(path).map_err(|error| unreadable(path, &error))?;
@@ -156,24 +159,44 @@ pub(super) fn many(argument: &str, most: usize) -> Result<Many, Failure> {
             (Box::new(Cursor::new(bytes)), Some(length))
         }
     };
+    let mut head = Vec::new();
+    from.by_ref()
+        .take(text_file::BEGINNING_BYTES)
+        .read_to_end(&mut head)
+        .map_err(|error| unreadable(argument, &error))?;
+    check_documents(argument, &text_file::beginning(head.as_slice()))?;
+    let from: Box<dyn Read> = Box::new(Cursor::new(head).chain(from));
     Ok((Values::new(BufReader::new(Utf8::new(from)), most), bytes))
 }
 
-/// Deserializes a file in YAML or JSON; `-` is standard input. Errors name file, line and place.
-pub(super) fn described_file<T: DeserializeOwned>(path: &str, most: usize) -> Result<T, Failure> {
-    described(&file_text(path, most)?).map_err(|failure| failure.of_file(path))
+/// Refuses a file of documents whose text, or the beginning of it, is YAML or TOML. Any JSON object may be a document.
+pub(super) fn check_documents(argument: &str, text: &str) -> Result<(), Failure> {
+    let Some(path) = named(argument)? else { return Ok(()) };
+    if text.trim().is_empty() || text.trim_start().trim_start_matches('[').trim_start().starts_with('{') {
+        return Ok(());
+    }
+    FileKind::Documents.mistaken(text).map_or(Ok(()), |why| Err(Failure::usage(why).of_file(path)))
 }
 
-/// The same for the value of an argument.
-pub(super) fn described_argument<T: DeserializeOwned>(argument: &str) -> Result<T, Failure> {
+/// Deserializes the value of an argument, in YAML or JSON. Errors name file, line and place.
+pub(super) fn described_argument<T: DeserializeOwned>(kind: FileKind, argument: &str) -> Result<T, Failure> {
     match named(argument)? {
-        Some(path) => described_file(path, limits::VALUE_BYTES),
-        None => described(&object(argument)?),
+        Some(path) => described(kind, &file_text(path, limits::VALUE_BYTES)?).map_err(|failure| failure.of_file(path)),
+        None => described(kind, &object(argument)?),
     }
 }
 
-/// Deserializes YAML or JSON. Errors name the line and the place, such as `nodes[3].port`.
-pub(super) fn described<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
+/// Deserializes YAML or JSON. Errors name the line and the place, such as `nodes[3].port`, or say what else the text is.
+pub(super) fn described<T: DeserializeOwned>(kind: FileKind, text: &str) -> Result<T, Failure> {
+    deserialized(text).map_err(|failure| or_mistaken(kind, text, failure))
+}
+
+/// The failure for a text that was refused: what it is, if it is no file of this kind at all, and otherwise `failure`.
+pub(super) fn or_mistaken(kind: FileKind, text: &str, failure: Failure) -> Failure {
+    kind.mistaken(text).map_or(failure, Failure::Usage)
+}
+
+fn deserialized<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
     if serde_json::from_str::<IgnoredAny>(text).is_ok() {
         return placed(text, text);
     }
@@ -200,7 +223,7 @@ fn placed<T: DeserializeOwned>(written: &str, json: &str) -> Result<T, Failure> 
         };
         let line = yaml::document(written).ok().map(|document| document.place(path));
         let line = line.map(|(line, column)| format!("line {line}, column {column}: ")).unwrap_or_default();
-        Failure::usage(format!("{line}{place}{}", told(error.inner())))
+        Failure::usage(format!("{line}{place}{}", told_in(json, error.inner())))
     })
 }
 
@@ -265,7 +288,7 @@ mod tests {
             assert_eq!(text(&argument).unwrap(), "{\"a\": 0.10}");
             assert_eq!(json(&argument).unwrap(), "{\"a\": 0.10}");
             assert_eq!(bytes(&argument).unwrap(), saved, "bytes are bytes");
-            let described: Box<serde_json::value::RawValue> = described_argument(&argument).unwrap();
+            let described: Box<serde_json::value::RawValue> = described_argument(FileKind::Schema, &argument).unwrap();
             assert_eq!(described.get(), "{\"a\": 0.10}");
         }
     }
@@ -281,7 +304,10 @@ mod tests {
             other => panic!("{other:?}"),
         };
         told(object(&path));
-        told(described_argument::<Box<serde_json::value::RawValue>>(&path).map(|value| value.get().into()));
+        told(
+            described_argument::<Box<serde_json::value::RawValue>>(FileKind::Schema, &path)
+                .map(|value| value.get().into()),
+        );
         assert_eq!(object(&format!("@{path}")).unwrap(), "{}");
         assert_eq!(object("{}").unwrap(), "{}");
     }
@@ -303,7 +329,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        let wrong = described::<std::collections::BTreeMap<String, u32>>("a: 1\nb: x\n");
+        let wrong = described::<std::collections::BTreeMap<String, u32>>(FileKind::Mesh, "a: 1\nb: x\n");
         match wrong {
             Err(Failure::Usage(said)) => {
                 assert_eq!(said, "line 2, column 4: b: must be a whole number, 0 or more, is the string \"x\"");

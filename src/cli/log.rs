@@ -276,7 +276,7 @@ fn proposal_json(proposal: &RaftProposal) -> Value {
         "ordinal": proposal.ordinal, "principal": proposal.principal, "session": proposal.session,
         "sequence": proposal.sequence, "action": proposal.action, "compares": proposal.compares,
         "operations": operations(&proposal.operations), "otherwise": operations(&proposal.otherwise),
-        "entry": proposal.entry_json.as_deref().map(|text| serde_json::from_str::<Value>(text).unwrap_or(Value::Null)),
+        "entry": proposal.entry_json.as_deref().map(output::parsed),
     })
 }
 
@@ -296,7 +296,7 @@ fn entry_json(entry: &Entry) -> Value {
     let mut object = Map::new();
     object.insert("index".into(), entry.index.into());
     object.insert("term".into(), entry.term.into());
-    object.insert("entry".into(), serde_json::from_str(entry.stored.value.raw()).unwrap_or(Value::Null));
+    object.insert("entry".into(), output::parsed(entry.stored.value.raw()));
     output::put_version(&mut object, &entry.stored);
     Value::Object(object)
 }

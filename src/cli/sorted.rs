@@ -28,7 +28,9 @@ fn wrong(text: &str) -> Failure {
 }
 
 fn field(text: &str) -> Result<SortField, Failure> {
-    let behind = text.rsplit_once([' ', '\t', ':']).map(|(field, order)| (field.trim(), order.to_lowercase()));
+    let behind = text
+        .rsplit_once(|char: char| char.is_whitespace() || char == ':')
+        .map(|(field, order)| (field.trim(), order.to_lowercase()));
     if let Some((field, order)) = &behind {
         if let Some((_, descending)) = ORDERS.iter().find(|(word, _)| word == order) {
             return match field.is_empty() || field.starts_with('-') {
@@ -120,6 +122,7 @@ mod tests {
             "+name, - age",
             "name asc, age desc",
             "name, age DESC",
+            "name,\u{a0}age\u{a0}desc",
             "name:asc,age:desc",
             "name:1,age:-1",
             r#"{"name": 1, "age": -1}"#,

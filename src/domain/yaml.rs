@@ -30,6 +30,9 @@ fn told(error: &Error) -> String {
     let what = match error {
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("{key} appears twice"),
         Error::MultipleDocuments { .. } => "a second document begins after ---, but only one is allowed".into(),
+        Error::NonFiniteFloat { value, .. } => {
+            format!("{value} is not a finite number, so it cannot be stored: write null, or put it in quotes")
+        }
         _ => return error.render_with_formatter(&serde_saphyr::UserMessageFormatter),
     };
     match error.location() {
@@ -46,6 +49,7 @@ pub fn written(value: &impl serde::Serialize) -> Result<String, String> {
 pub use self::document::document;
 
 mod document;
+mod spaces;
 
 #[cfg(test)]
 mod tests {

@@ -66,6 +66,22 @@ fn broken_toml_is_named_by_line() {
 }
 
 #[test]
+fn the_cause_of_a_mistake_is_named() {
+    refused(24, "id = \"1\"", "24: must be a whole number, 0 or more, is the string \"1\": write it without quotes");
+    refused(4, "name = 1.10", "4: must be a string, is the number 1.10: write it in quotes");
+    for (text, part) in [
+        (FILE.replace("heartbeat_ms = ", "heartbeat_ms =\u{a0}"), "this line has a no-break space (U+00A0"),
+        (FILE.replace("heartbeat_ms = ", "\u{a0}heartbeat_ms = "), "this line has a no-break space (U+00A0"),
+        (FILE.replace("\"local\"", "“local”"), "this line has a typographic quote"),
+        (String::new(), "cluster.toml: is empty"),
+        ("cluster:\n  name: local\n".into(), "looks like YAML, but the configuration of a cluster must be TOML"),
+    ] {
+        let error = parse(&text, &flags()).unwrap_err();
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[test]
 fn unknown_and_missing_keys_are_named_by_line() {
     refused(
         8,

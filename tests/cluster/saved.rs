@@ -170,3 +170,67 @@ async fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
     let (_, said) = say(&cluster, home.path(), "meshstore txn file");
     assert!(said.contains("file: line 1 is not UTF-8: save the file as UTF-8"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_reader_says_what_is_the_matter_with_a_file() {
+    let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
+    let home = tempfile::tempdir().unwrap();
+    say(&cluster, home.path(), "meshstore broker declare shop.orders");
+    for command in [
+        "meshstore txn file",
+        "meshstore mesh apply file",
+        "meshstore broker apply file",
+        "meshstore broker declare shop.cafes --schema @file",
+        "meshstore registry push file",
+        "meshstore registry check file",
+        "meshstore kv import people file",
+        "meshstore kv set-many file",
+        "meshstore doc insert shop.orders @file",
+        "meshstore doc insert shop.orders --lines - < file",
+        "mkdir -p m && cp file m/0001_notes.yaml && meshstore data migrate --dir m --service notes",
+    ] {
+        for (content, part) in [
+            ("", "is empty"),
+            ("{\"value\": NaN}", "found NaN"),
+            ("{\"value\":\u{a0}1}", "found a no-break space (U+00A0"),
+            ("apiVersion: apps/v1\nkind: Deployment\n", "looks like a Kubernetes manifest"),
+            ("dataContractSpecification: 1.2.1\nid: orders\n", "Data Contract Specification"),
+            ("[cluster]\nname = \"a\"\n[[node]]\n", "`meshstore serve --config` reads it"),
+        ] {
+            fs::write(home.path().join("file"), content).unwrap();
+            let (code, said) = say(&cluster, home.path(), command);
+            // An import of nothing succeeds, with a note.
+            let wanted = if content.is_empty() && command.contains("kv import") { 0 } else { 2 };
+            assert!(code == Some(wanted) && said.contains(part), "{command} of {content:?}: {code:?}, {said}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_people_type_is_kept_or_refused_in_their_own_terms() {
+    let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("manifest"), MANIFEST.replace("1.0.0", "1.10")).unwrap();
+    for (command, part) in [
+        ("meshstore broker apply manifest", "should look like 1.0.0, but is \"1.10\""),
+        (
+            "echo '{apiVersion: v3.1.0, kind: DataContract, id: o, status: draft, version: 1.10}' | meshstore registry push -",
+            "must be three numbers, like 1.2.0 (given: 1.10)",
+        ),
+        (
+            "meshstore kv set a 1 -n from && meshstore kv export from - | meshstore kv import into - && test ! -e ./- && echo piped",
+            "1 values written\npiped",
+        ),
+        (r#"echo '[{"key":"a","flags":0,"value":"MQ=="}]' | meshstore kv import into -"#, "`consul kv export`"),
+        (
+            "meshstore log append --group g --term 1 --index 1 12345678901234567890123 && meshstore log list --group g --json",
+            "\"entry\":12345678901234567890123",
+        ),
+        ("meshstore mesh seed lab first --address 192.0.2.1", "pass --join-key KEY, or --join open"),
+        ("echo 'mesh: {name: lab}' | meshstore mesh apply -", "set allow_join to OPEN"),
+        ("meshstore state list --limit\u{a0}5", "the command line has a no-break space"),
+    ] {
+        let (_, said) = say(&cluster, home.path(), command);
+        assert!(said.contains(part), "{command}: {said}");
+    }
+}

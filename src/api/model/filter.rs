@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{json::told, stored_json};
+use super::{json::told_in, stored_json};
 use crate::{Error, Result, limits};
 
 /// Selects values.
@@ -215,7 +215,7 @@ impl Filter {
             return Ok(Self::default());
         }
         let raw: &RawValue = serde_json::from_str(text)
-            .map_err(|error| Error::invalid("filter", text, format!("must be JSON: {}", told(&error))))?;
+            .map_err(|error| Error::invalid("filter", text, format!("must be JSON: {}", told_in(text, &error))))?;
         let filter = read(raw, "filter", 1)?;
         filter.check()?;
         Ok(filter)

@@ -11,6 +11,9 @@ use std::io::{self, BufRead, Read};
 /// The byte order mark. It may precede a text, but is not part of it.
 pub const MARK: char = '\u{feff}';
 
+/// Most bytes of the [`beginning`] of a file.
+pub const BEGINNING_BYTES: u64 = 16 << 10;
+
 /// Decodes the text of a file. Errors: the line that is not valid text.
 pub fn text(bytes: Vec<u8>) -> Result<String, String> {
     let mut whole = match Encoding::of(&bytes) {
@@ -30,6 +33,14 @@ pub fn text(bytes: Vec<u8>) -> Result<String, String> {
     }
     // Cannot fail, since the bytes were checked above.
     String::from_utf8(whole).map_err(|error| error.to_string())
+}
+
+/// The beginning of a file as text, as far as it can be read. It is enough to [recognise](super::file_kind) the file.
+pub fn beginning(from: impl Read) -> String {
+    let mut bytes = Vec::new();
+    // Whoever reads the whole file reports what is wrong with it.
+    let _ = Utf8::new(from).take(BEGINNING_BYTES).read_to_end(&mut bytes);
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// The error message for bytes that are not valid text.

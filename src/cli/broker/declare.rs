@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget};
+use meshstore_api::model::{file_kind::FileKind, json::told_in};
 use meshstore_client::{Collection, CollectionSettings, Declaration, Documents, IndexSpec, IndexState, TextIndex};
 use serde_json::{json, value::RawValue};
 
@@ -84,7 +85,7 @@ fn index(text: &str) -> Result<IndexSpec, Failure> {
             language: String,
             weights: Vec<u32>,
         }
-        let parsed: Written = serde_json::from_str(text).map_err(|error| wrong(&error.to_string()))?;
+        let parsed: Written = serde_json::from_str(text).map_err(|error| wrong(&told_in(text, &error)))?;
         let Written { name, fields: of, unique, filter, text } = parsed;
         let text = text.map(|WrittenText { language, weights }| TextIndex { language, weights });
         let filter = filter.map_or(String::new(), |filter| filter.get().to_owned());
@@ -129,7 +130,8 @@ impl Declare {
         let named = !indexes.is_empty() || exactly;
         let indexes = indexes.iter().map(|text| index(text)).collect::<Result<Vec<_>, _>>()?;
         let schema_hint = if schema_hint.is_empty() { schema_hint } else { input::object(&schema_hint)? };
-        let schema = schema.map(|schema| input::described_argument::<Box<RawValue>>(&schema)).transpose()?;
+        let schema =
+            schema.map(|schema| input::described_argument::<Box<RawValue>>(FileKind::Schema, &schema)).transpose()?;
         let is_empty = |schema: &str| schema.split_whitespace().collect::<String>() == "{}";
         let schema = schema.map(|schema| if is_empty(schema.get()) { String::new() } else { schema.get().to_owned() });
         let indexes = named.then_some(indexes);

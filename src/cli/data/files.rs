@@ -6,6 +6,7 @@ use meshstore_api::{
     limits,
     model::{
         digits::Digits,
+        file_kind::FileKind,
         migration::{Migration, MigrationFile, MigrationState, NewMigration},
     },
 };
@@ -55,8 +56,9 @@ pub(super) fn all(directory: &Path) -> Result<Vec<File>, Failure> {
         }
         let text = input::file_text(&shown, limits::VALUE_BYTES)?;
         let of_file = |failure: Failure| failure.of_file(&shown);
-        let migration: MigrationFile = input::described(&text).map_err(of_file)?;
-        let (written, mut digits): (Box<RawValue>, _) = (input::described(&text).map_err(of_file)?, Digits::default());
+        let migration: MigrationFile = input::described(FileKind::Migration, &text).map_err(of_file)?;
+        let written: Box<RawValue> = input::described(FileKind::Migration, &text).map_err(of_file)?;
+        let mut digits = Digits::default();
         let json = digits.read::<MigrationFile>("migration", written.get()).and_then(|file| digits.written(&file))?;
         files.push(File { path, version, name, migration, json });
     }

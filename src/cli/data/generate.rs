@@ -152,11 +152,13 @@ pub(super) async fn run(session: &Session, service: &str, wanted: &Wanted<'_>) -
 
 #[cfg(test)]
 mod tests {
+    use meshstore_api::model::file_kind::FileKind;
+
     use super::*;
 
     #[test]
     fn a_file_to_begin_with_can_be_used_as_it_invites() {
-        let read = |text: &str| input::described::<MigrationFile>(text).unwrap();
+        let read = |text: &str| input::described::<MigrationFile>(FileKind::Migration, text).unwrap();
         assert_eq!((read(EMPTY).up.len(), read(EMPTY).down), (0, Down::Changes(vec![])));
         let used = read(&EMPTY.replace("  # - ", "  - "));
         let Down::Changes(down) = used.down else { panic!("{used:?}") };

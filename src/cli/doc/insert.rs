@@ -32,6 +32,9 @@ pub(super) async fn insert(
     let mut report = Report::new(io::stdout(), session.out.json);
     if !lines {
         let texts = arguments.iter().map(|argument| texts(argument)).collect::<Result<Vec<_>, _>>()?.concat();
+        if texts.iter().all(|text| text.trim().is_empty()) {
+            return Err(nothing_to_insert());
+        }
         report.add(&documents.insert_texts(texts, each).await?);
         return report.end();
     }
@@ -58,6 +61,7 @@ pub(super) async fn insert(
 /// The documents of an argument: one, several in sequence, or an array of them.
 fn texts(argument: &str) -> Result<Vec<String>, Failure> {
     let text = input::object(argument)?;
+    input::check_documents(argument, &text)?;
     let (mut values, mut texts) = (Values::new(text.as_bytes(), limits::VALUE_BYTES), Vec::new());
     while let Some((_, text)) = values.next_value()? {
         texts.push(text.to_owned());
@@ -68,6 +72,10 @@ fn texts(argument: &str) -> Result<Vec<String>, Failure> {
     }
     // An argument without any document is sent as it is, so that the error says what is wrong with it.
     Ok(if texts.is_empty() { vec![text] } else { texts })
+}
+
+fn nothing_to_insert() -> Failure {
+    Failure::usage("the input is empty: there are no documents to insert")
 }
 
 /// Where a document was read: the file and the line.
@@ -136,9 +144,8 @@ async fn insert_all<W: Write>(
 ) -> Result<(), Failure> {
     let by_bytes = bar.length().is_some();
     let mut batch = input.next()?;
-    // An empty input is sent, too, so that it is refused like any other call without documents.
     if batch.texts.is_empty() {
-        documents.insert_part(&[], each, &mut Vec::new()).await?;
+        return Err(nothing_to_insert());
     }
     while !batch.texts.is_empty() {
         let mut places = batch.places.as_slice();

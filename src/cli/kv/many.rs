@@ -3,7 +3,7 @@
 use clap::Args;
 use meshstore_api::{
     limits,
-    model::{json::told_of_line, text_file::Values},
+    model::{file_kind::FileKind, json::told_of_line_in, text_file::Values},
 };
 use meshstore_client::{Condition, DeleteResult, Set, Value};
 use serde::Deserialize;
@@ -58,7 +58,11 @@ struct Line<'a> {
 impl SetMany {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let Self { file, place, each } = self;
-        let sets = sets(&input::file_text(&file, limits::TRANSACTION_BYTES)?).map_err(|wrong| wrong.of_file(&file))?;
+        let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;
+        let sets = sets(&text).map_err(|wrong| input::or_mistaken(FileKind::Values, &text, wrong).of_file(&file))?;
+        if sets.is_empty() {
+            return Err(Failure::usage("is empty: there are no values to write").of_file(&file));
+        }
         let kv = place.write(session)?;
         let results = if each { kv.set_each(sets).await? } else { kv.set_many(sets).await? };
         let failed = results.iter().filter(|result| !result.error.is_empty()).count();
@@ -89,7 +93,7 @@ fn sets(text: &str) -> Result<Vec<Set>, Failure> {
     while let Some((begin, text)) = values.next_value()? {
         let wrong = |line: u64, what: &str| Failure::usage(format!("line {line}: {what}"));
         let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
-            let (line, what) = told_of_line(&error);
+            let (line, what) = told_of_line_in(text, &error);
             wrong(begin + line - 1, &what)
         })?;
         let Line { key, value, metadata, create, if_version, if_revision, lease } = line;

@@ -188,6 +188,11 @@ impl Change {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Seed { mesh, node, new, join, join_key, description, by } => {
+                if join == JoinPolicy::KeyRequired && join_key.is_none() {
+                    return Err(Failure::usage(
+                        "the mesh needs a join key: pass --join-key KEY, or --join open or closed",
+                    ));
+                }
                 let change = MeshChange { join: Some(join), description, ..MeshChange::default() };
                 let topology = writer(session, by)?;
                 let (join_key, fields) = (key(join_key)?, new.fields(&topology, &node).await?);

@@ -1,10 +1,14 @@
 //! The file that describes a whole mesh, in YAML or JSON. `mesh export` writes it, `mesh apply` reads it.
 
+use meshstore_api::model::{file_kind::FileKind, json::plain};
 use meshstore_client::topology::{
-    JoinPolicy, Kept, MeshChange, MeshTopology, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Spec,
-    Status,
+    Kept, MeshChange, MeshTopology, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Spec, Status,
 };
-use serde::{Deserialize, Serialize};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{DeserializeOwned, Error},
+};
+use serde_json::{Value, value::RawValue};
 
 use crate::{failure::Failure, input};
 
@@ -43,11 +47,11 @@ struct RegionPart {
     kind: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     location: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     latitude: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     longitude: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     global: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<String>,
@@ -59,7 +63,7 @@ struct NodePart {
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     ip_address: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     port: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<String>,
@@ -67,7 +71,7 @@ struct NodePart {
     description: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     platform: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "version", skip_serializing_if = "Option::is_none")]
     version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     public_key: Option<String>,
@@ -80,22 +84,40 @@ struct NodePart {
 struct RoutePart {
     source: String,
     target: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     bidirectional: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     latency: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     bandwidth: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "quoted_or_not", skip_serializing_if = "Option::is_none")]
     cost: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<String>,
 }
 
+/// Deserializes a number, `true` or `false`, also in quotes, as templates write them.
+fn quoted_or_not<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D) -> Result<Option<T>, D::Error> {
+    let value = Value::deserialize(deserializer)?;
+    if let Some(unquoted) = value.as_str().and_then(|text| serde_json::from_str(text).ok()) {
+        return Ok(Some(unquoted));
+    }
+    serde_json::from_value(value).map_err(|error| D::Error::custom(plain(&error.to_string())))
+}
+
+/// Deserializes a version as it was written: YAML takes `1.10` for a number.
+fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let written = Box::<RawValue>::deserialize(deserializer)?;
+    match written.get().parse() {
+        Ok(Value::Number(_)) => Ok(Some(written.get().into())),
+        parsed => parsed.and_then(serde_json::from_value).map_err(|error| D::Error::custom(plain(&error.to_string()))),
+    }
+}
+
 /// Reads a file. Returns the mesh that it describes, which lists it lacks, and the join key. Errors name the place,
 /// like `nodes[3].port`.
 pub(super) fn read(text: &str) -> Result<(Spec, Kept, Option<String>), Failure> {
-    let file: File = input::described(text)?;
+    let file: File = input::described(FileKind::Mesh, text)?;
     let File { mesh, regions, nodes, routes } = file;
     let kept = Kept { nodes: nodes.is_none(), routes: routes.is_none() };
     let region = |(index, part): (usize, RegionPart)| {
@@ -130,10 +152,7 @@ pub(super) fn read(text: &str) -> Result<(Spec, Kept, Option<String>), Failure> 
         let status = status(name, || format!("routes[{index}].status"))?;
         Ok(RouteSpec { source, target, change: RouteChange { bidirectional, latency, bandwidth, cost, status } })
     };
-    let join = mesh.allow_join.map(|name| {
-        let unknown = || Failure::usage("mesh.allow_join in the file: must be OPEN, KEY_REQUIRED or CLOSED");
-        JoinPolicy::named(&name).ok_or_else(unknown)
-    });
+    let join = mesh.allow_join.map(|name| super::policy(&name).map_err(|rule| unknown("mesh.allow_join", &name, rule)));
     let mesh_change = MeshChange {
         name: None,
         description: mesh.description,
@@ -152,12 +171,11 @@ pub(super) fn read(text: &str) -> Result<(Spec, Kept, Option<String>), Failure> 
 }
 
 fn status(name: Option<String>, place: impl Fn() -> String) -> Result<Option<Status>, Failure> {
-    let named = |name: String| {
-        let unknown =
-            || Failure::usage(format!("{} in the file: {name:?} is not a status; write one like HEALTHY", place()));
-        Status::named(&name).ok_or_else(unknown)
-    };
-    name.map(named).transpose()
+    name.map(|name| super::status(&name).map_err(|rule| unknown(&place(), &name, rule))).transpose()
+}
+
+fn unknown(place: &str, word: &str, rule: &str) -> Failure {
+    Failure::usage(format!("{place} in the file: {rule}, is {word:?}"))
 }
 
 /// The file for a mesh in its current state, without the join key, of which only the hash is known.
@@ -257,6 +275,17 @@ mod tests {
         let (from_yaml, from_json) = (read(yaml).unwrap(), read(json).unwrap());
         assert_eq!(from_yaml, from_json);
         assert_eq!(from_yaml.0.nodes[0].change.port, Some(7));
+    }
+
+    #[test]
+    fn words_and_numbers_are_read_as_people_write_them() {
+        let exact = "mesh: {name: m, allow_join: KEY_REQUIRED}\nnodes: [{name: a, port: 9443, version: '1.10', status: HEALTHY}]\n\
+                     routes: [{source: a, target: b, latency: 1.5, bidirectional: true}]";
+        let loose = "mesh: {name: m, allow_join: key-required}\nnodes: [{name: a, port: '9443', version: 1.10, status: healthy}]\n\
+                     routes: [{source: a, target: b, latency: '1.5', bidirectional: 'true', cost: null}]";
+        assert_eq!(read(loose).unwrap(), read(exact).unwrap());
+        let text = wrong("mesh: {name: m}\nroutes: [{source: a, target: b, latency: NaN}]");
+        assert!(text.ends_with("routes[0].latency: must be a number, is the string \"NaN\""), "{text}");
     }
 
     #[test]

@@ -7,17 +7,12 @@ use meshstore_client::topology::{
 };
 use serde_json::json;
 
-use super::{By, policy, port, show, writer};
+use super::{By, policy, port, show, status, writer};
 use crate::{
     failure::Failure,
     options::Session,
     output::{self, List},
 };
-
-fn status(text: &str) -> Result<Status, &'static str> {
-    let name = text.to_uppercase().replace('-', "_");
-    Status::named(&name).ok_or("must be a status like pending, healthy or disconnected")
-}
 
 /// The options for a changed node.
 #[derive(Args, Debug)]

@@ -7,7 +7,7 @@ mod look;
 pub(super) mod show;
 
 use clap::{Args, Subcommand};
-use meshstore_client::topology::{Edit, JoinPolicy, Topology};
+use meshstore_client::topology::{Edit, JoinPolicy, Status, Topology};
 use serde_json::json;
 
 use super::{failure::Failure, input, options::Session};
@@ -28,9 +28,17 @@ fn port(text: &str) -> Result<u32, &'static str> {
     text.parse().map_err(|_| "must be a port from 1 to 65535")
 }
 
-fn policy(text: &str) -> Result<JoinPolicy, String> {
-    let name = text.to_uppercase().replace('-', "_");
-    JoinPolicy::named(&name).ok_or_else(|| "must be open, key-required or closed".into())
+fn policy(text: &str) -> Result<JoinPolicy, &'static str> {
+    JoinPolicy::named(&constant(text)).ok_or("must be open, key-required or closed")
+}
+
+fn status(text: &str) -> Result<Status, &'static str> {
+    Status::named(&constant(text)).ok_or("must be a status like pending, healthy or disconnected")
+}
+
+/// A word as the API spells it: `key-required` is `KEY_REQUIRED`.
+fn constant(word: &str) -> String {
+    word.trim().to_uppercase().replace(['-', ' '], "_")
 }
 
 #[derive(Debug, Subcommand)]

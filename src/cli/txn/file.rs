@@ -1,9 +1,10 @@
 //! What a file says of a transaction.
 
+use meshstore_api::model::file_kind::FileKind;
 use meshstore_client::{
     Change, Condition, EntryId, LogEntry, Message, Modification, RecordId, Set, Transaction, Value,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::{failure::Failure, input};
@@ -74,6 +75,7 @@ enum Step {
         #[serde(default)]
         namespace: String,
         key: String,
+        #[serde(default, deserialize_with = "even_null")]
         value: Option<Box<RawValue>>,
         value_base64: Option<String>,
     },
@@ -98,6 +100,11 @@ enum Step {
         filter: Box<RawValue>,
     },
     Delete(Record),
+}
+
+/// Deserializes a member that is present, even if it is `null`.
+fn even_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::deserialize(deserializer).map(Some)
 }
 
 #[derive(Deserialize)]
@@ -183,7 +190,7 @@ impl From<Place> for RecordId {
 
 /// The transaction that a file describes. What is wrong is named with its place.
 pub(super) fn read(text: &str) -> Result<Asked, Failure> {
-    let file: File = input::described(text)?;
+    let file: File = input::described(FileKind::Transaction, text)?;
     let mut together = Together { lease: file.lease, ..Together::default() };
     for (index, requirement) in file.require.into_iter().enumerate() {
         together.required.push(required(requirement).ok_or_else(|| {
@@ -337,6 +344,12 @@ mod tests {
         let text = r#"{"change":[{"save_config":{"key":"k","value":[123456789012345678901234, 0.10]}}]}"#;
         let kept = Change::SaveConfig { key: "k".into(), value_json: "[123456789012345678901234, 0.10]".into() };
         assert_eq!(one_call(text).changes, [kept]);
+    }
+
+    #[test]
+    fn null_is_a_value() {
+        let Asked::Held(together) = read("change: [{set_value: {key: k, value: null}}]").unwrap() else { panic!() };
+        assert_eq!(together.steps, [Wanted::SetValue(String::new(), Set::new("k", Value::Json("null".into())))]);
     }
 
     #[test]

@@ -25,7 +25,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use meshstore_api::{Error, Result, limits};
+use meshstore_api::{Error, Result, limits, model::json::told_in};
 use serde_json::value::RawValue;
 
 pub(super) use self::condition::Element;
@@ -55,7 +55,8 @@ enum Node {
 }
 
 pub(super) fn members<'a>(place: &str, text: &'a str) -> Result<BTreeMap<String, &'a RawValue>> {
-    serde_json::from_str(text).map_err(|error| Error::invalid(place, "", format!("must be a JSON object: {error}")))
+    serde_json::from_str(text)
+        .map_err(|error| Error::invalid(place, "", format!("must be a JSON object: {}", told_in(text, &error))))
 }
 
 impl Matcher {

@@ -37,6 +37,7 @@ use meshstore_api::{
             AppliedManifest, Declaration, DeclaredCollection, IndexSpec, Permission, RequestState, RequestedAccess,
             TextIndex,
         },
+        file_kind::FileKind,
         query::SortField,
     },
 };
@@ -177,6 +178,10 @@ impl Manifest {
 
     /// Reads a manifest, in YAML or JSON. Errors: `InvalidArgument` with all that is wrong.
     pub fn parse(text: &str, strict: bool) -> Result<Self> {
+        Self::checked(text, strict).map_err(|error| FileKind::Manifest.refused("manifest", text, error))
+    }
+
+    fn checked(text: &str, strict: bool) -> Result<Self> {
         let wrong = |rule: String| Error::invalid("manifest", "", rule);
         if text.len() > BYTES {
             return Err(wrong(format!("must be at most {BYTES} bytes long, is {}", text.len())));
@@ -184,7 +189,11 @@ impl Manifest {
         let json = yaml::json(text).map_err(|error| wrong(format!("must be YAML or JSON: {error}")))?;
         // Schemas keep all digits of their numbers.
         let mut digits = Digits::default();
-        let value: Value = digits.read("manifest", &json)?;
+        let mut value: Value = digits.read("manifest", &json)?;
+        // YAML takes `version: 1.10` for a number.
+        if let Some(version) = value.pointer_mut("/metadata/version").filter(|version| version.is_number()) {
+            *version = digits.written(version)?.into();
+        }
         let mut problems = Problems::default();
         let manifest = read(&mut problems, &value, strict);
         let Problems { wrong: all, warnings } = problems;

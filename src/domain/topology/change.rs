@@ -70,7 +70,7 @@ fn amount(field: &str, amount: f64) -> Result<f64> {
     if amount.is_finite() && amount >= 0.0 {
         return Ok(amount);
     }
-    Err(Error::invalid(field, amount.to_string(), "must not be negative"))
+    Err(Error::invalid(field, amount.to_string(), "must be a finite number, 0 or more"))
 }
 
 fn cost(field: &str, cost: i64) -> Result<u32> {
@@ -134,7 +134,9 @@ fn changed_mesh(mesh: Mesh, change: MeshChange) -> Result<Mesh> {
         id: mesh.id,
     };
     if mesh.join == JoinPolicy::KeyRequired && mesh.join_key_hash.is_none() {
-        return Err(Error::invalid("join_key", "", "is required, because joining this mesh requires a key"));
+        let rule = "is required while allow_join is KEY_REQUIRED, as it is by default: give a key, or set allow_join \
+                    to OPEN or CLOSED";
+        return Err(Error::invalid("join_key", "", rule));
     }
     Ok(mesh)
 }

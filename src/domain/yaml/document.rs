@@ -1,7 +1,8 @@
 //! Parses a text without losing the digits of its numbers or the position of its parts.
 
-use std::{fmt, ops::Range};
+use std::{fmt, mem, ops::Range};
 
+use meshstore_api::model::{json, lookalike::with_plain_spaces};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, SeqAccess, Visitor},
@@ -29,8 +30,18 @@ enum What {
     Object(Vec<(String, Node)>),
 }
 
-/// Parses a text. Errors: why it is not valid YAML, with the position.
+/// Parses a text. Errors: why it is not valid YAML, with the position; also if YAML would silently read something else than
+/// was meant, because of an [odd space](super::spaces) or of `NaN` or a comment in JSON.
 pub fn document(text: &str) -> Result<Node, String> {
+    if let Some(why) = json::almost_json(text) {
+        return Err(why);
+    }
+    let document = parse(text);
+    super::spaces::check(text, document.as_ref().ok())?;
+    document
+}
+
+pub(super) fn parse(text: &str) -> Result<Node, String> {
     serde_saphyr::from_str_with_options(text, super::options()).map_err(|error| super::told(&error))
 }
 
@@ -38,6 +49,24 @@ impl Node {
     /// Whether the node is null.
     pub fn is_null(&self) -> bool {
         matches!(self.what, What::Null)
+    }
+
+    /// Whether the node has the same members, items and types as `plain`, which was parsed from the same text with plain
+    /// spaces. A string that consists of odd spaces is still a string.
+    pub(super) fn has_shape_of(&self, plain: &Self) -> bool {
+        match (&self.what, &plain.what) {
+            (What::List(items), What::List(others)) => {
+                items.len() == others.len() && items.iter().zip(others).all(|(item, other)| item.has_shape_of(other))
+            }
+            (What::Object(members), What::Object(others)) => {
+                members.len() == others.len()
+                    && members.iter().zip(others).all(|((name, member), (plain_name, other))| {
+                        with_plain_spaces(name) == with_plain_spaces(plain_name) && member.has_shape_of(other)
+                    })
+            }
+            (What::Text(_), What::Null) => true,
+            (one, other) => mem::discriminant(one) == mem::discriminant(other),
+        }
     }
 
     /// Converts the node to JSON, with numbers as they are written in `text`, from which it was parsed.
@@ -173,6 +202,14 @@ mod tests {
         let json = r#"{"a":12345678901234567890123,"b":[0.10,-1.50e3,31,2,18446744073709551616],"c":1.00,"d":1.00,"e":"1","f":"007"}"#;
         assert_eq!(document(text).unwrap().json(text), json);
         assert_eq!(document(json).unwrap().json(json), json, "JSON is YAML");
+    }
+
+    #[test]
+    fn what_json_lacks_does_not_become_a_string() {
+        assert!(document(r#"{"a": [1, NaN]}"#).unwrap_err().starts_with("found NaN"));
+        assert!(document("{\"a\": [1, // one\n 2]}").unwrap_err().starts_with("found a comment"));
+        assert!(document("a: .nan").unwrap_err().starts_with(".nan is not a finite number"));
+        assert_eq!(super::super::json("a: NaN").unwrap(), r#"{"a":"NaN"}"#, "in YAML it is a word");
     }
 
     #[test]

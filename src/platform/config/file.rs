@@ -6,7 +6,7 @@ use meshstore_api::{
     limits,
     model::{
         audit::{Reads, Rules},
-        json::plain,
+        file_kind::FileKind,
     },
 };
 use serde::Deserialize;
@@ -17,6 +17,7 @@ use super::{
     backup::{self, BackupTable},
     console::{self, ConsoleTable},
     cors::{self, CorsTable},
+    syntax,
     tls::{self, AuthTable, TlsTable},
 };
 
@@ -150,9 +151,9 @@ impl Source<'_> {
 /// Reads and checks the text of a file.
 pub(super) fn read(text: &str, path: &Path) -> Result<Checked, Invalid> {
     let source = Source { text, path };
-    let file: File = toml::from_str(text).map_err(|error| {
-        let line = error.span().map(|span| source.line(span.start));
-        Invalid::at(path, line, plain(error.message()))
+    let file: File = toml::from_str(text).map_err(|error| match FileKind::Configuration.mistaken(text) {
+        Some(rule) => Invalid::at(path, None, rule),
+        None => Invalid::at(path, error.span().map(|span| source.line(span.start)), syntax::told(text, &error)),
     })?;
     let name = file.cluster.name.get_ref();
     if name.is_empty() || name.chars().count() > 64 || name.chars().any(char::is_control) {

@@ -13,6 +13,7 @@ mod backup;
 mod console;
 mod cors;
 mod file;
+pub(crate) mod syntax;
 mod tls;
 
 use std::{

@@ -11,7 +11,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use meshstore_api::model::{Principal, json::plain};
+use meshstore_api::model::Principal;
 use ring::{
     digest::{SHA256, digest},
     rand::{SecureRandom, SystemRandom},
@@ -19,6 +19,8 @@ use ring::{
 use serde::Deserialize;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use toml::Spanned;
+
+use crate::config::syntax;
 
 /// Prefix of all tokens, by which scanners can find leaked ones.
 const PREFIX: &str = "mst_";
@@ -72,8 +74,8 @@ impl Tokens {
         let line = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
         let at = |span: std::ops::Range<usize>, rule: &str| format!("{}:{}: {rule}", path.display(), line(span.start));
         let file: File = toml::from_str(text).map_err(|error| match error.span() {
-            Some(span) => at(span, &plain(error.message())),
-            None => format!("{}: {}", path.display(), plain(error.message())),
+            Some(span) => at(span, &syntax::told(text, &error)),
+            None => format!("{}: {}", path.display(), syntax::told(text, &error)),
         })?;
         let mut tokens = Self::default();
         for table in file.token {

@@ -8,9 +8,10 @@ use std::{
 use meshstore_api::{
     Error, limits,
     model::{
+        file_kind::FileKind,
         kind,
         kv::DEFAULT_NAMESPACE,
-        text_file::{Unreadable, Utf8, Values},
+        text_file::{Unreadable, Utf8, Values, beginning},
     },
 };
 
@@ -65,8 +66,12 @@ pub async fn import<R: BufRead + Seek + Send>(
     progress: OnProgress<'_>,
 ) -> Result<Imported, Failure> {
     let begin = source.stream_position()?;
-    let values = check(source)?;
+    let checked = check(source);
     source.seek(SeekFrom::Start(begin))?;
+    let values = checked.map_err(|failure| match (failure, FileKind::Values.mistaken(&beginning(&mut *source))) {
+        (Failure::Line { number, .. }, Some(what)) => Failure::Line { number, what },
+        (failure, _) => failure,
+    })?;
     let mut writer = Writer::new(storage, namespace, if_exists, values);
     let mut values = values_of(source);
     while let Some((line, text)) = values.next_value()? {

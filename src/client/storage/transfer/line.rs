@@ -1,7 +1,10 @@
 //! The format of export files: one JSON object per line.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use meshstore_api::{limits, model::json::told_of_line};
+use meshstore_api::{
+    limits,
+    model::json::{told_in, told_of_line_in},
+};
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
@@ -105,13 +108,12 @@ impl<S: Into<String>> From<S> for Wrong {
     }
 }
 
-fn wrong(error: serde_json::Error) -> Wrong {
-    let (line, what) = told_of_line(&error);
-    Wrong { line, what }
-}
-
 /// Parses one JSON object of a file, which is usually one line.
 pub(super) fn parse(line: &str) -> Result<Parsed, Wrong> {
+    let wrong = |error| {
+        let (line, what) = told_of_line_in(line, &error);
+        Wrong { line, what }
+    };
     // The first member decides which kind of line it is, so that errors are described in terms of that kind.
     let begins =
         |member: &str| line.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with(member));
@@ -151,7 +153,8 @@ pub(super) fn parse(line: &str) -> Result<Parsed, Wrong> {
 
 fn checked(member: &str, json: String) -> Result<String, String> {
     let parsed = serde_json::from_str::<IgnoredAny>(&json);
-    parsed.map(|_| json).map_err(|error| format!("{member} must hold one JSON value: {error}"))
+    parsed.map_err(|error| format!("{member} must hold one JSON value: {}", told_in(&json, &error)))?;
+    Ok(json)
 }
 
 /// Checks the limits of the contract, so that an invalid file is refused before anything is written.

@@ -29,6 +29,7 @@ use meshstore_api::{
     model::{
         Key, Record, ScopeId,
         digits::Digits,
+        file_kind::FileKind,
         json::parsed,
         key::{self, prefix_end},
         keyspace::{self, NO_SCOPE},
@@ -207,10 +208,11 @@ fn service_of(actor: &Actor) -> Result<&str> {
 /// place.
 fn read(text: &str) -> Result<(MigrationFile, Digits)> {
     check::check_length("migration", text.len(), BYTES)?;
-    let json =
-        yaml::json(text).map_err(|error| Error::invalid("migration", "", format!("must be YAML or JSON: {error}")))?;
+    let refused = |error| FileKind::Migration.refused("migration", text, error);
+    let unreadable = |error| refused(Error::invalid("migration", "", format!("must be YAML or JSON: {error}")));
+    let json = yaml::json(text).map_err(unreadable)?;
     // Parsed once without replacing numbers, so that messages show them as they were written.
-    parsed::<MigrationFile>("migration", &json)?;
+    parsed::<MigrationFile>("migration", &json).map_err(refused)?;
     let mut digits = Digits::default();
     let file: MigrationFile = digits.read("migration", &json)?;
     check::check_count("migration.up", file.up.len(), CHANGES)?;

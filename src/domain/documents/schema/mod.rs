@@ -22,6 +22,7 @@ use meshstore_api::{
         Key, Reference, ReferenceMode, ScopeId,
         digits::Digits,
         document::IndexSpec,
+        file_kind::FileKind,
         json::parsed,
         keyspace,
         query::SortField,
@@ -87,7 +88,8 @@ impl Schema {
 
     fn read(text: &str) -> Result<Self> {
         check::check_length("schema", text.len(), BYTES)?;
-        let declared: CollectionSchema = parsed("schema", text)?;
+        let declared: CollectionSchema =
+            parsed("schema", text).map_err(|error| FileKind::Schema.refused("schema", text, error))?;
         check::check_count("schema.fields", declared.fields.len(), FIELDS)?;
         check::check_count("schema.checks", declared.checks.len(), FIELDS)?;
         for (place, field) in

@@ -11,7 +11,10 @@ use std::collections::BTreeSet;
 
 use meshstore_api::{
     Error, Result, limits,
-    model::registry::{ContractStatus, Finding},
+    model::{
+        file_kind::FileKind,
+        registry::{ContractStatus, Finding},
+    },
 };
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -49,9 +52,8 @@ impl Odcs {
         if text.len() > limits::VALUE_BYTES {
             return Err(wrong(format!("must be at most {} bytes long, is {}", limits::VALUE_BYTES, text.len())));
         }
-        let unreadable = |error: String| wrong(format!("must be YAML or JSON: {error}"));
-        let json = json_of(text).map_err(unreadable)?;
-        Self::of(exact::value(&json).map_err(|error| unreadable(error.to_string()))?)
+        let document = document_of(text).map_err(|error| wrong(format!("must be YAML or JSON: {error}")));
+        document.and_then(Self::of).map_err(|error| FileKind::Contract.refused("contract", text, error))
     }
 
     /// Checks a parsed contract. Errors: `InvalidArgument`.
@@ -72,12 +74,17 @@ impl Odcs {
     }
 }
 
-/// Converts a file to JSON without rounding numbers. Errors: why it is neither YAML nor JSON.
-fn json_of(text: &str) -> std::result::Result<String, String> {
+/// Parses a file without rounding numbers. Errors: why it is neither YAML nor JSON.
+fn document_of(text: &str) -> std::result::Result<Value, String> {
     // This also refuses JSON with duplicate members.
     let json = yaml::json(text)?;
     let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
-    Ok(if is_json { text.to_owned() } else { json })
+    let mut document = exact::value(if is_json { text } else { &json }).map_err(|error| error.to_string())?;
+    // YAML takes `version: 1.10` for a number.
+    if let Some(version) = document.get_mut("version").filter(|version| exact::number(version).is_some()) {
+        *version = exact::shown(version).into();
+    }
+    Ok(document)
 }
 
 /// The status that a contract states, in any letter case; `None` if the registry does not know it.
@@ -159,9 +166,20 @@ mod tests {
     }
 
     #[test]
+    fn a_version_is_the_text_that_was_written() {
+        let contract = Odcs::parse(&CONTRACT.replace("1.0.0", "1.10")).unwrap();
+        assert_eq!(text(&contract.document, "version"), "1.10");
+    }
+
+    #[test]
     fn what_is_none_says_where() {
         for (text, told) in [
             ("[", "must be YAML or JSON"),
+            ("", "is empty"),
+            (
+                &CONTRACT.replace("draft", "draft, name: 1.10"),
+                "name: must be a string, is a number: write it in quotes",
+            ),
             ("{}", "\"apiVersion\" is a required property"),
             (&CONTRACT.replace("DataContract", "Contract"), "kind: "),
             (&CONTRACT.replace("draft", "draft, colour: red"), "colour"),

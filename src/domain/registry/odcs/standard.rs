@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, sync::OnceLock};
 
-use jsonschema::{ValidationError, Validator, error::ValidationErrorKind as Kind};
+use jsonschema::{
+    JsonType, ValidationError, Validator,
+    error::{TypeKind, ValidationErrorKind as Kind},
+};
 use meshstore_api::{Error, Result, model::registry::Finding};
 use serde_json::Value;
 
@@ -163,6 +166,10 @@ fn problem(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
         }
         Kind::UnevaluatedProperties { unexpected } | Kind::AdditionalProperties { unexpected } => {
             format!("the standard has no member {} there", unexpected.join(", "))
+        }
+        // The number is not shown, because the validator has only its rounded form: 1.1 for 1.10.
+        Kind::Type { kind: TypeKind::Single(JsonType::String) } if value.is_number() => {
+            "must be a string, is a number: write it in quotes".into()
         }
         _ if value.is_object() || value.is_array() => error.masked_with("it").to_string(),
         _ => error.to_string(),

@@ -1,0 +1,40 @@
+//! Characters that come with text copied from a web page, a chat or a word processor, and that look like syntax but are none:
+//! no-break spaces, zero-width spaces and typographic quotes.
+//!
+//! Within a string they are data. Elsewhere nobody sees what is wrong, so errors name them.
+
+/// Whether a character is a space other than those of ASCII, or has no width.
+pub fn is_odd_space(char: char) -> bool {
+    (char.is_whitespace() && !char.is_ascii()) || has_no_width(char)
+}
+
+fn has_no_width(char: char) -> bool {
+    matches!(char, '\u{200b}' | '\u{2060}' | '\u{feff}')
+}
+
+/// Whether a character is a typographic quote.
+pub fn is_quote(char: char) -> bool {
+    matches!(char, '“' | '”' | '„' | '‘' | '’')
+}
+
+/// Names such a character, and says what to write instead; `None` for any other.
+pub fn described(char: char) -> Option<String> {
+    let code = format!("U+{:04X}", u32::from(char));
+    match char {
+        '\u{a0}' | '\u{202f}' | '\u{2007}' => Some(format!("a no-break space ({code}: replace it with a plain space)")),
+        _ if has_no_width(char) => Some(format!("an invisible character ({code}: remove it)")),
+        _ if is_odd_space(char) => Some(format!("a special space ({code}: replace it with a plain space)")),
+        _ if is_quote(char) => Some(format!("a typographic quote ({char}: replace it with a straight one)")),
+        _ => None,
+    }
+}
+
+/// Describes the first odd space in a text.
+pub fn odd_space_in(text: &str) -> Option<String> {
+    text.chars().find(|char| is_odd_space(*char)).and_then(described)
+}
+
+/// The text as it looks: with plain spaces instead of odd ones, and without those that have no width.
+pub fn with_plain_spaces(text: &str) -> String {
+    text.chars().filter(|char| !has_no_width(*char)).map(|char| if is_odd_space(char) { ' ' } else { char }).collect()
+}

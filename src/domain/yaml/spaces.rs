@@ -1,0 +1,71 @@
+//! Refuses a no-break space, or another odd one, where YAML needs a plain space.
+//!
+//! To YAML such a space is a letter. So a line that is indented with it becomes a member of another object, and
+//! `name:<U+00A0>lab` is one word. But within a description it is data, and must stay. Therefore a text is refused only if it would
+//! have another structure with plain spaces.
+
+use meshstore_api::model::lookalike::{described, is_odd_space, with_plain_spaces};
+
+use super::document::{Node, parse};
+
+/// Checks a text; `document` is what it was parsed to, if it is valid YAML. Errors: the space, with its position.
+pub(super) fn check(text: &str, document: Option<&Node>) -> Result<(), String> {
+    if !text.contains(is_odd_space) {
+        return Ok(());
+    }
+    let Ok(plain) = parse(&with_plain_spaces(text)) else { return Ok(()) };
+    if document.is_some_and(|document| document.has_shape_of(&plain)) {
+        return Ok(());
+    }
+    let in_syntax = |before: char, behind: char| " :-,[{".contains(before) || " :,]}".contains(behind);
+    Err(first(text, in_syntax).or_else(|| first(text, |_, _| true)).unwrap_or_default())
+}
+
+/// Describes the first odd space whose neighbours are `wanted`. The ends of a line count as spaces.
+fn first(text: &str, wanted: impl Fn(char, char) -> bool) -> Option<String> {
+    text.lines().zip(1..).find_map(|(line, number): (&str, u64)| {
+        let (column, space) = line.char_indices().zip(1..).find_map(|((at, char), column): (_, u64)| {
+            let before = line.get(..at)?.chars().next_back().unwrap_or(' ');
+            let behind = line.get(at..)?.chars().nth(1).unwrap_or(' ');
+            (is_odd_space(char) && wanted(before, behind)).then_some((column, char))
+        })?;
+        Some(format!("found {} at line {number}, column {column}", described(space)?))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::yaml::json;
+
+    /// Parses a text in which `~` stands for a no-break space.
+    fn read(text: &str) -> Result<String, String> {
+        json(&text.replace('~', "\u{a0}")).map(|json| json.replace('\u{a0}', "~"))
+    }
+
+    #[test]
+    fn a_space_that_changes_the_structure_is_named() {
+        for (text, place) in [
+            ("mesh:\n  name:~lab\n  open: true\n", "line 2, column 8"),
+            ("mesh:\n  name:~lab\n", "line 2, column 8"),
+            ("about: 10~km\nvalue:\n  x: 1\n~~y: 2\n", "line 4, column 1"),
+            ("tags:\n  -~a\n", "line 2, column 4"),
+            ("port: 9443~\n", "line 1, column 11"),
+            ("{\"a\":~1}", "line 1, column 6"),
+        ] {
+            let why = read(text).unwrap_err();
+            assert!(why.starts_with("found a no-break space (U+00A0") && why.ends_with(place), "{text}: {why}");
+        }
+    }
+
+    #[test]
+    fn a_space_within_a_string_is_data() {
+        for (text, json) in [
+            ("a: 10~km~\n# a~comment\n", r#"{"a":"10~km~"}"#),
+            ("a: Note:~this\n", r#"{"a":"Note:~this"}"#),
+            ("a: |\n  b:~c\n  ~d\n", r#"{"a":"b:~c\n~d\n"}"#),
+            ("{'~a~b': '~1', c: ~~}", r#"{"~a~b":"~1","c":"~~"}"#),
+        ] {
+            assert_eq!(read(text).unwrap(), json);
+        }
+    }
+}

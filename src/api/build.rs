@@ -24,9 +24,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (file, code) in calls::code(&compiler.descriptor_pool())? {
         fs::write(directory.join(file), code)?;
     }
+    let mut files = compiler.file_descriptor_set();
+    // Released programs set `last_index` to a number, so its Rust field is no `Option`. Absent is the largest index there.
+    let mut messages = files.file.iter_mut().flat_map(|file| &mut file.message_type);
+    let delete = messages.find(|message| message.name() == "DeleteEntriesRequest").ok_or("no DeleteEntriesRequest")?;
+    let last = delete.field.iter_mut().find(|field| field.name() == "last_index").ok_or("no last_index")?;
+    last.proto3_optional = None;
+    last.oneof_index = None;
+    last.default_value = Some(u64::MAX.to_string());
+    delete.oneof_decl.clear();
     tonic_prost_build::configure()
         .bytes(".")
         .build_server(env::var_os("CARGO_FEATURE_SERVER").is_some())
-        .compile_fds(compiler.file_descriptor_set())?;
+        .compile_fds(files)?;
     Ok(())
 }

@@ -6,7 +6,7 @@ use meshstore_api::{
     proto::v1,
 };
 pub use meshstore_api::{
-    model::consensus_log::{Indexes, Placed},
+    model::consensus_log::{IndexRange, Indexes, Placed},
     proto::v1::{
         RaftEntry, RaftOperation, RaftProposal, ReadRaftResponse as RaftPart, raft_entry::Payload as RaftPayload,
     },
@@ -83,30 +83,38 @@ impl GroupLog {
     /// One page of the entries in a range of indexes, in order of index, then term.
     ///
     /// Errors: `InvalidArgument` if the cursor is not from this list; `ViewTooOld` if its revision can no longer be read.
-    pub async fn list(&self, indexes: Indexes, page: PageRequest) -> Result<Page<Entry>> {
-        let Indexes { first: first_index, last: last_index } = indexes;
+    pub async fn list(&self, indexes: impl Into<IndexRange>, page: PageRequest) -> Result<Page<Entry>> {
+        let indexes = indexes.into();
+        let Indexes { first: first_index, last: last_index } = indexes.covering();
         let request = |page: PageRequest| {
             let (group, page) = (self.group.clone(), Some(page.into()));
             v1::ListEntriesRequest { read: None, group, first_index, last_index, page }
         };
         let read = async |page| Page::<StoredEntry>::try_from(self.client.read(request(page)).await?);
         let Page { items, next_cursor, revision } = pages::whole(page, read).await?;
-        Ok(Page { items: items.into_iter().map(Into::into).collect(), next_cursor, revision })
+        let items = items.into_iter().filter(|stored| indexes.contains(stored.value.index));
+        Ok(Page { items: items.map(Into::into).collect(), next_cursor, revision })
     }
 
     /// All entries in a range of indexes, at one revision. They must fit into memory.
     ///
     /// Errors: as for [`list`](Self::list).
-    pub async fn list_all(&self, indexes: Indexes) -> Result<Vec<Entry>> {
+    pub async fn list_all(&self, indexes: impl Into<IndexRange>) -> Result<Vec<Entry>> {
+        let indexes = indexes.into();
         pages::all(move |page| self.list(indexes, page)).await
     }
 
-    /// Deletes the entries in a range of indexes. It is no error if there are none.
+    /// Deletes the entries in a range of indexes, such as `1..=acknowledged` or `conflict..`. It is no error if there are none.
     ///
     /// Errors: `Refused` if there are more than 4,096.
-    pub async fn delete(&self, indexes: Indexes) -> Result<Written> {
-        let Indexes { first: first_index, last: last_index } = indexes;
-        let request = v1::DeleteEntriesRequest { attempt: None, group: self.group.clone(), first_index, last_index };
+    pub async fn delete(&self, indexes: impl Into<IndexRange>) -> Result<Written> {
+        let indexes = indexes.into();
+        let request = v1::DeleteEntriesRequest {
+            attempt: None,
+            group: self.group.clone(),
+            first_index: indexes.first(),
+            last_index: indexes.end(),
+        };
         self.client.write(request).await
     }
 }

@@ -18,7 +18,7 @@ use meshstore_api::{
     limits,
     model::{
         Key, Record, ScopeId,
-        consensus_log::{Indexes, LogEntry, StoredEntry},
+        consensus_log::{IndexRange, LogEntry, StoredEntry},
         key::{escape, prefix_end, unescape},
         keyspace, kind,
         mesh::{Page, PageRequest},
@@ -96,11 +96,13 @@ pub struct List {
 }
 
 /// Requests a page of the entries in a range of indexes. Errors: `InvalidArgument`.
-pub fn list(group: &str, indexes: Indexes, page: &PageRequest) -> Result<List> {
+pub fn list(group: &str, indexes: impl Into<IndexRange>, page: &PageRequest) -> Result<List> {
+    let indexes = indexes.into();
     let prefix = in_group(group)?;
     let (start, end) = bounds(&prefix, indexes);
     let range = Range { start, end: end.map(Into::into) };
-    let walk = Walk::open(keyspace::CONSENSUS_LOG, &(group, indexes.first, indexes.last), range, page)?;
+    let selection = (group, indexes.first(), indexes.last().unwrap_or(0));
+    let walk = Walk::open(keyspace::CONSENSUS_LOG, &selection, range, page)?;
     Ok(List { prefix, walk })
 }
 
@@ -120,10 +122,10 @@ impl List {
 }
 
 /// Deletes the entries of a range of indexes. Errors: `InvalidArgument`.
-pub fn delete(group: &str, indexes: Indexes) -> Result<Write> {
+pub fn delete(group: &str, indexes: impl Into<IndexRange>) -> Result<Write> {
+    let indexes = indexes.into();
     let (start, end) = extent(group, indexes)?;
-    let none = indexes.first > indexes.end();
-    Ok(Write::always(if none { vec![] } else { vec![Operation::DeleteRange { start, end }] }))
+    Ok(Write::always(if indexes.is_empty() { vec![] } else { vec![Operation::DeleteRange { start, end }] }))
 }
 
 /// Makes an application's entry for the Raft log. Errors: `InvalidArgument`.
@@ -163,7 +165,7 @@ pub(super) fn name_of(key: &Key) -> String {
 }
 
 /// The range of keys that holds these entries. Errors: `InvalidArgument`.
-pub(super) fn extent(group: &str, indexes: Indexes) -> Result<(Key, Bytes)> {
+pub(super) fn extent(group: &str, indexes: IndexRange) -> Result<(Key, Bytes)> {
     let (start, end) = bounds(&in_group(group)?, indexes);
     let end = match end {
         Some(end) => SCOPE.key(&end).as_bytes().clone(),
@@ -185,13 +187,13 @@ fn key(prefix: &[u8], index: u64, term: Option<u64>) -> Key {
 }
 
 /// The user part of the keys where these entries begin and end. `None`: the range reaches the end of the scope.
-fn bounds(prefix: &[u8], indexes: Indexes) -> (Vec<u8>, Option<Vec<u8>>) {
+fn bounds(prefix: &[u8], indexes: IndexRange) -> (Vec<u8>, Option<Vec<u8>>) {
     let at = |index: u64| [prefix, &index.to_be_bytes()].concat();
     let end = match indexes.end().checked_add(1) {
         Some(behind) => Some(at(behind)),
         None => prefix_end(prefix).map(|end| end.to_vec()),
     };
-    (at(indexes.first), end)
+    (at(indexes.first()), end)
 }
 
 fn open(view: &View, prefix: &[u8], key: &Key, record: &Record) -> Result<StoredEntry> {
@@ -207,6 +209,8 @@ fn open(view: &View, prefix: &[u8], key: &Key, record: &Record) -> Result<Stored
 
 #[cfg(test)]
 mod tests {
+    use meshstore_api::model::consensus_log::Indexes;
+
     use super::{super::mesh::testing::Pairs, *};
 
     fn entry(term: u64, index: u64) -> LogEntry {

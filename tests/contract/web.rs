@@ -100,6 +100,22 @@ async fn gzipped(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_last_index_of_zero_is_not_an_absent_one() {
+    if !has_curl() {
+        return;
+    }
+    let nodes = Nodes::start(1, "memory").await;
+    let log = nodes.ready().await.group_log("g");
+    log.append(1, 1, "null").await.unwrap();
+    let curl = Curl::to(&nodes.endpoints[0]);
+    for (range, left) in [(r#""firstIndex": 1, "lastIndex": 0"#, 1), (r#""firstIndex": 1"#, 0)] {
+        let request = format!(r#"{{"group": "g", {range}}}"#);
+        assert_eq!(curl.post("ConsensusLog/DeleteEntries", request).await.status, 200);
+        assert_eq!(log.list_all(..).await.unwrap().len(), left, "{range}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_node_takes_every_protocol() {
     if !has_curl() {
         return;

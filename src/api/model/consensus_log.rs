@@ -1,5 +1,7 @@
 //! Entries of consensus logs, for clients and layers.
 
+use std::ops::{RangeFrom, RangeFull, RangeInclusive};
+
 use super::{Position, mesh::Stored, proposal::Batch};
 
 /// An entry of a group's log.
@@ -24,7 +26,8 @@ pub struct EntryId {
     pub term: u64,
 }
 
-/// A range of indexes in a group's log.
+/// A range of indexes whose `last` is 0 if it reaches to the end of the log. For a bound that is computed and may be 0, such as the
+/// last acknowledged index, write `first..=last` instead: see [`IndexRange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Indexes {
     /// The first index.
@@ -37,6 +40,78 @@ impl Indexes {
     /// The last index, as a number.
     pub fn end(self) -> u64 {
         if self.last == 0 { u64::MAX } else { self.last }
+    }
+}
+
+/// A range of indexes in a log, made from `first..=last`, `first..`, `..` or [`Indexes`]. It is empty if `last` is before `first`,
+/// as in `1..=0`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexRange {
+    first: u64,
+    last: Option<u64>,
+}
+
+impl IndexRange {
+    /// Every empty range becomes this one, because lists, and nodes of earlier releases, take a last index of 0 for the end of the log.
+    const EMPTY: Self = Self { first: 2, last: Some(1) };
+
+    /// From `first` through `last`, or without `last` to the end of the log.
+    pub fn new(first: u64, last: Option<u64>) -> Self {
+        if last.is_some_and(|last| last < first) { Self::EMPTY } else { Self { first, last } }
+    }
+
+    /// The first index.
+    pub fn first(self) -> u64 {
+        self.first
+    }
+
+    /// The last index, inclusive; `None` for the end of the log.
+    pub fn last(self) -> Option<u64> {
+        self.last
+    }
+
+    /// The last index, as a number.
+    pub fn end(self) -> u64 {
+        self.last.unwrap_or(u64::MAX)
+    }
+
+    /// Whether no index is in the range.
+    pub fn is_empty(self) -> bool {
+        self == Self::EMPTY
+    }
+
+    /// The smallest [`Indexes`] that cover the range. They cannot end at 0, so for `0..=0` they have index 1, too.
+    pub fn covering(self) -> Indexes {
+        Indexes { first: self.first, last: self.last.map_or(0, |last| last.max(1)) }
+    }
+
+    /// Whether an index is in the range.
+    pub fn contains(self, index: u64) -> bool {
+        (self.first..=self.end()).contains(&index)
+    }
+}
+
+impl From<Indexes> for IndexRange {
+    fn from(Indexes { first, last }: Indexes) -> Self {
+        Self::new(first, (last != 0).then_some(last))
+    }
+}
+
+impl From<RangeInclusive<u64>> for IndexRange {
+    fn from(range: RangeInclusive<u64>) -> Self {
+        Self::new(*range.start(), Some(*range.end()))
+    }
+}
+
+impl From<RangeFrom<u64>> for IndexRange {
+    fn from(range: RangeFrom<u64>) -> Self {
+        Self::new(range.start, None)
+    }
+}
+
+impl From<RangeFull> for IndexRange {
+    fn from(_: RangeFull) -> Self {
+        Self::new(0, None)
     }
 }
 

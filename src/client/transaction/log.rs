@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meshstore_api::{
     Error, Result,
     model::{
-        consensus_log::{EntryId, Indexes, LogEntry, StoredEntry},
+        consensus_log::{EntryId, IndexRange, Indexes, LogEntry, StoredEntry},
         mesh::{Change, Extent, Page, PageRequest, RecordId},
     },
     proto::v1,
@@ -42,32 +42,29 @@ impl OpenTransaction {
     pub async fn get_entry(&self, group: &str, index: u64, term: Option<u64>) -> Result<Option<LogEntry>> {
         match term {
             Some(term) => self.entry(EntryId { group: group.into(), index, term }).await,
-            None => {
-                // An empty range cannot be expressed this way: `last` = 0 means "up to the end of the log", so the range 0..=1
-                // is read instead.
-                let entries = self.list_entries(group, Indexes { first: index, last: index.max(1) }).await?;
-                Ok(entries.into_iter().rfind(|entry| entry.index == index))
-            }
+            None => Ok(self.list_entries(group, index..=index).await?.pop()),
         }
     }
 
     /// The entries in this range of indexes, in order of index, then term. They must fit into memory.
     ///
     /// Errors: as for [`get_message`](Self::get_message).
-    pub async fn list_entries(&self, group: &str, indexes: Indexes) -> Result<Vec<LogEntry>> {
-        let Indexes { first: first_index, last: last_index } = indexes;
+    pub async fn list_entries(&self, group: &str, indexes: impl Into<IndexRange>) -> Result<Vec<LogEntry>> {
+        let indexes = indexes.into();
+        let Indexes { first: first_index, last: last_index } = indexes.covering();
         let request = |page: PageRequest| {
             let (group, page) = (group.into(), Some(page.into()));
             v1::ListEntriesRequest { read: None, group, first_index, last_index, page }
         };
-        let extent = Extent::LogEntries(group.into(), indexes);
+        let extent = Extent::LogEntries(group.into(), indexes.covering());
         let stored = self.fetch_all(extent, request, Page::<StoredEntry>::try_from).await?;
         let entries = stored.into_iter().map(|stored| ((stored.value.index, stored.value.term), stored.value));
         let mut entries: BTreeMap<(u64, u64), LogEntry> = entries.collect();
+        entries.retain(|(index, _), _| indexes.contains(*index));
         self.noted(|noted| {
             for (record, change) in &noted.written {
                 let RecordId::LogEntry(EntryId { group: of, index, term }) = record else { continue };
-                if of != group || *index < indexes.first || *index > indexes.end() {
+                if of != group || !indexes.contains(*index) {
                     continue;
                 }
                 match change {
@@ -81,7 +78,7 @@ impl OpenTransaction {
 
     /// Deletes the entries in this range of indexes, and returns how many there were. Errors: as for
     /// [`get_message`](Self::get_message).
-    pub async fn delete_entries(&self, group: &str, indexes: Indexes) -> Result<usize> {
+    pub async fn delete_entries(&self, group: &str, indexes: impl Into<IndexRange>) -> Result<usize> {
         let entries = self.list_entries(group, indexes).await?;
         for LogEntry { term, index, .. } in &entries {
             let record = RecordId::LogEntry(EntryId { group: group.into(), index: *index, term: *term });

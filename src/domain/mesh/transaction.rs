@@ -96,7 +96,7 @@ fn as_listed(extent: &Extent, Listed { count, since_revision: since }: Listed) -
         Extent::NodeStates => node_state::TABLE.extent("")?,
         Extent::Routes(prefix) => route::TABLE.extent(prefix)?,
         Extent::Config(prefix) => config::TABLE.extent(prefix)?,
-        Extent::LogEntries(group, indexes) => consensus_log::extent(group, *indexes)?,
+        Extent::LogEntries(group, indexes) => consensus_log::extent(group, (*indexes).into())?,
         // Lists of messages follow an index, whose entries do not say when their records were written. So no message at all may
         // have changed.
         Extent::Messages => return Ok(Compare::unchanged_since(message::TABLE.scope(), since)),

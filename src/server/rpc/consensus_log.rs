@@ -104,6 +104,6 @@ impl handlers::ConsensusLog for ConsensusLog {
     async fn delete_entries(self: Arc<Self>, request: Request<v1::DeleteEntriesRequest>) -> Answer<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::DeleteEntriesRequest { attempt, group, first_index: first, last_index: last } = request;
-        call.write(&self.node, attempt, delete(&group, Indexes { first, last })?).await
+        call.write(&self.node, attempt, delete(&group, first..=last)?).await
     }
 }

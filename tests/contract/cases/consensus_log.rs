@@ -71,6 +71,29 @@ pub async fn a_range_is_deleted_whole(client: &Client) {
     assert_eq!(left().await, [1, 2, 4]);
 }
 
+/// A sender that trims its log through the last acknowledged index begins with 0, which is not the end of the log.
+pub async fn a_range_that_ends_at_zero_is_what_it_says(client: &Client) {
+    let group = unique("group");
+    let log = client.group_log(&group);
+    for index in 0..=3 {
+        log.append(1, index, "null").await.unwrap();
+    }
+    let left = async || log.list_all(..).await.unwrap().iter().map(|entry| entry.index).collect::<Vec<_>>();
+    let acknowledged = 0;
+    log.delete(1..=acknowledged).await.unwrap();
+    assert_eq!(log.list_all(1..=acknowledged).await.unwrap(), []);
+    let open = client.begin();
+    assert_eq!(open.delete_entries(&group, 1..=acknowledged).await.unwrap(), 0);
+    assert_eq!(open.list_entries(&group, 0..=acknowledged).await.unwrap().len(), 1);
+    open.append_entry(&group, 1, 5, "null").await.unwrap();
+    log.append(1, 4, "null").await.unwrap();
+    open.commit().await.expect("index 4 is in neither range");
+    assert_eq!(left().await, [0, 1, 2, 3, 4, 5]);
+    log.delete(0..=acknowledged).await.unwrap();
+    log.delete(3..).await.unwrap();
+    assert_eq!(left().await, [1, 2]);
+}
+
 /// An application can append to the Raft log, and read the entry at the returned position.
 pub async fn an_application_entry_stands_in_the_raft_log(client: &Client) {
     let log = client.raft_log();

@@ -383,6 +383,7 @@ fn consensus_log() -> Vec<(&'static str, Case)> {
         consensus_log::a_group_keeps_its_entries_in_order,
         consensus_log::a_position_is_taken_once,
         consensus_log::a_range_is_deleted_whole,
+        consensus_log::a_range_that_ends_at_zero_is_what_it_says,
         consensus_log::an_application_entry_stands_in_the_raft_log,
         consensus_log::entries_that_are_appended_together_have_places_of_their_own,
         consensus_log::the_raft_log_shows_what_was_written,

@@ -1,6 +1,11 @@
 //! The cleanup that the message layer leaves to the leader: abandoned large messages, and messages beyond their retention. The
 //! test makes each step by hand, directly on the core, and controls the time.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
 use bytes::Bytes;
 use meshstore::{
     Error, Result,
@@ -249,6 +254,57 @@ fn age_and_count_hold_together() {
     fill(&mut store, "t", (0..301).map(|n| n * 2 + 1));
     sweep(&mut store, &mut trim);
     assert_eq!(timestamps(&store, "t"), (151..301).map(|n| n * 2 + 1).collect::<Vec<i64>>());
+}
+
+#[test]
+fn the_messages_that_arrived_first_go_whatever_their_timestamps() {
+    let (mut store, mut trim) = (Store::new(), Trim::default());
+    rule(&mut store, "t", None, Some(4));
+    fill(&mut store, "t", [90, 10, 70, 30, 50]);
+    sweep(&mut store, &mut trim);
+    assert_eq!(timestamps(&store, "t"), [10, 30, 50, 70]);
+    // The sweep remembers the order of these four. Storing one again makes it the newest, and deleting one makes room.
+    fill(&mut store, "t", [10, 0, -1]);
+    write(&mut store, message::delete("t70").unwrap()).unwrap();
+    sweep(&mut store, &mut trim);
+    assert_eq!(timestamps(&store, "t"), [-1, 0, 10, 50]);
+    // More must go than it remembers.
+    fill(&mut store, "t", [8, 7, 6]);
+    sweep(&mut store, &mut trim);
+    assert_eq!(timestamps(&store, "t"), [-1, 6, 7, 8]);
+}
+
+/// Counts the records that are read.
+struct Counting(Frozen, Arc<AtomicUsize>);
+
+impl Source for Counting {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.1.fetch_add(1, Relaxed);
+        self.0.get(key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        self.0.range(start, end, limit)
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        self.0.fault(fault)
+    }
+}
+
+#[test]
+fn a_full_mailbox_is_not_read_again_for_each_new_message() {
+    let (mut store, mut trim) = (Store::new(), Trim::default());
+    rule(&mut store, "t", None, Some(250));
+    fill(&mut store, "t", 0..251);
+    sweep(&mut store, &mut trim);
+    fill(&mut store, "t", [251]);
+    let reads = Arc::new(AtomicUsize::new(0));
+    let counting = || Box::new(Counting(Frozen(store.pairs.clone()), Arc::clone(&reads)));
+    let view = || Ok(View::new(store.state.meta().revision, counting()));
+    let sight = Sight { view: &view, wall_ms: 0, account: &|scope| store.account(scope) };
+    assert!((0..20).any(|_| matches!(trim.step(&sight).unwrap(), Step::Propose(..))));
+    assert_eq!(reads.load(Relaxed), 1);
 }
 
 /// If the receiver removes messages during a pass over the mailbox, the pass must not delete more messages because of that.

@@ -77,10 +77,10 @@ struct Kept {
 }
 
 impl Kept {
-    /// Its mailbox, and its place there.
-    fn place(&self) -> (String, i64, String) {
-        let Message { to, timestamp, id, .. } = &self.message;
-        (to.clone(), *timestamp, id.clone())
+    /// Its mailbox, and its place in the order of arrival.
+    fn place(&self) -> (String, u64, String) {
+        let Message { to, id, .. } = &self.message;
+        (to.clone(), self.revision, id.clone())
     }
 }
 

@@ -16,7 +16,7 @@ use super::super::{
 pub(crate) enum Command {
     /// Set how long messages to a receiver are kept, and how many
     #[command(
-        after_help = "Give --max-age, --max-count, or both. The age of a message counts from when it was stored, by the leader's clock. If there are too many messages, those with the lowest timestamps are deleted first (if these are equal, those with the lowest ids).\n\nExamples:\n  meshstore message retention set node-2 --max-count 10000\n  meshstore message retention set --all-others --max-age 168h"
+        after_help = "Give --max-age, --max-count, or both. The age of a message counts from when it was stored, by the leader's clock. If there are too many messages, those that were stored first are deleted, whatever their timestamps.\n\nExamples:\n  meshstore message retention set node-2 --max-count 10000\n  meshstore message retention set --all-others --max-age 168h"
     )]
     Set(Set),
     /// Show the retention rule of a receiver

@@ -68,18 +68,18 @@ pub async fn of_too_many_messages_the_oldest_go(client: &Client) {
         messages.store(message(&unique("m"), "a", &other, n)).await.unwrap();
     }
     client.retention().set(Some(&mailbox), count(5)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 5).await, [96, 97, 98, 99, 100]);
+    assert_eq!(kept(client, &mailbox, 5).await, [89, 90, 91, 92, 93], "the last to arrive");
     let large = Message { content: vec![1; 2 << 20].into(), ..message(&unique("m"), "a", &mailbox, 98) };
     messages.store_large(large.clone()).await.unwrap();
-    messages.store(message(&unique("m"), "a", &mailbox, 200)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 5).await, [98, 98, 99, 100, 200]);
+    messages.store(message(&unique("m"), "a", &mailbox, 0)).await.unwrap();
+    assert_eq!(kept(client, &mailbox, 5).await, [0, 89, 90, 91, 98]);
     assert_eq!(kept(client, &other, 12).await.len(), 12, "another mailbox");
     client.retention().set(Some(&mailbox), count(1)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 1).await, [200]);
+    assert_eq!(kept(client, &mailbox, 1).await, [0]);
     assert_missing(messages.get(&large.id).await, "message", &large.id);
     client.retention().delete(Some(&mailbox)).await.unwrap();
     messages.store(message(&unique("m"), "a", &mailbox, 300)).await.unwrap();
-    assert_eq!(kept(client, &mailbox, 2).await, [200, 300]);
+    assert_eq!(kept(client, &mailbox, 2).await, [0, 300]);
 }
 
 pub async fn messages_that_are_too_old_go(client: &Client) {

@@ -1,7 +1,7 @@
 //! Deletes the messages that the retention rules do not keep.
 //!
-//! A *pass* goes through the mailboxes that have a rule, in order of their names. For each it reads the index by receiver: once
-//! to count the messages and find those that are too old, then again from the beginning to find the oldest ones above the limit.
+//! A *pass* goes through the mailboxes that have a rule, in order of their names. For each it reads the index by receiver, to
+//! count the messages and find those that are too old. If too many are left, it deletes [the oldest](super::oldest).
 //! Each step reads a limited part, and each transaction deletes a limited number of messages. Its guards make sure that the
 //! messages and the rule have not changed since they were read. A mailbox is read from a single view, so what is deleted was too
 //! much at one revision, even if the receiver deletes others in the meantime.
@@ -10,7 +10,7 @@
 //! there is a pause, which is longer the more entries were read. So idle stores cause no work, and large ones use a small part of
 //! one processor.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem};
 
 use meshstore_api::{
     Result,
@@ -27,7 +27,10 @@ use meshstore_core::{
     view::IndexEntry,
 };
 
-use super::TABLE;
+use super::{
+    TABLE,
+    oldest::{Arrival, QUEUED, Queue, Search},
+};
 use crate::{
     list::{Range, successor},
     mesh::message,
@@ -55,6 +58,8 @@ pub struct Trim {
     seen: Option<(u64, u64)>,
     /// When the next of the remaining messages becomes too old, by wall time.
     due_ms: Option<u64>,
+    /// What the last pass has left of the queues, by mailbox.
+    queues: BTreeMap<String, Queue>,
 }
 
 /// A rule and the revision at which it was set.
@@ -67,6 +72,11 @@ struct Pass {
     mailbox: Option<Mailbox>,
     walked: u64,
     due_ms: Option<u64>,
+    /// The queues of the mailboxes that were not examined yet. Those of mailboxes that are gone end with the pass.
+    earlier_queues: BTreeMap<String, Queue>,
+    /// The queues for the next pass, and their total length.
+    queues: BTreeMap<String, Queue>,
+    queued: usize,
 }
 
 /// A mailbox that is being examined.
@@ -83,6 +93,11 @@ struct Mailbox {
     left: u64,
     /// `Some` after counting: how many of the oldest messages must still be deleted.
     excess: Option<u64>,
+    queue: Queue,
+    /// The last arrival that was taken from the queue.
+    taken: Option<Arrival>,
+    /// The search that will refill the queue.
+    search: Option<Search>,
 }
 
 /// Messages to delete in one transaction.
@@ -101,6 +116,7 @@ impl Sweep for Trim {
             }
             let rest_ms = REST_MS + pass.walked / ENTRIES_PER_REST_MS;
             self.due_ms = pass.due_ms;
+            self.queues = mem::take(&mut pass.queues);
             self.pass = None;
             return Ok(Step::Rest(rest_ms));
         }
@@ -115,7 +131,7 @@ impl Sweep for Trim {
         if self.seen == Some(now) && self.due_ms.is_none_or(|due_ms| due_ms > sight.wall_ms) {
             return Ok(Step::Rest(REST_MS));
         }
-        self.pass = Some(Pass::begin(&view)?);
+        self.pass = Some(Pass::begin(&view, mem::take(&mut self.queues))?);
         self.seen = Some(now);
         Ok(Step::Next)
     }
@@ -126,7 +142,7 @@ impl Sweep for Trim {
 }
 
 impl Pass {
-    fn begin(view: &View) -> Result<Self> {
+    fn begin(view: &View, earlier_queues: BTreeMap<String, Queue>) -> Result<Self> {
         let (mut rules, mut start) = (BTreeMap::new(), Vec::new());
         loop {
             let page = view.records(TABLE.scope(), &start, None, RULES)?;
@@ -139,7 +155,16 @@ impl Pass {
                 rules.insert(name, (stored.value, mod_revision));
             }
             if ended {
-                return Ok(Self { rules, from: String::new(), mailbox: None, walked: 0, due_ms: None });
+                return Ok(Self {
+                    rules,
+                    from: String::new(),
+                    mailbox: None,
+                    walked: 0,
+                    due_ms: None,
+                    earlier_queues,
+                    queues: BTreeMap::new(),
+                    queued: 0,
+                });
             }
         }
     }
@@ -148,18 +173,30 @@ impl Pass {
     fn step(&mut self, sight: &Sight<'_>) -> Result<Option<Step>> {
         let Some(mailbox) = &mut self.mailbox else {
             self.mailbox = self.next_mailbox((sight.view)()?, sight.wall_ms)?;
-            return Ok(self.mailbox.as_ref().map(|_| Step::Next));
+            let Some(mailbox) = &mut self.mailbox else { return Ok(None) };
+            mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
+            return Ok(Some(Step::Next));
         };
         let (batch, ended) = match mailbox.excess {
             None => mailbox.walk(&mut self.walked, &mut self.due_ms)?,
             Some(excess) => mailbox.trim(excess, &mut self.walked)?,
         };
         let step = batch.step(mailbox);
-        if ended {
-            self.from = format!("{}\0", mailbox.name);
-            self.mailbox = None;
+        if let Some(Mailbox { name, queue, .. }) = self.mailbox.take_if(|_| ended) {
+            self.from = format!("{name}\0");
+            self.keep(name, queue);
         }
         Ok(Some(step))
+    }
+
+    /// Keeps as much of a queue for the next pass as there is room for.
+    fn keep(&mut self, mailbox: String, mut queue: Queue) {
+        queue.truncate(QUEUED - self.queued);
+        if !queue.is_empty() {
+            queue.shrink_to_fit();
+            self.queued += queue.len();
+            self.queues.insert(mailbox, queue);
+        }
     }
 
     /// The next mailbox to examine. If there is a common rule, that is the next one with messages, otherwise the next one with a
@@ -188,12 +225,29 @@ impl Mailbox {
             vec![Compare::written_at(own, *set_at)]
         };
         let range = message::mailbox(&name);
-        Self { name, view, wall_ms, guards, retention: *retention, range, left: 0, excess: None }
+        Self {
+            name,
+            view,
+            wall_ms,
+            guards,
+            retention: *retention,
+            range,
+            left: 0,
+            excess: None,
+            queue: Queue::new(),
+            taken: None,
+            search: None,
+        }
     }
 
     /// When a message that was stored at `stored_ms` becomes too old; `None` if never.
     fn ages_ms(&self, stored_ms: u64) -> Option<u64> {
         self.retention.max_age_ms.map(|age_ms| stored_ms.saturating_add(age_ms))
+    }
+
+    /// Whether a message is too old. Then it was deleted while the mailbox was counted, although the view still shows it.
+    fn has_aged(&self, record: &Record) -> bool {
+        self.ages_ms(record.updated_at_ms).is_some_and(|ages_ms| ages_ms <= self.wall_ms)
     }
 
     /// The next index entries, and whether these are the last.
@@ -226,32 +280,53 @@ impl Mailbox {
         }
         let excess = self.retention.max_count.map_or(0, |count| self.left.saturating_sub(count));
         if last && excess > 0 {
-            self.range = message::mailbox(&self.name);
             self.excess = Some(excess);
         }
         Ok((batch, last && excess == 0))
     }
 
-    /// Finds some of the oldest messages above the limit. Returns them, and whether these are all. Messages that are too old are
-    /// skipped, since they were deleted before.
+    /// Finds some of the oldest messages above the limit. Returns them, and whether these are all.
     fn trim(&mut self, mut excess: u64, walked: &mut u64) -> Result<(Batch, bool)> {
         let mut batch = Batch::default();
+        if self.queue.is_empty() && !self.refill(walked)? {
+            return Ok((batch, false));
+        }
+        let is_exhausted = self.queue.is_empty();
+        for _ in 0..RECORDS {
+            let Some(arrival) = self.queue.pop_front() else { break };
+            *walked += 1;
+            self.taken = Some(arrival.clone());
+            let record = self.view.record(&arrival.key)?.filter(|record| record.mod_revision == arrival.revision);
+            let Some(record) = record.filter(|record| !self.has_aged(record)) else { continue };
+            excess -= 1;
+            if batch.add(arrival.key, &record) || excess == 0 {
+                break;
+            }
+        }
+        self.excess = Some(excess);
+        Ok((batch, excess == 0 || is_exhausted))
+    }
+
+    /// Reads some records in search of the next arrivals. Returns whether the search is complete, and its result in the queue.
+    fn refill(&mut self, walked: &mut u64) -> Result<bool> {
+        let mut search = self.search.take().unwrap_or_else(|| {
+            self.range = message::mailbox(&self.name);
+            Search::new(self.taken.clone(), QUEUED)
+        });
         let (page, last) = self.page(RECORDS)?;
         for entry in page {
             *walked += 1;
             self.range.start = successor(&entry.position);
-            let Some(record) = self.view.record(&entry.record_key)? else { continue };
-            if self.ages_ms(record.updated_at_ms).is_some_and(|ages_ms| ages_ms <= self.wall_ms) {
-                continue;
-            }
-            excess -= 1;
-            if batch.add(entry.record_key, &record) || excess == 0 {
-                self.excess = Some(excess);
-                return Ok((batch, excess == 0));
+            if let Some(record) = self.view.record(&entry.record_key)? {
+                search.add(&entry.record_key, &record);
             }
         }
-        self.excess = Some(excess);
-        Ok((batch, last))
+        if last {
+            self.queue = search.finish();
+        } else {
+            self.search = Some(search);
+        }
+        Ok(last)
     }
 }
 

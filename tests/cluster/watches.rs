@@ -8,13 +8,18 @@ use std::{
 
 use meshstore::{
     Client, Error,
-    client::{Declaration, Event, Keys, Target, Watch, Watched},
+    client::{Declaration, Event, Keys, ReadMode, Target, Watch, Watched},
+    proto::{
+        error_from_status,
+        v1::{self, watch_client::WatchClient},
+    },
 };
 use serde_json::json;
 use tokio::{sync::watch, task::JoinHandle};
 
 use crate::{
-    harness::{Cluster, EAGER, Settings},
+    harness::{Cluster, EAGER, Settings, until},
+    health::channel,
     load::{Ledger, Load, NAMESPACE},
 };
 
@@ -280,4 +285,38 @@ async fn a_watch_of_a_new_collection_begins_on_a_node_that_is_behind() {
         let events = there.broker("shop").collection(&name);
         events.watch(&json!({})).unwrap().after(before).start().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_of_fresh_data_ends_when_its_node_is_cut_off() {
+    let mut cluster = Cluster::start(3, Settings::default()).await;
+    let mode = ReadMode::Stale(Duration::from_secs(3));
+    let last = cluster.node(3).pinned().with_deadline(Duration::from_secs(5)).with_read(mode);
+    let revision = last.state().put("key", "1").await.unwrap().revision;
+    let request = |start| v1::WatchRequest {
+        what: Some(v1::watch_request::What::State(v1::WatchKeys::default())),
+        start,
+        read: Some(mode.into()),
+        progress_ms: 60_000,
+        omit_previous: false,
+    };
+    let mut plain = WatchClient::new(channel(&cluster.node(3).client));
+    let mut stream = plain.watch(request(None)).await.unwrap().into_inner();
+    let mut watch = last.watch(Target::State(Keys::All)).start().await.unwrap();
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    let is_too_stale = |error: &Error| matches!(error, Error::TooStale { max_age_ms: 3_000, .. });
+    let ended = loop {
+        match stream.message().await {
+            Ok(message) => assert!(!matches!(message.unwrap().told, Some(v1::watch_response::Told::Progress(_)))),
+            Err(status) => break error_from_status(&status),
+        }
+    };
+    assert!(is_too_stale(&ended), "{ended}");
+    let continued = plain.watch(request(Some(v1::watch_request::Start::AfterRevision(revision)))).await;
+    assert!(is_too_stale(&error_from_status(&continued.unwrap_err())));
+    let reported = until("the client's watch to end", async || {
+        tokio::time::timeout(LIMIT, watch.next()).await.expect("an event or an error").err()
+    });
+    assert!(is_too_stale(&reported.await));
 }

@@ -55,6 +55,8 @@ struct Search {
     /// The addresses of nodes that no longer have the changes after `last`.
     uncovered: Vec<String>,
     since: Option<(Instant, Error)>,
+    /// When a node first said that its data is older than the read mode allows, and its error.
+    too_stale: Option<(Instant, Error)>,
 }
 
 /// A running watch; see [`Client::watch`].
@@ -140,7 +142,8 @@ impl Watch {
 
     /// Waits for the next event, for as long as the cluster is unreachable. No event is lost if the future is dropped.
     ///
-    /// Errors: those that no other node can resolve, such as `PermissionDenied`. The watch has then ended.
+    /// Errors: those that no other node can resolve, such as `PermissionDenied`; `TooStale` if the read mode has a maximum age, and
+    /// no node was that fresh for as long as a call may take. The watch has then ended.
     pub async fn next(&mut self) -> Result<Event> {
         loop {
             if let Some(event) = self.ready.pop_front() {
@@ -168,7 +171,7 @@ impl Watch {
             Err(_) => Err(Error::Unknown(format!("{} sent nothing for too long", stream.endpoint.address))),
         };
         stream.heard = Instant::now();
-        match told {
+        match told.and_then(|told| fresh(told, self.request.mode)) {
             Ok(told) => self.take(told),
             Err(error) => {
                 let endpoint = Arc::clone(&stream.endpoint);
@@ -251,6 +254,14 @@ impl Watch {
                 search.tried.note(&endpoint.address, error, ended);
                 if search.tried.rules_out(&known) {
                     self.ended = Some(error.clone());
+                }
+                if matches!(error, Error::TooStale { .. }) {
+                    search.too_stale.get_or_insert_with(|| (Instant::now(), error.clone()));
+                }
+                if let Some((_, too_stale)) =
+                    search.too_stale.take_if(|(since, _)| since.elapsed() >= self.client.deadline)
+                {
+                    self.ended = Some(too_stale);
                 }
             }
             error => self.ended = Some(error.clone()),
@@ -358,6 +369,18 @@ impl Watch {
             self.search.tried.note(&stream.endpoint.address, &old, Ended::Told);
         }
     }
+}
+
+/// Passes on a message, unless it says that the node's data is older than the read mode allows. The node does not check that if the
+/// stream was opened with a linearizable read of the content. Errors: `TooStale`.
+fn fresh(told: Told, mode: ReadMode) -> Result<Told> {
+    if let (Told::Progress { age_ms, .. }, ReadMode::Stale(max_age)) = (&told, mode) {
+        let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
+        if *age_ms > max_age_ms {
+            return Err(Error::TooStale { age_ms: *age_ms, max_age_ms });
+        }
+    }
+    Ok(told)
 }
 
 #[cfg(test)]

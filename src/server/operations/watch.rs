@@ -5,6 +5,9 @@
 //! slow watcher therefore costs one message, and the group of changes that it is reading, which is shared with others. If the
 //! ring has dropped changes that a watcher has not seen, the watch ends with `NoLongerCovered`.
 //!
+//! A watch in the read mode *stale* ends with `TooStale` once the node's data is older than that mode allows: a node that is cut off
+//! hears of no changes, and its silence would say that there are none.
+//!
 //! When the node stops, a watch sends what is known, reports its position, and ends. So the next node can continue from there,
 //! however rare progress messages are.
 //!
@@ -36,6 +39,10 @@ use tokio::time::Instant;
 /// How many groups of changes are examined before other tasks get the thread.
 const TURN: usize = 64;
 
+/// The shortest and the longest time between two checks of the age of the node's data.
+const AGE_CHECK_MIN_MS: u64 = limits::WATCH_PROGRESS_MIN_MS;
+const AGE_CHECK_MAX_MS: u64 = limits::WATCH_PROGRESS_MAX_MS;
+
 /// What the watch is sending.
 enum Phase {
     /// The current content, from this key on.
@@ -62,6 +69,37 @@ struct Place {
     change: usize,
 }
 
+/// How old the node's data may be.
+struct AgeLimit {
+    max_age_ms: u64,
+    /// The data cannot be too old before this time.
+    next_check: Instant,
+}
+
+impl AgeLimit {
+    /// The limit of a read mode, if it has one. Errors: `TooStale`.
+    fn of(node: &Node, mode: ReadMode) -> Result<Option<Self>> {
+        let ReadMode::Stale(max_age) = mode else { return Ok(None) };
+        let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
+        let mut limit = Self { max_age_ms, next_check: Instant::now() };
+        limit.check(node)?;
+        Ok(Some(limit))
+    }
+
+    /// Errors: `TooStale`.
+    fn check(&mut self, node: &Node) -> Result<()> {
+        let now = Instant::now();
+        if now < self.next_check {
+            return Ok(());
+        }
+        let age_ms = node.age_ms();
+        let left_ms = self.max_age_ms.checked_sub(age_ms);
+        let left_ms = left_ms.ok_or(Error::TooStale { age_ms, max_age_ms: self.max_age_ms })?;
+        self.next_check = now + Duration::from_millis(left_ms.clamp(AGE_CHECK_MIN_MS, AGE_CHECK_MAX_MS));
+        Ok(())
+    }
+}
+
 /// A watch that is being served.
 pub struct Watch {
     node: Node,
@@ -85,6 +123,7 @@ pub struct Watch {
     ended: bool,
     every: Duration,
     next_progress: Instant,
+    age_limit: Option<AgeLimit>,
 }
 
 /// Points the lens at what a view shows. Only a caller who may watch it is told that it does not exist.
@@ -102,6 +141,7 @@ impl Watch {
     pub async fn open(node: &Node, actor: &Actor, request: WatchRequest, deadline: Instant) -> Result<Self> {
         let WatchRequest { target, start, mode, progress_ms, previous } = request;
         let (mut lens, mut watcher) = (Lens::open(actor, target, previous)?, node.watches().watcher()?);
+        let age_limit = AgeLimit::of(node, mode)?;
         let blind = node.blind();
         let (position, phase) = match start {
             Start::Now => {
@@ -164,15 +204,19 @@ impl Watch {
             ended: false,
             every,
             next_progress,
+            age_limit,
         })
     }
 
     /// Waits for the next messages, which `encode` turns into bytes. After an error nothing more comes.
     ///
     /// Errors: `NoLongerCovered`; `ViewTooOld` if the content was read too slowly; `NotFound` if the target is gone;
-    /// `PermissionDenied` if the caller may no longer read it; `Unavailable` if the node stops.
+    /// `PermissionDenied` if the caller may no longer read it; `TooStale`; `Unavailable` if the node stops.
     pub async fn next(&mut self, encode: impl Fn(Told) -> Result<Bytes>) -> Result<Bytes> {
         loop {
+            if let Some(limit) = &mut self.age_limit {
+                limit.check(&self.node)?;
+            }
             if let Some(bytes) = self.given()? {
                 self.lens.check(|| self.node.view_at_hand())?;
                 return Ok(bytes);
@@ -189,11 +233,17 @@ impl Watch {
                     return Ok(bytes);
                 }
                 Step::Again => tokio::task::yield_now().await,
-                Step::Wait => tokio::select! {
-                    () = self.watcher.woken() => {}
-                    () = tokio::time::sleep_until(self.next_progress) => {}
-                },
+                Step::Wait => self.wait().await,
             }
+        }
+    }
+
+    /// Waits until something has changed, or a report of progress or a check of the age is due.
+    async fn wait(&mut self) {
+        let due = self.age_limit.as_ref().map_or(self.next_progress, |limit| limit.next_check.min(self.next_progress));
+        tokio::select! {
+            () = self.watcher.woken() => {}
+            () = tokio::time::sleep_until(due) => {}
         }
     }
 

@@ -170,3 +170,22 @@ async fn what_no_node_can_mend_ends_it() {
     assert_eq!(watch.next().await, Err(Error::PermissionDenied("no".into())));
     assert_eq!(watch.next().await, Err(Error::PermissionDenied("no".into())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn data_that_is_too_old_is_reported_once_no_node_has_had_fresher_for_a_deadline() {
+    let mode = ReadMode::Stale(Duration::from_secs(2));
+    assert!(fresh(Told::Progress { revision: 5, age_ms: 2_000 }, mode).is_ok());
+    let too_stale = fresh(Told::Progress { revision: 5, age_ms: 2_001 }, mode).unwrap_err();
+    let mut watch = watch(Start::Now);
+    watch.take(Told::Started { node_id: 1, revision: 4 });
+    let left = fails(&mut watch, too_stale.clone());
+    assert_ne!(watch.candidate().map(|next| next.address.clone()), left);
+    // A fresh node ends the search.
+    watch.take(Told::Progress { revision: 5, age_ms: 0 });
+    tokio::time::advance(watch.client.deadline).await;
+    fails(&mut watch, too_stale.clone());
+    assert_eq!(watch.ended, None);
+    tokio::time::advance(watch.client.deadline).await;
+    fails(&mut watch, broken());
+    assert_eq!(watch.ended, Some(too_stale));
+}

@@ -98,6 +98,8 @@ impl Rebuild {
                 return Ok(pace.next(clock, self.comes_first()));
             }
             Ok(None) => {}
+            // A compaction or a snapshot has overtaken it, which is nothing to warn of.
+            Err(fault) if fault.is_closed() => tracing::debug!(%fault, "building the index begins again"),
             Err(fault) if fault.is_damage() => return Err(shared.files.withdraw_maps(fault)),
             Err(fault) if shared.files.has_failed() => return Err(fault),
             // No reason to stop the node: readers have an index that works.
@@ -221,7 +223,7 @@ impl Building {
         let numbers: BTreeSet<u64> = indexed(&set).map(|file| file.number).collect();
         if !self.holds.is_subset(&numbers) {
             // By a compaction that had already begun, or by a snapshot. New content cannot be told from old.
-            return Err(Fault::new("its files were replaced"));
+            return Err(Fault::closed("the set of files from which it is built"));
         }
         let is_new = |file: &&Arc<StoredFile>| !self.holds.contains(&file.number);
         let readers = indexed(&set).filter(is_new).map(|file| shared.files.read(file));
@@ -239,10 +241,10 @@ impl Building {
         self.index.engine.sync()?;
         if self.index.standby.get().is_some() {
             // It has ignored all writes since, and nobody has told it of newer files.
-            return Err(Fault::full("the disk became full"));
+            return Err(Fault::new("it broke while it was built"));
         }
         let is_current = shared.files.commit_index(self.before, self.number)?;
-        is_current.then_some(()).ok_or_else(|| Fault::new("a snapshot has replaced it"))
+        is_current.then_some(()).ok_or_else(|| Fault::closed("the index that it was to replace"))
     }
 
     /// Gives readers the index, which the manifest names already.

@@ -10,7 +10,7 @@
 
 use std::{
     ops::Range,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, PoisonError, atomic::Ordering},
 };
 
 use bytes::Bytes;
@@ -75,6 +75,8 @@ struct Joining {
     number: u64,
     kind: FileKind,
     inputs: Vec<u64>,
+    /// The revision of the result.
+    revision: u64,
     pairs: Merge<Reader>,
     audit: Box<dyn Audit>,
     writer: Writer,
@@ -151,6 +153,7 @@ impl Compactor {
             number,
             kind,
             inputs: inputs.iter().map(|file| file.number).collect(),
+            revision: checkpoint.revision,
             pairs: Merge::new(readers),
             audit: self.shared.auditor.begin(&checkpoint.meta)?,
             writer: self.shared.create_file(number, kind, &checkpoint)?,
@@ -159,7 +162,9 @@ impl Compactor {
     }
 
     fn finish(&self, joining: Joining) -> Result<(), Fault> {
-        let Joining { index, number, kind, inputs, writer, .. } = joining;
+        let Joining { index, number, kind, inputs, revision, writer, .. } = joining;
+        let dropped_at = self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner).newest_drop(revision);
+        self.shared.compacted_drop.fetch_max(dropped_at, Ordering::AcqRel);
         let (bytes, place) = writer.finish()?;
         let file = Arc::new(StoredFile { number, bytes, indexed: true, place: Arc::new(place) });
         let committed = self.shared.files.commit(index, |set| {

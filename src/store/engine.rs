@@ -70,6 +70,10 @@ pub trait Engine: Send + Sync + 'static {
     fn ran_out(&self) -> bool {
         false
     }
+    /// Whether the engine has found its files damaged or gone. This tells such a failure of `sync` from one of the disk.
+    fn is_damaged(&self) -> bool {
+        false
+    }
     /// Gives up a broken engine without waiting for its threads, which may have died.
     fn abandon(self: Box<Self>) {}
 }

@@ -1,21 +1,26 @@
 //! An index that needs no disk space: it reads base and runs directly.
 //!
 //! It is used while the index on disk [is verified](super::verify_later) after a start, when a start finds no room for one, and when
-//! one [breaks](Sheltered) because the disk became full. A read decompresses a whole chunk, so a real index takes over as soon as
+//! one [breaks](Sheltered), by damage or a full disk. A read decompresses a whole chunk, so a real index takes over as soon as
 //! it can ([`super::build_index_later`]). Its content is that of a real index: the files that are marked as indexed. Writes do
 //! nothing; it [follows](Standby::follow) the set of files instead.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::{
+    panic::{self, AssertUnwindSafe},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use meshstore_api::error::Fault;
+use meshstore_platform::Signal;
 
 use super::{
     engine::{Closed, Engine, Page, Pair},
     file::{Chunks, Map},
     files::{FileSet, Files, StoredFile},
     merge::Merge,
+    verify::attempted,
 };
 
 /// See the module's documentation.
@@ -152,54 +157,68 @@ impl Standby {
         }
     }
 
-    /// Switches to the direct index; `None` if `index` is no longer the current index.
-    fn take_over(&self, files: &Files, index: u64) -> Result<Option<&Arc<Direct>>, Fault> {
+    /// Switches to the direct index. Returns whether this call did so: not if another was first, or if `index` is not the current
+    /// index.
+    fn take_over(&self, files: &Files, index: u64) -> Result<bool, Fault> {
         let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.get().is_none()
-            && let Some(set) = files.set_of(index)
-        {
-            let direct = Direct::open(files, indexed(&set))?;
-            return Ok(Some(self.direct.get_or_init(|| direct)));
-        }
-        Ok(self.get())
+        let (None, Some(set)) = (self.get(), files.set_of(index)) else { return Ok(false) };
+        Ok(self.direct.set(Direct::open(files, indexed(&set))?).is_ok())
     }
 }
 
-/// An index on disk that switches to direct reads if a full disk breaks it.
+/// An index on disk that switches to direct reads if it breaks. Its caller notices nothing: the operation is repeated on the data
+/// files, and the merger builds a new index. A failed fsync is passed on, since it means that the disk cannot be trusted.
 pub(super) struct Sheltered {
     /// `None` once it is closed.
     engine: Option<Box<dyn Engine>>,
     standby: Arc<Standby>,
     files: Arc<Files>,
     number: u64,
+    merger: Signal,
 }
 
 impl Sheltered {
     /// Wraps the index with this number.
-    pub(super) fn new(engine: Box<dyn Engine>, standby: Arc<Standby>, files: Arc<Files>, number: u64) -> Self {
-        Self { engine: Some(engine), standby, files, number }
+    pub(super) fn new(
+        engine: Box<dyn Engine>,
+        standby: Arc<Standby>,
+        files: Arc<Files>,
+        number: u64,
+        merger: Signal,
+    ) -> Self {
+        Self { engine: Some(engine), standby, files, number, merger }
     }
 
     fn engine(&self) -> &dyn Engine {
         self.engine.as_deref().unwrap_or(&Closed)
     }
 
-    fn attempt<T>(&self, attempt: impl Fn(&dyn Engine) -> Result<T, Fault>) -> Result<T, Fault> {
+    /// Reads or writes. Any fault means that the engine is broken, except one that only says to try again when there is room.
+    fn attempt<T>(&self, operation: impl Fn(&dyn Engine) -> Result<T, Fault>) -> Result<T, Fault> {
         if let Some(direct) = self.standby.get() {
-            return attempt(direct);
+            return operation(direct);
         }
-        let attempted = attempt(self.engine());
-        let Err(fault) = &attempted else { return attempted };
-        if fault.is_full() || !self.engine().ran_out() {
-            return attempted;
+        match attempted(panic::catch_unwind(AssertUnwindSafe(|| operation(self.engine())))) {
+            Err(fault) if !fault.is_full() => operation(self.fall_back(fault)?),
+            done => done,
         }
-        match self.standby.take_over(&self.files, self.number)? {
-            Some(direct) => {
+    }
+
+    /// Gives up the engine because of this fault. Errors: that fault, if this is not the current index; damage in a data file.
+    fn fall_back(&self, fault: Fault) -> Result<&Arc<Direct>, Fault> {
+        if self.standby.take_over(&self.files, self.number)? {
+            if self.engine().ran_out() {
                 tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
-                attempt(direct)
+            } else {
+                tracing::warn!(%fault, "the index is damaged: reading directly from the files while it is rebuilt");
             }
-            None => attempted,
+            self.merger.raise();
         }
+        self.standby.get().ok_or(fault)
+    }
+
+    fn is_broken(&self) -> bool {
+        self.standby.get().is_some() || self.engine().ran_out()
     }
 }
 
@@ -221,20 +240,32 @@ impl Engine for Sheltered {
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        self.attempt(|engine| engine.sync())
+        // The inner result is that of the disk, and goes past `attempt`.
+        self.attempt(|engine| match engine.sync() {
+            Err(fault) if engine.ran_out() || engine.is_damaged() => Err(fault),
+            synced => Ok(synced),
+        })?
     }
 
     fn close(mut self: Box<Self>) -> Result<(), Fault> {
-        match self.engine.take_if(|engine| !engine.ran_out()) {
-            Some(engine) => engine.close(),
-            None => Ok(()),
+        // Finds damage that would make closing fail. If there is no room, closing says so again.
+        if let Err(fault) = self.sync()
+            && !fault.is_full()
+        {
+            return Err(fault);
         }
+        if self.is_broken() {
+            return Ok(());
+        }
+        self.engine.take().map_or(Ok(()), Engine::close)
     }
 }
 
 impl Drop for Sheltered {
     fn drop(&mut self) {
         // Closing a broken engine in order could wait for threads that have died.
-        self.engine.take_if(|engine| engine.ran_out()).into_iter().for_each(Engine::abandon);
+        if self.is_broken() || self.engine().is_damaged() {
+            self.engine.take().into_iter().for_each(Engine::abandon);
+        }
     }
 }

@@ -18,7 +18,7 @@
 //! * A [`View`] shows one revision and blocks nobody; [`read`] explains why that is correct without locks.
 //! * A [`Snapshot`] is a list of files, merged while it streams. Run, base, snapshot and backup share [one format](mod@file).
 //! * Each [start] verifies or rebuilds the index. Damage in a data file is a fault that names file and offset; damage in the
-//!   index only costs the time of a rebuild.
+//!   index only costs the time of a rebuild, also when it is [found later](fallback_index).
 //! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds proves
 //!   nothing. A full disk is no such fault. Work that finds no room and has changed nothing is tried again later; a file whose
 //!   sync found no room is deleted and written anew, never synced again.

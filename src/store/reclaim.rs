@@ -31,6 +31,11 @@ impl Reclaim {
         self.0.iter().find(|dropped| ready(dropped.at)).copied()
     }
 
+    /// The newest drop up to a revision; 0 if there is none.
+    pub(super) fn newest_drop(&self, revision: u64) -> u64 {
+        self.0.iter().map(|dropped| dropped.at).filter(|at| *at <= revision).max().unwrap_or(0)
+    }
+
     /// Whether a key belongs to one of the scopes.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.0.iter().any(|dropped| key.starts_with(&dropped.prefix))

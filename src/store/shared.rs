@@ -43,6 +43,8 @@ pub(super) struct Shared {
     pub(super) merged_revision: AtomicU64,
     /// Dropped scopes whose pairs are still in the index.
     pub(super) reclaim: Mutex<Reclaim>,
+    /// The newest drop of a scope that a compaction has carried out. Views before it find that scope only in the index.
+    pub(super) compacted_drop: AtomicU64,
     /// Whether a flush was requested.
     pub(super) requested: AtomicBool,
     /// When the active memtable became active, and when it was first written to, on the monotonic clock.
@@ -86,6 +88,7 @@ impl Shared {
         files: Arc<Files>,
         tables: Tables,
         reclaim: Reclaim,
+        merger: Signal,
     ) -> Self {
         let revision = files.set().checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.revision);
         let active_since = environment.clock.monotonic();
@@ -99,6 +102,7 @@ impl Shared {
             views: Mutex::new(Views::new(revision)),
             merged_revision: AtomicU64::new(revision),
             reclaim: Mutex::new(reclaim),
+            compacted_drop: AtomicU64::new(0),
             requested: AtomicBool::new(false),
             ages: Mutex::new(Ages { active_since, written_since: None }),
             short_of_space: AtomicBool::new(false),
@@ -110,7 +114,7 @@ impl Shared {
             opened: active_since,
             compacting_bytes: AtomicU64::new(0),
             flusher: Signal::default(),
-            merger: Signal::default(),
+            merger,
             compactor: Signal::default(),
             closing: AtomicBool::new(false),
             ended: watch::Sender::new(0),
@@ -123,8 +127,8 @@ impl Shared {
 
     /// What opens and builds indexes.
     pub(super) fn starting(&self) -> Starting<'_> {
-        let Self { environment, options, auditor, files, .. } = self;
-        Starting { environment, options, auditor, files }
+        let Self { environment, options, auditor, files, merger, .. } = self;
+        Starting { environment, options, auditor, files, merger }
     }
 
     /// Begins a data file. An index in memory is built at each start, so only one on disk has a use for maps.

@@ -12,8 +12,8 @@
 //! * A leaf holds up to 17 values whatever their size, and is copied as a whole whenever one of them changes. A page over 128 KiB
 //!   becomes a file of its own that is never synced. So values of [`APART_BYTES`] or more are kept in files beside sled
 //!   ([`values`]), and sled stores only where they are.
-//! * It may panic on damaged files, in `open` and later. Whoever opens an existing index catches panics and rebuilds it
-//!   ([`super::start`]).
+//! * It may panic on damaged files, in `open` and later. Panics are caught, and the index is rebuilt ([`super::start`],
+//!   [`super::fallback_index`]).
 //! * To step back to the page before another, its iterators guess a key: the one before the page's first key, followed by four
 //!   bytes 0xFF. If there are keys beyond that guess, they loop or panic. So no stored key has four such bytes in a row
 //!   ([`keys`]).
@@ -24,7 +24,9 @@ mod keys;
 mod values;
 
 use std::{
-    fs, mem,
+    fs,
+    io::ErrorKind,
+    mem,
     path::{Path, PathBuf},
     sync::{
         Mutex, MutexGuard, PoisonError,
@@ -78,6 +80,8 @@ pub(super) struct Sled {
     writing: Mutex<Writing>,
     /// Whether sled itself found no room for a write, which breaks it.
     ran_out: AtomicBool,
+    /// Whether sled has read something that it did not write.
+    corrupt: AtomicBool,
 }
 
 /// State that only the writer uses.
@@ -125,12 +129,16 @@ impl Sled {
             values,
             writing: Mutex::default(),
             ran_out: AtomicBool::new(false),
+            corrupt: AtomicBool::new(false),
         })
     }
 
     fn fault(&self, error: sled::Error) -> Fault {
-        if matches!(&error, sled::Error::Io(error) if says_full(error)) {
-            self.ran_out.store(true, Ordering::Release);
+        match &error {
+            sled::Error::Io(error) if says_full(error) => self.ran_out.store(true, Ordering::Release),
+            // The disk has failed, unless a file is too short or missing.
+            sled::Error::Io(error) if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::NotFound) => {}
+            _ => self.corrupt.store(true, Ordering::Release),
         }
         Fault::new(format!("the index {} is broken: {error}", self.directory.display()))
     }
@@ -340,6 +348,10 @@ impl Engine for Sled {
         self.ran_out.load(Ordering::Acquire)
     }
 
+    fn is_damaged(&self) -> bool {
+        self.corrupt.load(Ordering::Acquire) || matches!(self.directory.join(FILE).try_exists(), Ok(false))
+    }
+
     fn abandon(self: Box<Self>) {
         let Self { own, db, pairs, .. } = *self;
         // The file stays open in the leaked handles and would keep its disk space even after it is removed.
@@ -367,7 +379,7 @@ fn sync_files(directory: &Path) -> Result<(), Fault> {
 fn sync_path(path: &Path) -> Result<(), Fault> {
     match fs::File::open(path).and_then(|file| file.sync_all()) {
         // sled's thread may replace its snapshot file at any time, having synced the new one.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         synced => synced.map_err(|error| unsynced(path, &error)),
     }
 }

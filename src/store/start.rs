@@ -16,7 +16,7 @@ use std::{
 };
 
 use meshstore_api::error::Fault;
-use meshstore_platform::{Disk, Environment};
+use meshstore_platform::{Disk, Environment, Signal};
 
 use super::{
     EngineKind, Options,
@@ -54,6 +54,7 @@ pub(super) fn start(
     environment: &Environment,
     options: &Options,
     auditor: &Arc<dyn Auditor>,
+    merger: &Signal,
 ) -> Result<Started, Fault> {
     let (files, clean) = open_files(&environment.disk, options)?;
     let files = Arc::new(files);
@@ -67,7 +68,7 @@ pub(super) fn start(
     } else if files.set().checkpoint.is_some() {
         tracing::info!("the node was not shut down cleanly");
     }
-    let starting = Starting { environment, options, auditor, files: &files };
+    let starting = Starting { environment, options, auditor, files: &files, merger };
     let set = files.set();
     let mut reclaim = Reclaim::default();
     if let Some(tables) = starting.serve_from_files(&set)? {
@@ -79,6 +80,7 @@ pub(super) fn start(
     };
     match reason {
         Reason::Expected => {}
+        Reason::Missing(reason) => tracing::info!(reason, "there is no index: building one"),
         Reason::Unexpected(reason) => tracing::warn!(reason, "the index may be damaged: rebuilding it"),
     }
     let tables = starting.rebuild()?;
@@ -89,6 +91,8 @@ pub(super) fn start(
 enum Reason {
     /// There is none yet, or the engine keeps nothing on disk.
     Expected,
+    /// It was removed or not finished, as after a change of the engine, or a stop while it was built.
+    Missing(String),
     /// There should be a usable index, but there is not.
     Unexpected(String),
 }
@@ -179,6 +183,8 @@ pub(super) struct Starting<'a> {
     pub(super) options: &'a Options,
     pub(super) auditor: &'a Arc<dyn Auditor>,
     pub(super) files: &'a Arc<Files>,
+    /// Wakes the merger, which replaces an index that breaks.
+    pub(super) merger: &'a Signal,
 }
 
 impl Starting<'_> {
@@ -216,7 +222,7 @@ impl Starting<'_> {
             return Ok(Err(Reason::Expected));
         }
         if let Some(reason) = self.hopeless(number, set)? {
-            return Ok(Err(Reason::Unexpected(reason)));
+            return Ok(Err(Reason::Missing(reason)));
         }
         // Declared outside of the closure that may panic: dropping a broken sled while unwinding could panic again.
         let mut opened: Option<Box<dyn Engine>> = None;
@@ -265,7 +271,7 @@ impl Starting<'_> {
         if self.options.engine == EngineKind::Memory {
             return Index { engine, place: None, standby };
         }
-        let engine = Sheltered::new(engine, Arc::clone(&standby), Arc::clone(self.files), number);
+        let engine = Sheltered::new(engine, Arc::clone(&standby), Arc::clone(self.files), number, self.merger.clone());
         let place = Disposable::directory(self.files.disk.clone(), self.index_path(number));
         Index { engine: Box::new(engine), place: Some(place), standby }
     }

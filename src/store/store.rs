@@ -153,8 +153,9 @@ impl Store {
         auditor: Arc<dyn Auditor>,
         durable: watch::Receiver<u64>,
     ) -> Result<(Self, Vec<NamedWorker>), Fault> {
-        let Started { files, tables, reclaim, unverified } = start(environment, &options, &auditor)?;
-        let shared = Arc::new(Shared::new(environment.clone(), options, auditor, files, tables, reclaim));
+        let merger = Signal::default();
+        let Started { files, tables, reclaim, unverified } = start(environment, &options, &auditor, &merger)?;
+        let shared = Arc::new(Shared::new(environment.clone(), options, auditor, files, tables, reclaim, merger));
         let rebuild = match unverified {
             Some(set) => {
                 scrub::all(&shared);

@@ -66,6 +66,13 @@ impl Verifying {
 
     /// Takes a step. Errors: damage in a data file.
     pub(super) fn step(mut self: Box<Self>, shared: &Shared) -> Result<Verdict, Fault> {
+        if self.engine.is_none()
+            && let Some(reason) = shared.starting().hopeless(self.number, &self.set)?
+        {
+            tracing::info!(reason, "there is no index: building one");
+            self.discard(shared);
+            return Ok(Verdict::Discarded);
+        }
         let proven = match attempted(panic::catch_unwind(AssertUnwindSafe(|| self.advance(shared)))) {
             Ok(true) => return Ok(Verdict::Open(self)),
             Ok(false) => self.audit.finish(),
@@ -87,7 +94,7 @@ impl Verifying {
         }
     }
 
-    /// Removes the index, because that of a snapshot has replaced it.
+    /// Removes the index, or what there is of it.
     pub(super) fn discard(self, shared: &Shared) {
         remove(shared, self.number, self.engine);
     }
@@ -95,9 +102,6 @@ impl Verifying {
     /// Opens the index, adds some pairs or counts some; false when all are counted. May panic if the index is damaged.
     fn advance(&mut self, shared: &Shared) -> Result<bool, Fault> {
         let Some(engine) = self.engine.as_deref() else {
-            if let Some(reason) = shared.starting().hopeless(self.number, &self.set)? {
-                return Err(Fault::new(reason));
-            }
             self.engine = Some(shared.starting().open_engine(self.number)?);
             return Ok(true);
         };

@@ -4,7 +4,7 @@
 //! views are ended, and their readers get [`ViewError::TooOld`]. Page cursors hold no view open: they name a revision and a
 //! position, so a list that is left for long may end with that error, too.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
@@ -34,16 +34,19 @@ pub struct View {
     shared: Arc<Shared>,
     revision: u64,
     token: Arc<Token>,
+    /// The number of the index when the view was opened.
+    index: u64,
 }
 
 impl View {
     pub(super) fn open(shared: Arc<Shared>, revision: u64) -> Result<Self, ViewError> {
+        let index = shared.tables.load().number;
         let opened = {
             let mut views = shared.views();
             views.open(revision).ok_or(views.oldest())
         };
         match opened {
-            Ok(token) => Ok(Self { shared, revision, token }),
+            Ok(token) => Ok(Self { shared, revision, token, index }),
             Err(oldest) => Err(ViewError::TooOld { revision, oldest }),
         }
     }
@@ -74,10 +77,19 @@ impl View {
 
     /// Passes on what was read only if the view has not been ended; otherwise versions may have been missing.
     fn vouch<T>(&self, read: Result<T, Fault>) -> Result<T, ViewError> {
-        if self.token.has_ended() {
+        if self.token.has_ended() || self.has_lost_a_scope() {
             return Err(ViewError::TooOld { revision: self.revision, oldest: self.shared.views().oldest() });
         }
         Ok(read?)
+    }
+
+    /// Whether only the index still had a dropped scope that this view may read, and that index has broken.
+    fn has_lost_a_scope(&self) -> bool {
+        if self.revision >= self.shared.compacted_drop.load(Ordering::Acquire) {
+            return false;
+        }
+        let tables = self.shared.tables.load();
+        tables.number != self.index || tables.index.standby.get().is_some()
     }
 }
 

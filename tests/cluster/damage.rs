@@ -1,4 +1,5 @@
-//! A node with damaged files, or with files of a newer version, must refuse to start, and name the file.
+//! A node with damaged files, or with files of a newer version, must refuse to start, and name the file. Only its index it
+//! can rebuild.
 
 use std::{
     fs,
@@ -6,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    harness::{Cluster, EAGER, until},
+    harness::{Cluster, EAGER, contents, until},
     load::{Ledger, Load},
     proof::prove,
 };
@@ -98,6 +99,24 @@ async fn a_damaged_run_is_named_with_the_offset() {
     let log = cluster.nodes[0].log();
     assert!(log.contains("built the index") || log.contains("scanned the index"), "{log}");
     prove(&cluster, &ledger, BYTES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_index_is_damaged_while_it_runs_rebuilds_it() {
+    let (mut cluster, ledger) = stopped().await;
+    cluster.start_all().await;
+    let node = &cluster.nodes[0];
+    node.verified().await;
+    let mut entries = fs::read_dir(node.data.join("storage")).unwrap().map(|entry| entry.unwrap().path());
+    let index = entries.find(|path| path.is_dir()).unwrap();
+    for (path, bytes) in contents(&index) {
+        fs::write(path, vec![0xA5; bytes.len()]).unwrap();
+    }
+    prove(&cluster, &ledger, BYTES).await;
+    until("the damaged index to be replaced", async || (!index.exists()).then_some(())).await;
+    assert!(node.log().contains("the index is damaged"), "{}", node.log());
+    prove(&cluster, &ledger, BYTES).await;
+    cluster.terminate_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

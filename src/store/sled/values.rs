@@ -19,6 +19,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
+    io::ErrorKind,
     mem,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -331,7 +332,10 @@ impl Values {
             files.stored.extract_if(.., |_, stored| stored.emptied).map(|(number, _)| number).collect()
         };
         for path in emptied.into_iter().map(|number| self.path(number)) {
-            fs::remove_file(&path).map_err(|error| Fault::io("removing", &path, &error))?;
+            match fs::remove_file(&path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(Fault::io("removing", &path, &error)),
+                _ => {}
+            }
         }
         Ok(())
     }

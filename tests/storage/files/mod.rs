@@ -6,6 +6,7 @@ mod crash;
 mod damage;
 mod harness;
 mod index;
+mod index_in_use;
 mod lifecycle;
 mod model;
 mod quick_start;

@@ -1,0 +1,135 @@
+//! Damage in an index that is in use: nobody gets a wrong answer or an error, and a new index takes its place.
+
+use std::{fs, path::Path};
+
+use meshstore::storage::ViewError;
+
+use super::{
+    harness::{Bench, MERGER, Model, key, key_of, value},
+    index::{Place, flush_only},
+};
+
+const KEYS: u32 = 12_000;
+
+type Damage = (&'static str, fn(&Path));
+
+const DAMAGES: [Damage; 4] = [
+    ("sled's file is overwritten", |index| overwrite(&index.join("db"))),
+    ("sled's file is cut off", |index| fs::write(index.join("db"), "").unwrap()),
+    ("the values are overwritten", |index| overwrite(&index.join("values/0"))),
+    ("the values are cut off", |index| fs::write(index.join("values/0"), "").unwrap()),
+];
+
+fn overwrite(path: &Path) {
+    let length = fs::metadata(path).unwrap().len();
+    fs::write(path, vec![0xA5; length as usize]).unwrap();
+}
+
+/// Every tenth value is long enough to be kept beside sled.
+fn write(bench: &mut Bench, step: usize) {
+    let revision = bench.model.revision;
+    let text = |number: u32| format!("{revision} {number:>0$}", if number.is_multiple_of(10) { 200 } else { 60 });
+    bench.write((0..KEYS).step_by(step).map(|number| (key(number), Some(value(text(number))))));
+}
+
+/// A running store whose index is larger than its cache.
+fn filled() -> (Place, Bench) {
+    let mut place = Place::new();
+    place.options.cache_bytes = 64 << 10;
+    place.options.merge_pairs = 256;
+    let mut bench = place.open(Model::default());
+    write(&mut bench, 1);
+    bench.flush().unwrap();
+    // So that sled has nothing in its write buffers.
+    let bench = place.open(bench.close().unwrap());
+    (place, bench)
+}
+
+fn check_rebuilt(place: &Place, bench: &mut Bench, damaged: &Path) {
+    bench.settle().unwrap();
+    assert_eq!(bench.store.status().verified_percent, 100);
+    assert_ne!(place.index(), damaged);
+    bench.check_latest();
+}
+
+#[test]
+fn a_reader_that_finds_damage_wakes_the_merger_and_reads_the_files() {
+    for (what, damage) in DAMAGES {
+        let (place, mut bench) = filled();
+        let index = place.index();
+        let woken = || futures_util::FutureExt::now_or_never(bench.workers[MERGER].2.raised()).is_some();
+        while woken() {}
+        damage(&index);
+        bench.check_latest();
+        assert!(woken(), "{what}");
+        check_rebuilt(&place, &mut bench, &index);
+        // The next start uses the new index.
+        let (rebuilt, model) = (place.index(), bench.close().unwrap());
+        place.open(model).check_latest();
+        assert_eq!(place.index(), rebuilt, "{what}");
+    }
+}
+
+#[test]
+fn a_merge_that_finds_damage_goes_on_and_open_views_stay_right() {
+    for (_, damage) in DAMAGES {
+        let (place, mut bench) = filled();
+        let (index, revision) = (place.index(), bench.model.revision);
+        let view = bench.store.view(revision).unwrap();
+        write(&mut bench, 5);
+        flush_only(&mut bench);
+        for _ in 0..3 {
+            bench.step(MERGER).unwrap();
+        }
+        damage(&index);
+        bench.settle().unwrap();
+        bench.check_view(revision);
+        drop(view);
+        check_rebuilt(&place, &mut bench, &index);
+    }
+}
+
+#[test]
+fn a_directory_that_is_removed_is_rebuilt() {
+    let (place, mut bench) = filled();
+    let index = place.index();
+    fs::remove_dir_all(&index).unwrap();
+    bench.put(1, "short");
+    bench.flush().unwrap();
+    check_rebuilt(&place, &mut bench, &index);
+}
+
+#[test]
+fn a_stop_before_the_rebuild_is_no_fault_and_loses_nothing() {
+    for (_, damage) in DAMAGES {
+        for is_found in [true, false] {
+            let (place, bench) = filled();
+            damage(&place.index());
+            if is_found {
+                bench.check_latest();
+            }
+            place.open(bench.close().unwrap()).check_latest();
+        }
+    }
+}
+
+/// Compaction removes a dropped scope from the files, although the index keeps it for older views.
+#[test]
+fn a_view_that_needs_what_only_the_index_had_is_ended() {
+    let mut place = Place::new();
+    place.options.compact_bytes = 1;
+    let mut bench = place.open(Model::default());
+    let (key, long) = (key_of(2, 1), value("x".repeat(200)));
+    bench.write([(key.clone(), Some(long.clone()))]);
+    bench.flush().unwrap();
+    let view = bench.store.view(bench.model.revision).unwrap();
+    bench.drop_scope(*key.first_chunk().unwrap());
+    write(&mut bench, 100);
+    bench.flush().unwrap();
+    assert_eq!((bench.store.status().runs, view.get(&key).unwrap()), (0, Some(long)));
+    let index = place.index();
+    overwrite(&index.join("values/0"));
+    assert!(matches!(view.get(&key), Err(ViewError::TooOld { .. })));
+    check_rebuilt(&place, &mut bench, &index);
+    assert!(matches!(view.get(&key), Err(ViewError::TooOld { .. })));
+}

@@ -13,6 +13,11 @@ use opentelemetry::{
 
 use crate::model::trace::TraceParent;
 
+/// The longest header `tracestate` that is sent, and the length from which an entry is the first to be left out of a longer one. Both
+/// are those of W3C Trace Context.
+const STATE_BYTES: usize = 512;
+const LONG_ENTRY_BYTES: usize = 129;
+
 static ON: AtomicBool = AtomicBool::new(false);
 
 /// Makes the nodes of this process record spans with OpenTelemetry's global tracer provider.
@@ -37,15 +42,42 @@ pub fn start(span: SpanBuilder, parent: &Context) -> Context {
 
 /// The context in which the span of a header is the parent.
 pub fn context_of(header: TraceParent) -> Context {
+    context_with_state(header, "")
+}
+
+/// Like [`context_of`], with the header `tracestate`. If that is invalid, the span is the parent all the same.
+pub fn context_with_state(header: TraceParent, tracestate: &str) -> Context {
+    let state = parse_state(tracestate).unwrap_or_default();
     let (trace, span) = (header.trace_id().number().into(), header.parent_id().into());
     let flags = TraceFlags::default().with_sampled(header.is_sampled());
-    Context::new().with_remote_span_context(SpanContext::new(trace, span, flags, true, TraceState::NONE))
+    Context::new().with_remote_span_context(SpanContext::new(trace, span, flags, true, state))
+}
+
+fn parse_state(header: &str) -> Option<TraceState> {
+    let entries = header.split(',').map(|entry| entry.trim_matches([' ', '\t'])).filter(|entry| !entry.is_empty());
+    let is_printable = |text: &str| !text.is_empty() && text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    let pair = |entry| str::split_once(entry, '=').filter(|(key, value)| is_printable(key) && is_printable(value));
+    TraceState::from_key_value(entries.map(pair).collect::<Option<Vec<_>>>()?).ok()
+}
+
+/// The context that the two headers of a caller describe; an empty one if `traceparent` is missing or invalid.
+pub fn context_of_headers(traceparent: Option<&str>, tracestate: Option<&str>) -> Context {
+    let parent = traceparent.and_then(|header| TraceParent::parse(header.as_bytes()));
+    parent.map(|parent| context_with_state(parent, tracestate.unwrap_or_default())).unwrap_or_default()
 }
 
 /// Runs work within the span that a header `traceparent` names, for callers in other languages. An invalid header is ignored.
 pub fn within<F: Future>(header: Option<&str>, work: F) -> impl Future<Output = F::Output> + use<F> {
-    let header = header.and_then(|header| TraceParent::parse(header.as_bytes()));
-    work.with_context(header.map(context_of).unwrap_or_default())
+    within_headers(header, None, work)
+}
+
+/// Like [`within`], with the header `tracestate`.
+pub fn within_headers<F: Future>(
+    traceparent: Option<&str>,
+    tracestate: Option<&str>,
+    work: F,
+) -> impl Future<Output = F::Output> + use<F> {
+    work.with_context(context_of_headers(traceparent, tracestate))
 }
 
 /// The header that names the span of a context as the parent; `None` if there is no span.
@@ -54,6 +86,17 @@ pub fn header_of(context: &Context) -> Option<TraceParent> {
     let span = Some(span.span_context()).filter(|span| span.is_valid())?;
     let (trace, parent) = (span.trace_id().to_bytes(), span.span_id().to_bytes());
     Some(TraceParent::new(u128::from_be_bytes(trace), u64::from_be_bytes(parent)).sampled(span.is_sampled()))
+}
+
+/// The header `tracestate` for the span of a context; `None` if it would be empty. Whole entries are left out if it is too long.
+pub fn state_of(context: &Context) -> Option<String> {
+    let whole = context.span().span_context().trace_state().header();
+    let mut entries: Vec<&str> = whole.split_terminator(',').collect();
+    while entries.join(",").len() > STATE_BYTES {
+        let long = entries.iter().rposition(|entry| entry.len() >= LONG_ENTRY_BYTES);
+        entries.remove(long.unwrap_or(entries.len() - 1));
+    }
+    (!entries.is_empty()).then(|| entries.join(","))
 }
 
 #[cfg(test)]
@@ -67,5 +110,29 @@ mod tests {
         }
         assert_eq!(header_of(&Context::new()), None);
         assert!(current().is_none());
+    }
+
+    /// The header `tracestate` that is passed on after this one was received.
+    fn passed_on(tracestate: &str) -> Option<String> {
+        let header = TraceParent::new(7, 9);
+        let context = context_with_state(header, tracestate);
+        assert_eq!(header_of(&context), Some(header), "{tracestate}");
+        state_of(&context)
+    }
+
+    #[test]
+    fn a_valid_state_is_passed_on_in_its_order() {
+        assert_eq!(passed_on("z=1 ,, \ta@b= x,").as_deref(), Some("z=1,a@b= x"));
+        for invalid in ["", " , ", "a", "a=", "=1", "A=1", "a=1=2", "a=1,b=\u{e9}", "a=\n1"] {
+            assert_eq!(passed_on(invalid), None, "{invalid:?}");
+        }
+        assert_eq!(state_of(&context_of_headers(Some("nonsense"), Some("a=1"))), None);
+    }
+
+    #[test]
+    fn a_long_state_loses_its_long_entries_and_then_its_last_ones() {
+        let entry = |key: &str, bytes: usize| format!("{key}={}", "x".repeat(bytes - 2));
+        let short = ["b", "c", "d", "e", "f"].map(|key| entry(key, 120));
+        assert_eq!(passed_on(&format!("{},{}", entry("a", 200), short.join(","))), Some(short[..4].join(",")));
     }
 }

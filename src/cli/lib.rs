@@ -267,8 +267,8 @@ fn run(cli: Cli, name: String) -> Result<(), Failure> {
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = runtime.enable_all().build()?;
-    let traces = Traces::start("meshstore-cli", Vec::new());
-    let span = traces.as_ref().map(|traces| traces.command(name)).unwrap_or_default();
+    let _traces = Traces::start("meshstore-cli", Vec::new(), traces::print_warning);
+    let span = traces::command(name);
     let work = async {
         let session = Session::new(options, transaction);
         let done = call(command, &session).await;

@@ -7,9 +7,10 @@ use meshstore_api::{
     model::{
         ReadMode,
         session::Attempt,
-        trace::{TRACEPARENT, TraceParent},
+        trace::{TRACEPARENT, TRACESTATE, TraceParent},
     },
     proto::v1::{self, read_options::Mode},
+    telemetry,
 };
 use tokio::time::Instant;
 use tonic::Request;
@@ -56,6 +57,9 @@ impl Client {
         }
         if let Ok(trace) = trace.to_string().parse() {
             request.metadata_mut().insert(TRACEPARENT, trace);
+        }
+        if let Some(state) = telemetry::current().and_then(|caller| telemetry::state_of(&caller)?.parse().ok()) {
+            request.metadata_mut().insert(TRACESTATE, state);
         }
         request
     }

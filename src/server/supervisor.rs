@@ -5,10 +5,11 @@
 //!
 //! Without `NOTIFY_SOCKET` in the environment nothing is sent.
 
+mod notify;
+
 use std::time::Duration;
 
 use meshstore_node::{Node, Vitals};
-use sd_notify::NotifyState;
 use tokio::runtime::Handle;
 
 use crate::rpc::http::Readiness;
@@ -26,25 +27,27 @@ pub type WhenReady = Box<dyn FnOnce(&Node) + Send>;
 
 /// Reports on the node until the runtime of the clients ends.
 pub(crate) async fn report(readiness: Readiness, raft: Handle, when_ready: WhenReady) {
-    let watchdog = sd_notify::watchdog_enabled();
+    let watchdog = notify::watchdog();
     let look = watchdog.map_or(LOOK, |limit| LOOK.min(limit / 4));
-    let (mut when_ready, mut told) = (Some(when_ready), String::new());
-    while when_ready.is_some() || std::env::var_os("NOTIFY_SOCKET").is_some() {
+    let mut when_ready = Some(when_ready);
+    // What systemd has received. What it has not is sent again.
+    let mut told_status = String::new();
+    let mut told_ready = false;
+    while when_ready.is_some() || notify::is_on() {
         let ready = readiness.check();
         let status = ready.as_ref().map_or_else(|reason| format!("not ready: {reason}"), |_| "ready".into());
-        if status != told {
-            notify(NotifyState::Status(&status));
-            told = status;
+        if status != told_status && notify::send("STATUS", &status) {
+            told_status = status;
         }
         let node = readiness.node();
-        if let Some(node) = node.as_ref().filter(|_| ready.is_ok())
-            && let Some(when_ready) = when_ready.take()
-        {
-            notify(NotifyState::Ready);
-            when_ready(node);
+        if let Some(node) = node.as_ref().filter(|_| ready.is_ok()) {
+            told_ready = told_ready || notify::send("READY", "1");
+            if let Some(when_ready) = when_ready.take() {
+                when_ready(node);
+            }
         }
         if watchdog.is_some() && !node.is_some_and(|node| hangs(&node.vitals())) && raft.spawn(async {}).await.is_ok() {
-            notify(NotifyState::Watchdog);
+            notify::send("WATCHDOG", "1");
         }
         tokio::time::sleep(if when_ready.is_some() { LOOK_STARTING } else { look }).await;
     }
@@ -52,18 +55,12 @@ pub(crate) async fn report(readiness: Readiness, raft: Handle, when_ready: WhenR
 
 /// Tells that the node has begun to stop.
 pub(crate) fn stops() {
-    notify(NotifyState::Stopping);
+    notify::send("STOPPING", "1");
 }
 
 fn hangs(vitals: &Vitals) -> bool {
     let waits_for_space = vitals.disk.is_some();
     vitals.syncing.is_some_and(|syncing| syncing >= LOG_HANGS) || (vitals.stuck >= APPLY_HANGS && !waits_for_space)
-}
-
-fn notify(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::debug!(%error, "cannot notify systemd");
-    }
 }
 
 #[cfg(test)]

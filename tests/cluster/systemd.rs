@@ -53,3 +53,20 @@ async fn a_node_is_ready_with_a_quorum_and_alive_without_one() {
     drop(socket);
     assert!(cluster.node(1).exit().await.success());
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_with_an_at_sign_is_an_abstract_socket() {
+    use std::os::{linux::net::SocketAddrExt, unix::net};
+
+    let name = format!("meshstore-test-{}", std::process::id());
+    let socket = net::UnixDatagram::bind_addr(&net::SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let socket = UnixDatagram::from_std(socket).unwrap();
+    let mut cluster = Cluster::new(1, Settings::default());
+    cluster.node(1).environment = vec![("NOTIFY_SOCKET", format!("@{name}").leak()), ("WATCHDOG_USEC", "0")];
+    cluster.node(1).start();
+    let told = told_until(&socket, "READY=1").await;
+    assert!(!told.contains(&"WATCHDOG=1".into()), "{told:?}");
+    assert!(cluster.node(1).log().contains("WATCHDOG_USEC=0 must be a number above 0"));
+}

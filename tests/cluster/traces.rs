@@ -17,6 +17,7 @@ use tokio::{
     process::Command,
 };
 use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 
 use crate::harness::{Cluster, Settings, binary, until};
 
@@ -45,7 +46,7 @@ impl Collector {
         let url: &str = format!("http://{}", listener.local_addr().unwrap()).leak();
         tokio::spawn(async move {
             if protocol == "grpc" {
-                let server = tonic::transport::Server::builder().add_service(TraceServiceServer::new(collector));
+                let server = Server::builder().add_service(TraceServiceServer::new(collector));
                 return server.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
             }
             while let Ok((stream, _)) = listener.accept().await {
@@ -117,6 +118,7 @@ async fn a_write_is_traced_from_the_command_to_the_disk() {
         let mut environment = collector.listen(protocol).await;
         let cluster = traced(1, &environment).await;
         environment.push(("TRACEPARENT", "00-07070707070707070707070707070707-0909090909090909-01"));
+        environment.push(("TRACESTATE", "b=1, a=2"));
         command(&environment, &["state", "put", "secret-key", "secret-value", "--endpoints", &cluster.nodes[0].client])
             .await;
 
@@ -128,6 +130,7 @@ async fn a_write_is_traced_from_the_command_to_the_disk() {
         let quorum = collector.child(&proposal.span_id, 1, "wait for a quorum").await;
         let apply = collector.child(&proposal.span_id, 1, "apply").await;
         assert_eq!(apply.trace_id, [7; 16]);
+        assert_eq!([root.trace_state, apply.trace_state], ["b=1,a=2"; 2]);
         let order = [
             attempt.start_time_unix_nano,
             sync.start_time_unix_nano,
@@ -156,6 +159,47 @@ async fn a_client_without_spans_is_traced_from_its_node_on() {
     assert_eq!(collector.child(&proposal.span_id, leader, "apply").await.trace_id, received.trace_id);
     let read = collector.child(&[], follower, "meshstore.v1.Mesh/GetState").await;
     collector.child(&read.span_id, follower, "wait for the read index").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_exports_nothing_passes_its_parent_on_to_the_leader() {
+    let collector = Collector::default();
+    let mut cluster = traced(3, &collector.listen("grpc").await).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let parent = [("TRACEPARENT", "00-07070707070707070707070707070707-0909090909090909-01"), ("TRACESTATE", "a=1")];
+    command(&parent, &["state", "put", "key", "value", "--endpoints", &cluster.node(follower).client]).await;
+    let is_proposal = |(node, span): &(String, Span)| {
+        *node == leader.to_string() && span.name == "propose" && span.trace_id == [7; 16]
+    };
+    let proposal =
+        until("the proposal", async || collector.0.lock().unwrap().iter().find(|one| is_proposal(one)).cloned());
+    assert_eq!(proposal.await.1.trace_state, "a=1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_collector_is_reached_with_its_authority_and_a_client_certificate() {
+    let (cluster, home) = (traced(1, &[]).await, tempfile::tempdir().unwrap());
+    let file = |name: &str| home.path().join("tls").join(name).display().to_string();
+    command(&[], &["security", "init", &file(""), "--node", "1=127.0.0.1"]).await;
+    let (authority, certificate, key) = (file("ca.crt"), file("node-1.crt"), file("node-1.key"));
+    let pem = |path: &str| std::fs::read(path).unwrap();
+    let tls = ServerTlsConfig::new().identity(Identity::from_pem(pem(&certificate), pem(&key)));
+    let mut server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(pem(&authority)))).unwrap();
+    let (listener, collector) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Collector::default());
+    let address = listener.local_addr().unwrap().to_string();
+    let service = TraceServiceServer::new(collector.clone());
+    tokio::spawn(server.add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
+    let environment = [
+        (ENDPOINT, address.as_str()),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "gRPC"),
+        ("OTEL_EXPORTER_OTLP_CERTIFICATE", &authority),
+        ("OTEL_EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE", &certificate),
+        ("OTEL_EXPORTER_OTLP_CLIENT_KEY", &key),
+        ("OTEL_PROPAGATORS", "tracecontext,b3"),
+    ];
+    let said = command(&environment, &["state", "put", "key", "value", "--endpoints", &cluster.nodes[0].client]).await;
+    assert_eq!(said, "warning: OTEL_PROPAGATORS=b3 is ignored: meshstore supports tracecontext, baggage\n");
+    collector.child(&[], "", "meshstore state put").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

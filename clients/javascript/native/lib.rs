@@ -53,10 +53,11 @@ impl Store {
         request: &[u8],
         transaction: Option<String>,
         traceparent: Option<String>,
+        tracestate: Option<String>,
     ) -> napi::Result<PromiseRaw<'env, Either<Buffer, Refusal>>> {
         let (backend, request) = (self.backend(), Bytes::copy_from_slice(request));
         let answer = async move { backend?.call(&path, request, transaction).await };
-        let answer = telemetry::within(traceparent.as_deref(), answer);
+        let answer = telemetry::within_headers(traceparent.as_deref(), tracestate.as_deref(), answer);
         env.spawn_future(async move { Ok(settled(answer.await.map(Buffer::from))) })
     }
 

@@ -41,6 +41,8 @@ export interface ClusterOptions {
   service?: string;
   /** Returns the W3C header `traceparent` of your current span, if there is one. The nodes' spans then appear below it. */
   traceparent?: () => string | undefined;
+  /** Returns the W3C header `tracestate` that goes with `traceparent`. */
+  tracestate?: () => string | undefined;
 }
 
 /** Node.js has `memory`, `file`, `sqlite` and `cluster`. Browsers have `indexeddb` and `cluster`. */
@@ -74,18 +76,24 @@ const tls: Check<Tls> = (value, place) => {
 const token: Check<string> = (value, place) => header(name(value, place).trim(), place);
 
 /** As the standard demands, a header that is not valid is left out. It does not fail the call. */
-const traceparent: Check<() => string | undefined> = (value, place) => {
-  if (typeof value !== 'function') throw invalid(place, `must be a function, not ${kindOf(value)}`);
-  return () => {
-    const given = (value as () => unknown)();
-    return typeof given === 'string' && /^[-0-9a-f]+$/.test(given) ? given : undefined;
+function traceHeader(valid: RegExp): Check<() => string | undefined> {
+  return (value, place) => {
+    if (typeof value !== 'function') throw invalid(place, `must be a function, not ${kindOf(value)}`);
+    return () => {
+      const given = (value as () => unknown)();
+      return typeof given === 'string' ? valid.exec(given)?.[0] : undefined;
+    };
   };
-};
+}
+
+const traceparent = traceHeader(/^[-0-9a-f]+$/);
+/** The whole entries within the first 512 characters, which is as much as the standard asks to pass on. */
+const tracestate = traceHeader(/^[\t -~]{1,512}(?=,|$)/);
 
 function cluster(given: unknown): ClusterOptions {
   const deadlineMs = between(1, LONGEST_DEADLINE_MS);
   const checks = { backend: later, addresses: listOf(address), url: address, deadlineMs, token, tls, service: name };
-  const options = members(given, { ...checks, traceparent });
+  const options = members(given, { ...checks, traceparent, tracestate });
   if (options.url !== undefined && options.addresses) throw invalid('url', 'cannot be combined with addresses');
   if (options.url === undefined && !options.addresses?.length) {
     throw invalid('addresses', "must name at least one node, like ['127.0.0.1:7401']");
@@ -111,6 +119,7 @@ export function checked(given: unknown): Options {
 
 /** The options without secrets and functions. */
 export function shown({ backend, ...options }: Options): Config {
-  const visible = Object.entries(options).filter(([option]) => !['token', 'tls', 'traceparent'].includes(option));
+  const hidden = ['token', 'tls', 'traceparent', 'tracestate'];
+  const visible = Object.entries(options).filter(([option]) => !hidden.includes(option));
   return { backend, options: Object.fromEntries(visible) };
 }

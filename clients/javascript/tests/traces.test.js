@@ -27,7 +27,8 @@ test.for([
   ['a browser', browser, 'b2'],
 ])('calls from %s are traced below the current span', async ([, { open }, byte]) => {
   const [span, options] = [new AsyncLocalStorage(), { backend: 'cluster', addresses: cluster.addresses }];
-  const storage = await open({ ...options, traceparent: () => span.getStore() });
+  const tracestate = () => `vendor=${byte},long=${'x'.repeat(250)},longer=${'x'.repeat(256)}`;
+  const storage = await open({ ...options, traceparent: () => span.getStore(), tracestate });
   const values = storage.namespace('traced');
   for (const invalid of [undefined, 7, 'a\nb', '00-00']) await span.run(invalid, () => values.set('key', 1));
 
@@ -35,6 +36,8 @@ test.for([
   await span.run(`00-${trace}-${parent}-01`, () => values.set('key', 2));
   await until('the span of the node', () => exported.includes(parent));
   expect(exported).toContain(trace);
+  expect(exported).toContain(Buffer.from(`vendor=${byte},long=x`).toString('hex'));
+  expect(exported).not.toContain(Buffer.from('longer=').toString('hex'));
   await storage.close();
   await expect(open({ ...options, traceparent: 'text' })).rejects.toThrow('must be a function, not a string');
 });

@@ -16,14 +16,19 @@ Fields = dict[str, Any]
 """A protobuf message, by the names of its fields."""
 
 
-def _traceparent() -> str | None:
-    """The header that names the current span, if the program uses OpenTelemetry."""
+def _trace_headers() -> dict[str, str]:
+    """The W3C headers that name the current span, if the program uses OpenTelemetry."""
     trace = sys.modules.get("opentelemetry.trace")
     # Another thread may be in the middle of importing it.
     if not (current_span := getattr(trace, "get_current_span", None)):
-        return None
+        return {}
     span = current_span().get_span_context()
-    return f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}" if span.is_valid else None
+    if not span.is_valid:
+        return {}
+    return {
+        "traceparent": f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}",
+        "tracestate": span.trace_state.to_header() if span.trace_state else "",
+    }
 
 
 @dataclass
@@ -55,7 +60,7 @@ class Link(Generic[M]):
         return replace(self, native=native)
 
     def call(self, method: str, request: Fields) -> Awaitable[Fields]:
-        return self.mode.wait(self.connection.call(method, request, _traceparent()))
+        return self.mode.wait(self.connection.call(method, request, **_trace_headers()))
 
     async def call_if_found(self, method: str, request: Fields, *, kind: str | None = None) -> Fields | None:
         """Like `call`, but returns None if the item does not exist. With `kind`, other missing items stay errors."""

@@ -72,18 +72,19 @@ impl Connection {
     }
 
     /// Makes a unary call, such as `Storage/Get`, within the caller's span if it has one.
-    #[pyo3(signature = (method, request, traceparent = None))]
+    #[pyo3(signature = (method, request, traceparent = None, tracestate = None))]
     fn call(
         &self,
         method: &Bound<'_, PyAny>,
         request: &Bound<'_, PyAny>,
         traceparent: Option<&str>,
+        tracestate: Option<&str>,
     ) -> PyResult<Pending> {
         let (path, method) = message::method(&text("method", method)?)?;
         let request = message::encode(method.input(), request)?;
         self.pending(|client| {
             let call = async move { Ok(Decoded::new(method.output(), client.call_encoded(path, request).await?)?) };
-            telemetry::within(traceparent, call)
+            telemetry::within_headers(traceparent, tracestate, call)
         })
     }
 

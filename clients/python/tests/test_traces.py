@@ -34,7 +34,8 @@ def exports(monkeypatch):
 
 def within(trace_id, span_id):
     sampled = trace.TraceFlags(trace.TraceFlags.SAMPLED)
-    context = trace.SpanContext(int.from_bytes(trace_id, "big"), int.from_bytes(span_id, "big"), False, sampled)
+    state = trace.TraceState([("vendor", "its state")])
+    context = trace.SpanContext(int.from_bytes(trace_id, "big"), int.from_bytes(span_id, "big"), False, sampled, state)
     return trace.use_span(trace.NonRecordingSpan(context))
 
 
@@ -53,6 +54,7 @@ async def test_calls_are_traced_below_the_current_span(exports, tmp_path):
         seen = exported_until(exports, b"Mesh/PutState")
         assert b"a blocking trace" in seen
         assert b"its span" in seen
+        assert b"vendor=its state" in seen
         assert b"GetState" not in seen
 
         async with meshstore.aio.connect(node.url) as adb:

@@ -104,8 +104,8 @@ impl Serve {
 
 fn start_traces(config: &Config) -> Option<Traces> {
     let node = KeyValue::new("service.instance.id", config.node.id.to_string());
-    let traces =
-        Traces::start("meshstore", vec![node, KeyValue::new("meshstore.cluster", config.cluster.name.clone())])?;
+    let attributes = vec![node, KeyValue::new("meshstore.cluster", config.cluster.name.clone())];
+    let traces = Traces::start("meshstore", attributes, |warning| tracing::warn!("{warning}"))?;
     telemetry::turn_on();
     tracing::info!("sending traces to an OpenTelemetry collector");
     Some(traces)
@@ -138,8 +138,13 @@ fn still_there(program: PathBuf, running: &Path) -> PathBuf {
     if is_gone(program.as_os_str()) && !program.exists() { running.to_owned() } else { program }
 }
 
+/// These modules log an error for each message that reaches Raft while it stops. If it stops for a fault, the node logs that.
+const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off";
+
 fn start_log(log: &Log) -> Result<(), Failure> {
-    let filter = EnvFilter::builder().parse(&log.filter).map_err(|error| Failure::usage(error.to_string()))?;
+    let filter = EnvFilter::builder()
+        .parse(format!("{QUIET},{}", log.filter))
+        .map_err(|error| Failure::usage(error.to_string()))?;
     // Colours are for people, not for files; NO_COLOR is theirs to say (no-color.org).
     let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(colours);

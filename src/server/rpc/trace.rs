@@ -102,7 +102,7 @@ fn record<B>(request: &mut Request<B>) -> Option<opentelemetry::Context> {
             KeyValue::new("meshstore.principal", principal_of(request.extensions()).to_string()),
         ]);
     let span = if header.has_span() {
-        telemetry::start(span, &telemetry::context_of(header))
+        telemetry::start(span, &telemetry::context_with_state(header, &state(request.headers())))
     } else {
         // The trace begins here, under the id that the logs show. The command's generator of ids looks for it.
         let root = opentelemetry::Context::new().with_value(trace::TraceId::from(header.trace_id().number()));
@@ -111,6 +111,12 @@ fn record<B>(request: &mut Request<B>) -> Option<opentelemetry::Context> {
     };
     request.headers_mut().insert(TRACEPARENT, telemetry::header_of(&span)?.to_string().try_into().ok()?);
     Some(span)
+}
+
+/// The header `tracestate`, which may come in several fields. Empty if one of them is no text.
+fn state(headers: &HeaderMap) -> String {
+    let fields: Result<Vec<_>, _> = headers.get_all(TRACESTATE).iter().map(HeaderValue::to_str).collect();
+    fields.unwrap_or_default().join(",")
 }
 
 /// Records how a call has ended. A caller's mistake is no error of the node, as OpenTelemetry's conventions have it.
@@ -166,5 +172,13 @@ mod tests {
             assert_eq!(id(name.as_ref()).len(), 32);
         }
         assert_eq!(id(None), "");
+    }
+
+    #[test]
+    fn the_fields_of_a_state_are_joined_in_order() {
+        let mut headers = HeaderMap::new();
+        headers.append(TRACESTATE, HeaderValue::from_static("b=1"));
+        headers.append(TRACESTATE, HeaderValue::from_static("a=2,c=3"));
+        assert_eq!(state(&headers), "b=1,a=2,c=3");
     }
 }

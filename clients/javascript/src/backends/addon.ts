@@ -18,7 +18,13 @@ export interface NativeWatcher {
 }
 
 export interface NativeStore {
-  call(path: string, request: Uint8Array, transactionId?: string, traceparent?: string): Promise<Uint8Array | Refusal>;
+  call(
+    path: string,
+    request: Uint8Array,
+    transactionId?: string,
+    traceparent?: string,
+    tracestate?: string,
+  ): Promise<Uint8Array | Refusal>;
   watch(request: Uint8Array): NativeWatcher | Refusal;
   close(): Promise<undefined | Refusal>;
 }

@@ -25,6 +25,7 @@ class NativeBackend implements Backend {
   readonly pageLimit = PAGE_LIMIT;
   readonly #store: NativeStore;
   readonly #traceparent: ClusterOptions['traceparent'];
+  readonly #tracestate: ClusterOptions['tracestate'];
 
   constructor(options: Options, store: NativeStore) {
     const isCluster = options.backend === 'cluster';
@@ -39,6 +40,7 @@ class NativeBackend implements Backend {
     };
     this.#store = store;
     this.#traceparent = isCluster ? options.traceparent : undefined;
+    this.#tracestate = isCluster ? options.tracestate : undefined;
   }
 
   async call<I extends DescMessage, O extends DescMessage>(
@@ -47,7 +49,8 @@ class NativeBackend implements Backend {
     transactionId?: string,
   ): Promise<MessageShape<O>> {
     const path = `/${method.parent.typeName}/${method.name}`;
-    const answer = await this.#store.call(path, toBinary(method.input, request), transactionId, this.#traceparent?.());
+    const encoded = toBinary(method.input, request);
+    const answer = await this.#store.call(path, encoded, transactionId, this.#traceparent?.(), this.#tracestate?.());
     return fromBinary(method.output, accepted(answer));
   }
 

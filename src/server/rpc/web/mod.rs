@@ -23,7 +23,10 @@ use http::{
     HeaderMap, Method, Request, Response, StatusCode,
     header::{ACCEPT, ALLOW, AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN},
 };
-use meshstore_api::{Error, model::trace::TRACEPARENT};
+use meshstore_api::{
+    Error,
+    model::trace::{TRACEPARENT, TRACESTATE},
+};
 use meshstore_etcd::wire;
 use meshstore_platform::net::Connection;
 use tonic::{Status, body::Body};
@@ -195,7 +198,7 @@ pub(super) fn is_grpc_web(headers: &HeaderMap) -> bool {
 fn of_the_call(headers: &HeaderMap, more: &[&str]) -> HeaderMap {
     let belongs = |name: &str| {
         ["meshstore-", "grpc-"].iter().any(|prefix| name.starts_with(prefix))
-            || [AUTHORIZATION.as_str(), TRACEPARENT].contains(&name)
+            || [AUTHORIZATION.as_str(), TRACEPARENT, TRACESTATE].contains(&name)
             || more.contains(&name)
     };
     let kept = headers.iter().filter(|(name, _)| belongs(name.as_str()));

@@ -48,9 +48,10 @@ export class Nodes {
   readonly #all: Node[];
   readonly #token: string | undefined;
   readonly #traceparent: ClusterOptions['traceparent'];
+  readonly #tracestate: ClusterOptions['tracestate'];
   #current = 0;
 
-  constructor({ addresses = [], url, tls, token, traceparent, deadlineMs = DEADLINE_MS }: ClusterOptions) {
+  constructor({ addresses = [], url, tls, token, traceparent, tracestate, deadlineMs = DEADLINE_MS }: ClusterOptions) {
     if (url !== undefined)
       throw invalid('url', "needs the entry for Node.js; give addresses, like ['https://node-1:7401']");
     if (tls)
@@ -61,6 +62,7 @@ export class Nodes {
     }
     this.#token = token;
     this.#traceparent = traceparent;
+    this.#tracestate = tracestate;
     this.deadlineMs = deadlineMs;
   }
 
@@ -79,10 +81,12 @@ export class Nodes {
 
   headers(transactionId?: string): Record<string, string> {
     const traceparent = this.#traceparent?.();
+    const tracestate = traceparent && this.#tracestate?.();
     return {
       ...(this.#token && { authorization: `Bearer ${this.#token}` }),
       ...(transactionId && { 'meshstore-transaction': transactionId }),
       ...(traceparent && { traceparent }),
+      ...(tracestate && { tracestate }),
     };
   }
 

@@ -19,7 +19,10 @@ use http::{
 use http_body_util::StreamBody;
 use meshstore_api::{
     Error, limits,
-    model::{Principal, trace::TRACEPARENT},
+    model::{
+        Principal,
+        trace::{TRACEPARENT, TRACESTATE},
+    },
     proto::{error_from_status, status::speaks_tls},
 };
 use meshstore_etcd::{
@@ -96,8 +99,10 @@ impl Caller {
         headers.insert(TE, HeaderValue::from_static("trailers"));
         let token = given(["token", AUTHORIZATION.as_str()]).filter(|token| !token.is_empty());
         headers.extend(token.and_then(|token| bearer(token.as_bytes())).map(|token| (AUTHORIZATION, token)));
-        if let Some(trace) = head.headers.get(TRACEPARENT) {
-            headers.insert(TRACEPARENT, trace.clone());
+        for name in [TRACEPARENT, TRACESTATE] {
+            for field in head.headers.get_all(name) {
+                headers.append(name, field.clone());
+            }
         }
         let mut caller = Self {
             shared,

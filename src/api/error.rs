@@ -232,6 +232,8 @@ enum FaultKind {
     Closed,
     /// The disk needs more free space.
     Full,
+    /// Nothing can: the node was removed from its cluster.
+    Removed,
 }
 
 impl Fault {
@@ -279,6 +281,16 @@ impl Fault {
     /// The disk was full.
     pub fn full(reason: impl Into<String>) -> Self {
         Self { kind: FaultKind::Full, ..Self::new(reason) }
+    }
+
+    /// The node was removed from its cluster, which stops it although nothing is broken.
+    pub fn removed(reason: impl Into<String>) -> Self {
+        Self { kind: FaultKind::Removed, ..Self::new(reason) }
+    }
+
+    /// Whether the node was removed from its cluster.
+    pub fn is_removal(&self) -> bool {
+        self.kind == FaultKind::Removed
     }
 
     /// Adds what to do about the fault.

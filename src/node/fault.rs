@@ -29,7 +29,10 @@ impl Faults {
             is_first
         });
         // Logged last: if writing the log panics, the fault is known already, and still stops the node.
-        if is_first {
+        if is_first && fault.is_removal() {
+            // The name of this module would put the word "fault" into the line.
+            tracing::info!(target: "meshstore_node", "the node was removed from its cluster: stopping");
+        } else if is_first {
             tracing::error!(%fault, "the node is stopping because of a fault");
         }
     }

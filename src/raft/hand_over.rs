@@ -42,7 +42,8 @@ impl Consensus {
         // Here and below an error means that Raft has stopped.
         let _ = self.raft().trigger().transfer_leader(to).await;
         if !self.is_replaced_in_time(term).await {
-            tracing::warn!(to, "the lead was not taken over in time: stepping down for an election");
+            // No warning: the successor may be stopping, too, as when the whole cluster is shut down.
+            tracing::info!(to, "the lead was not taken over in time: stepping down for an election");
             self.step_down(term, to).await;
             self.is_replaced_in_time(term).await;
         }

@@ -10,6 +10,7 @@
 //! | tests | subject |
 //! |---|---|
 //! | `faults`, `restarts` | no data is lost when nodes are killed, paused or restarted |
+//! | `quiet` | what goes as planned logs no alarm |
 //! | `refusals`, `damage` | situations in which a node must refuse to start |
 //! | `garbage`, `doors` | invalid input from the network; the limits of memory, time and credentials at every door |
 //! | `disk`, `filled` | full disks |
@@ -66,6 +67,7 @@ mod misdirected;
 mod pipes;
 mod proof;
 mod quick_start;
+mod quiet;
 mod recover;
 mod refusals;
 mod released;

@@ -190,6 +190,6 @@ pub(super) fn roll_forward(disk: &dyn Disk, path: &Path) -> Result<Option<PathBu
         disk.sync_dir(path)
     };
     switch().map_err(failed)?;
-    tracing::warn!(path = %path.display(), before = %before.display(), "switched to the new epoch");
+    tracing::info!(path = %path.display(), before = %before.display(), "switched to the new epoch");
     Ok(Some(before))
 }

@@ -50,7 +50,7 @@ async fn told_of_removal(shared: &Shared, places: &[String]) -> Option<NodeId> {
 
 fn retired(shared: &Shared, by: NodeId) -> Fault {
     let node = shared.node_id;
-    Fault::new(format!(
+    Fault::removed(format!(
         "node {node} was removed from cluster {} (says node {by}), and its id is retired: the cluster no longer uses \
          {}; to use this machine again, {}",
         shared.cluster().map(hex).unwrap_or_default(),

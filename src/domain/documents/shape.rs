@@ -135,7 +135,7 @@ impl Action {
             let rule = "must test only the content of the documents, without $regex and $text";
             return Err(Error::invalid("filter", "", rule));
         }
-        let update = Update::parse(&update.to_string())?;
+        let update = Update::parse(&update.to_string())?.into_step();
         if !update.is_timeless() {
             let rule = "must have the same result at any time, so $currentDate is not allowed";
             return Err(Error::invalid("update", "", rule));

@@ -6,11 +6,12 @@
 //! ```
 //!
 //! Both forms are changes to fields that must not overlap. They are made in the order of the fields, as in MongoDB, which
-//! also decides the order of new members. [`operators`] has the operators. Sums and products are exact. In a path, `$` is the
-//! element that matched the filter, and `$[]` is every element. If a change cannot be made to a document (adding a number to
-//! a text, for instance) the whole call is refused, and the error names the document's id.
+//! also decides the order of new members. [`operators`] has the operators. Sums and products are exact, and keep their
+//! type ([`number`]). In a path, `$` is the element that matched the filter, and `$[]` is every element. If a change cannot be
+//! made to a document (adding a number to a text, for instance) the whole call is refused, and the error names the document's id.
 
 mod list;
+mod number;
 mod operators;
 mod read;
 #[cfg(test)]
@@ -18,7 +19,10 @@ mod tests;
 
 use meshstore_api::{Error, Result};
 
-use self::operators::{Unfit, What};
+use self::{
+    number::Spelling,
+    operators::{Unfit, What},
+};
 use super::{
     super::query::value::{self, Segment},
     filter::Matcher,
@@ -37,6 +41,7 @@ pub(super) struct Update {
     changes: Vec<Change>,
     /// The fields that it may change, without the `$` and `$[]` in their paths.
     fields: Vec<Vec<Segment>>,
+    spelling: Spelling,
 }
 
 #[derive(Clone, Debug)]
@@ -74,6 +79,12 @@ impl Update {
         })
     }
 
+    /// The same update as a step of a migration. Stored documents go through such steps whenever they are read, and their
+    /// indexes were made of the result, so steps must go on writing numbers as they always have.
+    pub(super) fn into_step(self) -> Self {
+        Self { spelling: Spelling::Shortest, ..self }
+    }
+
     /// The same update, with this time for `$currentDate`, in milliseconds since 1970.
     fn at(mut self, ms: u64) -> Self {
         let now = i64::try_from(ms).ok().and_then(super::moment::of_ms);
@@ -107,7 +118,9 @@ impl Update {
                 Error::invalid(format!("update.{}", path::joined(path)), "", format!("{rule} (in document {id})"))
             };
             let changed = places(&mut tree, path, &|list| matcher?.element(document, list)).and_then(|places| {
-                places.iter().try_for_each(|place| what.apply(&mut tree, place, document.known.moments.contains(place)))
+                places.iter().try_for_each(|place| {
+                    what.apply(&mut tree, place, document.known.moments.contains(place), self.spelling)
+                })
             });
             changed.map_err(|why| match why {
                 Unfit::Path(why) => wrong(format!("cannot be reached: {why}")),

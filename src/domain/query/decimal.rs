@@ -184,6 +184,27 @@ impl Decimal {
         }
     }
 
+    /// The number without an exponent, with at least `places` digits after the point; `None` if that takes more than
+    /// [`PLACES`] digits on one side of the point.
+    pub(crate) fn written_out(&self, places: usize) -> Option<String> {
+        let bounded = |count: i64| usize::try_from(count.max(0)).ok().filter(|count| *count <= PLACES);
+        let whole_places = bounded(self.exponent)?;
+        let places = bounded(self.digits.len() as i64 - self.exponent)?.max(places);
+        let leading_zeros = std::iter::repeat_n(0, bounded(-self.exponent)?);
+        let digits = leading_zeros.chain(self.digits.iter().copied()).chain(std::iter::repeat(0));
+        let mut digits = digits.map(|digit| char::from(b'0' + digit));
+        let mut text = String::from(if self.negative { "-" } else { "" });
+        match whole_places {
+            0 => text.push('0'),
+            count => text.extend(digits.by_ref().take(count)),
+        }
+        if places > 0 {
+            text.push('.');
+            text.extend(digits.take(places));
+        }
+        Some(text)
+    }
+
     fn sign(&self) -> i8 {
         match (self.digits.is_empty(), self.negative) {
             (true, _) => 0,

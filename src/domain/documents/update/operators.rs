@@ -2,16 +2,14 @@
 
 use super::{
     super::{
-        super::query::{
-            decimal::Decimal,
-            value::{Segment, Value},
-        },
+        super::query::value::{Segment, Value},
         compare,
         filter::Element,
         json_tree::{Tree, Wrong},
         moment,
     },
     list::Append,
+    number::{Number, Spelling},
 };
 
 #[derive(Clone, Debug)]
@@ -20,8 +18,8 @@ pub(super) enum What {
     Unset,
     /// The field's new name.
     Rename(Vec<Segment>),
-    Add(Decimal),
-    Multiply(Decimal),
+    Add(Number),
+    Multiply(Number),
     Append(Append),
     /// Removes the elements for which one of these holds.
     Pull(Vec<Element>),
@@ -52,7 +50,13 @@ const NO_LIST: Unfit = Unfit::Value("must be a list in the document, but is not"
 
 impl What {
     /// Changes the value under a path. `is_moment`: the field holds moments.
-    pub(super) fn apply(&self, tree: &mut Tree, path: &[Segment], is_moment: bool) -> Result<(), Unfit> {
+    pub(super) fn apply(
+        &self,
+        tree: &mut Tree,
+        path: &[Segment],
+        is_moment: bool,
+        spelling: Spelling,
+    ) -> Result<(), Unfit> {
         match self {
             Self::Set(text) => *tree.make(path)? = Tree::text(text.clone()),
             // A path that cannot be followed has no value to remove.
@@ -61,12 +65,8 @@ impl What {
                 Err(other) => return Err(other.into()),
             },
             Self::Rename(to) => rename(tree, path, to)?,
-            Self::Add(number) => {
-                calculate(tree, path, |before| before.map_or(Some(number.clone()), |before| before.plus(number)))?
-            }
-            Self::Multiply(number) => {
-                calculate(tree, path, |before| before.map_or(Some(Decimal::from(0)), |before| before.times(number)))?;
-            }
+            Self::Add(operand) => calculate(tree, path, operand, Number::plus, spelling)?,
+            Self::Multiply(operand) => calculate(tree, path, operand, Number::times, spelling)?,
             Self::Append(append) => {
                 if tree.get_mut(path)?.is_none() {
                     *tree.make(path)? = Tree::text("[]");
@@ -121,20 +121,21 @@ fn rename(tree: &mut Tree, from: &[Segment], to: &[Segment]) -> Result<(), Unfit
     Ok(())
 }
 
-/// Replaces the number in a field by the result of a calculation. A missing number is passed as `None`.
+/// Replaces the number in a field by the result of a calculation. A missing number counts as zero.
 fn calculate(
     tree: &mut Tree,
     path: &[Segment],
-    result: impl FnOnce(Option<&Decimal>) -> Option<Decimal>,
+    operand: &Number,
+    operation: fn(&Number, &Number) -> Option<Number>,
+    spelling: Spelling,
 ) -> Result<(), Unfit> {
     let text = tree.get_mut(path)?.map(|there| there.to_text());
-    let before = match text.as_deref().map(Value::read) {
-        None => None,
-        Some(Some(Value::Number(number))) => Some(number),
-        Some(_) => return Err(Unfit::Value("must be a number in the document, but is not")),
+    let before = match &text {
+        None => operand.zero(),
+        Some(text) => Number::parse(text).ok_or(Unfit::Value("must be a number in the document, but is not"))?,
     };
-    let after =
-        result(before.as_ref()).ok_or(Unfit::Value("would become a number of more than 1,000 digits"))?.to_json();
+    let after = operation(&before, operand).and_then(|after| after.to_json(spelling));
+    let after = after.ok_or(Unfit::Value("would become a number of more than 1,000 digits"))?;
     // A number that was too great before may stay so.
     if is_too_great(&after) && !text.as_deref().is_some_and(is_too_great) {
         return Err(Unfit::Value("would become a number that is too large for most programs"));

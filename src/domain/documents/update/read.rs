@@ -7,7 +7,7 @@ use super::{
     super::{
         super::query::{
             decimal::Decimal,
-            value::{self, Segment, Value},
+            value::{self, Segment},
         },
         extended,
         filter::{Element, members},
@@ -15,6 +15,7 @@ use super::{
     },
     Change, Update, is_element,
     list::Append,
+    number::{Number, Spelling},
     operators::What,
 };
 use crate::json;
@@ -31,7 +32,7 @@ impl Update {
         json::check_readable("update", text)?;
         let plain = extended::plain("update", text)?;
         let all = members("update", &plain)?;
-        let mut update = Self { changes: Vec::new(), fields: Vec::new() };
+        let mut update = Self { changes: Vec::new(), fields: Vec::new(), spelling: Spelling::Kept };
         if all.keys().any(|name| name.starts_with('$')) {
             for (operator, raw) in all {
                 let place = format!("update.{operator}");
@@ -130,10 +131,7 @@ fn changed(place: &str, name: &str) -> Result<Vec<Segment>> {
 
 /// The change that an operator makes with an operand.
 fn what(operator: &str, text: &str, place: &str) -> Result<What> {
-    let number = || match Value::read(text) {
-        Some(Value::Number(number)) => Ok(number),
-        _ => Err(Error::invalid(place, text, "must be a number")),
-    };
+    let number = || Number::parse(text).ok_or_else(|| Error::invalid(place, text, "must be a number"));
     Ok(match operator {
         "$set" | "$setOnInsert" => What::Set(text.into()),
         "$unset" => What::Unset,
@@ -160,7 +158,7 @@ fn what(operator: &str, text: &str, place: &str) -> Result<What> {
                 serde_json::from_str(text).map_err(|_| Error::invalid(place, text, "must be a list"))?;
             What::Pull(elements.iter().map(|element| Element::just(element.get(), place)).collect::<Result<_>>()?)
         }
-        "$pop" => match number()? {
+        "$pop" => match number()?.value {
             number if number == Decimal::from(1) => What::Pop { first: false },
             number if number == Decimal::from(-1) => What::Pop { first: true },
             _ => return Err(Error::invalid(place, text, "must be 1 for the last element, or -1 for the first")),

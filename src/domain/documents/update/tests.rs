@@ -47,6 +47,39 @@ fn every_operator_does_what_mongodb_says() {
 }
 
 #[test]
+fn arithmetic_keeps_the_digits_and_the_type() {
+    let long = format!("1{}", "0".repeat(44));
+    for (before, operator, operand, after) in [
+        ("10.10E-0", "$inc", "0.20E-0", "10.30E-0"),
+        ("1.000000000000000001E-0", "$inc", "0.5E-0", "1.500000000000000001E-0"),
+        ("0.25E-0", "$inc", "-0.25", "0.00E-0"),
+        ("7E-0", "$inc", "1", "8E-0"),
+        ("7", "$inc", "3.00E-0", "10.00E-0"),
+        ("19.90E-0", "$mul", "3", "59.70E-0"),
+        ("-0.0001E-0", "$mul", "0.00001E-0", "-0.000000001E-0"),
+        ("1.5", "$inc", "0.5", "2.0"),
+        ("10.10", "$inc", "0.2", "10.30"),
+        ("1e3", "$inc", "1", "1001.0"),
+        ("1.5e-9", "$mul", "2", "3e-9"),
+        ("10", "$mul", "1.5", "15"),
+        ("10", "$inc", "0.50", "10.50"),
+        (&format!("{long}0"), "$inc", "1", &format!("{long}1")),
+    ] {
+        let update = format!(r#"{{"{operator}":{{"n":{operand}}}}}"#);
+        assert_eq!(updated(&format!(r#"{{"n":{before}}}"#), &update), format!(r#"{{"n":{after}}}"#), "{update}");
+    }
+    let of_nothing = updated("{}", r#"{"$inc":{"a":2.50E-0,"b":2.0},"$mul":{"c":2.50E-0}}"#);
+    assert_eq!(of_nothing, r#"{"a":2.50E-0,"b":2.0,"c":0.00E-0}"#);
+}
+
+#[test]
+fn steps_of_migrations_write_the_shortest_number() {
+    let document = Document { id: "d", text: r#"{"n":1.50E-0}"#, known: Known::default() };
+    let step = Update::parse(r#"{"$inc":{"n":0.5}}"#).unwrap().into_step();
+    assert_eq!(step.apply(&document, &Matcher::parse("{}").unwrap()).unwrap(), r#"{"n":2}"#);
+}
+
+#[test]
 fn what_is_no_update_is_refused_with_its_place() {
     let many = (0..=CHANGES).map(|n| format!("\"f{n}\":1")).collect::<Vec<_>>().join(",");
     for (text, place) in [

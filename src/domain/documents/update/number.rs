@@ -1,0 +1,92 @@
+//! The arithmetic of `$inc` and `$mul`, and how its results are written.
+//!
+//! JSON has one type of number, but its readers choose theirs by the spelling: `2` is an integer and `2.0` a float, and the
+//! Python package reads `2.50E-0` as a `Decimal`. So a result is spelled like the numbers that it was computed from:
+//!
+//! * It has at least as many decimal places as either of them: 10.10 + 0.2 = 10.30.
+//! * It is a decimal if one of them is.
+//! * Otherwise an integer stays one as long as the result is whole, however long it is.
+
+use crate::query::decimal::Decimal;
+
+/// The exponent that marks a decimal. It does not change the value.
+const DECIMAL_MARK: &str = "E-0";
+
+/// A number with its spelling.
+#[derive(Clone, Debug)]
+pub(super) struct Number {
+    pub(super) value: Decimal,
+    kind: Kind,
+    /// The number of digits after the point.
+    places: usize,
+}
+
+/// The type that a reader gives to a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Integer,
+    Float,
+    Decimal,
+}
+
+/// How the results of arithmetic are written.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Spelling {
+    /// Like the operands.
+    Kept,
+    /// With as few characters as possible.
+    Shortest,
+}
+
+impl Number {
+    /// Parses a JSON number; `None` if the text is not one.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let text = text.trim();
+        let value = Decimal::parse(text)?;
+        let (kind, digits) = match text.strip_suffix(DECIMAL_MARK) {
+            Some(digits) => (Kind::Decimal, digits),
+            None if text.contains(['.', 'e', 'E']) => (Kind::Float, text),
+            None => (Kind::Integer, text),
+        };
+        let fraction = digits.split_once('.').map_or("", |(_, fraction)| fraction);
+        // The digits before an exponent do not tell the places.
+        let places = if fraction.contains(['e', 'E']) { 0 } else { fraction.len() };
+        Some(Self { value, kind, places })
+    }
+
+    /// Zero, spelled like this number. It stands in for a field that is missing.
+    pub(super) fn zero(&self) -> Self {
+        Self { value: Decimal::from(0), ..*self }
+    }
+
+    /// The exact sum; `None` if it has too many digits.
+    pub(super) fn plus(&self, operand: &Self) -> Option<Self> {
+        Some(self.result(self.value.plus(&operand.value)?, operand))
+    }
+
+    /// The exact product; `None` if it has too many digits.
+    pub(super) fn times(&self, operand: &Self) -> Option<Self> {
+        Some(self.result(self.value.times(&operand.value)?, operand))
+    }
+
+    fn result(&self, value: Decimal, operand: &Self) -> Self {
+        let kind = match (self.kind, operand.kind) {
+            (Kind::Decimal, _) | (_, Kind::Decimal) => Kind::Decimal,
+            (Kind::Integer, _) if value.is_whole() => Kind::Integer,
+            _ => Kind::Float,
+        };
+        Self { value, kind, places: self.places.max(operand.places) }
+    }
+
+    /// The number as JSON; `None` if it has too many digits.
+    pub(super) fn to_json(&self, spelling: Spelling) -> Option<String> {
+        let shortest = self.value.to_json();
+        match (spelling, self.kind) {
+            (Spelling::Shortest, _) => Some(shortest),
+            (Spelling::Kept, Kind::Float) if shortest.contains('e') => Some(shortest),
+            (Spelling::Kept, Kind::Float) => self.value.written_out(self.places.max(1)),
+            (Spelling::Kept, Kind::Integer) => self.value.written_out(0),
+            (Spelling::Kept, Kind::Decimal) => Some(self.value.written_out(self.places)? + DECIMAL_MARK),
+        }
+    }
+}

@@ -18,9 +18,9 @@ const LONGEST: Duration = Duration::from_secs(1);
 pub(crate) struct Jitter(AtomicU64);
 
 impl Jitter {
-    /// Seeds the generator; without a seed, from the randomness that std uses for its hash maps.
+    /// Seeds the generator; without a seed, from the operating system.
     pub(crate) fn new(seed: Option<u64>) -> Self {
-        Self(AtomicU64::new(seed.unwrap_or_else(|| RandomState::new().hash_one(0))))
+        Self(AtomicU64::new(seed.unwrap_or_else(fresh_seed)))
     }
 
     /// The next pseudo-random number.
@@ -49,6 +49,16 @@ impl Jitter {
     pub(super) fn spread(&self, time: Duration) -> Duration {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         time + Duration::from_nanos(self.next() % nanos.max(1))
+    }
+}
+
+/// A seed that no other process has. The keys of std's hash maps alone will not do: children of `fork` inherit them, and would
+/// all make the same trace ids.
+fn fresh_seed() -> u64 {
+    let mut bytes = [0; 8];
+    match rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes) {
+        Ok(()) => u64::from_le_bytes(bytes),
+        Err(_) => RandomState::new().hash_one(std::process::id()),
     }
 }
 

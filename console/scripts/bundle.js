@@ -17,7 +17,7 @@ export async function bundle() {
     target: ['chrome123', 'firefox120', 'safari17.5'],
     banner: { js: '/*! Generated from console/ by `npm run build`. Licences: /console/licenses.txt */' },
     legalComments: 'none',
-    external: ['/console/*'],
+    external: ['icon.svg'],
   });
   return new Map(outputFiles.map(({ path, text }) => [basename(path), text]));
 }

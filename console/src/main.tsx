@@ -9,6 +9,7 @@ import { Badge, Notice } from './parts/Notice';
 import { Tabs } from './parts/Tabs';
 import { LogOut, Login } from './shell/Login';
 import { isOpen, keepRefreshing, serving, type Serving } from './shell/nodes';
+import { keepCheckingQuorum, lacksQuorum } from './shell/quorum';
 import { link, route, type Route } from './shell/route';
 import { useShared } from './shell/shared';
 
@@ -59,6 +60,7 @@ function Console(): JSX.Element {
             What you see may be out of date. The page keeps trying.
           </Notice>
         )}
+        {node?.answers && <QuorumNotice node={node} />}
         {node && (isIn ? <Page key={title} title={title} place={place} /> : <Login node={node} />)}
       </main>
     </>
@@ -75,6 +77,16 @@ function Connection({ node }: { node: Serving }): JSX.Element {
       </span>
       {node.principal && <LogOut node={node} />}
     </div>
+  );
+}
+
+function QuorumNotice({ node }: { node: Serving }): JSX.Element | null {
+  if (!useShared(lacksQuorum)) return null;
+  return (
+    <Notice tone="bad" title="No quorum: data can be neither read nor written" command="meshstore doctor">
+      Node {node.nodeId} is not in touch with a majority of the nodes. An election ends by itself within seconds. If
+      this lasts, start the nodes that are down, or check the network between them. What you see may be out of date.
+    </Notice>
   );
 }
 
@@ -99,3 +111,4 @@ const root = document.querySelector('#console');
 root?.replaceChildren();
 if (root) render(<Console />, root);
 void keepRefreshing();
+void keepCheckingQuorum();

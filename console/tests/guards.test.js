@@ -48,6 +48,25 @@ async function turnTo(page, title) {
   await until(`the page ${title}`, async () => (await page.title()).startsWith(title));
 }
 
+/** A proxy that serves a console below `path`, and answers 404 elsewhere. `strays` collects the requests for other paths. */
+async function proxyTo(url, path) {
+  const strays = [];
+  const proxy = createServer((asked, answer) => {
+    if (!asked.url.startsWith(`${path}/`)) {
+      strays.push({ path: asked.url, cookie: asked.headers.cookie });
+      answer.writeHead(404).end('not the console');
+      return;
+    }
+    const passed = request(url + asked.url.slice(path.length), { method: asked.method, headers: asked.headers });
+    passed.on('response', (got) => got.pipe(answer.writeHead(got.statusCode, got.headers)));
+    passed.on('error', () => answer.destroy());
+    asked.pipe(passed);
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => proxy.close().closeAllConnections());
+  return { origin: `http://127.0.0.1:${proxy.address().port}`, strays };
+}
+
 describe('one node without logins', () => {
   let [cluster, url] = [];
   beforeAll(async () => {
@@ -193,7 +212,53 @@ describe('settings', () => {
   });
 });
 
+test('every page says that the quorum is lost, until it is back', async () => {
+  const cluster = await start({ size: 3 });
+  const page = await visit(`${cluster.consoles[0]}/#/data/collections/shop.orders`);
+  await Promise.all([cluster.kill(2), cluster.kill(3)]);
+  const notice = page.getByRole('alert').getByText('No quorum: data can be neither read nor written');
+  await notice.waitFor();
+  await page.reload();
+  await page.getByText('This cannot be read without a quorum').first().waitFor();
+  for (const title of PAGES) {
+    await turnTo(page, title);
+    await notice.waitFor();
+  }
+  await cluster.restart(2);
+  await notice.waitFor({ state: 'detached' });
+});
+
 describe('logins', () => {
+  test('below the path of a proxy all pages work, and the cookie stays below it', async () => {
+    const cluster = await start({ tls: true });
+    const { origin, strays } = await proxyTo(cluster.consoles[0], '/tools/mesh');
+    const page = await visit(`${origin}/tools/mesh/`, { token: cluster.read('tls/admin.token') });
+    await page.getByText('Healthy').waitFor();
+    for (const title of PAGES) {
+      await turnTo(page, title);
+      await page.waitForFunction(() => !document.querySelector('.loading'));
+      expect(await page.locator('main').textContent()).not.toMatch(/Failed|No node answers/);
+    }
+    expect(strays).toEqual([]);
+    await page.evaluate(() => fetch('/wiki'));
+    expect(strays).toEqual([{ path: '/wiki', cookie: undefined }]);
+
+    await page.getByRole('button', { name: 'Log out' }).click();
+    await page.getByLabel('Token').waitFor();
+    expect(await page.context().cookies()).toEqual([]);
+  });
+
+  test('the cookie takes its path from the page, and is Secure if the page is', async () => {
+    const cluster = await start({ tls: true });
+    const [[url], token] = [cluster.consoles, cluster.read('tls/admin.token').trim()];
+    const logIn = async (message, headers) =>
+      ask(`${url}/console/login`, { ...(await asPage(url)), ...headers }, message);
+    expect((await logIn({ token })).headers['set-cookie'][0]).toMatch(/; Path=\/; HttpOnly; SameSite=Strict$/);
+    const behindTls = await logIn({ token, path: '/mesh/' }, { origin: url.replace('http:', 'https:') });
+    expect(behindTls.headers['set-cookie'][0]).toMatch(/; Path=\/mesh\/; .*; Secure$/);
+    for (const path of ['mesh', '/a;b', '/a b']) expect((await logIn({ token, path })).status, path).toBe(400);
+  });
+
   test('a token opens the console, in a cookie that scripts cannot read, until the user logs out', async () => {
     const cluster = await start({ tls: true });
     const [[url], token] = [cluster.consoles, cluster.read('tls/admin.token').trim()];

@@ -3,10 +3,17 @@
 import { Code, type ConnectError } from '@connectrpc/connect';
 import type { ComponentChildren, JSX } from 'preact';
 
+import { isTransient } from '../shell/api';
+import { lacksQuorum } from '../shell/quorum';
 import type { Read } from '../shell/read';
+import { useShared } from '../shell/shared';
 import { Notice } from './Notice';
 
 export function Failure({ error }: { error: ConnectError }): JSX.Element {
+  // The error itself would only tell of a timeout.
+  if (useShared(lacksQuorum) && isTransient(error)) {
+    return <Notice tone="warning" title="This cannot be read without a quorum" />;
+  }
   const denied = error.code === Code.PermissionDenied;
   return (
     <Notice tone={denied ? 'warning' : 'bad'} title={denied ? 'Not permitted' : 'Failed'}>
@@ -22,13 +29,14 @@ export function Loaded<T>({
   read: Read<T>;
   children: (value: T) => ComponentChildren;
 }): JSX.Element {
+  const waiting = useShared(lacksQuorum) ? 'Waiting for a quorum…' : 'Loading…';
   return (
     <>
       {read.error && <Failure error={read.error} />}
       {read.value !== undefined && children(read.value)}
       {read.value === undefined && !read.error && (
         <p class="quiet loading" role="status">
-          Loading…
+          {waiting}
         </p>
       )}
     </>

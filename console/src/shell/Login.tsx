@@ -4,11 +4,15 @@ import type { JSX } from 'preact';
 import { useState } from 'preact/hooks';
 
 import { Notice } from '../parts/Notice';
-import { knock, post, refresh, type Serving } from './nodes';
+import { HOME, knock, PAGE_PATH, post, refresh, type Serving } from './nodes';
 
 /** Sends a request to this node, and to the others as far as they answer, so that the page can go on through them. */
 async function tellAll(node: Serving, path: string, body: object): Promise<void> {
-  const request = { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
+  // The cookie is for the page's path only, so that other applications behind the same proxy do not get it.
+  const request = {
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify({ ...body, path: PAGE_PATH }),
+  };
   const answer = await post(node, path, request);
   if (!answer.ok) throw new Error(((await answer.json()) as { message: string }).message);
   const others = node.consoles.filter(({ nodeId }) => nodeId !== node.nodeId);
@@ -29,7 +33,7 @@ export function Login({ node }: { node: Serving }): JSX.Element {
     const token = String(new FormData(event.target as HTMLFormElement).get('token')).trim();
     tellAll(node, '/console/login', { token }).catch((error: Error) => setRefusal(error.message));
   };
-  if (node.url !== location.origin) {
+  if (node.url !== HOME) {
     return (
       <Notice tone="warning" title="The node of this page does not answer">
         You are not logged in at node {node.nodeId}, which does.{' '}

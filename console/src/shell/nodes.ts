@@ -26,18 +26,24 @@ export interface Serving extends Door {
 const EVERY_MS = 500;
 const PATIENCE_MS = 1_200;
 
+/** The path at which the browser sees the console: `/`, or another one behind a proxy. It ends with a slash. */
+export const PAGE_PATH = new URL('.', location.href).pathname;
+
+/** The URL of the console that served the page, without a slash at its end. */
+export const HOME = location.origin + PAGE_PATH.slice(0, -1);
+
 /** `undefined` until the first answer. */
 export const serving = new Shared<Serving | undefined>(undefined);
 
 /** The origins that the page may call: the members when it was loaded, which its Content-Security-Policy names. */
 let callable: Set<string> | undefined;
 
-/** Through a proxy or a tunnel the page has an origin that the other members do not know, and can call only its own node. */
+/** Through a proxy or a tunnel the page has an address that the other members do not know, and can call only its own node. */
 function withinReach({ nodeId, consoles }: Door): Door['consoles'] {
   const members = consoles.map((member) => ({ ...member, url: new URL(member.url).origin }));
   const origins = members.map(({ url }) => url);
-  callable ??= new Set(origins.includes(location.origin) ? origins : []);
-  return callable.size > 0 ? members.filter(({ url }) => callable?.has(url)) : [{ nodeId, url: location.origin }];
+  callable ??= new Set(origins.includes(HOME) ? origins : []);
+  return callable.size > 0 ? members.filter(({ url }) => callable?.has(url)) : [{ nodeId, url: HOME }];
 }
 
 export async function knock(url: string, patienceMs = PATIENCE_MS): Promise<Serving> {
@@ -64,13 +70,13 @@ export function isOpen(node: Serving): boolean {
 
 /** The node that serves, as long as it is of use. Else the first at which the user is logged in, else the page's own. */
 async function choose(last: Serving | undefined): Promise<Serving> {
-  const same = await knock(last?.url ?? location.origin).catch(() => undefined);
-  if (same && (isOpen(same) || same.url === location.origin)) return same;
-  const urls = new Set([location.origin, ...(last?.consoles.map(({ url }) => url) ?? [])]);
+  const same = await knock(last?.url ?? HOME).catch(() => undefined);
+  if (same && (isOpen(same) || same.url === HOME)) return same;
+  const urls = new Set([HOME, ...(last?.consoles.map(({ url }) => url) ?? [])]);
   const knocks = [...urls].map((url) => knock(url, 5 * PATIENCE_MS));
   const useful = knocks.map(async (knocked) => {
     const node = await knocked;
-    if (isOpen(node) || node.url === location.origin) return node;
+    if (isOpen(node) || node.url === HOME) return node;
     throw new Error('not logged in');
   });
   return Promise.any(useful).catch(() => Promise.any(knocks));

@@ -2,6 +2,9 @@
 //!
 //! The node keeps nothing. Each call is authenticated by its token like any other, so a revoked token ends a login at once, and a
 //! restart of the node does not.
+//!
+//! Behind a proxy the console may share its host with other applications. Only the page knows the path at which the browser sees
+//! it, so the page names it, and the cookie is sent to no other.
 
 use std::sync::Arc;
 
@@ -12,7 +15,7 @@ use axum::{
 };
 use http::{
     HeaderMap, HeaderValue, StatusCode,
-    header::{AUTHORIZATION, COOKIE, SET_COOKIE},
+    header::{AUTHORIZATION, COOKIE, ORIGIN, SET_COOKIE},
 };
 use meshstore_api::{Error, Result, model::Principal};
 use meshstore_platform::{config::Config, net::Proof, security::Security};
@@ -35,6 +38,13 @@ struct Given {
     token: String,
 }
 
+/// Where the browser is to send the cookie.
+#[derive(Default, Deserialize)]
+struct CookieScope {
+    /// The path of the page; `/` if there is none.
+    path: Option<String>,
+}
+
 impl Login {
     pub(super) fn new(config: &Config, security: Arc<Security>) -> Self {
         Self {
@@ -50,17 +60,21 @@ impl Login {
         if !self.has_tokens {
             return Err(Error::Unauthenticated("this cluster has no tokens; add [auth] to cluster.toml".into()));
         }
-        let body = to_bytes(request.into_body(), REQUEST_BYTES).await.unwrap_or_default();
+        let (head, body) = request.into_parts();
+        let body = to_bytes(body, REQUEST_BYTES).await.unwrap_or_default();
         let Given { token } = serde_json::from_slice(&body)
             .map_err(|_| Error::invalid("request", "", "must be JSON with a short string \"token\""))?;
         let authorization = bearer(&token)
             .ok_or_else(|| Error::Unauthenticated("a token consists of letters, digits, _ and -".into()))?;
         self.authenticate(authorization)?;
-        Ok(self.set_cookie(&token, ""))
+        Ok(self.set_cookie(&token, &self.attributes(&head.headers, &body)?))
     }
 
-    pub(super) fn log_out(&self) -> Response {
-        self.set_cookie("", "; Max-Age=0")
+    /// Errors: `InvalidArgument`.
+    pub(super) async fn log_out(&self, request: Request) -> Result<Response> {
+        let (head, body) = request.into_parts();
+        let body = to_bytes(body, REQUEST_BYTES).await.unwrap_or_default();
+        Ok(self.set_cookie("", &(self.attributes(&head.headers, &body)? + "; Max-Age=0")))
     }
 
     /// The `authorization` header for the token in a request's cookie.
@@ -80,9 +94,21 @@ impl Login {
         self.security.authenticate(&Proof::Encrypted, &HeaderMap::from_iter([(AUTHORIZATION, authorization)]))
     }
 
-    fn set_cookie(&self, token: &str, lifetime: &str) -> Response {
-        let secure = if self.is_secure { "; Secure" } else { "" };
-        let cookie = format!("{}={token}; Path=/; HttpOnly; SameSite=Strict{secure}{lifetime}", self.cookie);
+    /// The attributes of the cookie, for the page that sent a request with these headers and this body.
+    fn attributes(&self, headers: &HeaderMap, body: &[u8]) -> Result<String> {
+        let CookieScope { path } = serde_json::from_slice(body).unwrap_or_default();
+        let path = path.unwrap_or_else(|| "/".into());
+        if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';') {
+            return Err(Error::invalid("path", path, "must be the path of a URL, without a semicolon"));
+        }
+        // A proxy may serve the page over TLS although this node does not.
+        let is_https = headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
+        let secure = if self.is_secure || is_https { "; Secure" } else { "" };
+        Ok(format!("Path={path}; HttpOnly; SameSite=Strict{secure}"))
+    }
+
+    fn set_cookie(&self, token: &str, attributes: &str) -> Response {
+        let cookie = format!("{}={token}; {attributes}", self.cookie);
         (StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response()
     }
 }

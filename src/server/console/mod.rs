@@ -129,11 +129,8 @@ impl Console {
             )));
         }
         match (path, &self.login) {
-            ("/console/login", Some(login)) => {
-                let late = |_| Error::invalid("request", "", format!("must arrive within {} s", LOGIN_TIME.as_secs()));
-                tokio::time::timeout(LOGIN_TIME, login.log_in(request)).await.map_err(late)?
-            }
-            ("/console/logout", Some(login)) => Ok(login.log_out()),
+            ("/console/login", Some(login)) => in_time(login.log_in(request)).await,
+            ("/console/logout", Some(login)) => in_time(login.log_out(request)).await,
             _ => self.call(request, connection).await,
         }
     }
@@ -172,6 +169,12 @@ impl Console {
         let Ok(answer) = self.api.clone().oneshot(request.map(Body::new)).await;
         Ok(answer.into_response())
     }
+}
+
+/// Gives up on a request to log in or out whose body does not arrive.
+async fn in_time(answer: impl Future<Output = Result<Response>>) -> Result<Response> {
+    let late = |_| Error::invalid("request", "", format!("must arrive within {} s", LOGIN_TIME.as_secs()));
+    tokio::time::timeout(LOGIN_TIME, answer).await.map_err(late)?
 }
 
 /// Every call that changes something goes to the leader. A multiplexed stream may carry any call.

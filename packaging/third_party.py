@@ -1,4 +1,4 @@
-"""Prints the licences of the crates that the command and the native modules contain. Most of them require that of a binary."""
+"""Prints the licences of the libraries that the command and the native modules contain. Most require that of a binary."""
 
 import json
 import re
@@ -8,6 +8,7 @@ from pathlib import Path
 
 SHIPPED = ["meshstore", "meshstore-python", "meshstore-javascript"]
 NOTICE = re.compile(r"licen[sc]e|copying|copyright|notice", re.IGNORECASE)
+CONSOLE = Path(__file__).parents[1] / "src/server/console/page/licenses.txt"
 
 
 def main() -> None:
@@ -24,6 +25,8 @@ def main() -> None:
                 crates_by_text[text].append(name)
     for text, names in crates_by_text.items():
         print("", "=" * 80, *names, "", text, sep="\n")
+    print("", "=" * 80, "The console's libraries, and their licences\n", sep="\n")
+    print(CONSOLE.read_text(encoding="utf-8"))
 
 
 def linked_crates() -> set[str]:

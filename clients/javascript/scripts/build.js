@@ -39,7 +39,7 @@ if (!existsSync(library)) {
 for (const built of ['dist', 'prebuilt']) rmSync(join(home, built), { recursive: true, force: true });
 run('npx', '--no', 'buf', 'generate');
 run('npx', '--no', 'tsc');
-for (const licence of ['LICENSE-APACHE', 'LICENSE-MIT'])
+for (const licence of ['LICENSE-APACHE', 'LICENSE-MIT', 'NOTICE'])
   copyFileSync(join(home, '../..', licence), join(home, licence));
 mkdirSync(join(home, 'prebuilt'));
 copyFileSync(library, join(home, 'prebuilt', `${process.platform}-${process.arch}.node`));

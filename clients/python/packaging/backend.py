@@ -1,4 +1,4 @@
-"""The build backend: maturin builds the wheel, and this adds the `meshstore` command to it.
+"""The build backend: maturin builds the wheel, and this adds the `meshstore` command and the licences to it.
 
 maturin builds either a module or a program, not both. Settings, as `pip wheel -C NAME=VALUE` or in the environment:
 
@@ -24,6 +24,13 @@ Settings = Optional[dict[str, Any]]
 
 # Cargo runs in the checkout, so that it reads `.cargo/config.toml`.
 ROOT = Path(__file__).resolve().parents[3]
+# What the wheel has in `.dist-info/licenses`, and where the checkout has it.
+LICENCES = {
+    "LICENSE-APACHE": "LICENSE-APACHE",
+    "LICENSE-MIT": "LICENSE-MIT",
+    "NOTICE": "NOTICE",
+    "console.txt": "src/server/console/page/licenses.txt",
+}
 
 
 def prepare_metadata_for_build_wheel(metadata_directory: str, config_settings: Settings = None) -> str:
@@ -51,19 +58,23 @@ def build_sdist(sdist_directory: str, config_settings: Settings = None) -> str:
 
 
 def add_command(wheel: Path, command: Path) -> None:
-    """Adds a program to a wheel, as the script `meshstore`."""
-    content = command.read_bytes()
-    digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
+    """Adds a program to a wheel, as the script `meshstore`, with the licences of what it contains."""
     with zipfile.ZipFile(wheel) as built:
         files = [(entry, built.read(entry)) for entry in built.infolist()]
     [(record, listed)] = [file for file in files if file[0].filename.endswith(".dist-info/RECORD")]
-    script = zipfile.ZipInfo(record.filename.replace(".dist-info/RECORD", ".data/scripts/meshstore"), record.date_time)
-    script.external_attr = (stat.S_IFREG | 0o755) << 16
-    line = f"{script.filename},sha256={digest},{len(content)}\n".encode()
-    others = [file for file in files if file[0] is not record]
+    stem = record.filename.removesuffix(".dist-info/RECORD")
+    added = {f"{stem}.dist-info/licenses/{name}": ROOT / source for name, source in LICENCES.items()}
+    added[f"{stem}.data/scripts/meshstore"] = command
     with zipfile.ZipFile(wheel, "w") as whole:
-        for entry, data in [(script, content), *others, (record, line + listed)]:
-            whole.writestr(entry, data, zipfile.ZIP_DEFLATED)
+        for name, source in added.items():
+            content = source.read_bytes()
+            entry = zipfile.ZipInfo(name, record.date_time)
+            entry.external_attr = (stat.S_IFREG | (0o755 if source is command else 0o644)) << 16
+            whole.writestr(entry, content, zipfile.ZIP_DEFLATED)
+            digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
+            listed += f"{name},sha256={digest},{len(content)}\n".encode()
+        for entry, content in [*(file for file in files if file[0] is not record), (record, listed)]:
+            whole.writestr(entry, content, zipfile.ZIP_DEFLATED)
 
 
 def _build(hook: str, directory: str, settings: Settings, metadata_directory: str | None) -> str:

@@ -16,3 +16,5 @@ def test_pip_installs_the_command_that_was_added_to_a_wheel(tmp_path):
     install = ["install", "--quiet", "--no-index", "--disable-pip-version-check", "--prefix", tmp_path / "root", wheel]
     subprocess.run([sys.executable, "-m", "pip", *install], check=True)
     assert subprocess.check_output([tmp_path / "root/bin/meshstore"]) == b"serving\n"
+    [notice] = (tmp_path / "root").glob("**/sample-1.dist-info/licenses/NOTICE")
+    assert "The etcd Authors" in notice.read_text()

@@ -75,23 +75,23 @@ pub(super) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum QuotaCommand {
-    /// Set a quota; this replaces an earlier one
+    /// Create a quota, or change only the given limits of an existing one
     #[command(
-        after_help = "Examples:\n  meshstore policy quota put service/billing --calls 500 --documents 1000000\n  meshstore policy quota put 'service/*' --bytes 10000000000"
+        after_help = "The defaults are those of a new quota.\n\nExamples:\n  meshstore policy quota put service/billing --calls 500 --documents 1000000\n  meshstore policy quota put 'service/*' --bytes 10000000000"
     )]
     Put {
         /// Whom it limits: service/NAME, person/NAME, or each caller that matches service/*, person/* or *. Only the
         /// most specific quota counts
         of: String,
-        /// Calls per second that each node accepts [default: no limit]
-        #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
-        calls: u32,
-        /// Documents in all collections of a service [default: no limit]
-        #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
-        documents: u64,
-        /// Bytes of these documents and their ids, plus 64 for each document [default: no limit]
-        #[arg(long, value_name = "BYTES", default_value_t = 0, hide_default_value = true)]
-        bytes: u64,
+        /// Calls per second that each node accepts; 0 lifts the limit [default: no limit]
+        #[arg(long, value_name = "N")]
+        calls: Option<u32>,
+        /// Documents in all collections of a service; 0 lifts the limit [default: no limit]
+        #[arg(long, value_name = "N")]
+        documents: Option<u64>,
+        /// Bytes of these documents and their ids, plus 64 for each document; 0 lifts the limit [default: no limit]
+        #[arg(long, value_name = "BYTES")]
+        bytes: Option<u64>,
     },
     /// Delete a quota
     Delete {
@@ -106,9 +106,16 @@ impl QuotaCommand {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Put { of, calls: calls_per_second, documents: max_documents, bytes: max_bytes } => {
-                let quota = Quota { of, calls_per_second, max_documents, max_bytes };
-                out.written(session.writer()?.policy().put_quota(quota).await?)
+            Self::Put { of, calls, documents, bytes } => {
+                let policy = session.writer()?.policy();
+                let present = policy.quotas().await?.into_iter().find(|quota| quota.of == of).unwrap_or_default();
+                let quota = Quota {
+                    of,
+                    calls_per_second: calls.unwrap_or(present.calls_per_second),
+                    max_documents: documents.unwrap_or(present.max_documents),
+                    max_bytes: bytes.unwrap_or(present.max_bytes),
+                };
+                out.written(policy.put_quota(quota).await?)
             }
             Self::Delete { of } => out.written(session.writer()?.policy().delete_quota(&of).await?),
             Self::List => {
@@ -134,7 +141,7 @@ impl QuotaCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RoleCommand {
-    /// Create a role, or replace its permissions and description
+    /// Create a role, or replace its permissions
     #[command(
         after_help = format!("{RULES}\n\nExamples:\n  meshstore policy role put till 'write collection:shop.*' 'read config' \\\n    --description 'sells things'")
     )]
@@ -144,9 +151,9 @@ pub(super) enum RoleCommand {
         /// Permissions, each with its resource, such as 'write namespace:billing*'
         #[arg(required = true, value_parser = rule)]
         rules: Vec<Rule>,
-        /// What the role is for
-        #[arg(long, default_value = "", hide_default_value = true)]
-        description: String,
+        /// What the role is for [default: as it is]
+        #[arg(long)]
+        description: Option<String>,
     },
     /// Delete a role, and revoke it from everybody
     Delete {
@@ -205,8 +212,10 @@ impl Command {
             }
             Self::Quota(command) => command.run(session).await,
             Self::Role(RoleCommand::Put { name, rules, description }) => {
-                let role = Role { name, description, rules, is_system: false };
-                out.written(session.writer()?.policy().put_role(role).await?)
+                let policy = session.writer()?.policy();
+                let present = policy.roles().await?.into_iter().find(|role| role.name == name);
+                let description = description.or(present.map(|role| role.description)).unwrap_or_default();
+                out.written(policy.put_role(Role { name, description, rules, is_system: false }).await?)
             }
             Self::Role(RoleCommand::Delete { name }) => {
                 out.written(session.writer()?.policy().delete_role(&name).await?)

@@ -18,7 +18,8 @@ pub struct Declaration {
     pub schema_hint: String,
     /// The [schema](super::schema) to which documents must conform, as JSON; empty for none. `None` leaves it as it is.
     pub schema: Option<String>,
-    /// The limits of the collection. `None` leaves them as they are; a new collection then has none.
+    /// The limits of the collection. `None` leaves them as they are; a new collection then has none. See also
+    /// [`CollectionSettings::UNCHANGED`].
     pub settings: Option<CollectionSettings>,
     /// The indexes. `None` leaves them as they are.
     pub indexes: Option<Vec<IndexSpec>>,

@@ -135,7 +135,7 @@ impl v1::RequestCollectionRequest {
             description,
             schema_hint_json,
             schema_json,
-            settings: settings.map(Into::into),
+            settings: settings.map(|settings| settings.or(CollectionSettings::default()).into()),
             indexes: indexes.map(|indexes| v1::DocumentIndexes { indexes: fields(indexes) }),
             exactly,
         }

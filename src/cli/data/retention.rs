@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use meshstore_client::{DocumentRetention, Documents, Retained};
+use meshstore_client::{DocumentRetention, Documents, Retained, Written};
 use serde_json::{Value as Json, json};
 
 use super::super::{
@@ -23,6 +23,7 @@ pub(crate) enum Command {
             With --field, documents without a valid date in that field stay, too. Valid are strings such as \
             2026-12-20 and 2026-12-20T17:25:20Z, and seconds or milliseconds since 1970. A year alone (2026) is no \
             date, and neither is 0.\n\n\
+            If the collection has a limit already, the settings that are not given stay as they are.\n\n\
             Examples:\n  \
             meshstore data retention set shop.events --after 30d\n  \
             meshstore data retention set shop.orders --after 365d --archive \\\n    \
@@ -49,12 +50,31 @@ pub(crate) struct Set {
     /// Age at which documents are deleted, such as 365d or 12h
     #[arg(long, value_name = "TIME", value_parser = time)]
     after: Duration,
-    /// Field with the date from which the age counts [default: when the document was inserted]
-    #[arg(long, value_name = "FIELD", default_value = "", hide_default_value = true)]
-    field: String,
+    /// Field with the date from which the age counts; '' for the insertion [default: when the document was inserted]
+    #[arg(long, value_name = "FIELD")]
+    field: Option<String>,
     /// Write documents to the place for backups that cluster.toml names before they are deleted
     #[arg(long)]
     archive: bool,
+    /// Stop archiving. Without either flag it stays as it is
+    #[arg(long, conflicts_with = "archive")]
+    no_archive: bool,
+}
+
+impl Set {
+    /// Changes the given settings of the collection's retention, and keeps the others.
+    async fn apply(self, documents: &Documents) -> meshstore_api::Result<Written> {
+        let present = match documents.retention().await {
+            Err(meshstore_api::Error::NotFound { .. }) => DocumentRetention::default(),
+            retained => retained?.retention,
+        };
+        let retention = DocumentRetention {
+            after_ms: u64::try_from(self.after.as_millis()).unwrap_or(u64::MAX),
+            field: self.field.unwrap_or(present.field),
+            archive: self.archive || present.archive && !self.no_archive,
+        };
+        documents.set_retention(retention).await
+    }
 }
 
 /// A duration.
@@ -78,10 +98,9 @@ impl Command {
         let out = &session.out;
         let write = |name: String| Ok::<Documents, Failure>(session.writer()?.broker(service).collection(name));
         match self {
-            Self::Set(Set { collection, after, field, archive }) => {
-                let after_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
-                let retention = DocumentRetention { after_ms, field, archive };
-                out.written(write(collection)?.set_retention(retention).await?)
+            Self::Set(set) => {
+                let documents = write(set.collection.clone())?;
+                out.written(set.apply(&documents).await?)
             }
             Self::Show { collection } => {
                 let retained = session.reader()?.broker(service).collection(collection).retention().await?;

@@ -14,7 +14,7 @@ use super::super::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Set how long messages to a receiver are kept, and how many
+    /// Set how long messages to a receiver are kept, and how many; a limit that is not given stays
     #[command(
         after_help = "Give --max-age, --max-count, or both. The age of a message counts from when it was stored, by the leader's clock. If there are too many messages, those that were stored first are deleted, whatever their timestamps.\n\nExamples:\n  meshstore message retention set node-2 --max-count 10000\n  meshstore message retention set --all-others --max-age 168h"
     )]
@@ -58,8 +58,16 @@ impl Command {
         match self {
             Self::Set(Set { mailbox, max_age, max_count }) => {
                 let max_age_ms = max_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-                let retention = Retention { max_age_ms, max_count };
-                out.written(session.writer()?.retention().set(mailbox.mailbox.as_deref(), retention).await?)
+                let rules = session.writer()?.retention();
+                let present = match rules.get(mailbox.mailbox.as_deref()).await {
+                    Err(meshstore_api::Error::NotFound { .. }) => Retention { max_age_ms: None, max_count: None },
+                    stored => stored?.value,
+                };
+                let retention = Retention {
+                    max_age_ms: max_age_ms.or(present.max_age_ms),
+                    max_count: max_count.or(present.max_count),
+                };
+                out.written(rules.set(mailbox.mailbox.as_deref(), retention).await?)
             }
             Self::Get(mailbox) => {
                 let name = mailbox.mailbox.unwrap_or_default();

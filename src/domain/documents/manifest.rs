@@ -27,7 +27,7 @@
 //! the part that is used here; with `strict` also at the top of the manifest. The rest of `spec` belongs to other programs.
 //!
 //! A manifest is applied in one transaction: what can be done is done, and for the rest the answer says why not. A collection
-//! ends up with the indexes that are declared, and no others.
+//! with `indexes` ends up with these and no others. What a manifest does not name stays as it is.
 
 use meshstore_api::{
     Error, Result,
@@ -361,7 +361,7 @@ fn collection(problems: &mut Problems, place: &str, item: &Value) -> Option<(Str
         schema_hint: hint.map(|hint| Value::from(hint.clone()).to_string()).unwrap_or_default(),
         schema: schema(problems, &joined(place, "schema"), members.get("schema")),
         settings: None,
-        indexes: Some(indexes),
+        indexes: members.contains_key("indexes").then_some(indexes),
     };
     Some((name.to_owned(), declaration))
 }

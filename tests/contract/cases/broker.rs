@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use meshstore::{
     Client, Error, Result,
     client::{
-        Access, CollectionIndex, Declaration, Document, Documents, FindAndUpdate, IndexSpec, IndexState, Modification,
-        Permission, SortField,
+        Access, CollectionIndex, CollectionSettings, Declaration, Document, Documents, FindAndUpdate, IndexSpec,
+        IndexState, Modification, Permission, SortField,
     },
     limits,
 };
@@ -80,6 +80,19 @@ pub async fn what_is_declared_is_inserted_and_found(client: &Client) {
     events.declare(Declaration::new()).await.unwrap();
     let shown = events.show().await.unwrap();
     assert_eq!((shown.documents, shown.indexes.len(), shown.owner), (3, 2, service));
+}
+
+pub async fn declaring_again_changes_only_the_limits_that_are_named(client: &Client) {
+    let (_, events) = collection(client, Declaration::new().at_most(10, 5_000)).await;
+    let redeclared = async |declaration| {
+        events.declare(declaration).await.unwrap();
+        let CollectionSettings { ttl_ms, max_documents, max_bytes } = events.show().await.unwrap().settings;
+        [ttl_ms, max_documents, max_bytes]
+    };
+    assert_eq!(redeclared(Declaration::new()).await, [0, 10, 5_000]);
+    assert_eq!(redeclared(Declaration::new().ttl(Duration::from_secs(60))).await, [60_000, 10, 5_000]);
+    assert_eq!(redeclared(Declaration::new().at_most(20, 0)).await, [60_000, 20, 0]);
+    assert_eq!(redeclared(Declaration::new().ttl(Duration::ZERO)).await, [0, 20, 0]);
 }
 
 pub async fn what_was_never_declared_is_not_found(client: &Client) {
@@ -159,9 +172,9 @@ pub async fn services_with_one_name_for_their_collections_are_kept_apart(client:
 pub async fn operators_projection_sort_and_limit_work_together(client: &Client) {
     let (_, metrics) = collection(client, Declaration::new().index(IndexSpec::ascending("value"))).await;
     let one =
-        |n: i64| json!({"_id": format!("m{n:02}"), "name": "response_time", "value": n * 10, "tags": {"zone": n % 3}});
+        |n: i64| json!({"_id": format!("m{n:02}"), "name": "water_level", "value": n * 10, "tags": {"zone": n % 3}});
     metrics.insert_many((0..30).map(one)).await.unwrap();
-    let filter = json!({"name": "response_time", "value": {"$gt": 100}, "tags.zone": {"$in": [0, 2]}});
+    let filter = json!({"name": "water_level", "value": {"$gt": 100}, "tags.zone": {"$in": [0, 2]}});
     let found =
         metrics.find(&filter).unwrap().only(["value"]).sort_by_descending("value").limit(3).page().await.unwrap();
     let expected =

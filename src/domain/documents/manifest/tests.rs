@@ -2,46 +2,31 @@
 
 use super::*;
 
-const SEED: &str = r#"
-kind: "AOLAgent"
-apiVersion: "v1"
-metadata:
-  name: "my-service"
-  version: "1.0.0"
+const LIBRARY: &str = r#"
+apiVersion: v1
+kind: AOLService
+metadata: {name: library, version: 2.4.1}
 spec:
-  displayName: "belongs to others"
-  endpoints:
-    grpc: "50051"
-    health: 50052
+  displayName: read by other programs
+  endpoints: {health: 8081, grpc: "8080"}
   dependencies:
     - service: aol-core
   dataRequirements:
     enabled: true
-    collections:
-      - name: "events"
-        description: "Application event log"
-        schemaHint:
-          event_id: "string"
-          timestamp: "datetime"
-          data: "object"
-          body: text
-        indexes:
-          - fields: ["timestamp"]
-            type: "ascending"
-          - fields: ["event_type", "timestamp"]
-            type: "compound"
-          - fields: [event_id]
-            type: ascending
-            unique: true
-          - fields: [number]
-            type: unique
-          - fields: [at]
-            type: descending
-      - name: metrics
     accessRequests:
-      - collection: "other-service.shared_data"
-        permission: "read"
-        reason: "Need to correlate with external events"
+      - {collection: town.residents, permission: read, reason: to send reminders}
+    collections:
+      - name: loans
+        description: Who has which book
+        schemaHint: {barcode: string, due: datetime, renewals: number, remark: text}
+        indexes:
+          - {fields: [due], type: ascending}
+          - {fields: [branch, due], type: compound}
+          - {fields: [barcode], type: ascending, unique: true}
+          - {fields: [receipt], type: unique}
+          - {fields: [renewals], type: descending}
+      - name: fines
+      - {name: shelves, indexes: []}
 "#;
 
 fn wrong(text: &str, strict: bool) -> String {
@@ -52,35 +37,33 @@ fn wrong(text: &str, strict: bool) -> String {
 }
 
 #[test]
-fn the_manifest_of_the_seed_is_read_with_both_spellings_of_indexes() {
-    let manifest = Manifest::parse(SEED, true).unwrap();
-    assert_eq!((manifest.service(), manifest.warnings.len()), ("my-service", 0));
-    let (name, events) = &manifest.collections[0];
-    assert_eq!((name.as_str(), events.description.as_str()), ("events", "Application event log"));
-    assert!(events.schema_hint.contains(r#""timestamp":"datetime""#));
+fn a_manifest_is_read_with_both_spellings_of_indexes() {
+    let manifest = Manifest::parse(LIBRARY, true).unwrap();
+    assert_eq!((manifest.service(), manifest.warnings.len()), ("library", 0));
+    let (name, loans) = &manifest.collections[0];
+    assert_eq!((name.as_str(), loans.description.as_str()), ("loans", "Who has which book"));
+    assert!(loans.schema_hint.contains(r#""due":"datetime""#));
     let asc = SortField::ascending;
     assert_eq!(
-        events.indexes.as_deref().unwrap(),
+        loans.indexes.as_deref().unwrap(),
         [
-            IndexSpec { fields: vec![asc("timestamp")], ..Default::default() },
-            IndexSpec { fields: vec![asc("event_type"), asc("timestamp")], ..Default::default() },
-            IndexSpec { fields: vec![asc("event_id")], unique: true, ..Default::default() },
-            IndexSpec { fields: vec![asc("number")], unique: true, ..Default::default() },
-            IndexSpec { fields: vec![SortField::descending("at")], ..Default::default() },
+            IndexSpec { fields: vec![asc("due")], ..Default::default() },
+            IndexSpec { fields: vec![asc("branch"), asc("due")], ..Default::default() },
+            IndexSpec { fields: vec![asc("barcode")], unique: true, ..Default::default() },
+            IndexSpec { fields: vec![asc("receipt")], unique: true, ..Default::default() },
+            IndexSpec { fields: vec![SortField::descending("renewals")], ..Default::default() },
         ]
     );
-    assert_eq!(manifest.collections[1].1.indexes.as_deref(), Some([].as_slice()));
-    assert_eq!(manifest.requests[0].collection, "other-service.shared_data");
+    assert_eq!(manifest.collections[1].1.indexes, None, "what is not named stays");
+    assert_eq!(manifest.collections[2].1.indexes, Some(vec![]));
+    assert_eq!(manifest.requests[0].collection, "town.residents");
 }
 
 #[test]
 fn endpoints_that_are_left_out_are_only_warned_of() {
-    let text = SEED.replace(
-        "  endpoints:\n    grpc: \"50051\"\n    health: 50052\n",
-        "  # ... endpoints, configSchema, etc ...\n  \n",
-    );
+    let text = LIBRARY.replace(r#"endpoints: {health: 8081, grpc: "8080"}"#, "# no ports yet");
     let manifest = Manifest::parse(&text, true).unwrap();
-    assert_eq!(manifest.collections, Manifest::parse(SEED, true).unwrap().collections);
+    assert_eq!(manifest.collections, Manifest::parse(LIBRARY, true).unwrap().collections);
     assert_eq!(manifest.warnings, ["spec.endpoints is missing: it names the ports grpc and health"]);
 }
 
@@ -116,14 +99,16 @@ fn what_is_wrong_is_told_all_at_once() {
 
 #[test]
 fn what_is_odd_is_warned_of_and_what_is_unknown_refused_if_strict() {
-    let text = SEED
-        .replace("1.0.0", "one")
+    let text = LIBRARY
+        .replace("2.4.1", "one")
         .replace("service: aol-core", "service: other")
         .replace("apiVersion", "extra: 1\napiVersion");
     let manifest = Manifest::parse(&text, false).unwrap();
     assert_eq!(manifest.warnings.len(), 2, "{:?}", manifest.warnings);
     assert!(wrong(&text, true).contains("extra is not a known field"));
-    assert!(Manifest::parse(&SEED.replace("enabled: true", "enabled: false"), false).unwrap().collections.is_empty());
+    assert!(
+        Manifest::parse(&LIBRARY.replace("enabled: true", "enabled: false"), false).unwrap().collections.is_empty()
+    );
     assert!(wrong("[1, 2", false).contains("must be YAML or JSON"));
     assert!(wrong("- 1", false).contains("must be an object"));
     assert!(wrong(&"x".repeat(BYTES + 1), false).contains("at most"));
@@ -142,7 +127,7 @@ fn what_is_odd_is_warned_of_and_what_is_unknown_refused_if_strict() {
 #[test]
 fn numbers_of_a_schema_keep_their_digits() {
     let rules = "schema: {fields: {n: {maximum: 12345678901234567890.123456789, default: 1.10}}}";
-    let text = SEED.replace("      - name: metrics\n", &format!("      - name: metrics\n        {rules}\n"));
+    let text = LIBRARY.replace("      - name: fines\n", &format!("      - name: fines\n        {rules}\n"));
     let manifest = Manifest::parse(&text, true).unwrap();
     let schema = manifest.collections[1].1.schema.as_deref().unwrap();
     assert_eq!(schema, r#"{"fields":{"n":{"default":1.10,"maximum":12345678901234567890.123456789}}}"#);

@@ -134,7 +134,9 @@ impl Client {
 
     /// Like [`write`](Self::write), and returns the whole reply.
     pub(super) async fn execute<R: Write>(&self, request: R) -> Result<R::Reply> {
-        let reply = self.execute_by(Call::new(self, R::NAME, Preference::Leader), &Unary(request)).await?;
+        let write = self.begin_write(R::PATH.trim_start_matches("/meshstore.v1."));
+        let reply = self.execute_by(Call::new(self, R::NAME, Preference::Leader), &Unary(request)).await;
+        let reply = write.finish(reply)?;
         self.note_written(R::written(&reply));
         Ok(reply)
     }

@@ -195,6 +195,7 @@ impl Builder {
             session: Session::new(self.session_ttl),
             jitter: Jitter::new(self.seed),
             names: Jitter::new(self.seed.map(u64::reverse_bits)),
+            failed_writes: Default::default(),
             exactly_once: self.exactly_once,
             deadline: self.deadline,
             mode: self.mode,

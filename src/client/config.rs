@@ -30,7 +30,7 @@ impl Config {
     ///
     /// Errors: `InvalidArgument` if the key is empty or longer than 1,024 bytes, or the value larger than 1 MiB as JSON.
     pub async fn save(&self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.save_json(key, &json::text("value_json", value)?).await
+        self.save_json(key, &self.client.json_to_write("value_json", value)?).await
     }
 
     /// Like [`save`](Self::save), with the value as JSON text, which is stored byte for byte.

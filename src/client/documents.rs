@@ -1,9 +1,11 @@
 //! The documents of a collection: reading, querying and writing them.
 
 use meshstore_api::{
-    Result,
+    Error, Result,
     model::{
-        document::{Collection, Declaration, Document, FindAndUpdate, Inserted, Modification, Modified},
+        document::{
+            Collection, CollectionSettings, Declaration, Document, FindAndUpdate, Inserted, Modification, Modified,
+        },
         schema::Misfit,
     },
     proto::{convert::expected, documents::projection, query::fields, v1},
@@ -68,8 +70,23 @@ impl Documents {
     }
 
     /// Like [`declare`](Self::declare). With `exactly`, indexes that are not declared are dropped.
-    pub async fn declare_as(&self, declaration: Declaration, exactly: bool) -> Result<v1::RequestCollectionResponse> {
+    pub async fn declare_as(
+        &self,
+        mut declaration: Declaration,
+        exactly: bool,
+    ) -> Result<v1::RequestCollectionResponse> {
+        if let Some(settings) = declaration.settings.as_mut().filter(|settings| settings.is_partial()) {
+            *settings = settings.or(self.present_settings().await?);
+        }
         self.client().execute(v1::RequestCollectionRequest::of(self.names(), declaration, exactly)).await
+    }
+
+    /// The limits that the collection has now; none if it does not exist.
+    async fn present_settings(&self) -> Result<CollectionSettings> {
+        match self.newest().show().await {
+            Err(Error::NotFound { .. }) => Ok(CollectionSettings::default()),
+            shown => shown.map(|collection| collection.settings),
+        }
     }
 
     /// Drops the collection and all its documents at once.
@@ -126,7 +143,7 @@ impl Documents {
     /// Errors: `InvalidArgument`; `NotFound` if the collection does not exist; `PermissionDenied`; `AlreadyExists` if the id or
     /// the value of a unique index is taken; `ResourceExhausted` if the collection is full or its owner's quota is used up.
     pub async fn insert(&self, document: &(impl Serialize + ?Sized)) -> Result<String> {
-        let answer = self.insert_texts(vec![json::text("document", document)?], false).await?;
+        let answer = self.insert_texts(vec![self.client().json_to_write("document", document)?], false).await?;
         Ok(answer.into_iter().next().map(|inserted| inserted.id).unwrap_or_default())
     }
 
@@ -134,7 +151,7 @@ impl Documents {
     ///
     /// Errors: as for [`insert`](Self::insert).
     pub async fn insert_many<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
-        let texts = texts(documents)?;
+        let texts = self.texts(documents)?;
         Ok(self.insert_texts(texts, false).await?.into_iter().map(|inserted| inserted.id).collect())
     }
 
@@ -144,7 +161,7 @@ impl Documents {
     /// `PermissionDenied`; `ResourceExhausted` if the collection is full; `Refused` if another write took a unique value at the
     /// same time. Nothing was inserted in these cases.
     pub async fn insert_each<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<Inserted>> {
-        self.insert_texts(texts(documents)?, true).await
+        self.insert_texts(self.texts(documents)?, true).await
     }
 
     /// Inserts documents given as JSON texts.
@@ -222,7 +239,7 @@ impl Documents {
         filter: &(impl Serialize + ?Sized),
         update: &(impl Serialize + ?Sized),
     ) -> Result<Modified> {
-        self.modify(modification(filter, update)?).await
+        self.modify(self.modification(filter, update)?).await
     }
 
     /// Like [`update`](Self::update), but inserts a document if none matches.
@@ -233,7 +250,7 @@ impl Documents {
         filter: &(impl Serialize + ?Sized),
         update: &(impl Serialize + ?Sized),
     ) -> Result<Modified> {
-        self.modify(Modification { upsert: true, ..modification(filter, update)? }).await
+        self.modify(Modification { upsert: true, ..self.modification(filter, update)? }).await
     }
 
     /// Updates documents, with all options.
@@ -260,7 +277,7 @@ impl Documents {
     /// Errors: `InvalidArgument`; `NotFound` if the document or the collection does not exist; `PermissionDenied`;
     /// `AlreadyExists` if the value of a unique index is taken.
     pub async fn replace(&self, id: &str, document: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.replace_text(id, json::text("document", document)?, (None, false)).await
+        self.replace_text(id, self.client().json_to_write("document", document)?, (None, false)).await
     }
 
     /// Replaces a document if it was last written at this revision. With revision 0 the document must not exist, and is
@@ -268,7 +285,8 @@ impl Documents {
     ///
     /// Errors: as for [`replace`](Self::replace); `ConditionFailed` if the document has another revision.
     pub async fn replace_if(&self, id: &str, document: &(impl Serialize + ?Sized), revision: u64) -> Result<Written> {
-        self.replace_text(id, json::text("document", document)?, (Some(revision), revision == 0)).await
+        let document = self.client().json_to_write("document", document)?;
+        self.replace_text(id, document, (Some(revision), revision == 0)).await
     }
 
     /// Like [`replace`](Self::replace), with the document as JSON text.
@@ -291,7 +309,7 @@ impl Documents {
     /// the collection does not exist; `PermissionDenied`; `Refused` if other documents refer to them, or too many others would
     /// be deleted along with them.
     pub async fn delete(&self, filter: &(impl Serialize + ?Sized)) -> Result<u64> {
-        self.delete_text(json::text("filter", filter)?, (0, None)).await
+        self.delete_text(self.client().json_to_write("filter", filter)?, (0, None)).await
     }
 
     /// Like [`delete`](Self::delete), with the filter as JSON text.
@@ -301,14 +319,19 @@ impl Documents {
             v1::DeleteDocumentsRequest { attempt: None, service, collection, filter_json, limit, if_revision };
         Ok(self.client().execute(request).await?.deleted)
     }
-}
 
-fn texts<T: Serialize>(documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
-    documents.into_iter().map(|document| json::text("documents", &document)).collect()
-}
+    fn texts<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
+        documents.into_iter().map(|document| self.client().json_to_write("documents", &document)).collect()
+    }
 
-/// The options of an update, with filter and update serialized as JSON.
-fn modification(filter: &(impl Serialize + ?Sized), update: &(impl Serialize + ?Sized)) -> Result<Modification> {
-    let (filter, update) = (json::text("filter", filter)?, json::text("update", update)?);
-    Ok(Modification { filter, update, ..Modification::default() })
+    /// The options of an update, with filter and update serialized as JSON.
+    fn modification(
+        &self,
+        filter: &(impl Serialize + ?Sized),
+        update: &(impl Serialize + ?Sized),
+    ) -> Result<Modification> {
+        let filter = self.client().json_to_write("filter", filter)?;
+        let update = self.client().json_to_write("update", update)?;
+        Ok(Modification { filter, update, ..Modification::default() })
+    }
 }

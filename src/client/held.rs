@@ -21,11 +21,12 @@ use meshstore_api::{
     },
     proto::v1,
 };
+use serde::Serialize;
 use tokio::time::Instant;
 
 use super::{
     Broker, Client, Config, GroupLog, Kv, Messages, Namespaces, NodeStates, Routes, State, Topology, Written,
-    endpoints::Preference,
+    endpoints::Preference, json, transaction::PendingWrite,
 };
 
 /// A transaction that is kept by the leader; see [`Client::begin_held`]. Clones are handles on the same transaction.
@@ -118,12 +119,24 @@ impl Client {
 
     /// Commits the transaction with this id, unless one of its calls was refused; see [`HeldTransaction::commit_whole`].
     pub async fn commit_held_whole(&self, transaction: &str) -> Result<Written> {
+        self.shared.failed_writes.check(transaction)?;
         self.commit_held_as(transaction, false).await
+    }
+
+    /// Commits a transaction, or rolls it back if one of its writes has failed. An unmet condition is no failure.
+    pub(super) async fn commit_unless_failed(&self, transaction: &str) -> Result<Written> {
+        let failed_writes = &self.shared.failed_writes;
+        if let Err(refusal) = failed_writes.check(transaction) {
+            self.rollback_held(transaction).await?;
+            return Err(refusal);
+        }
+        // The leader also knows the refusals of other clients in the transaction, but counts unmet conditions among them.
+        self.commit_held_as(transaction, failed_writes.has_unmet_condition(transaction)).await
     }
 
     async fn commit_held_as(&self, transaction: &str, despite_refusals: bool) -> Result<Written> {
         let request = v1::CommitTransactionRequest { attempt: None, transaction: transaction.into(), despite_refusals };
-        self.outside().write(request).await
+        self.shared.failed_writes.end(transaction, self.outside().write(request).await)
     }
 
     /// Rolls back the transaction with this id.
@@ -132,15 +145,27 @@ impl Client {
     /// already ended without a commit.
     pub async fn rollback_held(&self, transaction: &str) -> Result<()> {
         let request = v1::RollbackTransactionRequest { transaction: transaction.into() };
-        self.outside().ask(Preference::Leader, request).await.map(drop)
+        let answer = self.outside().ask(Preference::Leader, request).await;
+        self.shared.failed_writes.end(transaction, answer.map(drop))
+    }
+
+    /// Begins a write. If this client is inside a transaction, a failure is remembered for the commit.
+    pub(super) fn begin_write(&self, call: &'static str) -> PendingWrite<'_> {
+        self.shared.failed_writes.begin(self.transaction.as_ref().and_then(|id| id.to_str().ok()), call)
+    }
+
+    /// Serializes an argument of a write. If that fails, the write has failed.
+    pub(super) fn json_to_write(&self, field: &'static str, value: &(impl Serialize + ?Sized)) -> Result<String> {
+        self.begin_write("serializing its argument").finish(json::text(field, value))
     }
 
     /// Runs `body` in a transaction that the leader keeps, and commits it. If the transaction is aborted, `body` is run again,
     /// until this client's deadline. So `body` may run several times, and should have no effects other than through the
     /// transaction.
     ///
-    /// Errors: those of `body`, in which case nothing was changed; `TransactionAborted` if every attempt was aborted until the
-    /// deadline.
+    /// Errors: those of `body`; `Refused` if a write failed and `body` went on, unless the write's error was `AlreadyExists`,
+    /// `ConditionFailed` or `NotFound`; `TransactionAborted` if every attempt was aborted until the deadline. Nothing was changed
+    /// in these cases.
     pub async fn transact_held<T, F>(&self, isolation: Isolation, body: impl Fn(HeldTransaction) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -150,7 +175,7 @@ impl Client {
         loop {
             let transaction = self.begin_held(isolation).await?;
             let ended = match body(transaction.clone()).await {
-                Ok(value) => transaction.commit().await.map(|_| value),
+                Ok(value) => transaction.commit_unless_failed().await.map(|_| value),
                 Err(error) => Err(error),
             };
             races += 1;
@@ -262,14 +287,23 @@ impl HeldTransaction {
         self.client().commit_held(self.id()).await
     }
 
-    /// Like [`commit`](Self::commit), but refused if any call that was to change something was refused. This is for
-    /// transactions that several clients share, where one may have missed another's error. After a refusal the transaction
-    /// stays open until the last handle is dropped.
+    /// Like [`commit`](Self::commit), but refused if any write was refused, also that of another client which shares the
+    /// transaction, or if one of this client failed in another way. After a refusal the transaction stays open until the last
+    /// handle is dropped.
     ///
     /// Errors: as for [`commit`](Self::commit); `Refused`, which names the call.
     pub async fn commit_whole(self) -> Result<Written> {
+        self.end_by(self.client().commit_held_whole(self.id())).await
+    }
+
+    async fn commit_unless_failed(self) -> Result<Written> {
+        self.end_by(self.client().commit_unless_failed(self.id())).await
+    }
+
+    /// Makes a commit that may be refused and leave the transaction open. Then dropping the last handle rolls it back.
+    async fn end_by(&self, commit: impl Future<Output = Result<Written>>) -> Result<Written> {
         self.held.ended.store(true, Ordering::Relaxed);
-        let committed = self.client().commit_held_whole(self.id()).await;
+        let committed = commit.await;
         self.held.ended.store(!matches!(committed, Err(Error::Refused(_))), Ordering::Relaxed);
         committed
     }

@@ -26,7 +26,7 @@ impl NodeStates {
     ///
     /// Errors: `InvalidArgument` if the id is empty or longer than 255 bytes, or the state longer than 1 MiB as JSON.
     pub async fn save(&self, node_id: &str, state: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.save_json(node_id, &json::text("state_json", state)?).await
+        self.save_json(node_id, &self.client.json_to_write("state_json", state)?).await
     }
 
     /// Like [`save`](Self::save), with the state as JSON text, which is stored byte for byte.

@@ -27,7 +27,7 @@ impl Routes {
     /// Errors: `InvalidArgument` if the destination is empty or longer than 1,024 bytes, or the route larger than 1 MiB as
     /// JSON.
     pub async fn save(&self, destination: &str, route: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.save_json(destination, &json::text("route_json", route)?).await
+        self.save_json(destination, &self.client.json_to_write("route_json", route)?).await
     }
 
     /// Like [`save`](Self::save), with the route as JSON text, which is stored byte for byte.

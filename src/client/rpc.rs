@@ -22,6 +22,8 @@ pub(super) trait Rpc: prost::Message + Clone + 'static {
     type Reply: Send;
     /// The method's name, for error messages.
     const NAME: &'static str;
+    /// The method's path, if it is a unary call.
+    const PATH: &'static str = Self::NAME;
     const KIND: Kind;
     /// Makes one attempt, which may take `time`.
     fn attempt(self, call: &mut Call<'_>, time: Duration) -> impl Future<Output = Result<Self::Reply>> + Send;
@@ -66,6 +68,7 @@ macro_rules! rpc {
         impl Rpc for v1::$request {
             type Reply = v1::$reply;
             const NAME: &'static str = stringify!($name);
+            const PATH: &'static str = $path;
             const KIND: Kind = $kind;
 
             async fn attempt(self, call: &mut Call<'_>, time: Duration) -> Result<v1::$reply> {

@@ -29,6 +29,7 @@ pub(super) struct Shared {
     pub(super) jitter: backoff::Jitter,
     /// Generates the trace ids of calls. Separate from `jitter`, so that ids do not change the waits that follow from a seed.
     pub(super) names: backoff::Jitter,
+    pub(super) failed_writes: super::transaction::FailedWrites,
     pub(super) exactly_once: bool,
     pub(super) deadline: Duration,
     pub(super) mode: ReadMode,

@@ -1,7 +1,11 @@
 //! Implements the storage contract for a store in this process. Each call goes to the same functions of `operations` that a node
 //! calls for a gRPC request (`server/rpc/kv.rs`), so it has the same meaning everywhere.
 
-use std::{ops::Deref, sync::LazyLock, time::Duration};
+use std::{
+    ops::Deref,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use meshstore_api::{
     Error, Result, limits,
@@ -14,6 +18,7 @@ use meshstore_client::storage::{
     NamespaceChange, Page, PageRequest, Properties, QueryOptions, RestoreOptions, Saved, SetEntry, SetManyOptions,
     SetMetadataOptions, SetOptions, SetResult, SortField, Storage, StorageStatus, Value, Version, async_trait,
 };
+use meshstore_client::transaction::{FailedWrites, PendingWrite};
 use meshstore_core::View;
 use meshstore_domain::kv::{index, namespace, query, read};
 use meshstore_node::Node;
@@ -60,11 +65,17 @@ pub struct Store<B> {
     pub(super) backend: B,
     /// The author of the writes.
     pub(super) principal: Principal,
+    failed_writes: Arc<FailedWrites>,
 }
 
 impl<B: Backend> Store<B> {
     pub(super) fn new_on(backend: B) -> Self {
-        Self { transactions: Transactions::default(), backend, principal: Principal::Anonymous }
+        Self {
+            transactions: Transactions::default(),
+            backend,
+            principal: Principal::Anonymous,
+            failed_writes: Arc::default(),
+        }
     }
 
     /// Returns a handle on the same store whose writes are recorded as made by this principal.
@@ -96,6 +107,19 @@ pub(super) fn caller(store: &Store<impl Backend>) -> Caller {
 async fn place<'a, B: Backend>(store: &'a Store<B>, transaction: Option<&str>) -> Result<Place<'a, B::Core>> {
     let transaction = transaction.map(|id| (&store.transactions, id));
     Place::of(store.core(), transaction, (&store.principal.to_string(), None, deadline())).await
+}
+
+/// Begins a write, and returns where it is executed. If it fails in a transaction, the commit will know.
+async fn begin_write<'a, B: Backend>(
+    store: &'a Store<B>,
+    transaction: Option<&str>,
+    call: &'static str,
+) -> Result<(Place<'a, B::Core>, PendingWrite<'a>)> {
+    let write = store.failed_writes.begin(transaction, call);
+    match place(store, transaction).await {
+        Ok(place) => Ok((place, write)),
+        Err(error) => write.finish(Err(error)),
+    }
 }
 
 /// Options for a linearizable read.
@@ -171,17 +195,18 @@ impl<B: Backend> Storage for Store<B> {
     }
 
     async fn set(&self, key: &str, value: Value, options: SetOptions) -> Result<Saved> {
-        let place = place(self, options.transaction.as_deref()).await?;
+        let (place, write) = begin_write(self, options.transaction.as_deref(), "set").await?;
         let (namespace, set) = options.set(key, value);
-        let (revision, results) = operations::set(&place, caller(self), &namespace, (vec![set], false)).await?;
+        let (revision, results) =
+            write.finish(operations::set(&place, caller(self), &namespace, (vec![set], false)).await)?;
         Ok(Saved { revision, version: results.first().map_or(0, |result| result.version) })
     }
 
     async fn delete(&self, key: &str, options: DeleteOptions) -> Result<bool> {
         let DeleteOptions { namespace, condition, transaction } = options;
-        let place = place(self, transaction.as_deref()).await?;
+        let (place, write) = begin_write(self, transaction.as_deref(), "delete").await?;
         let what = (vec![Deletion { key: key.to_owned(), condition }], false);
-        let (_, results) = operations::delete(&place, caller(self), &namespace, what).await?;
+        let (_, results) = write.finish(operations::delete(&place, caller(self), &namespace, what).await)?;
         Ok(results.first().is_some_and(|result| result.deleted))
     }
 
@@ -197,14 +222,15 @@ impl<B: Backend> Storage for Store<B> {
     }
 
     async fn set_many(&self, entries: Vec<SetEntry>, options: SetManyOptions) -> Result<Vec<SetResult>> {
-        let place = place(self, options.transaction.as_deref()).await?;
+        let (place, write) = begin_write(self, options.transaction.as_deref(), "set_many").await?;
         let what = (options.sets(entries), options.per_key);
-        Ok(operations::set(&place, caller(self), &options.namespace, what).await?.1)
+        Ok(write.finish(operations::set(&place, caller(self), &options.namespace, what).await)?.1)
     }
 
     async fn delete_many(&self, deletions: Vec<Deletion>, options: DeleteManyOptions) -> Result<Vec<DeleteResult>> {
-        let place = place(self, options.transaction.as_deref()).await?;
-        Ok(operations::delete(&place, caller(self), &options.namespace, (deletions, options.per_key)).await?.1)
+        let (place, write) = begin_write(self, options.transaction.as_deref(), "delete_many").await?;
+        let what = (deletions, options.per_key);
+        Ok(write.finish(operations::delete(&place, caller(self), &options.namespace, what).await)?.1)
     }
 
     async fn list(&self, options: ListOptions) -> Result<Page<String>> {
@@ -259,8 +285,9 @@ impl<B: Backend> Storage for Store<B> {
 
     async fn create_namespace(&self, name: &str, options: CreateNamespaceOptions) -> Result<u64> {
         let CreateNamespaceOptions { metadata, settings, transaction } = options;
-        let (metadata, place) = (metadata.unwrap_or_default(), place(self, transaction.as_deref()).await?);
-        operations::create_namespace(&place, caller(self), (name, &metadata), settings).await
+        let metadata = metadata.unwrap_or_default();
+        let (place, write) = begin_write(self, transaction.as_deref(), "create_namespace").await?;
+        write.finish(operations::create_namespace(&place, caller(self), (name, &metadata), settings).await)
     }
 
     async fn modify_namespace(&self, name: &str, change: NamespaceChange) -> Result<u64> {
@@ -289,8 +316,9 @@ impl<B: Backend> Storage for Store<B> {
 
     async fn set_metadata(&self, key: &str, metadata: &str, options: SetMetadataOptions) -> Result<u64> {
         let SetMetadataOptions { namespace, merge, if_attributes_revision, transaction } = options;
-        let (how, place) = ((merge, if_attributes_revision), place(self, transaction.as_deref()).await?);
-        operations::set_attributes(&place, caller(self), (&namespace, key), metadata, how).await
+        let how = (merge, if_attributes_revision);
+        let (place, write) = begin_write(self, transaction.as_deref(), "set_metadata").await?;
+        write.finish(operations::set_attributes(&place, caller(self), (&namespace, key), metadata, how).await)
     }
 
     async fn history(&self, key: &str, options: HistoryOptions) -> Result<Vec<Version>> {
@@ -310,10 +338,10 @@ impl<B: Backend> Storage for Store<B> {
     }
 
     async fn restore(&self, key: &str, as_of_revision: u64, options: RestoreOptions) -> Result<Saved> {
-        let place = place(self, options.transaction.as_deref()).await?;
+        let (place, write) = begin_write(self, options.transaction.as_deref(), "restore").await?;
         let what = (options.namespace.as_str(), key);
         let when = (as_of_revision, options.condition);
-        let (revision, version) = operations::restore(&place, caller(self), what, when).await?;
+        let (revision, version) = write.finish(operations::restore(&place, caller(self), what, when).await)?;
         Ok(Saved { revision, version })
     }
 
@@ -338,13 +366,22 @@ impl<B: Backend> Storage for Store<B> {
     }
 
     async fn commit(&self, transaction: &str) -> Result<u64> {
+        if let Err(refusal) = self.failed_writes.check(transaction) {
+            self.rollback(transaction).await?;
+            return Err(refusal);
+        }
+        self.commit_despite_failures(transaction).await
+    }
+
+    async fn commit_despite_failures(&self, transaction: &str) -> Result<u64> {
         // Runs in a task of its own, so that it finishes even if the caller goes away: there is no session in which the caller
         // could ask for the outcome later.
         let (transactions, handle, id) = (self.transactions.clone(), self.backend.handle(), transaction.to_owned());
         let caller = Caller { deadline: Instant::now() + COMMIT, ..caller(self) };
         let committing = tokio::spawn(async move { transactions.commit(&*handle, caller, (&id, true)).await });
         match tokio::time::timeout_at(deadline(), committing).await {
-            Ok(ended) => ended.map_err(|error| Error::Unexpected(format!("a commit panicked: {error}")))?,
+            Ok(Ok(answer)) => self.failed_writes.end(transaction, answer),
+            Ok(Err(error)) => Err(Error::Unexpected(format!("a commit panicked: {error}"))),
             Err(_) => Err(Error::DeadlineExceeded {
                 deadline_ms: limits::DEADLINE_DEFAULT_MS,
                 waiting_for: "the commit to reach the disk; commit again to learn its outcome".into(),
@@ -354,6 +391,7 @@ impl<B: Backend> Storage for Store<B> {
     }
 
     async fn rollback(&self, transaction: &str) -> Result<()> {
-        self.transactions.rollback(self.core(), caller(self), transaction).await
+        let answer = self.transactions.rollback(self.core(), caller(self), transaction).await;
+        self.failed_writes.end(transaction, answer)
     }
 }

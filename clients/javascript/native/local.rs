@@ -91,7 +91,13 @@ async fn call_outside_transactions(storage: &dyn Storage, name: &str, request: B
             let options = contract::BeginTransactionOptions { isolation: isolation(request.isolation)?, timeout };
             Ok(v1::BeginTransactionResponse::from((0, storage.begin_transaction(options).await?)).encode_to_vec())
         }
-        "Commit" => written(storage.commit(&decoded::<v1::CommitTransactionRequest>(request)?.transaction).await),
+        "Commit" => {
+            let v1::CommitTransactionRequest { transaction, despite_refusals, .. } = decoded(request)?;
+            written(match despite_refusals {
+                true => storage.commit_despite_failures(&transaction).await,
+                false => storage.commit(&transaction).await,
+            })
+        }
         "Rollback" => {
             storage.rollback(&decoded::<v1::RollbackTransactionRequest>(request)?.transaction).await?;
             Ok(v1::RollbackTransactionResponse {}.encode_to_vec())

@@ -12,6 +12,7 @@ import {
 
 import { refused, Unavailable } from './errors.js';
 import type { WatchRequest, WatchResponse } from './generated/meshstore/v1/watch_pb.js';
+import { Writes } from './writes.js';
 
 /** What a backend can do besides values, namespaces, metadata and queries. */
 export interface Abilities {
@@ -49,6 +50,7 @@ export interface Backend {
 /** An open backend. It refuses what the backend cannot do, and closes it after the calls in progress. */
 export class Connection {
   readonly backend: Backend;
+  readonly writes = new Writes();
   readonly #calls = new Set<Promise<unknown>>();
   readonly #watches = new Set<AbortController>();
   #closing: Promise<void> | undefined;

@@ -124,25 +124,31 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   /** Creates the collection, or changes what is given. Returns whether it is new. */
-  async declare(options: Declaration = {}): Promise<boolean> {
-    const index = (given: unknown, place: string): object => {
-      const checked = members(given, { fields: requests.sort, name: text, unique: flag }, place);
-      return { ...checked, fields: required(checked.fields, `${place}.fields`) };
-    };
-    const checks = { description: text, schema: jsonObject, indexes: listOf(index) };
-    const { description, schema, indexes } = members(options, checks);
-    const request = { ...this.#place, description, schemaJson: schema, indexes: indexes && { indexes } };
-    return (await this.#scope.call(method.requestCollection, request)).created;
+  declare(options: Declaration = {}): Promise<boolean> {
+    return this.#scope.write(async () => {
+      const index = (given: unknown, place: string): object => {
+        const checked = members(given, { fields: requests.sort, name: text, unique: flag }, place);
+        return { ...checked, fields: required(checked.fields, `${place}.fields`) };
+      };
+      const checks = { description: text, schema: jsonObject, indexes: listOf(index) };
+      const { description, schema, indexes } = members(options, checks);
+      const request = { ...this.#place, description, schemaJson: schema, indexes: indexes && { indexes } };
+      return (await this.#scope.call(method.requestCollection, request)).created;
+    });
   }
 
   /** Inserts a document, and returns its id. Throws `AlreadyExists` if the id or a unique value is taken. */
-  async insert(document: T | JsonText): Promise<string> {
-    return expected((await this.#insert([jsonObject(document, 'document')]))[0]);
+  insert(document: T | JsonText): Promise<string> {
+    return this.#scope.write(async () => {
+      return expected((await this.#insert([jsonObject(document, 'document')]))[0]);
+    });
   }
 
   /** Inserts 1 to 1,024 documents, all or none, and returns their ids. */
-  async insertMany(documents: readonly (T | JsonText)[]): Promise<string[]> {
-    return this.#insert(listOf(jsonObject)(documents, 'documents'));
+  insertMany(documents: readonly (T | JsonText)[]): Promise<string[]> {
+    return this.#scope.write(async () => {
+      return this.#insert(listOf(jsonObject)(documents, 'documents'));
+    });
   }
 
   /** Reads a document. Throws `NotFound` if there is none. */
@@ -182,35 +188,41 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   /** Changes all matching documents at one revision. With `upsert`, inserts one if none matches. */
-  async update(
+  update(
     filter: DocumentFilter<T>,
     update: Update<T>,
     options: ChangeOptions & { upsert?: boolean } = {},
   ): Promise<Updated> {
-    const { revision, matched, modified, upsertedId } = await this.#scope.call(method.update, {
-      ...this.#place,
-      filterJson: filterJson(filter, 'filter'),
-      updateJson: jsonObject(update, 'update'),
-      ...members(options, { ...CHANGE, upsert: flag }),
+    return this.#scope.write(async () => {
+      const { revision, matched, modified, upsertedId } = await this.#scope.call(method.update, {
+        ...this.#place,
+        filterJson: filterJson(filter, 'filter'),
+        updateJson: jsonObject(update, 'update'),
+        ...members(options, { ...CHANGE, upsert: flag }),
+      });
+      return { revision, matched: Number(matched), modified: Number(modified), ...(upsertedId && { upsertedId }) };
     });
-    return { revision, matched: Number(matched), modified: Number(modified), ...(upsertedId && { upsertedId }) };
   }
 
   /** Replaces a whole document, and returns the revision of the change. */
-  async replace(
+  replace(
     id: string,
     document: T | JsonText,
     options: { upsert?: boolean; ifRevision?: bigint } = {},
   ): Promise<bigint> {
-    const content = { id: text(id, 'id'), documentJson: jsonObject(document, 'document') };
-    const request = { ...this.#place, ...content, ...members(options, { upsert: flag, ifRevision: uint64 }) };
-    return (await this.#scope.call(method.replace, request)).revision;
+    return this.#scope.write(async () => {
+      const content = { id: text(id, 'id'), documentJson: jsonObject(document, 'document') };
+      const request = { ...this.#place, ...content, ...members(options, { upsert: flag, ifRevision: uint64 }) };
+      return (await this.#scope.call(method.replace, request)).revision;
+    });
   }
 
   /** Deletes all matching documents at one revision, and returns their number. */
-  async delete(filter: DocumentFilter<T>, options: ChangeOptions = {}): Promise<number> {
-    const request = { ...this.#place, filterJson: filterJson(filter, 'filter'), ...members(options, CHANGE) };
-    return Number((await this.#scope.call(method.deleteDocuments, request)).deleted);
+  delete(filter: DocumentFilter<T>, options: ChangeOptions = {}): Promise<number> {
+    return this.#scope.write(async () => {
+      const request = { ...this.#place, filterJson: filterJson(filter, 'filter'), ...members(options, CHANGE) };
+      return Number((await this.#scope.call(method.deleteDocuments, request)).deleted);
+    });
   }
 
   /** Streams the changes of matching documents; `key` is the id. A document that stops matching appears as deleted. */

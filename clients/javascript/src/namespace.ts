@@ -58,15 +58,19 @@ export class Namespace<T = unknown> {
   }
 
   /** Creates or overwrites a value. Throws `AlreadyExists` or `ConditionFailed` if the options forbid that. */
-  async set(key: string, value: T | JsonText, options: t.SetOptions = {}): Promise<t.Saved> {
-    const { metadata: metadataJson, ...rules } = members(options, SET);
-    const set = { key: text(key, 'key'), value: requests.value(value, 'value'), metadataJson, ...rules };
-    return results.saved(await this.#scope.call(method.set, { namespace: this.name, set }));
+  set(key: string, value: T | JsonText, options: t.SetOptions = {}): Promise<t.Saved> {
+    return this.#scope.write(async () => {
+      const { metadata: metadataJson, ...rules } = members(options, SET);
+      const set = { key: text(key, 'key'), value: requests.value(value, 'value'), metadataJson, ...rules };
+      return results.saved(await this.#scope.call(method.set, { namespace: this.name, set }));
+    });
   }
 
   /** Deletes a value, and returns whether it existed. */
-  async delete(key: string, options: t.ConditionOptions = {}): Promise<boolean> {
-    return (await this.#scope.call(method.delete, { ...this.#at(key), ...members(options, { condition }) })).deleted;
+  delete(key: string, options: t.ConditionOptions = {}): Promise<boolean> {
+    return this.#scope.write(async () => {
+      return (await this.#scope.call(method.delete, { ...this.#at(key), ...members(options, { condition }) })).deleted;
+    });
   }
 
   async has(key: string): Promise<boolean> {
@@ -94,31 +98,35 @@ export class Namespace<T = unknown> {
   }
 
   /** Writes 1 to 1,024 values at one revision. */
-  async setMany(entries: readonly t.SetEntry<T | JsonText>[], options: t.SetManyOptions = {}): Promise<t.SetResult[]> {
-    const { metadata, overwrite, perKey } = members(options, { metadata: jsonObject, overwrite: flag, perKey: flag });
-    const sets = listOf(requests.setEntry)(entries, 'entries');
-    for (const set of sets) {
-      set.metadataJson ??= metadata;
-      set.overwrite ??= overwrite;
-    }
-    const answer = await this.#scope.call(method.setMany, { namespace: this.name, sets, perKey });
-    return answer.results.map(({ key, version, error }) => ({
-      key,
-      version: Number(version),
-      ...(error && { error }),
-    }));
+  setMany(entries: readonly t.SetEntry<T | JsonText>[], options: t.SetManyOptions = {}): Promise<t.SetResult[]> {
+    return this.#scope.write(async () => {
+      const { metadata, overwrite, perKey } = members(options, { metadata: jsonObject, overwrite: flag, perKey: flag });
+      const sets = listOf(requests.setEntry)(entries, 'entries');
+      for (const set of sets) {
+        set.metadataJson ??= metadata;
+        set.overwrite ??= overwrite;
+      }
+      const answer = await this.#scope.call(method.setMany, { namespace: this.name, sets, perKey });
+      return answer.results.map(({ key, version, error }) => ({
+        key,
+        version: Number(version),
+        ...(error && { error }),
+      }));
+    });
   }
 
   /** Deletes 1 to 1,024 values at one revision. */
-  async deleteMany(keys: readonly t.Deletion[], options: t.BatchOptions = {}): Promise<t.DeleteResult[]> {
-    const deletions = listOf(requests.deletion)(keys, 'keys');
-    const answer = await this.#scope.call(method.deleteMany, {
-      namespace: this.name,
-      keys: deletions.map((deletion) => deletion.key),
-      conditions: deletions.map((deletion) => deletion.condition ?? {}),
-      ...members(options, { perKey: flag }),
+  deleteMany(keys: readonly t.Deletion[], options: t.BatchOptions = {}): Promise<t.DeleteResult[]> {
+    return this.#scope.write(async () => {
+      const deletions = listOf(requests.deletion)(keys, 'keys');
+      const answer = await this.#scope.call(method.deleteMany, {
+        namespace: this.name,
+        keys: deletions.map((deletion) => deletion.key),
+        conditions: deletions.map((deletion) => deletion.condition ?? {}),
+        ...members(options, { perKey: flag }),
+      });
+      return answer.results.map(({ key, deleted, error }) => ({ key, deleted, ...(error && { error }) }));
     });
-    return answer.results.map(({ key, deleted, error }) => ({ key, deleted, ...(error && { error }) }));
   }
 
   /** The keys of all pages, at one revision, ordered by their bytes. */
@@ -176,11 +184,13 @@ export class Namespace<T = unknown> {
   }
 
   /** Merges or replaces the metadata of a value, and returns the revision of the change. */
-  async setMetadata(key: string, metadata: t.Metadata | JsonText, options: t.SetMetadataOptions = {}): Promise<bigint> {
-    const { merge, ifMetadataRevision } = members(options, { merge: flag, ifMetadataRevision: uint64 });
-    const metadataJson = jsonObject(metadata, 'metadata');
-    const request = { ...this.#at(key), metadataJson, merge, ifAttributesRevision: ifMetadataRevision };
-    return (await this.#scope.call(method.setMetadata, request)).revision;
+  setMetadata(key: string, metadata: t.Metadata | JsonText, options: t.SetMetadataOptions = {}): Promise<bigint> {
+    return this.#scope.write(async () => {
+      const { merge, ifMetadataRevision } = members(options, { merge: flag, ifMetadataRevision: uint64 });
+      const metadataJson = jsonObject(metadata, 'metadata');
+      const request = { ...this.#at(key), metadataJson, merge, ifAttributesRevision: ifMetadataRevision };
+      return (await this.#scope.call(method.setMetadata, request)).revision;
+    });
   }
 
   /** The versions of a value that the namespace keeps, the newest first. */
@@ -197,31 +207,39 @@ export class Namespace<T = unknown> {
   }
 
   /** Writes a value and its metadata again as they were at a revision. */
-  async restore(key: string, revision: bigint, options: t.ConditionOptions = {}): Promise<t.Saved> {
-    this.#scope.connection.need('history');
-    const request = {
-      ...this.#at(key),
-      asOfRevision: uint64(revision, 'revision'),
-      ...members(options, { condition }),
-    };
-    return results.saved(await this.#scope.call(method.restore, request));
+  restore(key: string, revision: bigint, options: t.ConditionOptions = {}): Promise<t.Saved> {
+    return this.#scope.write(async () => {
+      this.#scope.connection.need('history');
+      const request = {
+        ...this.#at(key),
+        asOfRevision: uint64(revision, 'revision'),
+        ...members(options, { condition }),
+      };
+      return results.saved(await this.#scope.call(method.restore, request));
+    });
   }
 
   /** Deletes all values, and returns the revision of the change. The namespace stays. */
-  async clear(): Promise<bigint> {
-    return (await this.#scope.call(method.clear, { namespace: this.name })).revision;
+  clear(): Promise<bigint> {
+    return this.#scope.write(async () => {
+      return (await this.#scope.call(method.clear, { namespace: this.name })).revision;
+    });
   }
 
   /** Creates an index on 1 to 4 fields, which is built in the background. Returns the revision of the change. */
-  async createIndex(index: string, fields: t.Sort): Promise<bigint> {
-    this.#scope.connection.need('indexes');
-    const request = { namespace: this.name, name: text(index, 'name'), fields: requests.sort(fields, 'fields') };
-    return (await this.#scope.call(method.createIndex, request)).revision;
+  createIndex(index: string, fields: t.Sort): Promise<bigint> {
+    return this.#scope.write(async () => {
+      this.#scope.connection.need('indexes');
+      const request = { namespace: this.name, name: text(index, 'name'), fields: requests.sort(fields, 'fields') };
+      return (await this.#scope.call(method.createIndex, request)).revision;
+    });
   }
 
-  async dropIndex(index: string): Promise<bigint> {
-    this.#scope.connection.need('indexes');
-    return (await this.#scope.call(method.dropIndex, { namespace: this.name, name: text(index, 'name') })).revision;
+  dropIndex(index: string): Promise<bigint> {
+    return this.#scope.write(async () => {
+      this.#scope.connection.need('indexes');
+      return (await this.#scope.call(method.dropIndex, { namespace: this.name, name: text(index, 'name') })).revision;
+    });
   }
 
   async listIndexes(): Promise<t.Index[]> {

@@ -21,25 +21,31 @@ export class Namespaces {
     this.#scope = scope;
   }
 
-  async create(namespace: string, options: NamespaceSettings = {}): Promise<bigint> {
-    const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
-    if (settings.history) this.#scope.connection.need('history');
-    const request = { name: name(namespace, 'namespace'), metadataJson, settings };
-    return (await this.#scope.call(method.createNamespace, request)).revision;
+  create(namespace: string, options: NamespaceSettings = {}): Promise<bigint> {
+    return this.#scope.write(async () => {
+      const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
+      if (settings.history) this.#scope.connection.need('history');
+      const request = { name: name(namespace, 'namespace'), metadataJson, settings };
+      return (await this.#scope.call(method.createNamespace, request)).revision;
+    });
   }
 
   /** Changes the settings that are given. Lower limits apply only to later writes. */
-  async modify(namespace: string, options: NamespaceSettings): Promise<bigint> {
-    const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
-    if (settings.history) this.#scope.connection.need('history');
-    const request = { name: name(namespace, 'namespace'), metadataJson, ...settings };
-    return (await this.#scope.call(method.modifyNamespace, request)).revision;
+  modify(namespace: string, options: NamespaceSettings): Promise<bigint> {
+    return this.#scope.write(async () => {
+      const { metadata: metadataJson, ...settings } = members(options, SETTINGS);
+      if (settings.history) this.#scope.connection.need('history');
+      const request = { name: name(namespace, 'namespace'), metadataJson, ...settings };
+      return (await this.#scope.call(method.modifyNamespace, request)).revision;
+    });
   }
 
   /** Deletes a namespace. Throws `Refused` if it holds values, unless `recursive` is set. */
-  async delete(namespace: string, options: { recursive?: boolean } = {}): Promise<bigint> {
-    const request = { name: name(namespace, 'namespace'), ...members(options, { recursive: flag }) };
-    return (await this.#scope.call(method.deleteNamespace, request)).revision;
+  delete(namespace: string, options: { recursive?: boolean } = {}): Promise<bigint> {
+    return this.#scope.write(async () => {
+      const request = { name: name(namespace, 'namespace'), ...members(options, { recursive: flag }) };
+      return (await this.#scope.call(method.deleteNamespace, request)).revision;
+    });
   }
 
   async show(namespace: string): Promise<NamespaceInfo> {
@@ -60,8 +66,10 @@ export class Namespaces {
   }
 
   /** Deletes the values of all namespaces. The namespaces stay. */
-  async clearAll(): Promise<bigint> {
-    return (await this.#scope.call(method.clear, {})).revision;
+  clearAll(): Promise<bigint> {
+    return this.#scope.write(async () => {
+      return (await this.#scope.call(method.clear, {})).revision;
+    });
   }
 
   async status(): Promise<Status> {

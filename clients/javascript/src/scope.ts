@@ -33,6 +33,11 @@ export class Scope {
     return this.connection.call(method, request, this.#transactionId);
   }
 
+  /** Runs a write, with the checks of its arguments. If it fails in a transaction, the commit will know. */
+  write<R>(write: () => Promise<R>): Promise<R> {
+    return this.connection.writes.throwing(this.#transactionId, write);
+  }
+
   /** The connection for a watch, which sees only what is committed. */
   watching(): Connection {
     if (this.#transactionId !== undefined) throw refused('a watch cannot be part of a transaction');

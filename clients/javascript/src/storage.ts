@@ -5,8 +5,8 @@
 import { answer, batchAnswer, type Answer, type BatchAnswer } from './answers.js';
 import { Connection, type Backend } from './backend.js';
 import { Collection } from './collection.js';
-import { type MeshstoreError, notFound, refused } from './errors.js';
-import { flag, later, members, object, text } from './input.js';
+import { type MeshstoreError, notFound } from './errors.js';
+import { later, members, object, text } from './input.js';
 import type { JsonText } from './json.js';
 import { Namespace } from './namespace.js';
 import { Namespaces } from './namespaces.js';
@@ -42,8 +42,6 @@ export class Storage {
 
   readonly #connection: Connection;
   readonly #service: string;
-  /** The first failed write of each open transaction. An answer is easy to overlook, so `commit` asks. */
-  readonly #failedWrites = new Map<string, MeshstoreError>();
 
   /** @internal */
   constructor(backend: Backend, options: Options) {
@@ -168,7 +166,7 @@ export class Storage {
     name: string,
     options: t.NamespaceSettings & Pick<Place, 'transactionId'> = {},
   ): Promise<Answer<{ revision: bigint }>> {
-    return this.#noteFailure(options, async () => {
+    return this.#answerWrite(options, async () => {
       object(options, 'options');
       const { transactionId, ...settings } = options;
       return { revision: await this.namespaces({ transactionId }).create(name, settings) };
@@ -176,7 +174,7 @@ export class Storage {
   }
 
   deleteNamespace(name: string, options: { recursive?: boolean } = {}): Promise<Answer<{ revision: bigint }>> {
-    return answer(async () => ({ revision: await this.namespaces().delete(name, options) }), {});
+    return this.#answerWrite(options, async () => ({ revision: await this.namespaces().delete(name, options) }));
   }
 
   listNamespaces(
@@ -195,23 +193,13 @@ export class Storage {
 
   /** Commits a transaction. If one of its writes has failed, rolls it back instead, unless `despiteFailures` is set. */
   commit(transactionId: string, options: { despiteFailures?: boolean } = {}): Promise<Answer<{ revision: bigint }>> {
-    return answer(async () => {
-      const { despiteFailures } = members(options, { despiteFailures: flag });
-      const failure = this.#failedWrites.get(transactionId);
-      if (failure && !despiteFailures) {
-        await this.rollback(transactionId);
-        throw refused(`the transaction was not committed, because one of its writes has failed: ${failure.message}`);
-      }
-      this.#failedWrites.delete(transactionId);
-      return { revision: await this.transactions.commit(transactionId) };
-    }, {});
+    return answer(async () => ({ revision: await this.transactions.commit(transactionId, options) }), {});
   }
 
   rollback(transactionId: string, options: Record<string, never> = {}): Promise<Answer<object>> {
     return answer(async () => {
       members(options, {});
       await this.transactions.rollback(transactionId);
-      this.#failedWrites.delete(transactionId);
       return {};
     }, {});
   }
@@ -231,12 +219,12 @@ export class Storage {
 
   /** Deletes the values of one namespace, or without the option those of all namespaces. */
   clear(options: { namespace?: string } = {}): Promise<Answer<{ revision: bigint }>> {
-    return answer(async () => {
+    return this.#answerWrite(options, async () => {
       members(options, { namespace: later });
       // `{ namespace: undefined }` is most likely a variable that was not set, and must not cost all data.
       const target = 'namespace' in options ? this.namespace(text(options.namespace, 'namespace')) : undefined;
       return { revision: await (target ? target.clear() : this.namespaces().clearAll()) };
-    }, {});
+    });
   }
 
   getStatus(options: Record<string, never> = {}): Promise<Answer<{ status: t.Status }, { status: Partial<t.Status> }>> {
@@ -265,13 +253,12 @@ export class Storage {
     options: Place & Rest,
     write: (values: Namespace, rest: Rest) => Promise<Result>,
   ): Promise<Answer<Result>> {
-    return this.#noteFailure(options, () => write(...this.#at<unknown, Rest>(options)));
+    return this.#answerWrite(options, async () => write(...this.#at<unknown, Rest>(options)));
   }
 
-  async #noteFailure<Result>(options: Place | null, write: () => Promise<Result>): Promise<Answer<Result>> {
-    const outcome = await answer(write, {});
-    const id = options?.transactionId;
-    if (outcome.error && id !== undefined && !this.#failedWrites.has(id)) this.#failedWrites.set(id, outcome.error);
-    return outcome;
+  /** Also calls that take no `transactionId` come here: one that is given it fails, and the commit must know. */
+  #answerWrite<Result>(options: object | null, write: () => Promise<Result>): Promise<Answer<Result>> {
+    const transactionId = (options as Place | null)?.transactionId;
+    return answer(() => this.#connection.writes.answering(transactionId, write), {});
   }
 }

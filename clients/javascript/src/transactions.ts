@@ -1,9 +1,9 @@
 // The throwing form of the calls for transactions.
 
 import type { Connection } from './backend.js';
-import { TransactionAborted } from './errors.js';
+import { refused, TransactionAborted } from './errors.js';
 import { Isolation, Storage as Service } from './generated/meshstore/v1/storage_pb.js';
-import { between, members, oneOf } from './input.js';
+import { between, flag, members, oneOf } from './input.js';
 import { transactionId } from './scope.js';
 import type { Begun, TransactionOptions } from './types.js';
 
@@ -37,21 +37,40 @@ export class Transactions {
     return { transactionId: transaction, revision, expiresInMs: Number(expiresInMs) };
   }
 
-  /** Commits the writes that succeeded, and returns their revision. Throws `TransactionAborted` if nothing was written. */
-  async commit(id: string): Promise<bigint> {
+  /**
+   * Commits a transaction, and returns the revision of its writes. Throws `TransactionAborted` if nothing was written.
+   *
+   * If one of its writes has failed, rolls it back and throws `Refused`, unless `despiteFailures` is set. A write that threw
+   * `AlreadyExists`, `ConditionFailed` or `NotFound` does not count, nor do the keys that `perKey` leaves out.
+   */
+  async commit(id: string, options: { despiteFailures?: boolean } = {}): Promise<bigint> {
     this.#connection.need('transactions');
-    const request = { transaction: transactionId(id, 'transactionId'), despiteRefusals: true };
-    return (await this.#connection.call(method.commit, request)).revision;
+    const transaction = transactionId(id, 'transactionId');
+    const { despiteFailures } = members(options, { despiteFailures: flag });
+    const { failure, hasUnmetCondition } = await this.#connection.writes.outcome(id);
+    if (failure && !despiteFailures) {
+      // If the transaction was aborted, this throws the reason, and `run` begins again.
+      await this.rollback(id);
+      const reason = failure.error instanceof Error ? failure.error.message : String(failure.error);
+      throw refused(`the transaction was not committed, because one of its writes has failed: ${reason}`);
+    }
+    // A node also knows the refusals of other clients in the transaction, but counts unmet conditions among them.
+    const despiteRefusals = despiteFailures || hasUnmetCondition;
+    const { revision } = await this.#connection.call(method.commit, { transaction, despiteRefusals });
+    this.#connection.writes.forget(id);
+    return revision;
   }
 
   async rollback(id: string): Promise<void> {
     this.#connection.need('transactions');
     await this.#connection.call(method.rollback, { transaction: transactionId(id, 'transactionId') });
+    this.#connection.writes.forget(id);
   }
 
   /**
-   * Runs `body` in a transaction, commits it, and returns what `body` returned. If `body` throws, nothing is written. If the
-   * transaction is aborted, `body` runs again, up to 10 times in all; so it must have no other effects.
+   * Runs `body` in a transaction, commits it, and returns what `body` returned. If `body` throws, or one of its writes has
+   * failed (see `commit`), nothing is written. If the transaction is aborted, `body` runs again, up to 10 times in all; so it
+   * must have no other effects.
    */
   async run<R>(body: (scope: { transactionId: string }) => Promise<R>, options: TransactionOptions = {}): Promise<R> {
     for (let attempt = 1; ; attempt += 1) {

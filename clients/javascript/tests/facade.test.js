@@ -4,6 +4,7 @@ import { AlreadyExists, JsonText, NotFound, open, Refused, Unavailable } from 'm
 import { expect, test } from 'vitest';
 
 import { onBackends } from './support/backends.js';
+import { until } from './support/cluster.js';
 import { tour } from './support/tour.js';
 
 const tourInMemory = await tour(await open({ backend: 'memory' }));
@@ -100,6 +101,46 @@ onBackends((store, backend) => {
     const { error } = await storage.commit(transactionId, { despiteFailures });
     expect(error).toEqual(despiteFailures ? undefined : expect.any(Refused));
     expect((await storage.has(`half ${despiteFailures}`)).exists).toBe(despiteFailures);
+  });
+
+  const FAILING = {
+    'answers that its value is no JSON': (storage, scope) => storage.set('credit', new Date(), scope),
+    'answers that its key is taken': (storage, scope) => storage.set('debit', 1, { ...scope, overwrite: false }),
+    'answers that an option is unknown': (storage, scope) => storage.set('credit', 1, { ...scope, overwite: true }),
+    'throws, and is ignored': (storage, scope) => Promise.allSettled([storage.namespace('default', scope).set('', 1)]),
+    'is not awaited': (storage, scope) => void storage.set('', 1, scope),
+  };
+
+  test.each(Object.keys(FAILING))('run commits nothing if a write %s', async (how) => {
+    const storage = store();
+    const transfer = storage.transactions.run(async (scope) => {
+      await storage.set('debit', 30, scope);
+      await FAILING[how](storage, scope);
+    });
+    await expect(transfer).rejects.toThrow('one of its writes has failed');
+    expect((await storage.has('debit')).exists).toBe(false);
+  });
+
+  test('run commits after an unmet condition that was caught, and waits for its writes', async () => {
+    const storage = store();
+    await storage.transactions.run(async (scope) => {
+      const seats = storage.namespace('seats', scope);
+      await seats.set('12A', 'ada');
+      await expect(seats.set('12A', 'bob', { overwrite: false })).rejects.toThrow(AlreadyExists);
+      void seats.set('12B', 'bob');
+    });
+    expect(await storage.namespace('seats').list()).toEqual(['12A', '12B']);
+  });
+
+  test('run begins again if a write answers that the transaction was aborted', async () => {
+    const storage = store();
+    let attempts = 0;
+    const body = async (scope) => {
+      attempts += 1;
+      if (attempts === 1) await until('the timeout', async () => !(await storage.set('late', 1, scope)).success);
+    };
+    await storage.transactions.run(body, { timeoutMs: 1_000 });
+    expect(attempts).toBeGreaterThan(1);
   });
 
   test('run repeats an aborted transaction, and rolls back one that throws', async () => {

@@ -243,13 +243,20 @@ pub trait Storage: Send + Sync + 'static {
         Err(no_transactions())
     }
 
-    /// Commits all writes of a transaction atomically, and returns their revision.
+    /// Commits all writes of a transaction atomically, and returns their revision. If one of the writes has failed, rolls the
+    /// transaction back instead. `AlreadyExists`, `ConditionFailed` and `NotFound` do not count as failures: they are answers
+    /// on which the caller may have acted.
     ///
     /// Errors: `TransactionAborted` if nothing was written because others changed what the transaction relies on, because of
     /// its timeout, or because its leader was lost; `InvalidArgument` if the id is unknown or the transaction has ended;
-    /// `Refused`.
+    /// `Refused`, also after a failed write.
     async fn commit(&self, _transaction: &str) -> Result<u64> {
         Err(no_transactions())
+    }
+
+    /// Commits the writes of a transaction that succeeded, even if others failed. Errors: as for [`commit`](Self::commit).
+    async fn commit_despite_failures(&self, transaction: &str) -> Result<u64> {
+        self.commit(transaction).await
     }
 
     /// Ends a transaction without writing anything. It is no error if it has already been rolled back.

@@ -188,6 +188,10 @@ impl Storage for Remote {
     }
 
     async fn commit(&self, transaction: &str) -> Result<u64> {
+        Ok(self.client.commit_unless_failed(transaction).await?.revision)
+    }
+
+    async fn commit_despite_failures(&self, transaction: &str) -> Result<u64> {
         Ok(self.client.commit_held(transaction).await?.revision)
     }
 

@@ -23,12 +23,10 @@ impl OpenTransaction {
         let id = EntryId { group: group.into(), index, term };
         let place = || format!("an entry with term {term} and index {index} of group {group:?}");
         if let Some(Change::Delete(_)) = self.written(&RecordId::LogEntry(id.clone()))? {
-            return Err(Error::Refused(format!(
-                "the transaction deletes {}; append it in another transaction",
-                place()
-            )));
+            let reason = format!("the transaction deletes {}; append it in another transaction", place());
+            return self.for_write(Err(Error::Refused(reason)));
         }
-        if self.entry(id.clone()).await?.is_some() {
+        if self.for_write(self.entry(id.clone()).await)?.is_some() {
             return Err(Error::Refused(format!("there is {} already; delete it first to replace it", place())));
         }
         let entry = LogEntry { term, index, entry_json: entry_json.into() };
@@ -79,7 +77,7 @@ impl OpenTransaction {
     /// Deletes the entries in this range of indexes, and returns how many there were. Errors: as for
     /// [`get_message`](Self::get_message).
     pub async fn delete_entries(&self, group: &str, indexes: impl Into<IndexRange>) -> Result<usize> {
-        let entries = self.list_entries(group, indexes).await?;
+        let entries = self.for_write(self.list_entries(group, indexes).await)?;
         for LogEntry { term, index, .. } in &entries {
             let record = RecordId::LogEntry(EntryId { group: group.into(), index: *index, term: *term });
             self.delete(record, true)?;

@@ -12,6 +12,7 @@
 //! A list of messages conflicts with any change of any message, not only of those that match the filter: the index of messages
 //! does not record when its entries were written.
 
+mod failed_writes;
 mod log;
 mod records;
 mod unmet;
@@ -28,7 +29,10 @@ use meshstore_api::{
 };
 use tokio::time::Instant;
 
-pub use self::unmet::Unmet;
+pub use self::{
+    failed_writes::{FailedWrites, PendingWrite},
+    unmet::Unmet,
+};
 use super::{Client, Json, Transaction, endpoints::Preference, rpc::Read};
 
 /// A transaction that reads and writes; see [`Client::begin`]. Clones are handles on the same transaction.
@@ -55,6 +59,8 @@ struct Noted {
     read: BTreeMap<RecordId, u64>,
     listed: BTreeMap<Extent, Listed>,
     written: BTreeMap<RecordId, Change>,
+    /// The error of the first write that failed.
+    failure: Option<Error>,
 }
 
 impl Client {
@@ -134,9 +140,16 @@ impl OpenTransaction {
     /// transaction wrote nothing, returns the revision that it read, or 0 if it read nothing, either.
     ///
     /// Errors: `Conflict` if others changed what was read; `InvalidArgument` if a write is invalid, or the transaction has more
-    /// than 1,024 writes or has read more than 4,096 records and lists. Nothing was changed in these cases.
+    /// than 1,024 writes or has read more than 4,096 records and lists; `Refused` if one of its writes has failed. Nothing
+    /// was changed in these cases.
     pub async fn commit(self) -> Result<u64> {
-        let Noted { read, listed, written } = self.ended().take().ok_or_else(over)?;
+        let Noted { read, listed, written, failure } = self.ended().take().ok_or_else(over)?;
+        match failure {
+            // `transact` begins again after this error.
+            Some(error @ Error::ViewTooOld { .. }) => return Err(error),
+            Some(error) => return Err(failed_writes::not_committed(&error.to_string())),
+            None => {}
+        }
         if written.is_empty() {
             return Ok(self.shared.revision.lock().await.unwrap_or_default());
         }
@@ -172,6 +185,14 @@ impl OpenTransaction {
 
     fn write(&self, record: RecordId, change: Change) -> Result<()> {
         self.noted(|noted| noted.written.insert(record, change)).map(drop)
+    }
+
+    /// Takes the outcome of what a write must do first, such as a read. After an error the transaction cannot be committed.
+    fn for_write<T>(&self, outcome: Result<T>) -> Result<T> {
+        if let (Err(error), Some(noted)) = (&outcome, self.ended().as_mut()) {
+            noted.failure.get_or_insert_with(|| error.clone());
+        }
+        outcome
     }
 
     fn delete(&self, record: RecordId, there: bool) -> Result<bool> {

@@ -36,7 +36,7 @@ impl OpenTransaction {
 
     /// Deletes a message, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_message(&self, id: &str) -> Result<bool> {
-        let there = self.get_message(id).await?.is_some();
+        let there = self.for_write(self.get_message(id).await)?.is_some();
         self.delete(RecordId::Message(id.into()), there)
     }
 
@@ -82,7 +82,7 @@ impl OpenTransaction {
 
     /// Deletes a state value, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_state(&self, key: &str) -> Result<bool> {
-        let there = self.get_state(key).await?.is_some();
+        let there = self.for_write(self.get_state(key).await)?.is_some();
         self.delete(RecordId::State(key.into()), there)
     }
 
@@ -106,7 +106,8 @@ impl OpenTransaction {
     /// Creates or overwrites the state of a node. Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the
     /// transaction has ended.
     pub fn save_node_state(&self, node_id: &str, state: &(impl Serialize + ?Sized)) -> Result<()> {
-        let (node_id, state_json) = (node_id.to_owned(), json::text("state_json", state)?);
+        let node_id = node_id.to_owned();
+        let state_json = self.for_write(json::text("state_json", state))?;
         self.write(RecordId::NodeState(node_id.clone()), Change::SaveNodeState { node_id, state_json })
     }
 
@@ -118,7 +119,7 @@ impl OpenTransaction {
 
     /// Deletes the state of a node, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_node_state(&self, node_id: &str) -> Result<bool> {
-        let there = self.get_node_state(node_id).await?.is_some();
+        let there = self.for_write(self.get_node_state(node_id).await)?.is_some();
         self.delete(RecordId::NodeState(node_id.into()), there)
     }
 
@@ -136,7 +137,8 @@ impl OpenTransaction {
     /// Creates or overwrites a route. Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the transaction
     /// has ended.
     pub fn save_route(&self, destination: &str, route: &(impl Serialize + ?Sized)) -> Result<()> {
-        let (destination, route_json) = (destination.to_owned(), json::text("route_json", route)?);
+        let destination = destination.to_owned();
+        let route_json = self.for_write(json::text("route_json", route))?;
         self.write(RecordId::Route(destination.clone()), Change::SaveRoute { destination, route_json })
     }
 
@@ -148,7 +150,7 @@ impl OpenTransaction {
 
     /// Deletes a route, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_route(&self, destination: &str) -> Result<bool> {
-        let there = self.get_route(destination).await?.is_some();
+        let there = self.for_write(self.get_route(destination).await)?.is_some();
         self.delete(RecordId::Route(destination.into()), there)
     }
 
@@ -168,7 +170,8 @@ impl OpenTransaction {
     /// Creates or overwrites a configuration value. Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the
     /// transaction has ended.
     pub fn save_config(&self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<()> {
-        let (key, value_json) = (key.to_owned(), json::text("value_json", value)?);
+        let key = key.to_owned();
+        let value_json = self.for_write(json::text("value_json", value))?;
         self.write(RecordId::Config(key.clone()), Change::SaveConfig { key, value_json })
     }
 
@@ -180,7 +183,7 @@ impl OpenTransaction {
 
     /// Deletes a configuration value, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_config(&self, key: &str) -> Result<bool> {
-        let there = self.get_config(key).await?.is_some();
+        let there = self.for_write(self.get_config(key).await)?.is_some();
         self.delete(RecordId::Config(key.into()), there)
     }
 

@@ -7,6 +7,7 @@ mod broker_bulk;
 mod broker_watch;
 mod broker_wire;
 mod consensus_log;
+mod failed_writes;
 mod held_documents;
 mod held_hazards;
 mod held_transactions;
@@ -166,6 +167,7 @@ fn broker() -> Vec<(&'static str, Case)> {
         migrations::what_cannot_be_is_said_and_changes_nothing,
         migrations::collections_are_created_and_dropped,
         broker::what_is_declared_is_inserted_and_found,
+        broker::declaring_again_changes_only_the_limits_that_are_named,
         broker::what_was_never_declared_is_not_found,
         broker::a_collection_is_shared_as_far_as_was_granted,
         broker::services_with_one_name_for_their_collections_are_kept_apart,
@@ -257,6 +259,9 @@ fn transactions() -> Vec<(&'static str, Case)> {
 
 fn held_transactions() -> Vec<(&'static str, Case)> {
     cases![
+        failed_writes::a_held_transaction_is_not_committed_after_a_failure,
+        failed_writes::the_leader_remembers_that_there_was_no_room,
+        failed_writes::a_transaction_in_the_client_is_not_committed_after_a_failure,
         held_transactions::its_own_writes_are_read_and_committed_at_one_revision,
         held_transactions::writes_follow_each_other_as_outside,
         held_transactions::namespaces_are_created_in_a_transaction,

@@ -257,6 +257,10 @@ impl Storage for Package {
         self.revision(transactions(), "commit", json!([transaction])).await
     }
 
+    async fn commit_despite_failures(&self, transaction: &str) -> Result<u64> {
+        self.revision(transactions(), "commit", json!([transaction, { "despiteFailures": true }])).await
+    }
+
     async fn rollback(&self, transaction: &str) -> Result<()> {
         self.call(transactions(), "rollback", json!([transaction])).await.map(drop)
     }

@@ -64,6 +64,8 @@ pub fn all() -> Vec<(&'static str, crate::Case<Through>)> {
         indexes::an_index_that_is_built_while_others_write_misses_nothing,
         transactions::a_transaction_sees_what_it_wrote_and_others_do_not,
         transactions::one_that_is_rolled_back_leaves_nothing,
+        transactions::after_a_failed_write_the_rest_is_committed_only_on_demand,
+        transactions::an_unmet_condition_does_not_prevent_the_commit,
         transactions::what_others_changed_aborts_a_serializable_one,
         typed::typed_values_are_written_and_read_back,
         typed::what_does_not_fit_the_type_is_told_with_its_place,

@@ -104,6 +104,40 @@ pub async fn one_that_is_rolled_back_leaves_nothing(Through(storage): &Through) 
     assert_eq!(invalid_field(storage.rollback(&id).await), "transaction");
 }
 
+pub async fn after_a_failed_write_the_rest_is_committed_only_on_demand(Through(storage): &Through) {
+    let storage = storage.as_ref();
+    let namespace = unique("transactions");
+    let half_written = async || {
+        let id = begin(storage, Isolation::Serializable).await;
+        storage.set("debit", json("-30"), set(&namespace, &id)).await.unwrap();
+        assert_eq!(invalid_field(storage.set("", json("30"), set(&namespace, &id)).await), "key");
+        id
+    };
+    let id = half_written().await;
+    let refused = storage.commit(&id).await;
+    assert!(
+        matches!(&refused, Err(Error::Refused(why)) if why.contains("one of its writes has failed")),
+        "{refused:?}"
+    );
+    assert_eq!(invalid_field(storage.commit_despite_failures(&id).await), "transaction", "it was rolled back");
+    assert_missing(storage.get("debit", namespace.as_str().into()).await, "namespace", &namespace);
+
+    storage.commit_despite_failures(&half_written().await).await.unwrap();
+    assert_eq!(storage.list(namespace.as_str().into()).await.unwrap().items, ["debit"]);
+}
+
+pub async fn an_unmet_condition_does_not_prevent_the_commit(Through(storage): &Through) {
+    let storage = storage.as_ref();
+    let namespace = unique("transactions");
+    let id = begin(storage, Isolation::Serializable).await;
+    storage.set("seat", json("1"), set(&namespace, &id)).await.unwrap();
+    let taken = storage.set("seat", json("2"), SetOptions { overwrite: false, ..set(&namespace, &id) }).await;
+    assert!(matches!(taken, Err(Error::AlreadyExists { .. })), "{taken:?}");
+    storage.set("waiting", json("2"), set(&namespace, &id)).await.unwrap();
+    storage.commit(&id).await.unwrap();
+    assert_eq!(storage.list(namespace.as_str().into()).await.unwrap().items, ["seat", "waiting"]);
+}
+
 pub async fn what_others_changed_aborts_a_serializable_one(Through(storage): &Through) {
     let storage = storage.as_ref();
     let namespace = unique("transactions");

@@ -240,11 +240,12 @@ impl Transactions {
     }
 
     /// Records that a change inside a transaction was refused, since the other changes alone may not be what the client means to
-    /// commit. Errors after which the call can be repeated do not count.
+    /// commit. Errors after which clients repeat the call do not count.
     pub fn refused(&self, id: &str, call: &str, error: &Error) {
         let Ok(id) = id.parse::<Id>() else { return };
         let slot = lock(&self.shared.kept).open.get(&id).cloned();
-        if let Some(slot) = slot.filter(|_| !error.is_retryable()) {
+        let is_repeated = error.is_retryable() && !error.is_full() || matches!(error, Error::SessionExpired { .. });
+        if let Some(slot) = slot.filter(|_| !is_repeated) {
             lock(&slot.refused).get_or_insert_with(|| format!("{call}: {error}"));
         }
     }

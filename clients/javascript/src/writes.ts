@@ -1,0 +1,82 @@
+// The writes of open transactions, so that a commit does not write the rest after one of them has failed.
+//
+// The client has to remember them. The store never hears of a value that is no JSON, and does not know whether the caller gave up on
+// a call. This is above the backends, so it holds on all of them.
+
+import { AlreadyExists, ConditionFailed, NotFound } from './errors.js';
+
+/** No transaction is open for longer, so older records are of transactions that nobody has ended. */
+const KEPT_MS = 300_000;
+
+/** What became of the writes of a transaction. */
+export interface Outcome {
+  /** The first write that failed. */
+  failure?: { error: unknown };
+  /** Whether a write threw because a condition did not hold. */
+  hasUnmetCondition: boolean;
+}
+
+interface Tracked extends Outcome {
+  sinceMs: number;
+  underWay: Set<Promise<unknown>>;
+}
+
+export class Writes {
+  /** By the ids of the transactions, the oldest first. */
+  readonly #transactions = new Map<string, Tracked>();
+
+  /**
+   * Makes a write of the throwing form. An unmet condition does not count as a failure: the caller has to catch it, and may act on
+   * it within the transaction, as in "insert, or else update".
+   */
+  throwing<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
+    return this.#track(transactionId, write, isUnmetCondition);
+  }
+
+  /** Makes a write whose error becomes an answer. That is easy to overlook, so every error counts. */
+  answering<R>(transactionId: string | undefined, write: () => Promise<R>): Promise<R> {
+    return this.#track(transactionId, write, () => false);
+  }
+
+  /** Waits for the writes that are under way. */
+  async outcome(transactionId: string): Promise<Outcome> {
+    const tracked = this.#transactions.get(transactionId);
+    while (tracked?.underWay.size) await Promise.allSettled(tracked.underWay);
+    return tracked ?? { hasUnmetCondition: false };
+  }
+
+  forget(transactionId: string): void {
+    this.#transactions.delete(transactionId);
+  }
+
+  async #track<R>(id: string | undefined, write: () => Promise<R>, isHandled: (error: unknown) => boolean): Promise<R> {
+    if (id === undefined) return write();
+    const tracked = this.#trackedOf(id);
+    const writing = write();
+    tracked.underWay.add(writing);
+    try {
+      return await writing;
+    } catch (error) {
+      if (isHandled(error)) tracked.hasUnmetCondition = true;
+      else tracked.failure ??= { error };
+      throw error;
+    } finally {
+      tracked.underWay.delete(writing);
+    }
+  }
+
+  #trackedOf(id: string): Tracked {
+    const nowMs = performance.now();
+    for (const [oldest, { sinceMs }] of this.#transactions) {
+      if (nowMs - sinceMs < KEPT_MS) break;
+      this.forget(oldest);
+    }
+    const tracked = this.#transactions.get(id) ?? { sinceMs: nowMs, underWay: new Set(), hasUnmetCondition: false };
+    this.#transactions.set(id, tracked);
+    return tracked;
+  }
+}
+
+function isUnmetCondition(error: unknown): boolean {
+  return error instanceof AlreadyExists || error instanceof ConditionFailed || error instanceof NotFound;
+}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import inspect
 import random
@@ -10,7 +11,7 @@ from collections.abc import Awaitable, Coroutine, Mapping
 from contextlib import suppress
 from typing import Any, Callable, Literal, TypeVar, overload
 
-from . import _json, _mesh, _typed
+from . import _json, _mesh, _native, _typed
 from ._arguments import Seconds, lifetime, milliseconds, text
 from ._documents import Collection
 from ._link import Fields, Link, Part
@@ -21,6 +22,7 @@ from ._repositories import Registry
 from ._results import Pages
 from ._topology import Topology
 from ._values import Namespace
+from ._writes import Writes, write_operation
 from .errors import Error, TransactionAborted, invalid, wrong_type
 
 T = TypeVar("T")
@@ -84,7 +86,7 @@ class Data(Part[M]):
         """Meshes with their nodes, routes and regions."""
         return Topology(self._link)
 
-    @operation
+    @write_operation
     async def call(self, method: str, request: Fields | None = None) -> Fields:
         """Makes any unary call of the protos, such as `Policy/PutQuota`, with retries, and a write exactly once."""
         return await self._link.call(method, {} if request is None else request)
@@ -98,32 +100,54 @@ class Transaction(Data[M]):
 
 
 class TransactionRequest(Scope[M, Transaction[M]]):
-    """A transaction that `with` begins, and commits unless the block raises an exception."""
+    """A transaction that `with` begins, and commits unless the block raises an exception or one of its writes has failed."""
 
-    def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds) -> None:
+    def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds, *, despite_failures: bool) -> None:
         if isolation not in ("serializable", "read_committed"):
             raise invalid("isolation", "must be serializable or read_committed")
         self._link, self._mode = link, link.mode
         self._request = {"isolation": f"ISOLATION_{isolation.upper()}", "timeout_ms": lifetime("timeout", timeout)}
+        self._despite_failures = despite_failures
+        self._writes = Writes()
         self._used = False
 
     async def _enter(self) -> Transaction[M]:
         if self._used:
             raise invalid("transaction", "has been used; call client.transaction() for each `with`")
         self._used = True
-        self._id: str = (await self._link.call("Storage/BeginTransaction", self._request))["transaction"]
-        self._transaction = Transaction(self._link.through(self._link.connection.inside(self._id)))
+        begin = self._link.prepare("Storage/BeginTransaction", self._request)
+        begun = await self._mode.obtain(begin, undo=lambda reply: self._rollback(reply["transaction"]))
+        self._id: str = begun["transaction"]
+        self._transaction = Transaction(self._link.inside(self._id, self._writes))
         return self._transaction
 
     async def _exit(self, *, failed: bool) -> None:
         if failed:
-            # The block's own exception matters more, and the timeout ends the transaction anyway.
-            with suppress(Error):
-                await self._link.call("Storage/Rollback", {"transaction": self._id})
-        else:
-            # A call that was refused has raised an exception, which the block has chosen to handle.
+            await self._abandon()
+            return
+        try:
+            if not self._despite_failures:
+                self._writes.check()
+        except Error:
+            await self._abandon()
+            raise
+        try:
+            # The node also counts unmet conditions as refusals. The block has handled those.
             request = {"transaction": self._id, "despite_refusals": True}
             self._transaction.revision = await self._link.write("Storage/Commit", request)
+        except asyncio.CancelledError:
+            # The commit may not have been sent. If it was, the rollback changes nothing.
+            await self._abandon()
+            raise
+
+    async def _abandon(self) -> None:
+        # The exception that is under way matters more, and the timeout ends the transaction anyway.
+        with suppress(Error):
+            await self._mode.finish(self._rollback(self._id))
+
+    def _rollback(self, id: str) -> _native.Pending[Fields]:
+        """Also works after the client was closed."""
+        return self._link.native.call("Storage/Rollback", {"transaction": id})
 
 
 class Store(Data[M]):
@@ -142,21 +166,26 @@ class Store(Data[M]):
         """A lease for `with`. If this process vanishes, it ends after `ttl`, and its keys are deleted."""
         return LeaseRequest(self._link, ttl)
 
-    def transaction(self, *, isolation: Isolation = "serializable", timeout: Seconds = 30) -> TransactionRequest[M]:
-        """A transaction for `with`. It raises `TransactionAborted` after a conflict, or if it takes longer than `timeout`."""
-        return TransactionRequest(self._link, isolation, timeout)
+    def transaction(
+        self, *, isolation: Isolation = "serializable", timeout: Seconds = 30, despite_failures: bool = False
+    ) -> TransactionRequest[M]:
+        """A transaction for `with`. It raises `TransactionAborted` after a conflict, or if it takes longer than `timeout`.
 
+        If the block goes on after a write has failed, nothing is committed and `with` raises `Refused`, unless
+        `despite_failures` is set. `AlreadyExists`, `ConditionFailed` and `NotFound` do not count as failures.
+        """
+        return TransactionRequest(self._link, isolation, timeout, despite_failures=despite_failures)
+
+    # `operation` cannot express that the type of `body` depends on the mode, so these signatures take its place.
     @overload
     def transact(self: Store[Blocking], body: Callable[[Transaction[Blocking]], T], *, timeout: Seconds = 30) -> T: ...
     @overload
     def transact(
         self: Store[Asyncio], body: Callable[[Transaction[Asyncio]], Awaitable[T]], *, timeout: Seconds = 30
     ) -> Coroutine[Any, Any, T]: ...
-    def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
+    @operation  # type: ignore[misc, operator]
+    async def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
         """Runs `body` in a serializable transaction, and again after each abort until `timeout`. Returns its result."""
-        return self._mode.run(self._transact(body, timeout))
-
-    async def _transact(self, body: Callable[[Any], object], timeout: Seconds) -> object:
         until, pause = time.monotonic() + milliseconds("timeout", timeout) / 1000, 0.005
         while True:
             try:
@@ -243,9 +272,8 @@ class Client(Store[M], Scope[M, "Client[M]"]):
             # All stop being renewed first, in case the cluster does not answer.
             releases = [hold.release() for hold in list(resources.holds)]
             resources.holds.clear()
-            for release in releases:
-                await self._mode.wait(release)
-            await self._mode.wait(self._link.native.with_deadline(_CLOSING_MS).close_session())
+            await self._mode.finish(*releases)
+            await self._mode.finish(self._link.native.with_deadline(_CLOSING_MS).close_session())
 
     def __repr__(self) -> str:
         service = f" of {self._link.service!r}" if self._link.service else ""

@@ -11,11 +11,12 @@ from typing import Any, Callable, Generic, Literal, TypeVar, Union
 from uuid import UUID
 
 from . import _json, _typed
-from ._arguments import Seconds, Sort, lifetime, listed, sort_fields, text
+from ._arguments import Seconds, Sort, lifetime, listed, milliseconds, sort_fields, text
 from ._link import Fields, Link, Part
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch
+from ._writes import write_operation
 from .errors import invalid, wrong_type
 
 T = TypeVar("T")
@@ -66,7 +67,7 @@ class Collection(Part[M], Generic[M, T]):
             self._dumps, self._loads = partial(_typed.dumps, model), partial(_typed.loads, model)
             self._dumps_members = _typed.dumps_members
 
-    @operation
+    @write_operation
     async def declare(
         self,
         *,
@@ -78,30 +79,31 @@ class Collection(Part[M], Generic[M, T]):
         max_documents: int | None = None,
         max_bytes: int | None = None,
     ) -> str:
-        """Creates the collection, or changes what is given, and returns its full name. The three limits are set together."""
-        limits = {"ttl_ms": lifetime("ttl", ttl), "max_documents": max_documents, "max_bytes": max_bytes}
+        """Creates the collection, or changes what is given, and returns its full name. A limit of 0 is none."""
+        ttl_ms = None if ttl is None else milliseconds("ttl", ttl)
+        limits = {"ttl_ms": ttl_ms, "max_documents": max_documents, "max_bytes": max_bytes}
         reply = await self._call(
             "RequestCollection",
             description=description,
             schema_json=_optional("schema", schema),
             schema_hint_json=_optional("schema_hint", schema_hint),
-            settings=None if (ttl, max_documents, max_bytes) == (None, None, None) else limits,
+            settings=await self._settings(limits),
             indexes=None if indexes is None else {"indexes": [_index(one) for one in listed("indexes", indexes)]},
         )
         return str(reply["collection_id"])
 
-    @operation
+    @write_operation
     async def drop(self) -> None:
         """Drops the collection with all its documents."""
         await self._call("DropCollection")
 
-    @operation
+    @write_operation
     async def insert(self, document: T) -> str:
         """Inserts a document, and returns its id. Raises `DuplicateKey` if the id or a unique value is taken."""
         reply = await self._call("Insert", documents_json=[self._dumps(document)])
         return str(reply["results"][0]["id"])
 
-    @operation
+    @write_operation
     async def insert_many(self, documents: Iterable[T]) -> list[str]:
         """Inserts up to 1,024 documents, all or none, and returns their ids."""
         texts = [self._dumps(document) for document in listed("documents", documents)]
@@ -162,7 +164,7 @@ class Collection(Part[M], Generic[M, T]):
         reply = await self._call("Distinct", field=field, filter_json=self._dumps_members("filter", filter))
         return [_json.loads(value) for value in reply["values_json"]]
 
-    @operation
+    @write_operation
     async def update(
         self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False, if_revision: int | None = None
     ) -> Updated:
@@ -171,7 +173,7 @@ class Collection(Part[M], Generic[M, T]):
         reply = await self._call("Update", **change, upsert=upsert, if_revision=if_revision)
         return Updated(reply["matched"], reply["modified"], reply["upserted_id"] or None)
 
-    @operation
+    @write_operation
     async def find_and_update(
         self,
         filter: Filter,
@@ -186,31 +188,31 @@ class Collection(Part[M], Generic[M, T]):
         reply = await self._call("FindAndUpdate", **change, sort=sort_fields(sort), upsert=upsert, before=before)
         return None if reply["document"] is None else self._read(reply["document"])
 
-    @operation
+    @write_operation
     async def replace(self, id: Id, document: T, *, upsert: bool = False, if_revision: int | None = None) -> int:
         """Replaces a whole document, and returns the revision. Raises `NotFound` if there is none, unless `upsert`."""
         request = {"id": _id(id), "document_json": self._dumps(document), "upsert": upsert, "if_revision": if_revision}
         return await self._link.write("Broker/Replace", {**self._place, **request})
 
-    @operation
+    @write_operation
     async def delete(self, filter: Filter, *, if_revision: int | None = None) -> int:
         """Deletes up to 4,000 documents that match, all or none, and returns how many."""
         filter_json = self._dumps_members("filter", filter)
         return int((await self._call("DeleteDocuments", filter_json=filter_json, if_revision=if_revision))["deleted"])
 
-    @operation
+    @write_operation
     async def update_in_batches(self, filter: Filter, update: Mapping[str, Any]) -> Updated:
         """Changes any number of documents, each once, but not atomically. An error says how far it got."""
         change = self._change(filter, update)
         return Updated(*await self._in_batches(change["filter_json"], change["update_json"]))
 
-    @operation
+    @write_operation
     async def delete_in_batches(self, filter: Filter) -> int:
         """Deletes any number of documents, but not atomically, and returns how many."""
         _, deleted = await self._in_batches(self._dumps_members("filter", filter), None)
         return deleted
 
-    @operation
+    @write_operation
     async def grant(
         self, service: str, permission: Permission, *, reason: str = "", ttl: Seconds | None = None
     ) -> None:
@@ -220,7 +222,7 @@ class Collection(Part[M], Generic[M, T]):
         granted = {"permission": f"PERMISSION_{permission.upper()}", "reason": reason, "ttl_ms": lifetime("ttl", ttl)}
         await self._call("GrantAccess", target_service=service, **granted)
 
-    @operation
+    @write_operation
     async def revoke(self, service: str) -> bool:
         """Ends the grant of a service, and returns whether it had one."""
         request = {**self._place, "target_service": service}
@@ -236,6 +238,15 @@ class Collection(Part[M], Generic[M, T]):
 
     async def _call(self, method: str, **request: object) -> Fields:
         return await self._link.call(f"Broker/{method}", {**self._place, **request})
+
+    async def _settings(self, limits: Fields) -> Fields | None:
+        """A request has all limits or none, so those that are None are filled in with the present ones."""
+        given = {name: limit for name, limit in limits.items() if limit is not None}
+        if len(given) in (0, len(limits)):
+            return given or None
+        request = {**self._place, "read": {"linearizable": True}}
+        shown = await self._link.call_if_found("Broker/ShowCollection", request, kind="collection")
+        return given if shown is None else {**shown["collection"]["settings"], **given}
 
     async def _get(self, id: Id) -> Fields | None:
         reply = await self._link.call_if_found("Broker/GetDocument", {**self._place, "id": _id(id)}, kind="document")

@@ -10,6 +10,7 @@ from typing import Any, Generic
 
 from . import _native
 from ._modes import Driven, M
+from ._writes import Writes
 from .errors import Closed, NotFound
 
 Fields = dict[str, Any]
@@ -49,6 +50,8 @@ class Link(Generic[M]):
     native: _native.Connection
     service: str
     resources: Resources = field(default_factory=Resources)
+    writes: Writes | None = None
+    """Set inside a transaction."""
 
     @property
     def connection(self) -> _native.Connection:
@@ -59,8 +62,15 @@ class Link(Generic[M]):
     def through(self, native: _native.Connection) -> Link[M]:
         return replace(self, native=native)
 
+    def inside(self, transaction: str, writes: Writes) -> Link[M]:
+        return replace(self, native=self.connection.inside(transaction), writes=writes)
+
+    def prepare(self, method: str, request: Fields) -> _native.Pending[Fields]:
+        """A call that has not been made yet."""
+        return self.connection.call(method, request, **_trace_headers())
+
     def call(self, method: str, request: Fields) -> Awaitable[Fields]:
-        return self.mode.wait(self.connection.call(method, request, **_trace_headers()))
+        return self.mode.wait(self.prepare(method, request))
 
     async def call_if_found(self, method: str, request: Fields, *, kind: str | None = None) -> Fields | None:
         """Like `call`, but returns None if the item does not exist. With `kind`, other missing items stay errors."""

@@ -47,7 +47,7 @@ class Lease(Part[M]):
         """`quietly`: another exception is under way, and matters more. The lease then expires by itself."""
         self._link.resources.holds.discard(self._hold)
         with suppress(*([Error] if quietly else [])):
-            await self._mode.wait(self._hold.release())
+            await self._mode.finish(self._hold.release())
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id}>"
@@ -70,7 +70,8 @@ class LeaseRequest(Scope[M, Lease[M]]):
         return await self._grant()
 
     async def _grant(self) -> Lease[M]:
-        return Lease(self._link, await self._mode.wait(self._link.connection.lease(self._ttl_ms)))
+        hold = await self._mode.obtain(self._link.connection.lease(self._ttl_ms), undo=_native.Hold.release)
+        return Lease(self._link, hold)
 
     async def _enter(self) -> Lease[M]:
         if self._entered:
@@ -136,7 +137,7 @@ class Lock(Scope[M, HeldLock[M]]):
     async def _take(self, *, wait_ms: int) -> HeldLock[M] | None:
         hold = await self._mode.wait(self._link.connection.lock(self.name, self._value, self._ttl_ms, wait_ms))
         if hold is not None and self._link.resources.closed:
-            await self._mode.wait(hold.release())
+            await self._mode.finish(hold.release())
             raise Closed(f"the client was closed while it waited for the lock {self.name}")
         return None if hold is None else HeldLock(self._link, hold)
 

@@ -12,6 +12,7 @@ from ._locks import Lease, lease_id
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch, selected
+from ._writes import write_operation
 from .errors import NotFound, invalid, wrong_type
 
 T = TypeVar("T")
@@ -72,14 +73,14 @@ class Records(Part[M], Generic[M, T, W]):
         record = await self._about("Get", key)
         return None if record is None else self._entry(record)
 
-    @operation
+    @write_operation
     async def put(self, key: str, value: W, *, lease: Lease[M] | int | None = None) -> int:
         """Writes a value, and returns the revision. With `lease` it is deleted when that ends."""
         table = self._table
         request = {table.key: key, table.value: table.write("value", value), "lease": lease_id(lease)}
         return await self._link.write(f"Mesh/{table.put}", request)
 
-    @operation
+    @write_operation
     async def delete(self, key: str) -> bool:
         """Deletes a value, and returns whether there was one."""
         return await self._about("Delete", key) is not None
@@ -135,7 +136,7 @@ class Message:
 class Messages(Part[M]):
     """Messages by id."""
 
-    @operation
+    @write_operation
     async def put(self, message: Message) -> int:
         """Stores a message, which replaces one with the same id, and returns the revision."""
         if not isinstance(message, Message):
@@ -167,7 +168,7 @@ class Messages(Part[M]):
         whole["message"]["large"] = None
         return _message(whole)
 
-    @operation
+    @write_operation
     async def delete(self, id: str) -> bool:
         """Deletes a message, and returns whether there was one."""
         return await self._link.call_if_found("Mesh/DeleteMessage", {"id": id}) is not None

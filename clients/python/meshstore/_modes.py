@@ -3,18 +3,26 @@
 Each operation is written once, as a coroutine that waits only through its mode. `Asyncio` suspends it until the event loop
 delivers the outcome. `Blocking` waits on the spot, so the coroutine never suspends, and is run to its end without a loop. The
 mode is also a type parameter, by which a type checker knows whether a call must be awaited.
+
+Frameworks and mocks ask a method whether it is a coroutine function before they call it. So the classes as they are written
+have blocking methods, and objects in asyncio belong to subclasses in which the methods are the coroutine functions themselves.
 """
 
 from __future__ import annotations
 
 import asyncio
 import functools
+import inspect
 import time
+import types
 import weakref
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Callable, Generic, Protocol, TypeVar, cast, overload
 
 from ._native import Mailbox, Pending
+
+if TYPE_CHECKING:
+    from ._link import Link
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -37,6 +45,15 @@ class Blocking:
         return pending.wait()
 
     @staticmethod
+    async def obtain(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
+        return pending.wait()
+
+    @staticmethod
+    async def finish(*pendings: Pending[Any]) -> None:
+        for pending in pendings:
+            pending.wait()
+
+    @staticmethod
     async def sleep(seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 (blocking is what this mode does)
 
@@ -45,19 +62,38 @@ class Asyncio:
     """The mode of `meshstore.aio`: a call returns a coroutine."""
 
     @staticmethod
-    def run(coroutine: Coroutine[Any, Any, R]) -> Coroutine[Any, Any, R]:
-        return coroutine
-
-    @staticmethod
     async def wait(pending: Pending[R]) -> R:
+        """Does the work. Cancelling the task cancels it."""
         loop = asyncio.get_running_loop()
-        mailbox = _mailboxes.get(loop) or _open_mailbox(loop)
+        mailbox = _mailbox_of(loop)
         future: asyncio.Future[R] = loop.create_future()
         ticket = mailbox.start(pending, future)
         try:
             return await future
         finally:
             mailbox.cancel(ticket)
+            # A result that came together with a cancellation, such as a lock, must not live on in the traceback.
+            del future
+
+    @staticmethod
+    async def obtain(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
+        """Makes a call that opens something on the cluster. If the task is cancelled, `undo` ends that once it is open."""
+
+        def undo_when_done(done: asyncio.Future[R]) -> None:
+            if done.exception() is None:
+                _start(undo(done.result())).cancel()
+
+        future = _start(pending)
+        try:
+            return await asyncio.shield(future)
+        except asyncio.CancelledError:
+            future.add_done_callback(undo_when_done)
+            raise
+
+    @staticmethod
+    async def finish(*pendings: Pending[Any]) -> None:
+        """Makes calls that release something. If the task is cancelled, as anyio does at every `await`, they go on without it."""
+        await asyncio.gather(*map(_start, pendings))
 
     @staticmethod
     async def sleep(seconds: float) -> None:
@@ -67,10 +103,20 @@ class Asyncio:
 _mailboxes: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Mailbox] = weakref.WeakKeyDictionary()
 
 
-def _open_mailbox(loop: asyncio.AbstractEventLoop) -> Mailbox:
-    mailbox = _mailboxes[loop] = Mailbox()
-    loop.add_reader(mailbox.fileno(), _deliver, mailbox)
+def _mailbox_of(loop: asyncio.AbstractEventLoop) -> Mailbox:
+    mailbox = _mailboxes.get(loop)
+    if mailbox is None:
+        mailbox = _mailboxes[loop] = Mailbox()
+        loop.add_reader(mailbox.fileno(), _deliver, mailbox)
     return mailbox
+
+
+def _start(pending: Pending[R]) -> asyncio.Future[R]:
+    """Starts work that runs to its end. Cancelling the future only discards the outcome."""
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[R] = loop.create_future()
+    _mailbox_of(loop).start(pending, future)
+    return future
 
 
 def _deliver(mailbox: Mailbox) -> None:
@@ -90,6 +136,12 @@ class Driven(Generic[M]):
     """Something whose operations run in a mode."""
 
     _mode: M
+
+    if not TYPE_CHECKING:
+
+        def __new__(cls, link: Link[M] | None = None, *args: object, **kwargs: object) -> Driven[M]:
+            is_asyncio = link is not None and isinstance(link.mode, Asyncio)
+            return super().__new__(asyncio_class(cls) if is_asyncio else cls)
 
     def _require(self, mode: type[Blocking | Asyncio], statement: str) -> None:
         """Refuses `with` and `for` in asyncio, and their `async` forms without it."""
@@ -114,13 +166,31 @@ if TYPE_CHECKING:
 
 
 def operation(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> Operation[P, R]:
-    """Makes a coroutine method block or not, as the mode of its object says."""
+    """Makes a coroutine method block. `asyncio_class` puts the original back."""
 
     @functools.wraps(method)
-    def driven(self: Driven[Any], /, *args: P.args, **kwargs: P.kwargs) -> object:
-        return self._mode.run(method(self, *args, **kwargs))
+    def blocking(self: Driven[Any], /, *args: P.args, **kwargs: P.kwargs) -> object:
+        return Blocking.run(method(self, *args, **kwargs))
 
-    return cast("Operation[P, R]", driven)
+    # Tools follow `__wrapped__`, and would take this for a coroutine function.
+    del blocking.__wrapped__
+    vars(blocking).update(__signature__=inspect.signature(method), _coroutine_function=method)
+    return cast("Operation[P, R]", blocking)
+
+
+@functools.cache
+def asyncio_class(cls: type) -> type:
+    """The subclass of a `Driven` class in which the operations are coroutine functions."""
+    if "_is_asyncio" in vars(cls):
+        return cls
+    members = {
+        name: member._coroutine_function for name, member in vars(cls).items() if hasattr(member, "_coroutine_function")
+    }
+    members.update(_is_asyncio=True, __module__=cls.__module__, __doc__=cls.__doc__)
+    # The mode is no longer a parameter, so `Generic` would count the others wrongly.
+    members["__class_getitem__"] = classmethod(types.GenericAlias)
+    bases = [asyncio_class(base) for base in cls.__bases__ if Driven in base.__mro__]
+    return type(cls.__name__, (cls, *bases), members)
 
 
 class Scope(Driven[M], Generic[M, R]):

@@ -13,6 +13,7 @@ from ._link import Fields, Link, Part
 from ._modes import M, operation
 from ._results import Pages
 from ._watch import Watch
+from ._writes import write_operation
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -68,74 +69,74 @@ class Topology(Part[M]):
         """The topology, with this reason in the history of each change that is made through it."""
         return Topology(self._link, {"reason": reason, "author": author})
 
-    @operation
+    @write_operation
     async def seed_mesh(self, mesh: MeshFields, node: NodeFields) -> tuple[str, str]:
         """Creates a mesh with its first node, and returns both ids."""
         reply = await self._change("SeedMesh", mesh=mesh, node=node)
         return reply["mesh_id"], reply["node_id"]
 
-    @operation
+    @write_operation
     async def modify_mesh(self, mesh_id: str, **fields: Unpack[MeshFields]) -> int:
         """Changes the given fields of a mesh."""
         return await self._write("ModifyMesh", mesh_id=mesh_id, fields=fields)
 
-    @operation
+    @write_operation
     async def delete_mesh(self, mesh_id: str) -> int:
         """Deletes a mesh with its nodes and routes."""
         return await self._write("DeleteMesh", mesh_id=mesh_id)
 
-    @operation
+    @write_operation
     async def join_mesh(self, mesh_id: str, *, join_key: str = "", **node: Unpack[NodeFields]) -> str:
         """Adds a node to a mesh."""
         return str((await self._change("JoinMesh", mesh_id=mesh_id, join_key=join_key, node=node))["id"])
 
-    @operation
+    @write_operation
     async def modify_node(self, mesh_id: str, node_id: str, **fields: Unpack[NodeFields]) -> int:
         """Changes the given fields of a node."""
         return await self._write("ModifyNode", mesh_id=mesh_id, node_id=node_id, fields=fields)
 
-    @operation
+    @write_operation
     async def leave_mesh(self, mesh_id: str, node_id: str) -> int:
         """Removes a node with its routes."""
         return await self._write("LeaveMesh", mesh_id=mesh_id, node_id=node_id)
 
-    @operation
+    @write_operation
     async def evict_node(self, mesh_id: str, node_id: str, *, reason: str) -> int:
         """Removes a node against its will."""
         note = {**(self._note or {}), "reason": reason}
         return await self._write("EvictNode", mesh_id=mesh_id, node_id=node_id, note=note)
 
-    @operation
+    @write_operation
     async def add_route(self, mesh_id: str, source: str, target: str, **fields: Unpack[RouteFields]) -> str:
         """Adds a route between the nodes with these ids."""
         return str((await self._change("AddRoute", **_route(mesh_id, source, target), fields=fields))["id"])
 
-    @operation
+    @write_operation
     async def modify_route(self, mesh_id: str, source: str, target: str, **fields: Unpack[RouteFields]) -> int:
         """Changes the given fields of a route."""
         return await self._write("ModifyRoute", **_route(mesh_id, source, target), fields=fields)
 
-    @operation
+    @write_operation
     async def delete_route(self, mesh_id: str, source: str, target: str) -> int:
         """Deletes a route."""
         return await self._write("DeleteRoute", **_route(mesh_id, source, target))
 
-    @operation
+    @write_operation
     async def add_region(self, **fields: Unpack[RegionFields]) -> str:
         """Adds a region."""
         return str((await self._change("AddRegion", fields=fields))["id"])
 
-    @operation
+    @write_operation
     async def modify_region(self, region_id: str, **fields: Unpack[RegionFields]) -> int:
         """Changes the given fields of a region."""
         return await self._write("ModifyRegion", region_id=region_id, fields=fields)
 
-    @operation
+    @write_operation
     async def delete_region(self, region_id: str) -> int:
         """Deletes a region. Its nodes stay."""
         return await self._write("DeleteRegion", region_id=region_id)
 
-    @operation
+    @write_operation
     async def apply(
         self,
         spec: Mapping[str, Any],
@@ -153,12 +154,12 @@ class Topology(Part[M]):
         confirm_within_ms = lifetime("confirm_within", confirm_within)
         return await self._change("Apply", spec=spec, dry_run=dry_run, confirm_within_ms=confirm_within_ms, **keep)
 
-    @operation
+    @write_operation
     async def confirm(self, revision: int) -> int:
         """Keeps the change with this revision."""
         return await self._write("Confirm", revision=natural("revision", revision))
 
-    @operation
+    @write_operation
     async def rollback(self, revision: int, *, dry_run: bool = False) -> Fields:
         """Restores all meshes as they were at a revision, and returns `revision` and `edits`."""
         return await self._change("Rollback", revision=natural("revision", revision), dry_run=dry_run)
@@ -207,7 +208,7 @@ class Topology(Part[M]):
         reply = await self._link.call("Topology/Diff", {"from_revision": earlier, "to_revision": later})
         return list(reply["edits"])
 
-    @operation
+    @write_operation
     async def report_applied(self, node_id: str, revision: int) -> int:
         """Records which revision a node has applied."""
         return await self._link.write("Topology/ReportApplied", {"node_id": node_id, "revision": revision})

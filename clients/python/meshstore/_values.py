@@ -12,6 +12,7 @@ from ._locks import Lease, lease_id
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch, selected
+from ._writes import write_operation
 from .errors import invalid, wrong_type
 
 _OPERATORS = {
@@ -47,7 +48,7 @@ class Namespace(Part[M]):
         reply = await self._link.call_if_found("Storage/Has", {"namespace": self.name, "key": key})
         return reply is not None and reply["exists"]
 
-    @operation
+    @write_operation
     async def put(
         self,
         key: str,
@@ -70,7 +71,7 @@ class Namespace(Part[M]):
         }
         return await self._link.write("Storage/Set", {"namespace": self.name, "set": change})
 
-    @operation
+    @write_operation
     async def delete(self, key: str, *, if_revision: int | None = None) -> bool:
         """Deletes a value, and returns whether there was one."""
         request = {"namespace": self.name, "key": key, "condition": _condition(if_revision)}
@@ -84,7 +85,7 @@ class Namespace(Part[M]):
         reply = await self._link.call_if_found("Storage/GetMany", request)
         return {} if reply is None else {entry["key"]: _value(entry) for entry in reply["entries"]}
 
-    @operation
+    @write_operation
     async def put_many(self, values: Mapping[str, object]) -> int:
         """Writes 1 to 1,024 values, all or none, and returns the revision."""
         if not isinstance(values, Mapping):
@@ -92,7 +93,7 @@ class Namespace(Part[M]):
         sets = [{"key": key, "value": _stored(f"values.{key}", value)} for key, value in values.items()]
         return await self._link.write("Storage/SetMany", {"namespace": self.name, "sets": sets})
 
-    @operation
+    @write_operation
     async def delete_many(self, keys: Iterable[str]) -> int:
         """Deletes 1 to 1,024 values at once, and returns how many existed."""
         request = {"namespace": self.name, "keys": listed("keys", keys)}
@@ -121,7 +122,7 @@ class Namespace(Part[M]):
         reply = await self._link.call_if_found("Storage/Count", request)
         return 0 if reply is None else int(reply["count"])
 
-    @operation
+    @write_operation
     async def clear(self) -> int:
         """Deletes all values at once, and returns the revision."""
         return await self._link.write("Storage/Clear", {"namespace": self.name})

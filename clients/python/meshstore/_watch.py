@@ -84,6 +84,8 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         if self._stream is None:
             started = await self._mode.wait(self._link.connection.watch(self._request))
             self._stream = started
+            if self._closed:
+                started.close()
             self._link.resources.watches.add(self)
             if not self._request["current"]:
                 self._revision = self._upcoming = started.revision

@@ -3,7 +3,8 @@
     async with meshstore.aio.connect("meshstore://127.0.0.1:7401") as db:
         await db.state.put("greeting", "hello mesh")
 
-Cancelling a task cancels its call. A write that was sent may still be applied.
+Cancelling a task cancels its call. A write that was sent may still be applied. Locks, leases, transactions
+and watches of `async with` are released even if the task is cancelled again while it leaves the block.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from ._documents import Index, Updated
 from ._link import Link
 from ._locks import Holder
 from ._mesh import Message
-from ._modes import Asyncio
+from ._modes import Asyncio, asyncio_class
 from ._results import Entry
 from ._watch import Change
 from .errors import (
@@ -90,17 +91,29 @@ __all__ = [
 
 _T = TypeVar("_T")
 
-# For annotations.
-Client = _client.Client[Asyncio]
-Store = _client.Store[Asyncio]
-Transaction = _client.Transaction[Asyncio]
-Collection = _documents.Collection[Asyncio, _T]
-Namespace = _values.Namespace[Asyncio]
-Lock = _locks.Lock[Asyncio]
-HeldLock = _locks.HeldLock[Asyncio]
-Lease = _locks.Lease[Asyncio]
-Pages = _results.Pages[Asyncio, _T]
-Watch = _watch.Watch[Asyncio, _T]
+# For annotations, and as the `spec` of mocks.
+if TYPE_CHECKING:
+    Client = _client.Client[Asyncio]
+    Store = _client.Store[Asyncio]
+    Transaction = _client.Transaction[Asyncio]
+    Collection = _documents.Collection[Asyncio, _T]
+    Namespace = _values.Namespace[Asyncio]
+    Lock = _locks.Lock[Asyncio]
+    HeldLock = _locks.HeldLock[Asyncio]
+    Lease = _locks.Lease[Asyncio]
+    Pages = _results.Pages[Asyncio, _T]
+    Watch = _watch.Watch[Asyncio, _T]
+else:
+    Client = asyncio_class(_client.Client)
+    Store = asyncio_class(_client.Store)
+    Transaction = asyncio_class(_client.Transaction)
+    Collection = asyncio_class(_documents.Collection)
+    Namespace = asyncio_class(_values.Namespace)
+    Lock = asyncio_class(_locks.Lock)
+    HeldLock = asyncio_class(_locks.HeldLock)
+    Lease = asyncio_class(_locks.Lease)
+    Pages = asyncio_class(_results.Pages)
+    Watch = asyncio_class(_watch.Watch)
 
 
 def connect(

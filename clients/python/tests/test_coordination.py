@@ -30,6 +30,42 @@ def test_a_transaction_is_all_or_nothing(db, things, values):
     assert things.count({}) == 1
 
 
+@pytest.mark.parametrize(("key", "value"), [("", "refused by the node"), ("credit", {"not JSON"})])
+def test_a_transaction_with_a_failed_write_commits_the_rest_only_on_demand(db, values, key, value):
+    def transfer(tx):
+        tx.namespace(values.name).put("debit", 30)
+        with pytest.raises(meshstore.InvalidArgument):
+            tx.namespace(values.name).put(key, value)
+
+    with pytest.raises(meshstore.Refused, match="one of its writes has failed") as raised, db.transaction() as tx:
+        transfer(tx)
+    assert isinstance(raised.value.__cause__, meshstore.InvalidArgument)
+    with pytest.raises(meshstore.Refused):
+        db.transact(transfer)
+    assert not values.has("debit")
+    with db.transaction(despite_failures=True) as tx:
+        transfer(tx)
+    assert values.has("debit")
+
+
+@pytest.mark.parametrize(("cancel", "reason"), [(True, "CancelledError"), (False, "still under way")])
+async def test_a_transaction_with_an_unanswered_write_is_not_committed(adb, name, cancel, reason):
+    writes = []
+
+    async def transfer(tx):
+        await tx.state.put(name, "debit")
+        writes.append(asyncio.create_task(tx.state.put(f"{name}/credit", "credit")))
+        await asyncio.sleep(0)
+        if cancel:
+            writes[0].cancel()
+            await asyncio.wait(writes)
+
+    with pytest.raises(meshstore.Refused, match=reason):
+        await adb.transact(transfer)
+    await asyncio.gather(*writes, return_exceptions=True)
+    assert await adb.state.keys(name).to_list() == []
+
+
 async def test_a_conflict_aborts_a_transaction(adb, name):
     async def lose():
         async with adb.transaction() as tx:

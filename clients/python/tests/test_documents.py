@@ -1,3 +1,5 @@
+from decimal import Decimal
+
 import pytest
 
 import meshstore
@@ -76,3 +78,34 @@ def test_a_filter_is_required(things, method):
     with pytest.raises(meshstore.UnsupportedType, match="filter: must be a dict, not NoneType"):
         getattr(things, method)(None)
     assert things.count({}) == 1
+
+
+def test_declaring_again_changes_only_the_limits_that_are_named(db):
+    cache = db.collection("cache")
+
+    def limits_after(**limits):
+        cache.declare(**limits)
+        [shown] = [one["settings"] for one in db.collections() if one["name"].endswith(".cache")]
+        return shown["ttl_ms"], shown["max_documents"], shown["max_bytes"]
+
+    assert limits_after(ttl=60) == (60_000, 0, 0)
+    assert limits_after(max_documents=10) == (60_000, 10, 0)
+    assert limits_after(description="no limit is named") == (60_000, 10, 0)
+    assert limits_after(ttl=0, max_bytes=5_000) == (0, 10, 5_000)
+
+
+@pytest.mark.parametrize(
+    ("before", "update", "after"),
+    [
+        (Decimal("10.10"), {"$inc": {"n": Decimal("0.20")}}, Decimal("10.30")),
+        (Decimal("1.000000000000000001"), {"$inc": {"n": 1}}, Decimal("2.000000000000000001")),
+        (0, {"$inc": {"n": Decimal("5.00")}}, Decimal("5.00")),
+        (Decimal("19.90"), {"$mul": {"n": 3}}, Decimal("59.70")),
+        (Decimal("2.50"), {"$max": {"n": Decimal("3.00")}}, Decimal("3.00")),
+        (1.5, {"$inc": {"n": 0.5}}, 2.0),
+        (10**45, {"$inc": {"n": 1}}, 10**45 + 1),
+    ],
+)
+def test_arithmetic_keeps_the_digits_and_the_type(things, before, update, after):
+    things.insert({"n": before})
+    assert repr(things.find_and_update({}, update)["n"]) == repr(after)

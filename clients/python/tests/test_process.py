@@ -94,6 +94,22 @@ def test_a_child_of_fork_connects_again_and_leaves_the_parent_alone(python):
     assert "connect again in the child process" in output
 
 
+def test_children_of_fork_do_not_repeat_each_others_trace_ids(tmp_path):
+    code = """
+        import os, sys, meshstore
+        meshstore.connect(sys.argv[1]).collection("shop.visits").declare()
+        for _ in range(4):
+            if os.fork() == 0:
+                meshstore.connect(sys.argv[1]).collection("shop.visits").insert({})
+                os._exit(0)
+            assert os.wait()[1] == 0
+    """
+    with meshstore.testing.LocalCluster(tmp_path) as node, node.connect() as db:
+        subprocess.run([sys.executable, "-c", textwrap.dedent(code), node.url], cwd=tmp_path, check=True, timeout=60)
+        inserts = db.call("Audit/List", {"operation": "insert"})["operations"]
+    assert len({insert["request"] for insert in inserts}) == 4
+
+
 def test_a_waiting_thread_lets_others_run(db, name):
     with ThreadPoolExecutor(8) as threads:
         with db.lock(name):

@@ -1,0 +1,77 @@
+"""Keeps a transaction in which a write has failed from committing the rest.
+
+The client has to remember such writes. The node never hears of a value that could not be encoded, and does not know whether the
+caller gave up on a call.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Coroutine, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Callable, TypeVar
+
+from ._modes import operation
+from .errors import AlreadyExists, ConditionFailed, NotFound, Refused, TransactionAborted
+
+if TYPE_CHECKING:
+    from typing_extensions import Concatenate, ParamSpec
+
+    from ._link import Part
+    from ._modes import Operation
+
+    P = ParamSpec("P")
+
+R = TypeVar("R")
+
+# Answers about the data, on which programs act within the transaction, as in "insert, or else update".
+_UNMET_CONDITIONS = (AlreadyExists, ConditionFailed, NotFound)
+
+
+class Writes:
+    """The writes of one transaction."""
+
+    def __init__(self) -> None:
+        self._failure: BaseException | None = None
+        self._under_way: set[object] = set()
+
+    @contextmanager
+    def tracking(self) -> Iterator[None]:
+        """Surrounds one write."""
+        write = object()
+        self._under_way.add(write)
+        try:
+            yield
+        except BaseException as error:
+            if self._failure is None and not isinstance(error, _UNMET_CONDITIONS):
+                self._failure = error
+            raise
+        finally:
+            self._under_way.remove(write)
+
+    def check(self) -> None:
+        """Raises an exception unless all writes have succeeded, or met with a condition that does not hold."""
+        if isinstance(self._failure, TransactionAborted):
+            raise self._failure
+        if self._failure is not None:
+            why = str(self._failure) or type(self._failure).__name__
+            raise _not_committed(f"one of its writes has failed: {why}") from self._failure
+        if self._under_way:
+            raise _not_committed("one of its writes is still under way; wait for each inside the transaction")
+
+
+def _not_committed(reason: str) -> Refused:
+    return Refused(f"refused: the transaction was not committed, because {reason}")
+
+
+def write_operation(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> Operation[P, R]:
+    """Like `operation`, for a method that changes data and can be called in a transaction."""
+
+    @functools.wraps(method)
+    async def tracked(self: Part[Any], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        if self._link.writes is None:
+            return await method(self, *args, **kwargs)
+        with self._link.writes.tracking():
+            return await method(self, *args, **kwargs)
+
+    return operation(tracked)

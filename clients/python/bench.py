@@ -53,7 +53,7 @@ class Row(NamedTuple):
 
 
 def document(number: int) -> dict[str, object]:
-    return {"number": number, "type": "user.login", "user": {"id": "12345", "roles": ["a", "b"]}, "text": "x" * 160}
+    return {"number": number, "type": "ship.docks", "user": {"id": "40817", "roles": ["a", "b"]}, "text": "x" * 160}
 
 
 def in_threads(call: Call, count: int) -> Measure:

@@ -118,11 +118,11 @@ impl DataQuery {
 /// use serde_json::json;
 ///
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let data = DataClient::new(client, "my-service");
-/// data.request_collection("events", None, Some(vec![IndexSpec::ascending("timestamp")])).await?;
-/// data.insert("events", &json!({"event_type": "user.login", "timestamp": "2025-11-22T12:00:00"})).await?;
-/// let logins = data.query("events", DataQuery::filters(json!({"event_type": "user.login"})).limit(10)).await?;
-/// assert_eq!(logins[0]["event_type"], "user.login");
+/// let data = DataClient::new(client, "harbour");
+/// data.request_collection("arrivals", None, Some(vec![IndexSpec::ascending("flag")])).await?;
+/// data.insert("arrivals", &json!({"ship": "Curlew", "flag": "PT"})).await?;
+/// let portuguese = data.query("arrivals", DataQuery::filters(json!({"flag": "PT"}))).await?;
+/// assert_eq!(portuguese[0]["ship"], "Curlew");
 /// # Ok(())
 /// # }
 /// ```

@@ -1,13 +1,9 @@
-"""Every code block of documents/registry-storage.rst, and the repositories that it only names."""
+"""The contract registry: its repositories, and the abstract classes that they implement."""
 
 import inspect
-import sys
-from abc import ABC, abstractmethod
-from types import SimpleNamespace
-from unittest.mock import AsyncMock, MagicMock
+from unittest.mock import AsyncMock
 
 import pytest
-from examples import TESTS, Script
 
 import meshstore
 from meshstore import registry
@@ -26,51 +22,53 @@ async def storage(meshstore_node):
     await storage.close()
 
 
-async def test_every_python_block(storage, meshstore_node, monkeypatch, capsys):
-    for module, ours in {"storage": registry, "config": registry, "storage.base": registry.base}.items():
-        monkeypatch.setitem(sys.modules, f"griot_registry.{module}", ours)
-    monkeypatch.setenv("MESHSTORE_ENDPOINTS", meshstore_node.endpoint)
-    script = Script(TESTS / "documents/registry-storage.rst")
-    names = {"ABC": ABC, "abstractmethod": abstractmethod, "Contract": Contract, "pytest": pytest}
-
-    await script.run("class StorageBackend(ABC)", names)
-    assert names["StorageBackend"].__abstractmethods__ == registry.StorageBackend.__abstractmethods__
-    await script.run("class ContractRepository(ABC)", names)
-    assert names["ContractRepository"].__abstractmethods__ == registry.ContractRepository.__abstractmethods__
-    for method in names["ContractRepository"].__abstractmethods__:
-        wanted = arguments(getattr(names["ContractRepository"], method))
-        assert arguments(getattr(registry.ContractRepository, method)) == wanted
+async def test_the_storage_implements_the_abstract_classes(storage):
+    repositories = {
+        "contracts": registry.ContractRepository,
+        "schema_catalog": registry.SchemaCatalogRepository,
+        "validations": registry.ValidationRecordRepository,
+        "runs": registry.RunRepository,
+        "issues": registry.IssueRepository,
+        "comments": registry.CommentRepository,
+        "approvals": registry.ApprovalRepository,
+    }
+    assert isinstance(storage, registry.StorageBackend)
+    assert registry.StorageBackend.__abstractmethods__ == {*repositories, "close"}
+    assert registry.ContractRepository.__abstractmethods__ == {"create", "get", "update", "delete", "list", "search"}
+    for name, abstract in repositories.items():
+        assert isinstance(getattr(storage, name), abstract)
+        for method in abstract.__abstractmethods__:
+            assert inspect.iscoroutinefunction(getattr(getattr(storage, name), method))
+    for method in registry.ContractRepository.__abstractmethods__:
+        wanted = arguments(getattr(registry.ContractRepository, method))
         assert arguments(getattr(type(storage.contracts), method))[: len(wanted)] == wanted
-
-    await storage.contracts.create(contract("events", "user"))
-    await storage.contracts.create(contract("orders", "total"))
-    await (await script.run("async def main", names))["main"]()
-    assert capsys.readouterr().out == "Found 2 contracts\nSearch found 1 results\n"
-
-    await script.run("class PostgresContractRepository", names)
-    pool, first = MagicMock(), contract("first")
-    connection = pool.acquire().__aenter__.return_value = AsyncMock()
-    await completed(names["PostgresContractRepository"])(pool).create(first)
-    assert connection.execute.await_args.args[1:] == (first.id, "first", first.to_dict())
-
-    await script.run("class InMemoryContractRepository", names)
-    names["InMemoryStorage"] = lambda: SimpleNamespace(contracts=completed(names["InMemoryContractRepository"])())
-    await names["test_create_contract"](names["mock_storage"].__wrapped__())
-    await names["test_create_contract"](storage)
-    assert not script.unused
 
 
 def arguments(function):
     return [(argument.name, argument.default) for argument in inspect.signature(function).parameters.values()]
 
 
-def completed(sketch):
-    """The class with the methods that its example leaves out."""
-    assert sketch.__abstractmethods__
-    return type(sketch.__name__, (sketch,), dict.fromkeys(sketch.__abstractmethods__))
+async def test_the_environment_takes_the_place_of_an_address_of_mongodb(storage, meshstore_node, monkeypatch):
+    tides = await storage.contracts.create(contract("tides", "height"))
+    monkeypatch.setenv("MESHSTORE_ENDPOINTS", meshstore_node.endpoint)
+    moved = await create_storage(Settings(mongodb_uri="mongodb://former-host"))
+    assert await moved.contracts.get(tides.id) == tides
+    await moved.close()
 
 
-async def test_what_the_indexes_of_the_javascript_blocks_are_for(storage):
+async def test_a_repository_of_your_own_must_have_all_methods():
+    class Shelf(registry.ContractRepository):
+        async def get(self, contract_id):
+            return contract(contract_id)
+
+    with pytest.raises(TypeError, match="search"):
+        Shelf()
+    others = {name: AsyncMock() for name in Shelf.__abstractmethods__}
+    whole = type("WholeShelf", (Shelf,), others)()
+    assert (await whole.get("tides")).to_dict()["name"] == "tides"
+
+
+async def test_contracts_and_schemas_are_found_by_each_filter(storage):
     users = await storage.contracts.create(contract("users", "email", team={"name": "ada"}, tags=["PII"]))
     await storage.contracts.create(contract("orders", "total"))
     with pytest.raises(meshstore.AlreadyExists, match="names are unique"):

@@ -96,40 +96,39 @@ pub async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &C
 pub async fn a_data_client_does_what_services_know_it_for(client: &Client) {
     let (one, other) = (service(), service());
     let data = DataClient::new(client.clone(), &one);
-    let missing = data.insert("events", &json!({"a": 1})).await;
-    assert_eq!(missing, Err(DataClientError::CollectionNotFound("events".into())));
-    assert_eq!(missing.unwrap_err().to_string(), "Collection 'events' not found");
-    let indexes = vec![IndexSpec::ascending("timestamp"), IndexSpec::ascending("event_id").unique()];
-    let hint = json!({"event_id": "string"});
-    let id = data.request_collection("events", Some(&hint), Some(indexes)).await.unwrap();
-    assert_eq!(id, format!("{one}.events"));
-    assert_eq!(data.request_collection("events", None, None).await.unwrap(), id);
+    let missing = data.insert("bookings", &json!({"a": 1})).await;
+    assert_eq!(missing, Err(DataClientError::CollectionNotFound("bookings".into())));
+    assert_eq!(missing.unwrap_err().to_string(), "Collection 'bookings' not found");
+    let indexes = vec![IndexSpec::ascending("seat"), IndexSpec::ascending("ticket").unique()];
+    let hint = json!({"ticket": "string"});
+    let id = data.request_collection("bookings", Some(&hint), Some(indexes)).await.unwrap();
+    assert_eq!(id, format!("{one}.bookings"));
+    assert_eq!(data.request_collection("bookings", None, None).await.unwrap(), id);
     for n in 0..5 {
-        let event =
-            json!({"event_id": n.to_string(), "event_type": if n % 2 == 0 { "even" } else { "odd" }, "timestamp": n});
-        data.insert("events", &event).await.unwrap();
+        let booking = json!({"ticket": n.to_string(), "parity": if n % 2 == 0 { "even" } else { "odd" }, "seat": n});
+        data.insert("bookings", &booking).await.unwrap();
     }
-    let query = DataQuery::filters(json!({"timestamp": {"$gte": 1}})).projection(["timestamp"]).sort_desc("timestamp");
-    let found = data.query("events", query.limit(2).skip(1)).await.unwrap();
-    assert_eq!(found.iter().map(|event| event["timestamp"].clone()).collect::<Vec<_>>(), [3, 2]);
-    assert!(found[0]["_id"].is_string() && found[0].get("event_id").is_none());
-    assert_eq!(data.query("events", DataQuery::default()).await.unwrap().len(), 5);
-    assert_eq!(data.update("events", &json!({"event_type": "odd"}), &json!({"processed": true})).await.unwrap(), 2);
-    assert_eq!(data.delete("events", &json!({"processed": true, "timestamp": {"$lt": 2}})).await.unwrap(), 1);
+    let query = DataQuery::filters(json!({"seat": {"$gte": 1}})).projection(["seat"]).sort_desc("seat");
+    let found = data.query("bookings", query.limit(2).skip(1)).await.unwrap();
+    assert_eq!(found.iter().map(|booking| booking["seat"].clone()).collect::<Vec<_>>(), [3, 2]);
+    assert!(found[0]["_id"].is_string() && found[0].get("ticket").is_none());
+    assert_eq!(data.query("bookings", DataQuery::default()).await.unwrap().len(), 5);
+    assert_eq!(data.update("bookings", &json!({"parity": "odd"}), &json!({"checked": true})).await.unwrap(), 2);
+    assert_eq!(data.delete("bookings", &json!({"checked": true, "seat": {"$lt": 2}})).await.unwrap(), 1);
     // A bulk insert inserts the valid documents, and returns errors for the others.
-    let many: Vec<Json> = (2..252).map(|n| json!({"event_id": n.to_string()})).collect();
-    let results = data.bulk_insert("events", &many).await.unwrap();
+    let many: Vec<Json> = (2..252).map(|n| json!({"ticket": n.to_string()})).collect();
+    let results = data.bulk_insert("bookings", &many).await.unwrap();
     assert_eq!((results.len(), results.iter().filter(|result| result.is_err()).count()), (250, 3));
 
     let theirs = DataClient::new(client.clone(), &other);
     let refused = theirs.query(&id, DataQuery::default()).await.unwrap_err();
     assert!(refused.to_string().starts_with(&format!("Permission denied for collection '{id}'")), "{refused}");
-    data.grant_access("events", &other, Permission::Read).await.unwrap();
-    assert_eq!(theirs.query(&id, DataQuery::filters(json!({"event_type": "even"}))).await.unwrap().len(), 3);
+    data.grant_access("bookings", &other, Permission::Read).await.unwrap();
+    assert_eq!(theirs.query(&id, DataQuery::filters(json!({"parity": "even"}))).await.unwrap().len(), 3);
     assert!(matches!(theirs.insert(&id, &json!({})).await, Err(DataClientError::PermissionDenied { .. })));
-    data.revoke_access("events", &other).await.unwrap();
-    data.revoke_access("events", &other).await.unwrap();
+    data.revoke_access("bookings", &other).await.unwrap();
+    data.revoke_access("bookings", &other).await.unwrap();
     assert!(theirs.query(&id, DataQuery::default()).await.is_err());
-    let failed = data.query("events", DataQuery::filters(json!({"a": {"$like": 1}}))).await.unwrap_err();
+    let failed = data.query("bookings", DataQuery::filters(json!({"a": {"$like": 1}}))).await.unwrap_err();
     assert!(failed.to_string().starts_with("Database operation failed: invalid filter.a.$like"), "{failed}");
 }

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 
 /** The code blocks of a Markdown file in this language, each with the heading above it and the words after the language. */
-export function codeBlocks(file, language) {
+function codeBlocks(file, language) {
   const blocks = [];
   let heading;
   for (const [, title, label, code] of readFileSync(file, 'utf8').matchAll(/^#+ ([^\n]*)|^```([^\n]*)\n(.*?)^```/gms)) {

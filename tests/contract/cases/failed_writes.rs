@@ -22,11 +22,15 @@ fn assert_refused<T: Debug>(answer: Result<T>, reason: &str) {
 }
 
 /// Runs a transaction whose first write succeeds and whose second is `fail`, and checks that nothing was written.
-async fn assert_not_committed(client: &Client, reason: &str, fail: impl AsyncFn(&HeldTransaction)) {
+async fn assert_not_committed<F: Future<Output = ()>>(
+    client: &Client,
+    reason: &str,
+    fail: impl Fn(HeldTransaction) -> F,
+) {
     let (key, fail) = (&unique("first"), &fail);
     let committed = client.transact_held(Isolation::Serializable, |open| async move {
         open.state().put(key, "half").await?;
-        fail(&open).await;
+        fail(open).await;
         Ok(())
     });
     assert_refused(committed.await, reason);
@@ -34,15 +38,15 @@ async fn assert_not_committed(client: &Client, reason: &str, fail: impl AsyncFn(
 }
 
 pub async fn a_held_transaction_is_not_committed_after_a_failure(client: &Client) {
-    assert_not_committed(client, "Mesh/PutState", async |open| {
+    assert_not_committed(client, "Mesh/PutState", |open| async move {
         open.state().put("", "no key").await.unwrap_err();
     })
     .await;
-    assert_not_committed(client, "value_json", async |open| {
+    assert_not_committed(client, "value_json", |open| async move {
         open.config().save("unsent", &no_json()).await.unwrap_err();
     })
     .await;
-    assert_not_committed(client, "cancelled", async |open| {
+    assert_not_committed(client, "cancelled", |open| async move {
         assert!(open.state().put(&unique("dropped"), "unanswered").now_or_never().is_none());
     })
     .await;
@@ -50,11 +54,11 @@ pub async fn a_held_transaction_is_not_committed_after_a_failure(client: &Client
 
 /// An encoded call is not watched by the client, so only the leader knows of its refusal, as with a call of another client.
 pub async fn the_leader_remembers_that_there_was_no_room(client: &Client) {
-    let namespace = unique("full");
-    client.kv(&namespace).set(Set::new("only", Value::Json("1".into()))).await.unwrap();
+    let namespace = &unique("full");
+    client.kv(namespace).set(Set::new("only", Value::Json("1".into()))).await.unwrap();
     let one_value = NamespaceChange { max_entries: Some(1), ..NamespaceChange::default() };
-    client.namespaces().modify(&namespace, one_value).await.unwrap();
-    assert_not_committed(client, "storage capacity exceeded", async |open| {
+    client.namespaces().modify(namespace, one_value).await.unwrap();
+    assert_not_committed(client, "storage capacity exceeded", |open| async move {
         let set = Some(Set::new("more", Value::Json("2".into())).into());
         let request = v1::StorageSetRequest { namespace: namespace.clone(), set, ..Default::default() };
         let answer = open.client().call_encoded("/meshstore.v1.Storage/Set", request.encode_to_vec().into()).await;

@@ -23,8 +23,10 @@ impl OpenTransaction {
         let id = EntryId { group: group.into(), index, term };
         let place = || format!("an entry with term {term} and index {index} of group {group:?}");
         if let Some(Change::Delete(_)) = self.written(&RecordId::LogEntry(id.clone()))? {
-            let reason = format!("the transaction deletes {}; append it in another transaction", place());
-            return self.for_write(Err(Error::Refused(reason)));
+            return Err(Error::Refused(format!(
+                "the transaction deletes {}; append it in another transaction",
+                place()
+            )));
         }
         if self.for_write(self.entry(id.clone()).await)?.is_some() {
             return Err(Error::Refused(format!("there is {} already; delete it first to replace it", place())));

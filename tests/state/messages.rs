@@ -307,6 +307,22 @@ fn a_full_mailbox_is_not_read_again_for_each_new_message() {
     assert_eq!(reads.load(Relaxed), 1);
 }
 
+/// `sweep` fails if a proposal loses a race.
+#[test]
+fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
+    let (mut store, mut trim) = (Store::new(), Trim::default());
+    fill(&mut store, "t", 0..20);
+    rule(&mut store, "t", None, Some(10));
+    // The pass begins, opens the mailbox, and counts its messages.
+    for _ in 0..3 {
+        let sight = Sight { view: &|| Ok(view(&store)), wall_ms: 0, account: &|scope| store.account(scope) };
+        assert_eq!(trim.step(&sight).unwrap(), Step::Next);
+    }
+    write(&mut store, message::delete("t0").unwrap()).unwrap();
+    sweep(&mut store, &mut trim);
+    assert_eq!(timestamps(&store, "t"), (10..20).collect::<Vec<i64>>());
+}
+
 /// If the receiver removes messages during a pass over the mailbox, the pass must not delete more messages because of that.
 #[test]
 fn no_more_go_than_were_too_many() {

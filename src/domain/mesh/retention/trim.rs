@@ -179,7 +179,7 @@ impl Pass {
         };
         let (batch, ended) = match mailbox.excess {
             None => mailbox.walk(&mut self.walked, &mut self.due_ms)?,
-            Some(excess) => mailbox.trim(excess, &mut self.walked)?,
+            Some(excess) => mailbox.trim(excess, &(sight.view)()?, &mut self.walked)?,
         };
         let step = batch.step(mailbox);
         if let Some(Mailbox { name, queue, .. }) = self.mailbox.take_if(|_| ended) {
@@ -285,8 +285,8 @@ impl Mailbox {
         Ok((batch, last && excess == 0))
     }
 
-    /// Finds some of the oldest messages above the limit. Returns them, and whether these are all.
-    fn trim(&mut self, mut excess: u64, walked: &mut u64) -> Result<(Batch, bool)> {
+    /// Finds some of the oldest messages above the limit. Returns those that are unchanged `now`, and whether these are all.
+    fn trim(&mut self, mut excess: u64, now: &View, walked: &mut u64) -> Result<(Batch, bool)> {
         let mut batch = Batch::default();
         if self.queue.is_empty() && !self.refill(walked)? {
             return Ok((batch, false));
@@ -299,7 +299,11 @@ impl Mailbox {
             let record = self.view.record(&arrival.key)?.filter(|record| record.mod_revision == arrival.revision);
             let Some(record) = record.filter(|record| !self.has_aged(record)) else { continue };
             excess -= 1;
-            if batch.add(arrival.key, &record) || excess == 0 {
+            // A receiver takes the oldest messages, too. If their guards failed, each pass could lose that race and begin anew.
+            let is_unchanged = now.revision() == self.view.revision()
+                || now.record(&arrival.key)?.is_some_and(|record| record.mod_revision == arrival.revision);
+            let is_full = is_unchanged && batch.add(arrival.key, &record);
+            if is_full || excess == 0 {
                 break;
             }
         }

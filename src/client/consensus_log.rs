@@ -2,7 +2,10 @@
 
 use meshstore_api::{
     Result,
-    model::consensus_log::{LogEntry, StoredEntry},
+    model::{
+        consensus_log::{EntryId, LogEntry, StoredEntry},
+        mesh::{Change, RecordId, Transaction},
+    },
     proto::v1,
 };
 pub use meshstore_api::{
@@ -108,7 +111,15 @@ impl GroupLog {
     ///
     /// Errors: `Refused` if there are more than 4,096.
     pub async fn delete(&self, indexes: impl Into<IndexRange>) -> Result<Written> {
-        let indexes = indexes.into();
+        let mut indexes = indexes.into();
+        if indexes.last() == Some(0) {
+            // A node of an earlier release would delete the whole log for a last index of 0.
+            let entries = self.clone().with_read(ReadMode::Linearizable).list_all(indexes).await?;
+            if !entries.is_empty() {
+                return self.delete_each(&entries).await;
+            }
+            indexes = IndexRange::new(1, Some(0));
+        }
         let request = v1::DeleteEntriesRequest {
             attempt: None,
             group: self.group.clone(),
@@ -116,6 +127,13 @@ impl GroupLog {
             last_index: indexes.end(),
         };
         self.client.write(request).await
+    }
+
+    async fn delete_each(&self, entries: &[Entry]) -> Result<Written> {
+        let id = |entry: &Entry| EntryId { group: self.group.clone(), index: entry.index, term: entry.term };
+        let changes = entries.iter().map(|entry| Change::Delete(RecordId::LogEntry(id(entry)))).collect();
+        let done = self.client.commit(Transaction { changes, ..Transaction::default() }).await?;
+        Ok(Written { revision: done.revision, leader_id: done.leader_id })
     }
 }
 

@@ -17,7 +17,7 @@ use meshstore_api::{
 use serde::Serialize;
 use serde_json::{json, value::RawValue};
 
-use super::{Documents, json};
+use super::Documents;
 
 /// How many documents are changed in one transaction, if they are small enough.
 const BATCH: u32 = 1_000;
@@ -93,7 +93,7 @@ impl Documents {
     ///
     /// Errors: `InvalidArgument` if the filter is not a JSON object.
     pub fn in_batches(&self, filter: &(impl Serialize + ?Sized)) -> Result<InBatches> {
-        self.in_batches_text(&json::text("filter", filter)?)
+        self.in_batches_text(&self.client().json_to_write("filter", filter)?)
     }
 
     /// Like [`in_batches`](Self::in_batches), with the filter as JSON text.
@@ -191,7 +191,7 @@ impl InBatches {
         update: &(impl Serialize + ?Sized),
         progress: impl FnMut(&Batched),
     ) -> Result<Batched, Unfinished> {
-        match json::text("update", update) {
+        match self.documents.client().json_to_write("update", update) {
             Ok(update) => self.update_text(&update, progress).await,
             Err(error) => Err(Unfinished { done: Batched::default(), until: String::new(), error }),
         }

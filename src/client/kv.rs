@@ -86,7 +86,8 @@ impl Kv {
 
     /// Creates or overwrites a value, which is serialized as JSON. Errors: as for [`set`](Self::set).
     pub async fn set_json(&self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<Saved> {
-        self.set(Set::new(key, Value::json(value)?)).await
+        let value = self.client.begin_write("serializing its argument").finish(Value::json(value))?;
+        self.set(Set::new(key, value)).await
     }
 
     /// Deletes a value, and returns whether it existed.

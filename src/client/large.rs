@@ -58,7 +58,12 @@ impl Messages {
     }
 
     /// Like [`store_large`](Self::store_large), with a callback for the progress.
-    pub async fn store_large_with(&self, mut message: Message, progress: Progress) -> Result<Written> {
+    pub async fn store_large_with(&self, message: Message, progress: Progress) -> Result<Written> {
+        let write = self.client().begin_write("Mesh/StoreLargeMessage");
+        write.finish(self.upload(message, progress).await)
+    }
+
+    async fn upload(&self, mut message: Message, progress: Progress) -> Result<Written> {
         let content = std::mem::take(&mut message.content);
         if content.len() > limits::LARGE_MESSAGE_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::LARGE_MESSAGE_BYTES, content.len());
@@ -89,7 +94,8 @@ impl Messages {
         let mut content = Vec::new();
         let mut reader = reader.take(limits::LARGE_MESSAGE_BYTES as u64 + 1);
         let read = reader.read_to_end(&mut content).await;
-        read.map_err(|error| Error::Refused(format!("the content cannot be read: {error}")))?;
+        let read = read.map_err(|error| Error::Refused(format!("the content cannot be read: {error}")));
+        self.client().begin_write("Mesh/StoreLargeMessage").finish(read)?;
         self.store_large(Message { content: content.into(), ..message }).await
     }
 

@@ -46,6 +46,10 @@ pub async fn a_held_transaction_is_not_committed_after_a_failure(client: &Client
         open.config().save("unsent", &no_json()).await.unwrap_err();
     })
     .await;
+    assert_not_committed(client, "serializing", |open| async move {
+        open.kv("unsent").set_json("unsent", &no_json()).await.unwrap_err();
+    })
+    .await;
     assert_not_committed(client, "cancelled", |open| async move {
         assert!(open.state().put(&unique("dropped"), "unanswered").now_or_never().is_none());
     })

@@ -189,7 +189,7 @@ impl Decimal {
     pub(crate) fn written_out(&self, places: usize) -> Option<String> {
         let bounded = |count: i64| usize::try_from(count.max(0)).ok().filter(|count| *count <= PLACES);
         let whole_places = bounded(self.exponent)?;
-        let places = bounded(self.digits.len() as i64 - self.exponent)?.max(places);
+        let places = bounded(self.digits.len() as i64 - self.exponent)?.max(places.min(PLACES));
         let leading_zeros = std::iter::repeat_n(0, bounded(-self.exponent)?);
         let digits = leading_zeros.chain(self.digits.iter().copied()).chain(std::iter::repeat(0));
         let mut digits = digits.map(|digit| char::from(b'0' + digit));

@@ -9,8 +9,9 @@ use super::{
     query::SortField,
 };
 
-/// Stands for a limit that a declaration does not name. It is never sent: a request has all limits or none.
-const NOT_NAMED: u64 = u64::MAX;
+/// Stands for a limit that a declaration does not name. It is never sent: a request has all limits or none. It is not
+/// `u64::MAX`, which programs write for "as much as there is".
+const NOT_NAMED: u64 = u64::MAX - 1;
 
 impl Declaration {
     /// An empty declaration: it creates a collection without schema or indexes, or leaves an existing one as it is.
@@ -81,7 +82,7 @@ impl CollectionSettings {
 
 /// A limit that the caller has given, which must not be taken for [`NOT_NAMED`].
 fn named(limit: u64) -> u64 {
-    limit.min(NOT_NAMED - 1)
+    if limit == NOT_NAMED { u64::MAX } else { limit }
 }
 
 impl IndexSpec {

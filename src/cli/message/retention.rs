@@ -44,10 +44,10 @@ pub(crate) struct Mailbox {
 pub(crate) struct Set {
     #[command(flatten)]
     mailbox: Mailbox,
-    /// Delete messages that are older than this, such as 7d; at least 1s
+    /// Delete messages that are older than this, such as 7d; at least 1s, or 0 to lift the limit
     #[arg(long, value_name = "TIME", value_parser = options::duration, required_unless_present = "max_count")]
     max_age: Option<Duration>,
-    /// Keep at most this many messages, at least 1
+    /// Keep at most this many messages; 0 lifts the limit
     #[arg(long, value_name = "N")]
     max_count: Option<u64>,
 }
@@ -64,8 +64,8 @@ impl Command {
                     stored => stored?.value,
                 };
                 let retention = Retention {
-                    max_age_ms: max_age_ms.or(present.max_age_ms),
-                    max_count: max_count.or(present.max_count),
+                    max_age_ms: max_age_ms.or(present.max_age_ms).filter(|age_ms| *age_ms > 0),
+                    max_count: max_count.or(present.max_count).filter(|count| *count > 0),
                 };
                 out.written(rules.set(mailbox.mailbox.as_deref(), retention).await?)
             }

@@ -138,8 +138,9 @@ fn still_there(program: PathBuf, running: &Path) -> PathBuf {
     if is_gone(program.as_os_str()) && !program.exists() { running.to_owned() } else { program }
 }
 
-/// These modules log an error for each message that reaches Raft while it stops. If it stops for a fault, the node logs that.
-const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off";
+/// These modules log an error for each message that reaches Raft or its state machine while they stop. If that is for a fault, the
+/// node logs the fault.
+const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,openraft::core::sm::worker=off";
 
 fn start_log(log: &Log) -> Result<(), Failure> {
     let filter = EnvFilter::builder()

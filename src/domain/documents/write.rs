@@ -53,7 +53,7 @@ use super::{
 const CHANGED: usize = limits::COMPARES - 96;
 /// Most bytes of documents that one call changes or deletes: all of them are in memory at once, and apply limits what one
 /// transaction replaces.
-const CHANGED_BYTES: usize = 32 << 20;
+pub const CHANGED_BYTES: usize = 32 << 20;
 
 /// Splits a document into its id, if it contains one, and its text without the id. Errors: `InvalidArgument`.
 fn taken_apart(document: &str) -> Result<(Option<String>, String)> {

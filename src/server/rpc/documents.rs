@@ -32,7 +32,7 @@ use super::{
     handlers::{self, Answer},
     needs::{Needs, Owned, Whose},
     page_header, principal_of,
-    query_stats::Remembered,
+    query_stats::{DECISION_BYTES, Remembered},
     written,
 };
 use crate::operations::{
@@ -56,7 +56,7 @@ impl Broker {
     /// Waits for its turn to make a change that may have to search many documents.
     async fn search(&self, call: &Call) -> Result<Search> {
         let turn = self.searches.begin(Purpose::Change, &call.principal, call.deadline).await?;
-        call.reserve_answer(meshstore_api::limits::TRANSACTION_BYTES).await?;
+        call.reserve_answer(DECISION_BYTES).await?;
         Ok(turn)
     }
 
@@ -301,7 +301,7 @@ impl handlers::Broker for Broker {
         let (attempt, collection) = (request.attempt.take(), request.collection.clone());
         let (place, search) = (call.place(&self.node).await?, self.search(&call).await?);
         let (of, modification) = ((&actor, collection.as_str()), request.modification(self.new_id()));
-        let core = listening.over(&place, &search);
+        let core = listening.over(&place, &search, call.memory.clone());
         let (revision, modified) = service::update(&core, call.caller(attempt)?, of, &modification).await?;
         Ok(Response::new(v1::UpdateResponse {
             revision,
@@ -324,7 +324,7 @@ impl handlers::Broker for Broker {
         let (place, search) = (call.place(&self.node).await?, self.search(&call).await?);
         let (of, wanted) = ((&actor, collection.as_str()), request.wanted(self.new_id()));
         let what = (&wanted, (include.as_slice(), exclude.as_slice()));
-        let core = listening.over(&place, &search);
+        let core = listening.over(&place, &search, call.memory.clone());
         let (revision, modified, document) = service::find_and_update(&core, call.caller(attempt)?, of, what).await?;
         Ok(Response::new(v1::FindAndUpdateResponse {
             revision,
@@ -354,7 +354,7 @@ impl handlers::Broker for Broker {
         listening.asks(&filter_json, []);
         let (place, search) = (call.place(&self.node).await?, self.search(&call).await?);
         let (of, which) = ((&actor, collection.as_str()), (filter_json.as_str(), limit, if_revision));
-        let core = listening.over(&place, &search);
+        let core = listening.over(&place, &search, call.memory.clone());
         let (revision, deleted) = service::delete(&core, call.caller(attempt)?, of, which).await?;
         Ok(Response::new(v1::DeleteDocumentsResponse { revision, leader_id: self.node.id(), deleted }))
     }

@@ -17,6 +17,7 @@ use http::HeaderValue;
 use meshstore_api::{
     Result,
     error::{Error, Fault},
+    limits,
     model::{
         Outcome, ReadMode, ReadStamp, ScopeId,
         insight::{IndexUse, Queries, Shape, ShapeUse},
@@ -26,12 +27,16 @@ use meshstore_api::{
     },
 };
 use meshstore_core::{View, cache::ScopeCache, scope::Account, view::Source};
-use meshstore_domain::documents::query_shape;
+use meshstore_domain::documents::{query_shape, write};
 use meshstore_node as node;
 use tokio::time::Instant;
 use tonic::Request;
 
-use super::{call_metrics::About, trace};
+use super::{
+    call_metrics::About,
+    load_limits::{Memory, Part},
+    trace,
+};
 use crate::operations::{Core, audit::Slip, searches::Search};
 
 /// Most shapes that are remembered, which take about half a megabyte.
@@ -176,8 +181,9 @@ impl Listening {
     }
 
     /// Wraps a store so that searches in its views are reported here. The views take turns with other searches as `search` says.
-    pub(super) fn over<'n, C: Core>(&self, core: &'n C, search: &'n Search) -> Overheard<'n, C> {
-        Overheard { core, heard: self.heard.clone(), search }
+    /// `memory` must hold [`DECISION_BYTES`] for the first decision.
+    pub(super) fn over<'n, C: Core>(&self, core: &'n C, search: &'n Search, memory: Memory) -> Overheard<'n, C> {
+        Overheard { core, heard: self.heard.clone(), search, memory }
     }
 }
 
@@ -260,11 +266,16 @@ impl Source for Ear {
     }
 }
 
+/// The memory that a change by a filter takes while it is decided: the documents that match, and the transaction.
+pub(super) const DECISION_BYTES: usize = write::CHANGED_BYTES + limits::TRANSACTION_BYTES;
+
 /// A store, or a transaction in it, whose views report their searches.
 pub(super) struct Overheard<'n, C> {
     core: &'n C,
     heard: Heard,
     search: &'n Search,
+    /// Holds only the transaction while that is replicated, and [`DECISION_BYTES`] again if the change is decided anew.
+    memory: Memory,
 }
 
 impl<C> Overheard<'_, C> {
@@ -291,6 +302,7 @@ impl<C: Core> Core for Overheard<'_, C> {
     }
 
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
+        self.memory.reserve_by(Part::Answer, DECISION_BYTES, deadline).await?;
         let (view, stamp) = self.core.read(mode, revision, deadline).await?;
         Ok((self.shown(view), stamp))
     }
@@ -300,6 +312,7 @@ impl<C: Core> Core for Overheard<'_, C> {
     }
 
     async fn propose_in(&self, term: Option<u64>, request: node::Request, deadline: Instant) -> Result<Outcome> {
+        self.memory.count(Part::Answer, limits::TRANSACTION_BYTES);
         self.core.propose_in(term, request, deadline).await
     }
 

@@ -24,7 +24,7 @@ use tonic::Code;
 
 use self::door::{Answer, Call, Caller, Door, Written, connect_tls, tls};
 use crate::{
-    harness::{Node, Settings, http_get, until},
+    harness::{EAGER, Node, Settings, http_get, until},
     security::{Secured, done, file},
 };
 
@@ -53,7 +53,11 @@ struct Bench {
 
 impl Bench {
     async fn start() -> Self {
-        let mut secured = Secured::with_settings(1, SETTINGS);
+        Self::with_settings(SETTINGS).await
+    }
+
+    async fn with_settings(settings: Settings) -> Self {
+        let mut secured = Secured::with_settings(1, settings);
         let directory = secured.tls.to_str().unwrap().to_owned();
         let token = |name| (name, done(&["security", "token", "add", &directory, "--service", name]).trim().to_owned());
         let tokens = ["greedy", "modest", "limited"].map(token).into();
@@ -337,6 +341,28 @@ async fn ranges_that_are_too_large_together_are_served_in_turn() {
     assert_eq!((said["kvs"].as_array().unwrap().len(), said["count"].as_str()), (20, Some("20")));
     assert_eq!(said["kvs"][19]["value"], door::base64(vec![b'x'; BYTES]));
     bench.check_it_goes_on(caller.door, "large ranges").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_by_a_filter_that_are_too_large_together_are_decided_in_turn() {
+    // Documents are copied only when they are read from the index.
+    let mut bench = Bench::with_settings(Settings { storage: EAGER.storage, ..SETTINGS }).await;
+    let caller = bench.caller(Door::Grpc, "greedy").await;
+    let declare = v1::RequestCollectionRequest { collection: "notes".into(), ..Default::default() };
+    assert_eq!(caller.ask(&Call::new("/meshstore.v1.Broker/RequestCollection", &declare)).await.code(), Code::Ok);
+    let documents_json = vec![format!(r#"{{"text": "{}"}}"#, "x".repeat(10_000)); 100];
+    let insert = v1::InsertRequest { collection: "notes".into(), documents_json, ..Default::default() };
+    for _ in 0..35 {
+        assert_eq!(caller.ask(&Call::new("/meshstore.v1.Broker/Insert", &insert)).await.code(), Code::Ok);
+    }
+    bench.resident = bench.memory("VmHWM:");
+    let filter_json = r#"{"text": {"$regex": "^x+$"}}"#.into();
+    let delete = v1::DeleteDocumentsRequest { collection: "notes".into(), filter_json, ..Default::default() };
+    let delete = Call::new("/meshstore.v1.Broker/DeleteDocuments", &delete).within(Duration::from_secs(300));
+    for status in join_all((0..limits::QUERIES_PER_PRINCIPAL).map(|_| caller.ask(&delete))).await {
+        assert!(status.message().contains("33554432 bytes in one transaction"), "{status}");
+    }
+    bench.check_it_goes_on(caller.door, "changes by a filter").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

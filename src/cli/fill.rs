@@ -87,7 +87,8 @@ pub(super) async fn missing(clients: &[Client], keys: u64, value: &Bytes) -> Res
 
 /// Deletes the keys of a benchmark that used so many. Others below `bench/` stay, unless they begin with the same zeros.
 pub(super) async fn delete(client: &Client, keys: u64) -> Result<(), Failure> {
-    let (first, last) = (bench::key(0), bench::key(keys.saturating_sub(1)));
+    let first = bench::key(0);
+    let last = bench::key(keys.saturating_sub(1));
     let prefix: String = first.chars().zip(last.chars()).take_while(|(a, b)| a == b).map(|(same, _)| same).collect();
     // The markers go first, so that an interruption leaves none that promises keys.
     client.state().delete_matching(&format!("{FILLED}*")).await?;

@@ -113,8 +113,11 @@ async fn the_doctor_leads_with_the_quorum_and_advises_only_what_can_work() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_checks_what_new_connections_depend_on() {
     let secured = Secured::start(3).await;
-    let (tls, nodes) = (&secured.tls, &secured.cluster.nodes);
-    let (ca, cert, key) = (secured.ca(), tls.join("person-admin.crt"), tls.join("person-admin.key"));
+    let tls = &secured.tls;
+    let nodes = &secured.cluster.nodes;
+    let ca = secured.ca();
+    let cert = tls.join("person-admin.crt");
+    let key = tls.join("person-admin.key");
     json(&["security", "cert", text(tls), "--person", "admin"]);
     let asking = ["--endpoints", &nodes[0].client, "--ca", &ca, "--cert", text(&cert), "--key", text(&key)];
     // This also opens the connections between all nodes.
@@ -161,7 +164,8 @@ async fn the_doctor_checks_what_new_connections_depend_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_finds_a_node_with_other_tokens() {
     let mut secured = Secured::new(2);
-    let (tls, ca) = (secured.tls.clone(), secured.ca());
+    let tls = secured.tls.clone();
+    let ca = secured.ca();
     let node = secured.cluster.node(2);
     let other = node.toml.with_file_name("other.toml");
     fs::copy(tls.join("tokens.toml"), tls.join("old.toml")).unwrap();

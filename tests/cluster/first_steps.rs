@@ -197,7 +197,8 @@ fn run_in(home: &Path, arguments: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_tls_logs_sighup_and_goes_on() {
-    let (home, place) = (tempfile::tempdir().unwrap(), addresses());
+    let home = tempfile::tempdir().unwrap();
+    let place = addresses();
     let (node, _) = Served::ready(home.path(), &place, &[]).await;
     kill_process(Pid::from_child(&node.process), Signal::HUP).unwrap();
     until("the line in the log", async || fs::read_to_string(&node.log).unwrap().contains("SIGHUP: ").then_some(()))
@@ -207,7 +208,8 @@ async fn a_node_without_tls_logs_sighup_and_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_file_is_restored_without_one() {
-    let (home, place) = (tempfile::tempdir().unwrap(), addresses());
+    let home = tempfile::tempdir().unwrap();
+    let place = addresses();
     let [client, peer, http] = &place;
     let node = Served::ready(home.path(), &place, &[]).await;
     json(&["state", "put", "greeting", "hello", "--endpoints", client]);
@@ -225,7 +227,8 @@ async fn a_node_without_a_file_is_restored_without_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn init_beside_earlier_data_prints_commands_that_keep_it() {
-    let (home, places) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| addresses()));
+    let home = tempfile::tempdir().unwrap();
+    let places = [(); 2].map(|()| addresses());
     let node = Served::ready(home.path(), &places[0], &[]).await;
     json(&["state", "put", "greeting", "hello", "--endpoints", &places[0][0]]);
     drop(node);

@@ -26,7 +26,9 @@ async fn assert_join_says(cluster: &mut Cluster, address: &str, part: &str) {
 async fn the_wrong_port_of_a_node_is_named() {
     let mut cluster = Cluster::start(1, Settings::default()).await;
     let node = &cluster.nodes[0];
-    let (client, peer, http) = (node.client.clone(), node.peer.clone(), node.http.clone());
+    let client = node.client.clone();
+    let peer = node.peer.clone();
+    let http = node.http.clone();
     for (address, part) in [(&peer, "this is a node's peer address"), (&http, "this is a node's HTTP address")] {
         for command in [&["state", "get", "a"][..], &["state", "put", "a", "b"], &["watch", "state", "a"], &["doctor"]]
         {
@@ -47,11 +49,17 @@ async fn the_wrong_port_of_a_node_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_wrong_port_of_a_node_with_tls_is_named() {
     let mut secured = Secured::start(1).await;
-    let (tls, ca) = (secured.tls.clone(), secured.ca());
+    let tls = secured.tls.clone();
+    let ca = secured.ca();
     assert_eq!(run(&["security", "cert", text(&tls), "--node", "2=127.0.0.1"]).0, 0);
     let node = &secured.cluster.nodes[0];
-    let (client, peer, http, toml) = (node.client.clone(), node.peer.clone(), node.http.clone(), node.toml.clone());
-    let (token, cert, key) = (tls.join("admin.token"), tls.join("admin.crt"), tls.join("admin.key"));
+    let client = node.client.clone();
+    let peer = node.peer.clone();
+    let http = node.http.clone();
+    let toml = node.toml.clone();
+    let token = tls.join("admin.token");
+    let cert = tls.join("admin.crt");
+    let key = tls.join("admin.key");
     let get = |address: &str, flags: &[&str], part| {
         assert_says(&[&["state", "get", "a", "--endpoints", address], flags].concat(), part)
     };
@@ -76,8 +84,10 @@ async fn the_wrong_port_of_a_node_with_tls_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_with_a_passphrase_is_named() {
     let mut secured = Secured::new(1);
-    let (tls, ca) = (secured.tls.clone(), secured.ca());
-    let (cert, key) = (tls.join("admin.crt"), tls.join("admin.key"));
+    let tls = secured.tls.clone();
+    let ca = secured.ca();
+    let cert = tls.join("admin.crt");
+    let key = tls.join("admin.key");
     let cause = "is encrypted with a passphrase";
     for locked in [
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n",

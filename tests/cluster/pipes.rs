@@ -25,7 +25,8 @@ fn shell(cluster: &Cluster, home: &Path, script: &str) -> (i32, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dash_is_a_pipe_or_is_refused() {
-    let (cluster, home) = (Cluster::start(1, Settings::default()).await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(1, Settings::default()).await;
+    let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("public"), key(&home.path().join("private"))).unwrap();
     for (script, code, part) in [
         ("m message store --id m --from a --to b content >/dev/null; m message get m --output -", 0, "content"),

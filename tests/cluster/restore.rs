@@ -303,8 +303,10 @@ async fn an_object_store_is_a_place_like_any_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
-    let (mut cluster, home) = (Cluster::start(1, EAGER).await, tempfile::tempdir().unwrap());
-    let (place, endpoints) = (format!("{}/place/", text(home.path())), cluster.endpoints().join(","));
+    let mut cluster = Cluster::start(1, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let place = format!("{}/place/", text(home.path()));
+    let endpoints = cluster.endpoints().join(",");
     let create = || json(&["backup", "create", &place, "--endpoints", &endpoints]);
     cluster.client().state().put("precious", "yes").await.unwrap();
     let precious = create();
@@ -316,7 +318,8 @@ async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
 
     let (_, listed, _) = run(&["backup", "list", &place]);
     assert!(listed.contains("CLUSTER") && listed.contains(&format!(".backup  {}  ", &id[..8])), "{listed}");
-    let (data, toml) = (home.path().join("restored"), cluster.nodes[0].toml.clone());
+    let data = home.path().join("restored");
+    let toml = cluster.nodes[0].toml.clone();
     let restore = ["backup", "restore", &place, "--config", text(&toml), "--data", text(&data)];
     let (code, _, said) = run(&restore);
     assert!(
@@ -337,8 +340,10 @@ async fn a_place_with_backups_of_several_clusters_needs_a_choice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_root_restores_belongs_to_the_owner_of_the_directory() {
     const SERVICE: u32 = 65_532;
-    let (cluster, home) = (Cluster::start(1, EAGER).await, tempfile::tempdir().unwrap());
-    let (backup, of_service) = (home.path().join("one.backup"), home.path().join("service"));
+    let cluster = Cluster::start(1, EAGER).await;
+    let home = tempfile::tempdir().unwrap();
+    let backup = home.path().join("one.backup");
+    let of_service = home.path().join("service");
     fs::create_dir(&of_service).unwrap();
     if chown(&of_service, Some(SERVICE), Some(SERVICE)).is_err() {
         return println!("skipped: only root can give files away");
@@ -362,7 +367,8 @@ async fn what_root_restores_belongs_to_the_owner_of_the_directory() {
         String::from_utf8(find.arg(&of_service).args(["!", "-uid", &SERVICE.to_string()]).output().unwrap().stdout)
             .unwrap()
     };
-    let (cut, bytes) = (home.path().join("cut.backup"), fs::read(&backup).unwrap());
+    let cut = home.path().join("cut.backup");
+    let bytes = fs::read(&backup).unwrap();
     fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
     assert_eq!((restore(&cut, &of_service), of_root()), (1, String::new()), "also after a failure");
     for data in [&of_service, &of_service, &of_service.join("new/deeper")] {

@@ -50,7 +50,8 @@ async fn a_store_is_asked_through_the_proxy_of_the_environment() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proxy_that_does_not_answer_is_named_without_its_password() {
-    let ((store, _store), (proxy, _proxy)) = (nowhere().await, nowhere().await);
+    let (store, _store) = nowhere().await;
+    let (proxy, _proxy) = nowhere().await;
     let with_password = proxy.replace("://", "://ada:hidden@");
     let [key, secret] = Bucket::credentials();
     let list = async |no_proxy| {

@@ -165,7 +165,8 @@ async fn a_client_without_spans_is_traced_from_its_node_on() {
 async fn a_command_that_exports_nothing_passes_its_parent_on_to_the_leader() {
     let collector = Collector::default();
     let mut cluster = traced(3, &collector.listen("grpc").await).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let parent = [("TRACEPARENT", "00-07070707070707070707070707070707-0909090909090909-01"), ("TRACESTATE", "a=1")];
     command(&parent, &["state", "put", "key", "value", "--endpoints", &cluster.node(follower).client]).await;
     let is_proposal = |(node, span): &(String, Span)| {
@@ -178,14 +179,18 @@ async fn a_command_that_exports_nothing_passes_its_parent_on_to_the_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_collector_is_reached_with_its_authority_and_a_client_certificate() {
-    let (cluster, home) = (traced(1, &[]).await, tempfile::tempdir().unwrap());
+    let cluster = traced(1, &[]).await;
+    let home = tempfile::tempdir().unwrap();
     let file = |name: &str| home.path().join("tls").join(name).display().to_string();
     command(&[], &["security", "init", &file(""), "--node", "1=127.0.0.1"]).await;
-    let (authority, certificate, key) = (file("ca.crt"), file("node-1.crt"), file("node-1.key"));
+    let authority = file("ca.crt");
+    let certificate = file("node-1.crt");
+    let key = file("node-1.key");
     let pem = |path: &str| std::fs::read(path).unwrap();
     let tls = ServerTlsConfig::new().identity(Identity::from_pem(pem(&certificate), pem(&key)));
     let mut server = Server::builder().tls_config(tls.client_ca_root(Certificate::from_pem(pem(&authority)))).unwrap();
-    let (listener, collector) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Collector::default());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let collector = Collector::default();
     let address = listener.local_addr().unwrap().to_string();
     let service = TraceServiceServer::new(collector.clone());
     tokio::spawn(server.add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));

@@ -258,7 +258,8 @@ fn age_and_count_hold_together() {
 
 #[test]
 fn the_messages_that_arrived_first_go_whatever_their_timestamps() {
-    let (mut store, mut trim) = (Store::new(), Trim::default());
+    let mut store = Store::new();
+    let mut trim = Trim::default();
     rule(&mut store, "t", None, Some(4));
     fill(&mut store, "t", [90, 10, 70, 30, 50]);
     sweep(&mut store, &mut trim);
@@ -294,7 +295,8 @@ impl Source for Counting {
 
 #[test]
 fn a_full_mailbox_is_not_read_again_for_each_new_message() {
-    let (mut store, mut trim) = (Store::new(), Trim::default());
+    let mut store = Store::new();
+    let mut trim = Trim::default();
     rule(&mut store, "t", None, Some(250));
     fill(&mut store, "t", 0..251);
     sweep(&mut store, &mut trim);
@@ -310,7 +312,8 @@ fn a_full_mailbox_is_not_read_again_for_each_new_message() {
 /// `sweep` fails if a proposal loses a race.
 #[test]
 fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
-    let (mut store, mut trim) = (Store::new(), Trim::default());
+    let mut store = Store::new();
+    let mut trim = Trim::default();
     fill(&mut store, "t", 0..20);
     rule(&mut store, "t", None, Some(10));
     // The pass begins, opens the mailbox, and counts its messages.

@@ -54,7 +54,8 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
         return Err(nobody(&answers));
     };
-    let (mut nodes, mut unexamined) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut unexamined = Vec::new();
     let questions =
         statuses.values().map(async |(address, status)| (status.node_id, ask(client, address, status).await));
     for (id, answer) in join_all(questions).await {

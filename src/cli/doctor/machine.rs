@@ -128,7 +128,8 @@ async fn way_to(
 }
 
 fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> {
-    let (name, place) = (config.data_dir.display().to_string(), nearest_existing(&config.data_dir)?);
+    let name = config.data_dir.display().to_string();
+    let place = nearest_existing(&config.data_dir)?;
     let mut findings = vec![rules::syncs(&name, time_syncs(&place)?)];
     let kind = u64::try_from(i128::from(rustix::fs::statfs(&place)?.f_type)).unwrap_or_default();
     if let Some((_, why)) = UNFIT.iter().find(|(unfit, _)| *unfit == kind) {

@@ -174,9 +174,11 @@ impl Place {
             let path = directory.join(format!("{name}{DATA}"));
             return disk.open(&path, OpenMode::Read).map_err(|error| Fault::io("opening", &path, &error));
         }
-        let (place, key) = (self.clone(), self.key(name, DATA));
+        let place = self.clone();
+        let key = self.key(name, DATA);
         let fetch = move |range| {
-            let (place, key) = (place.clone(), key.clone());
+            let place = place.clone();
+            let key = key.clone();
             async move {
                 place.store.get_range(&key, range).await.map_err(|error| io::Error::other(place.explained(&error)))
             }

@@ -61,7 +61,8 @@ impl Search {
         view: View,
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (begun, deadline) = (self.begun, self.deadline);
+        let begun = self.begun;
+        let deadline = self.deadline;
         // The search is given up when this is dropped, so also at the deadline.
         let _waits = self.waits();
         let searching = run_blocking(executor, "query", move || Ok(search(&self.view(view))));

@@ -166,7 +166,8 @@ struct Admitted {
 
 impl Admitted {
     fn new(pressure: &Arc<Pressure>, request: &mut Request<Body>) -> Result<Self, Status> {
-        let (path, extensions) = (request.uri().path(), request.extensions());
+        let path = request.uri().path();
+        let extensions = request.extensions();
         // Health is not authenticated, and must be answered whatever the principals hold.
         let principal = (!path.starts_with(health::PATHS)).then(|| principal_of(extensions));
         let memory = pressure.budget.admit(owner(principal, extensions), Stage::Handler)?;

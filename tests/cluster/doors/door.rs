@@ -307,7 +307,8 @@ impl Answer {
 
     /// How the call ended. Fails the test if that is not told as the door's protocol specifies.
     fn status(&self) -> Status {
-        let (http, headers) = (self.response.status(), self.response.headers());
+        let http = self.response.status();
+        let headers = self.response.headers();
         let content_type = headers["content-type"].to_str().unwrap();
         let in_headers = Status::from_header_map(headers);
         match self.door {

@@ -74,7 +74,8 @@ impl Bench {
     }
 
     fn administer(&self, words: &[&str]) -> String {
-        let (ca, token) = (self.secured.ca(), file(&self.secured.tls, "admin.token"));
+        let ca = self.secured.ca();
+        let token = file(&self.secured.tls, "admin.token");
         done(&[&["--endpoints", &self.node().client, "--ca", &ca, "--token-file", &token], words].concat())
     }
 
@@ -117,7 +118,8 @@ async fn flood(caller: &Caller, call: Written) -> JoinSet<(Option<tonic::Status>
     for _ in 0..FLOOD / 10 {
         let connection = caller.connect().await;
         for _ in 0..10 {
-            let (connection, call) = (connection.clone(), call.clone());
+            let connection = connection.clone();
+            let call = call.clone();
             answers.spawn(async move {
                 let mut answer = connection.send(call).await;
                 (answer.read(4_096).await, answer)
@@ -176,7 +178,8 @@ async fn unread_answers_fill_one_share(bench: &Bench, door: Door) {
     }
     let list = calls::list(door, b'l');
     let mut answers = flood(&greedy, greedy.write(&calls::list(door, b'l').within(Duration::from_secs(3)))).await;
-    let (mut unread, mut refused) = (Vec::new(), 0);
+    let mut unread = Vec::new();
+    let mut refused = 0;
     for _ in 0..FLOOD {
         match next(&mut answers).await {
             (None, answer) => unread.push(answer),
@@ -300,7 +303,8 @@ async fn a_compressed_body_is_decoded_whole_or_refused() {
     };
     let put = caller.write(&calls::put(Door::Connect, "key", 1)).with_header("content-encoding", "gzip");
     let send = async |body: Vec<u8>| caller.connect().await.send(put.clone().with_body(body)).await.end().await;
-    let (first, second) = (packed(r#"{"key": "in-two-"#), packed(r#"members", "value": "aGk="}"#));
+    let first = packed(r#"{"key": "in-two-"#);
+    let second = packed(r#"members", "value": "aGk="}"#);
     assert_eq!(send([first, second].concat()).await.code(), Code::Ok);
     assert_eq!(bench.administer(&["state", "get", "in-two-members", "--raw"]).trim(), "hi");
     let whole = packed(r#"{"key": "damaged"}"#);
@@ -428,8 +432,10 @@ async fn silent_connections_are_closed() {
 async fn of_too_many_connections_without_credentials_the_oldest_is_closed() {
     meshstore::environment::net::raise_file_limit();
     let bench = Bench::start().await;
-    let (known, stranger) = (bench.caller(Door::Console, "modest").await, bench.caller(Door::Console, "nobody").await);
-    let (kept, oldest) = (known.connect().await, stranger.connect().await);
+    let known = bench.caller(Door::Console, "modest").await;
+    let stranger = bench.caller(Door::Console, "nobody").await;
+    let kept = known.connect().await;
+    let oldest = stranger.connect().await;
     let put = known.write(&calls::put(Door::Console, "key", 1));
     assert_eq!(kept.clone().send(put.clone()).await.end().await.code(), Code::Ok);
     let mut others = Vec::new();

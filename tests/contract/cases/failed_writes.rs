@@ -27,7 +27,8 @@ async fn assert_not_committed<F: Future<Output = ()>>(
     reason: &str,
     fail: impl Fn(HeldTransaction) -> F,
 ) {
-    let (key, fail) = (&unique("first"), &fail);
+    let key = &unique("first");
+    let fail = &fail;
     let committed = client.transact_held(Isolation::Serializable, |open| async move {
         open.state().put(key, "half").await?;
         fail(open).await;

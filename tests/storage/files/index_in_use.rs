@@ -64,7 +64,8 @@ fn a_reader_that_finds_damage_wakes_the_merger_and_reads_the_files() {
         assert!(woken(), "{what}");
         check_rebuilt(&place, &mut bench, &index);
         // The next start uses the new index.
-        let (rebuilt, model) = (place.index(), bench.close().unwrap());
+        let rebuilt = place.index();
+        let model = bench.close().unwrap();
         place.open(model).check_latest();
         assert_eq!(place.index(), rebuilt, "{what}");
     }
@@ -74,7 +75,8 @@ fn a_reader_that_finds_damage_wakes_the_merger_and_reads_the_files() {
 fn a_merge_that_finds_damage_goes_on_and_open_views_stay_right() {
     for (_, damage) in DAMAGES {
         let (place, mut bench) = filled();
-        let (index, revision) = (place.index(), bench.model.revision);
+        let index = place.index();
+        let revision = bench.model.revision;
         let view = bench.store.view(revision).unwrap();
         write(&mut bench, 5);
         flush_only(&mut bench);
@@ -119,7 +121,8 @@ fn a_view_that_needs_what_only_the_index_had_is_ended() {
     let mut place = Place::new();
     place.options.compact_bytes = 1;
     let mut bench = place.open(Model::default());
-    let (key, long) = (key_of(2, 1), value("x".repeat(200)));
+    let key = key_of(2, 1);
+    let long = value("x".repeat(200));
     bench.write([(key.clone(), Some(long.clone()))]);
     bench.flush().unwrap();
     let view = bench.store.view(bench.model.revision).unwrap();

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn searches_that_continue_each_other_find_every_message_once_and_in_order() {
-        let (mut after, mut found) = (None, Vec::new());
+        let mut after = None;
+        let mut found = Vec::new();
         for _ in 0..4 {
             let mut search = Search::new(after.clone(), 2);
             for (id, revision) in [("a", 9), ("d", 4), ("e", 2), ("c", 4), ("b", 7)] {

@@ -344,7 +344,8 @@ impl Reservation {
     fn change(&self, part: Part, bytes: usize, need: Need) -> Result<()> {
         let Self { budget, owner, .. } = self;
         let mut held = lock(&self.held);
-        let (before, mut after) = (*held, held.with(part, bytes));
+        let before = *held;
+        let mut after = held.with(part, bytes);
         if after.bytes() == before.bytes() {
             *held = after;
             return Ok(());

@@ -192,7 +192,8 @@ impl Caller {
 
     /// Resolves when the node stops, or lacks a leader that the client requires.
     async fn until_node_fails(&self) -> Status {
-        let (mut drain, mut checks) = (self.shared.drain.clone(), 0);
+        let mut drain = self.shared.drain.clone();
+        let mut checks = 0;
         while checks < LEADERLESS_CHECKS {
             if tokio::time::timeout(Duration::from_secs(1), drain.wait_for(|drain| *drain)).await.is_ok() {
                 return STOPPED.into();

@@ -85,7 +85,8 @@ async fn a_call_waits_for_room_until_its_deadline() {
 async fn a_waiter_that_is_not_polled_does_not_hold_up_the_next() {
     let budget = budget();
     let large = fill(&budget, "a", 16 * MIB);
-    let (stalled, next) = (call(&budget, "a"), call(&budget, "a"));
+    let stalled = call(&budget, "a");
+    let next = call(&budget, "a");
     let mut stalled = pin!(stalled.wait_for(Part::Answer, 100 * MIB));
     let mut next = pin!(next.reserve_by(Part::Answer, 100 * MIB, Instant::now() + Duration::from_secs(1)));
     assert!(stalled.as_mut().now_or_never().is_none() && next.as_mut().now_or_never().is_none());

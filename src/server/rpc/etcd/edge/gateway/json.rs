@@ -39,7 +39,8 @@ const SHORT_BYTES: usize = 64 << 10;
 
 /// The requests in a body, encoded.
 pub(super) fn requests(body: Body, method: &MethodDescriptor, memory: Memory) -> Messages {
-    let (kind, is_stream) = (method.input(), method.is_client_streaming());
+    let kind = method.input();
+    let is_stream = method.is_client_streaming();
     let requests = Requests { body, read: BytesMut::new(), kind, is_stream, memory };
     let next = |mut requests: Requests| async move { Ok(requests.next().await?.map(|request| (request, requests))) };
     stream::try_unfold(requests, next).map_err(translated).fuse().boxed()

@@ -17,12 +17,18 @@ async function isCutOff(url: string): Promise<boolean> {
   return CUT_OFF.test(await answer.text()) && !answer.ok;
 }
 
+async function checkQuorum(): Promise<void> {
+  const node = serving.value;
+  // If the node does not answer at all, the frame says that instead.
+  const lacks = node?.answers === true && (await isCutOff(node.url).catch(() => false));
+  if (lacks !== lacksQuorum.value) lacksQuorum.value = lacks;
+}
+
 export async function keepCheckingQuorum(): Promise<never> {
+  // The first reads begin as soon as a node serves, and may fail before the next check is due.
+  serving.subscribe(() => void checkQuorum());
   for (;;) {
-    const node = serving.value;
-    // If the node does not answer at all, the frame says that instead.
-    const lacks = node?.answers === true && (await isCutOff(node.url).catch(() => false));
-    if (lacks !== lacksQuorum.value) lacksQuorum.value = lacks;
     await new Promise((resume) => setTimeout(resume, EVERY_MS));
+    await checkQuorum();
   }
 }

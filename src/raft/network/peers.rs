@@ -274,7 +274,10 @@ impl Peers {
     /// Errors: `Unavailable`, if it does not answer in time or is not the leader.
     pub async fn read_index(&self, leader: NodeId, member: &Member, timeout: Duration) -> Result<u64> {
         let unavailable = |error: &dyn fmt::Display| Error::Unavailable {
-            reason: format!("no read index from node {leader}: {error}"),
+            reason: format!(
+                "node {leader}, the last known leader, did not confirm the read ({error}); if it is down, reads go on once a \
+                 quorum has elected another"
+            ),
             leader: None,
         };
         let mut client = self.client(leader, member, Lane::Liveness).map_err(|error| unavailable(&error))?;

@@ -153,6 +153,7 @@ async fn the_read_index_comes_from_the_leader_or_not_at_all() {
     let timeout = Duration::from_secs(20);
     let error = peers.read_index(2, &node.member(), timeout).await.unwrap_err();
     assert!(error.is_retryable() && error.to_string().contains("not the leader"), "{error}");
+    assert!(error.to_string().contains("once a quorum has elected another"), "{error}");
     node.standing.index.store(42, Ordering::SeqCst);
     assert_eq!(peers.read_index(2, &node.member(), timeout).await, Ok(42));
 }

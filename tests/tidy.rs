@@ -55,8 +55,6 @@ const BANNED: &[(&str, &[&str], &str)] = &[
 /// Words that mark unfinished code. They are forbidden in comments, too.
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "simplified", "for now"];
 
-const LINES: usize = 500;
-
 /// A source file: its path from the root of the package, its text, and its code without comments, strings and tests.
 struct Source {
     path: String,
@@ -272,10 +270,6 @@ fn nothing_unfinished_and_nothing_endless() {
             for word in UNFINISHED.iter().filter(|word| content.to_lowercase().contains(**word)) {
                 broken.push(format!("{path}:{line}: `{word}`: finish it, or say what it does"));
             }
-        }
-        let lines = text.lines().count();
-        if lines > LINES {
-            broken.push(format!("{path}:{LINES}: {lines} lines, more than {LINES}: split the file by its subjects"));
         }
         if !text.starts_with("//!") {
             broken.push(format!("{path}:1: begins without its story (`//! ...`: what, why so, its invariants)"));

@@ -42,7 +42,6 @@ pub const FILE_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/de
     missing_docs,
     clippy::all,
     clippy::allow_attributes_without_reason,
-    clippy::too_many_lines,
     reason = "generated; its documentation is in proto/"
 )]
 pub mod v1 {

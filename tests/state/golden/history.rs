@@ -9,7 +9,6 @@ use meshstore::model::{
 use crate::store::*;
 
 /// Log time and operations of each transaction. One of them is refused.
-#[expect(clippy::too_many_lines, reason = "a list")]
 fn steps() -> Vec<(u64, Vec<Operation>)> {
     let parents = ScopeId::new(0x40, 1_024);
     let index = ScopeId::new(keyspace::ENTRIES, 1_025);

@@ -68,7 +68,9 @@ fn put(number: u64) -> Operation {
 }
 
 fn message(number: u64) -> Operation {
-    let (from, to, time) = (format!("node-{}", number % 100), format!("node-{}", number % 97), number.to_be_bytes());
+    let from = format!("node-{}", number % 100);
+    let to = format!("node-{}", number % 97);
+    let time = number.to_be_bytes();
     let entry = |scope, parts: &[&str]| {
         let mut entry_key = Vec::new();
         parts.iter().for_each(|part| key::escape(&mut entry_key, part.as_bytes()));
@@ -89,7 +91,9 @@ fn apply(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("apply");
     group.throughput(Throughput::Elements(BATCH));
 
-    let (mut state, mut pairs, mut next) = (State::default(), Pairs::default(), 0);
+    let mut state = State::default();
+    let mut pairs = Pairs::default();
+    let mut next = 0;
     let mut following = || {
         next += BATCH;
         next - BATCH..next
@@ -102,7 +106,9 @@ fn apply(criterion: &mut Criterion) {
         );
     });
 
-    let (mut state, mut pairs, mut at) = (State::default(), Pairs::default(), 0);
+    let mut state = State::default();
+    let mut pairs = Pairs::default();
+    let mut at = 0;
     for first in (0..100_000).step_by(1_000) {
         state.apply(&mut pairs, &batch(put, first..first + 1_000)).unwrap();
     }
@@ -119,7 +125,9 @@ fn apply(criterion: &mut Criterion) {
         );
     });
 
-    let (mut state, mut pairs, mut next) = (State::default(), Pairs::default(), 0);
+    let mut state = State::default();
+    let mut pairs = Pairs::default();
+    let mut next = 0;
     let mut following = || {
         next += BATCH;
         next - BATCH..next

@@ -90,7 +90,8 @@ async fn loops<F: Future<Output = ()> + Send + 'static>(
     let next = Arc::new(AtomicU64::new(0));
     let mut all = JoinSet::new();
     for _ in 0..count {
-        let (next, call) = (next.clone(), call.clone());
+        let next = next.clone();
+        let call = call.clone();
         all.spawn(async move {
             let mut latencies = Vec::new();
             while began.elapsed() < TIME {
@@ -194,7 +195,8 @@ async fn watchers(nodes: &Nodes, client: &Client) {
         for _ in 0..WATCHES_OF_CLIENT {
             let target = Target::Values { namespace: "watched".into(), keys: Keys::All, attributes: false };
             let mut watch = client.watch(target).progress(Duration::from_millis(200)).start().await.unwrap();
-            let (seen, last) = (seen.clone(), last.clone());
+            let seen = seen.clone();
+            let last = last.clone();
             watching.spawn(async move {
                 loop {
                     let shown = match watch.next().await.unwrap() {
@@ -262,7 +264,8 @@ async fn leases(client: &Client) {
     assert_eq!(left, LEASES);
     let leases = client.leases();
     let all: Vec<u64> = leases.list_all().await.unwrap().into_iter().map(|lease| lease.id).collect();
-    let (began, keeps) = (Instant::now(), 20);
+    let began = Instant::now();
+    let keeps = 20;
     for _ in 0..keeps {
         for ids in all.chunks(1_000) {
             leases.keep_all_alive(ids.to_vec()).await.unwrap();
@@ -296,7 +299,8 @@ async fn audit() {
         let documents = client.broker("bench").collection("audited");
         documents.declare(Declaration::new()).await.unwrap();
         documents.insert(&json!({"_id": "one", "n": 1})).await.unwrap();
-        let (writer, reader) = (documents.clone(), documents);
+        let writer = documents.clone();
+        let reader = documents;
         let insert = move |n| {
             let documents = writer.clone();
             async move { drop(documents.insert(&json!({"n": n, "text": "x".repeat(100)})).await.unwrap()) }
@@ -368,7 +372,8 @@ fn contract(n: usize) -> String {
 
 async fn registry(client: &Client) {
     let registry = Arc::new(Registry::new(client.clone()));
-    let (began, mut pushing) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut pushing = JoinSet::new();
     for share in 0..WRITERS {
         let registry = registry.clone();
         pushing.spawn(async move {

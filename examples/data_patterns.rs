@@ -128,7 +128,8 @@ async fn cache(client: &Client, out: &mut (dyn Write + Send)) -> Done {
 
 /// A collection belongs to the service that created it. Other services need a grant from the owner to read or write it.
 async fn sharing(client: &Client, out: &mut (dyn Write + Send)) -> Done {
-    let (shop, reports) = (DataClient::new(client.clone(), "shop"), DataClient::new(client.clone(), "reports"));
+    let shop = DataClient::new(client.clone(), "shop");
+    let reports = DataClient::new(client.clone(), "reports");
     shop.request_collection("sales", None, None).await?;
     shop.delete("sales", &json!({})).await?;
     shop.revoke_access("sales", "reports").await?;
@@ -161,7 +162,8 @@ async fn bulk(client: &Client, out: &mut (dyn Write + Send)) -> Done {
 /// Reads a result page by page. All pages show the revision of the first one, even if documents change in between.
 async fn pages(client: &Client, out: &mut (dyn Write + Send)) -> Done {
     let users = client.broker("accounts").collection("users");
-    let (mut cursor, mut sizes) = (String::new(), Vec::new());
+    let mut cursor = String::new();
+    let mut sizes = Vec::new();
     loop {
         let page =
             users.find(&json!({ "email": { "$gte": "9" } }))?.sort_by("email").limit(50).cursor(cursor).page().await?;

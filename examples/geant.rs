@@ -172,12 +172,18 @@ async fn store_messages(client: &Client, network: &Network, acknowledged: &mut A
     let demands = Arc::new(demands(network));
     let names: Arc<Vec<String>> = Arc::new(network.nodes.iter().map(|node| node.name.clone()).collect());
     let progress = bar(demands.len(), "messages");
-    let (next, changed) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let next = Arc::new(AtomicUsize::new(0));
+    let changed = Arc::new(AtomicBool::new(false));
     let stored = Arc::new(Mutex::new((BTreeMap::new(), Instant::now(), Duration::ZERO)));
     let mut writers = JoinSet::new();
     for _ in 0..WRITERS {
-        let (client, demands, names) = (client.clone(), demands.clone(), names.clone());
-        let (next, changed, stored, progress) = (next.clone(), changed.clone(), stored.clone(), progress.clone());
+        let client = client.clone();
+        let demands = demands.clone();
+        let names = names.clone();
+        let next = next.clone();
+        let changed = changed.clone();
+        let stored = stored.clone();
+        let progress = progress.clone();
         writers.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);

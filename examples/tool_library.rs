@@ -150,7 +150,8 @@ pub async fn run(storage: Arc<dyn Storage>, out: &mut (dyn Write + Send)) -> Res
         let library = library.clone();
         neighbours.spawn(async move { library.borrow("ladder", who).await.map(|()| who) });
     }
-    let (mut lucky, mut others) = (Vec::new(), 0);
+    let mut lucky = Vec::new();
+    let mut others = 0;
     while let Some(came) = neighbours.join_next().await {
         match came? {
             Ok(who) => lucky.push(who),
@@ -175,7 +176,9 @@ pub async fn run(storage: Arc<dyn Storage>, out: &mut (dyn Write + Send)) -> Res
     writeln!(out, "Saturday: everything is back")?;
     for tool in library.tools.list("").await? {
         let note = storage.get_metadata(&tool.key, TOOLS.into()).await?.attributes.unwrap_or_default();
-        let (name, owner, loans) = (&tool.key, &tool.value.owner, library.borrowers(&tool.key).await?.len());
+        let name = &tool.key;
+        let owner = &tool.value.owner;
+        let loans = library.borrowers(&tool.key).await?.len();
         writeln!(out, "  {name}, of {owner}: borrowed {loans} times; {note}")?;
     }
     Ok(())

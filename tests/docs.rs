@@ -138,7 +138,8 @@ fn behind<'a>(text: &'a str, any: &[String]) -> Option<&'a str> {
 
 #[test]
 fn limits_are_written_down_as_they_are() {
-    let (page, mut named) = (read("docs/limits.md"), BTreeSet::new());
+    let page = read("docs/limits.md");
+    let mut named = BTreeSet::new();
     for line in page.lines() {
         let Some((row, names)) = line.split_once(" <!-- ") else { continue };
         let mut rest = row.strip_prefix('|').and_then(|row| row.split_once('|')).expect(line).1;
@@ -155,7 +156,8 @@ fn limits_are_written_down_as_they_are() {
     let source = read("src/api/limits.rs");
     let all = source.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
     for name in all {
-        let (is_named, is_inner) = (named.contains(name), INNER.contains(&name));
+        let is_named = named.contains(name);
+        let is_inner = INNER.contains(&name);
         assert!(
             is_named != is_inner,
             "{name} of src/api/limits.rs must stand in docs/limits.md, or be one of INNER here"
@@ -165,7 +167,8 @@ fn limits_are_written_down_as_they_are() {
 
 #[test]
 fn every_operation_of_the_audit_trail_is_written_down() {
-    let (page, source) = (read("docs/audit.md"), read("src/api/model/audit.rs"));
+    let page = read("docs/audit.md");
+    let source = read("src/api/model/audit.rs");
     let names =
         |text: &str, mark: char| text.split(mark).skip(1).step_by(2).map(str::to_owned).collect::<BTreeSet<_>>();
     let table = page.split_once("| operations | of |").unwrap().1.split_once("\n\n").unwrap().0;

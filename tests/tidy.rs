@@ -67,7 +67,8 @@ fn root() -> &'static Path {
 }
 
 fn sources() -> Vec<Source> {
-    let (mut found, mut open) = (Vec::new(), vec![root().join("src")]);
+    let mut found = Vec::new();
+    let mut open = vec![root().join("src")];
     while let Some(directory) = open.pop() {
         for entry in fs::read_dir(directory).unwrap() {
             let path: PathBuf = entry.unwrap().path();
@@ -123,7 +124,8 @@ fn after_word(chars: &[char], at: usize) -> bool {
 }
 
 fn block_comment(rest: &[char]) -> usize {
-    let (mut depth, mut at) = (0, 0);
+    let mut depth = 0;
+    let mut at = 0;
     while at < rest.len() {
         match rest[at..] {
             ['/', '*', ..] => (depth, at) = (depth + 1, at + 2),
@@ -172,7 +174,8 @@ fn without_tests(code: &str) -> String {
 fn paths(code: &str, first: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for (at, _) in code.match_indices(first) {
-        let (before, after) = (&code[..at], &code[at + first.len()..]);
+        let before = &code[..at];
+        let after = &code[at + first.len()..];
         let joined = before.ends_with("::") && !before.ends_with(" ::") || before.ends_with('.');
         let inside = before.ends_with(|c: char| c.is_alphanumeric() || c == '_') || joined;
         let names_all = before.ends_with("use ") && (after.starts_with(';') || after.starts_with(" as "));
@@ -282,7 +285,9 @@ fn nothing_unfinished_and_nothing_endless() {
 #[test]
 fn every_dependency_is_explained() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
-    let (mut broken, mut section, mut before) = (Vec::new(), "", "");
+    let mut broken = Vec::new();
+    let mut section = "";
+    let mut before = "";
     for (number, line) in (1..).zip(manifest.lines()) {
         if let Some(header) = line.strip_prefix('[') {
             section = header.trim_end_matches(']');

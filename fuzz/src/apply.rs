@@ -117,7 +117,8 @@ impl Replicas {
     /// What was not done has changed nothing but what the time that passed did, and the session's memory. The other
     /// replica is still where this one was before.
     fn like_a_tick(&self, batch: &Batch, proposal: &Proposal) {
-        let (mut state, mut pairs) = (self.restarted.clone(), self.restarted_pairs.clone());
+        let mut state = self.restarted.clone();
+        let mut pairs = self.restarted_pairs.clone();
         let tick = Proposal { call: None, action: Action::Tick, ..proposal.clone() };
         state.apply(&mut pairs, &Batch { proposals: vec![tick], ..batch.clone() }).expect("time passes");
         let without_sessions = |meta: &Meta| Meta { sessions: Sessions::default(), ..meta.clone() };

@@ -126,7 +126,8 @@ fn damaged(input: &mut Input<'_>) {
 }
 
 fn damage(bytes: &mut Vec<u8>, input: &mut Input<'_>) {
-    let (at, length) = (input.below(65_536) % bytes.len().max(1), input.below(64));
+    let at = input.below(65_536) % bytes.len().max(1);
+    let length = input.below(64);
     let end = (at + length).min(bytes.len());
     match input.below(8) {
         1 if at < bytes.len() => bytes[at] ^= 1 << (length % 8),
@@ -184,7 +185,8 @@ fn chunks(input: &mut Input<'_>) {
     let mut file = Vec::new();
     file.extend_from_slice(front(kind));
     let header = codec::open(&file, Kind::FileHeader, 1).expect("a header").payload.to_vec();
-    let (lie, garbled) = (input.byte(), input.byte());
+    let lie = input.byte();
+    let garbled = input.byte();
     let mut raws = Vec::new();
     while !input.is_empty() && raws.len() < 4 {
         raws.push(chunk(input));
@@ -243,7 +245,8 @@ fn compressed(raw: &[u8]) -> Vec<u8> {
 fn chunk(input: &mut Input<'_>) -> Vec<u8> {
     let mut raw = Vec::new();
     for _ in 0..1 + input.below(5) {
-        let (what, key) = (input.byte(), input.bytes(6));
+        let what = input.byte();
+        let key = input.bytes(6);
         let value = (what & 3 != 0).then(|| input.bytes(12));
         let key_len = u32::try_from(key.len()).expect("short");
         let value_field = value.map_or(0, |value| 1 + u32::try_from(value.len()).expect("short"));
@@ -273,7 +276,8 @@ fn parse(mut raw: &[u8]) -> Option<Pairs> {
         Some(u32::from_le_bytes(*number) as usize)
     };
     while !raw.is_empty() {
-        let (key_len, value_field) = (number(&mut raw)?, number(&mut raw)?);
+        let key_len = number(&mut raw)?;
+        let value_field = number(&mut raw)?;
         let (key, rest) = raw.split_at_checked(key_len)?;
         let (value, rest) = rest.split_at_checked(value_field.max(1) - 1)?;
         let value = (value_field > 0).then(|| Bytes::copy_from_slice(value));

@@ -354,7 +354,9 @@ fn damaged(input: &mut Input<'_>, write: bool) {
 
 /// Changes a segment, as a rule where it holds something: up to `used`.
 fn damage(disk: &SimDisk, path: &Path, used: usize, input: &mut Input<'_>) {
-    let (what, at, length) = (input.below(8), input.below(65_536), input.below(64));
+    let what = input.below(8);
+    let at = input.below(65_536);
+    let length = input.below(64);
     let at = if what < 5 { at % used } else { at % 4096 };
     let new = input.bytes(12).to_vec();
     disk.edit(path, |bytes| {
@@ -396,7 +398,9 @@ fn verdict(built: &Built, paths: &[PathBuf], before: &[Vec<u8>], now: &[Vec<u8>]
     let gone = built.batches.range(..(paths[0].clone(), 0)).next_back();
     let mut said = gone.map(|(_, (_, said))| said.clone()).unwrap_or_default();
     for (number, path) in paths.iter().enumerate() {
-        let (before, now, last) = (&before[number], &now[number], number + 1 == paths.len());
+        let before = &before[number];
+        let now = &now[number];
+        let last = number + 1 == paths.len();
         let changed = |from: usize, to: usize| before.get(from..to) != now.get(from..to);
         if before.len() != now.len() || changed(0, header_end(before)) {
             return Verdict::Damage;
@@ -545,7 +549,8 @@ fn judge(disk: &SimDisk, write: bool) {
 
 /// A batch for `place`, whose header is right (as a rule), with records of any kind.
 fn batch(place: usize, synced: usize, sequence: u64, last: Option<Position>, input: &mut Input<'_>) -> Vec<u8> {
-    let (lie, amount) = (input.below(16), input.number());
+    let lie = input.below(16);
+    let amount = input.number();
     let mut records = Vec::new();
     let mut next = last.map_or(0, |last| last.index.saturating_add(1));
     for _ in 0..1 + input.below(6) {
@@ -616,7 +621,8 @@ fn record(next: &mut u64, input: &mut Input<'_>) -> Bytes {
                 Kind::LogSegment,
                 Kind::Record,
             ];
-            let (kind, version) = (kinds[input.below(kinds.len())], if input.below(8) == 7 { input.byte() } else { 1 });
+            let kind = kinds[input.below(kinds.len())];
+            let version = if input.below(8) == 7 { input.byte() } else { 1 };
             codec::seal(kind, version, 0, input.bytes(40))
         }
     }

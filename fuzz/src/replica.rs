@@ -44,7 +44,8 @@ impl Replica {
     pub fn propose(&mut self, compares: Vec<Compare>, action: Action) -> (Outcome, Vec<Commit>) {
         let guards = Guards { compares, ..Guards::default() };
         let proposal = Proposal { principal: "p".into(), call: None, guards, action };
-        let (log_time_ms, wall_ms) = (self.log_time_ms, self.wall_ms);
+        let log_time_ms = self.log_time_ms;
+        let wall_ms = self.wall_ms;
         let batch = logged(&Batch { log_time_ms, wall_ms, proposals: vec![proposal] });
         let applied = self.state.apply(Arc::make_mut(&mut self.pairs), &batch).expect("no proposal breaks a node");
         (applied.outcomes.into_iter().next().expect("one outcome for one proposal"), applied.commits)

@@ -148,7 +148,8 @@ fn get_message(bytes: &[u8]) {
 }
 
 fn gets_and_deletes(input: &mut Input<'_>) {
-    let (surface, name) = (input.below(8), String::from_utf8_lossy(input.rest()).into_owned());
+    let surface = input.below(8);
+    let name = String::from_utf8_lossy(input.rest()).into_owned();
     let view = fixture().view();
     let answer = match surface {
         0 => state::get(&view, &name).map(drop),
@@ -255,7 +256,8 @@ fn decide(write: Result<Write>) -> Result<(Decided, View)> {
 
 fn list_messages(bytes: &[u8]) {
     let Some(request) = decode::<v1::ListMessagesRequest>(bytes) else { return };
-    let (filter, page) = (MessageFilter::from(&request), PageRequest::from(request.page));
+    let filter = MessageFilter::from(&request);
+    let page = PageRequest::from(request.page);
     let again = v1::ListMessagesRequest {
         read: request.read,
         ..convert::list_messages_request(ReadMode::Linearizable, filter.clone(), page.clone())

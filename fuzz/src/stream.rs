@@ -48,7 +48,8 @@ fn refused(error: &Error) {
 
 /// Frames, entries and rules as anybody may send them.
 fn wire(input: &mut Input<'_>) {
-    let (kind, bytes) = (input.below(20), input.rest());
+    let kind = input.below(20);
+    let bytes = input.rest();
     match kind {
         0 => frame(bytes),
         1 => read_frame(bytes),
@@ -171,7 +172,9 @@ fn listed(input: &mut Input<'_>) {
     let known: Vec<_> =
         members.iter().map(|member| (member.status.node_id, member.lag, member.version.is_ok())).collect();
     let gone = removed.len();
-    let (leader_id, term, last_log_index) = (input.number(), input.number(), input.number());
+    let leader_id = input.number();
+    let term = input.number();
+    let last_log_index = input.number();
     let wire = meshstore::rpc::members_message(node::Listed { members, removed, leader_id, term, last_log_index });
     assert_eq!(sent(&wire), wire);
     assert_eq!(

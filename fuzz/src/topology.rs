@@ -117,7 +117,8 @@ fn prepare(much: usize) -> Case {
 fn described(mesh: &str, nodes: &[&str], routes: &[usize], confirm_within_ms: u64) -> v1::ApplyRequest {
     let region = v1::RegionFields { region_name: Some("a".into()), ..v1::RegionFields::default() };
     let node = |(at, name): (usize, &&str)| {
-        let (node_name, ip_address) = (Some((*name).to_owned()), Some("host".into()));
+        let node_name = Some((*name).to_owned());
+        let ip_address = Some("host".into());
         let fields = Some(v1::NodeFields { node_name, ip_address, ..v1::NodeFields::default() });
         v1::NodeSpec { fields, region: (at == 0).then(|| "a".into()) }
     };
@@ -126,7 +127,8 @@ fn described(mesh: &str, nodes: &[&str], routes: &[usize], confirm_within_ms: u6
         target: nodes[(way + 1 + way / 3) % nodes.len()].into(),
         fields: None,
     };
-    let (mesh_name, allow_join) = (Some(mesh.into()), Some("OPEN".into()));
+    let mesh_name = Some(mesh.into());
+    let allow_join = Some("OPEN".into());
     let spec = v1::TopologySpec {
         mesh: Some(v1::MeshFields { mesh_name, allow_join, ..v1::MeshFields::default() }),
         regions: vec![region],
@@ -144,7 +146,8 @@ impl Case {
                 self.grant(&wish);
             }
             128..=159 => {
-                let (kind, bytes) = (input.below(18), input.bytes(255));
+                let kind = input.below(18);
+                let bytes = input.bytes(255);
                 if let Some(wish) = Wish::of_bytes(kind, bytes, &self.made) {
                     self.grant(&wish);
                 }
@@ -185,7 +188,8 @@ impl Case {
 
     /// What is decided now; `None`: there is nothing to propose. And whether that is right, where it is known.
     fn decide(&mut self, wish: &Wish) -> Option<Decision> {
-        let (view, revision) = (self.replica.view(), self.replica.revision());
+        let view = self.replica.view();
+        let revision = self.replica.revision();
         let decision = wish.decide(&view, &mut self.made);
         if let Err(error) = &decision {
             refused(error);
@@ -339,7 +343,8 @@ impl Case {
         let mesh_id = self.choice(input).id(ItemKind::Mesh);
         let Ok(topology) = show::topology(&self.replica.view(), &mesh_id) else { return };
         let mut spec = export(topology);
-        let (without, confirm) = (input.byte(), input.byte());
+        let without = input.byte();
+        let confirm = input.byte();
         let mut at = 0;
         let mut stays = || {
             at += 1;
@@ -399,14 +404,16 @@ impl Case {
     }
 
     fn report(&mut self, input: &mut Input<'_>) {
-        let (node_id, revision) = (self.choice(input).id(ItemKind::Node), input.number());
+        let node_id = self.choice(input).id(ItemKind::Node);
+        let revision = input.number();
         if self.beside(applied::report(&node_id, revision), &node_id) {
             self.reports.insert(node_id, (revision, self.replica.wall_ms));
         }
     }
 
     fn identify(&mut self, input: &mut Input<'_>) {
-        let (storage_node, node_id) = (input.number(), self.choice(input).id(ItemKind::Node));
+        let storage_node = input.number();
+        let node_id = self.choice(input).id(ItemKind::Node);
         if self.beside(applied::set_local_identity(storage_node, &node_id), &node_id) {
             self.identities.insert(storage_node, node_id);
         }
@@ -461,7 +468,8 @@ impl Case {
                 let asked = node_ids.iter().filter(|id| **id == node.id).count();
                 let times = if node_ids.is_empty() { 1 } else { asked };
                 let (revision, reported_at_ms) = self.reports.get(&node.id).copied().unwrap_or_default();
-                let (node_id, node_name) = (node.id.clone(), node.name.clone());
+                let node_id = node.id.clone();
+                let node_name = node.name.clone();
                 vec![Applied { node_id, node_name, revision, reported_at_ms }; if inside { times } else { 0 }]
             }
             _ => vec![],
@@ -476,7 +484,8 @@ impl Case {
 
     fn differ(&mut self, input: &mut Input<'_>) {
         let mut choice = self.choice(input);
-        let (from, to) = (choice.revision(), choice.revision());
+        let from = choice.revision();
+        let to = choice.revision();
         let present = self.replica.revision();
         let until = if to == 0 { present } else { to };
         match history::diff(&self.replica.view(), from, to) {
@@ -524,7 +533,8 @@ impl Case {
             refused(&show::list(ItemKind::Region, &foreign).expect_err("a cursor of another list"));
             refused(&history::list(0, &foreign).expect_err("a cursor of another list"));
         }
-        let (at, with) = (input.below(64), input.byte());
+        let at = input.below(64);
+        let with = input.byte();
         if at < given.len() {
             given.replace_range(at..=at, &char::from(b' ' + with % 95).to_string());
         } else {
@@ -617,7 +627,8 @@ fn refused(error: &Error) {
 
 /// What else comes over the wire.
 fn raw(input: &mut Input<'_>) {
-    let (kind, bytes) = (input.below(16), input.rest());
+    let kind = input.below(16);
+    let bytes = input.rest();
     match kind {
         0 => answer::<v1::HistoryEntry, HistoryEntry>(bytes),
         1 => answer::<v1::Edit, Edit>(bytes),

@@ -102,8 +102,10 @@ fn has(message: &MessageDescriptor, field: &str) -> bool {
 
 /// The names of the generated files, with their content.
 pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 5], Box<dyn Error>> {
-    let (mut methods, mut needs, mut handlers, mut requests) =
-        (String::from("&["), String::new(), String::new(), String::new());
+    let mut methods = String::from("&[");
+    let mut needs = String::new();
+    let mut handlers = String::new();
+    let mut requests = String::new();
     let mut paths = String::from("&[");
     for service in pool.services().filter(|service| service.parent_file().package_name() == PACKAGE) {
         let calls = calls(&service)?;
@@ -130,7 +132,8 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 5],
 }
 
 fn method(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
-    let (path, access) = (call.path(), call.access());
+    let path = call.path();
+    let access = call.access();
     let [leader, transaction, waits] = ["leader", "transaction", "waits"].map(|field| call.is(field));
     writeln!(
         into,
@@ -185,11 +188,13 @@ fn request(call: &Call, into: &mut String, paths: &mut String) -> Result<(), Box
     if call.is_streaming() {
         return Ok(());
     }
-    let (request, answer) = (call.method.input(), call.method.output());
+    let request = call.method.input();
+    let answer = call.method.output();
     let changes = call.is("leader") && !call.is("repeatable");
     let reads = !call.is("leader");
     let is_fenced = call.is("leader") && matches!(call.choice("needs").as_deref(), Some("Write" | "Admin"));
-    let (path, name) = (call.path(), call.function());
+    let path = call.path();
+    let name = call.function();
     let kind = format!("Kind {{ changes: {changes}, fenced: {is_fenced}, reads: {reads} }}");
     writeln!(into, "rpc!({path:?}, {name}({}) -> {}, {kind});", request.name(), answer.name())?;
     let way = if changes && let Some(attempt) = request.get_field_by_name("attempt") {
@@ -225,9 +230,10 @@ fn handler(service: &ServiceDescriptor, calls: &[Call], into: &mut String) -> Re
     writeln!(into, "/// The calls of `{name}`.\npub trait {name}: Send + Sync + 'static {{")?;
     let mut entries = String::new();
     for call in calls {
-        let (function, path) = (call.function(), call.path());
-        let (mut request, mut answer) =
-            (format!("v1::{}", call.method.input().name()), format!("v1::{}", call.method.output().name()));
+        let function = call.function();
+        let path = call.path();
+        let mut request = format!("v1::{}", call.method.input().name());
+        let mut answer = format!("v1::{}", call.method.output().name());
         let kind = match (call.method.is_client_streaming(), call.method.is_server_streaming()) {
             (false, false) => "unary",
             (true, false) => "upload",

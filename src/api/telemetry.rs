@@ -48,7 +48,8 @@ pub fn context_of(header: TraceParent) -> Context {
 /// Like [`context_of`], with the header `tracestate`. If that is invalid, the span is the parent all the same.
 pub fn context_with_state(header: TraceParent, tracestate: &str) -> Context {
     let state = parse_state(tracestate).unwrap_or_default();
-    let (trace, span) = (header.trace_id().number().into(), header.parent_id().into());
+    let trace = header.trace_id().number().into();
+    let span = header.parent_id().into();
     let flags = TraceFlags::default().with_sampled(header.is_sampled());
     Context::new().with_remote_span_context(SpanContext::new(trace, span, flags, true, state))
 }
@@ -84,7 +85,8 @@ pub fn within_headers<F: Future>(
 pub fn header_of(context: &Context) -> Option<TraceParent> {
     let span = context.span();
     let span = Some(span.span_context()).filter(|span| span.is_valid())?;
-    let (trace, parent) = (span.trace_id().to_bytes(), span.span_id().to_bytes());
+    let trace = span.trace_id().to_bytes();
+    let parent = span.span_id().to_bytes();
     Some(TraceParent::new(u128::from_be_bytes(trace), u64::from_be_bytes(parent)).sampled(span.is_sampled()))
 }
 

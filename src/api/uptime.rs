@@ -43,7 +43,9 @@ mod tests {
 
     #[test]
     fn it_is_the_time_since_the_machine_started_with_its_sleep() {
-        let (before, now, after) = (told_by_the_kernel(), uptime().as_secs_f64(), told_by_the_kernel());
+        let before = told_by_the_kernel();
+        let now = uptime().as_secs_f64();
+        let after = told_by_the_kernel();
         // The kernel's value has a precision of a hundredth of a second.
         assert!(before - 0.01 <= now && now <= after + 0.01, "{before} {now} {after}");
     }

@@ -139,7 +139,8 @@ impl Command {
                     Some(last) => (audit.last(&filter, last).await?, String::new(), None),
                     None => part.of(audit.list_all(&filter), page).await?,
                 };
-                let (items, rows) = (found.iter().map(object).collect(), found.iter().map(row).collect());
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
                 let columns = ["at", "principal", "for", "operation", "collection", "count", "outcome", "by", "filter"];
                 session.out.list(&columns, List { items, rows, next_cursor, revision })
             }
@@ -233,7 +234,8 @@ async fn write_all(
     bar: &ProgressBar,
 ) -> Result<(u64, u64), Failure> {
     let audit = session.reader()?.audit();
-    let (mut count, mut cursor) = (0, String::new());
+    let mut count = 0;
+    let mut cursor = String::new();
     loop {
         let page = match audit.list(filter, PageRequest { limit: AT_ONCE, cursor }).await {
             Err(error @ Error::ViewTooOld { .. }) if count > 0 => {

@@ -159,7 +159,8 @@ impl Broker {
                 let broker = session.reader()?.broker(&service);
                 let page = broker.collections(&owner, part.request());
                 let (found, next_cursor, revision) = part.of(broker.all_collections(&owner), page).await?;
-                let (items, rows) = (found.iter().map(object).collect(), found.iter().map(row).collect());
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
                 let columns = ["name", "documents", "bytes", "indexes", "limits"];
                 out.list(&columns, List { items, rows, next_cursor, revision })
             }

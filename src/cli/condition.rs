@@ -47,7 +47,8 @@ pub(super) fn read(text: &str) -> Result<Filter, String> {
             ),
         });
     };
-    let (field, value) = (text.get(..at).unwrap_or_default(), text.get(at + sign.len()..).unwrap_or_default());
+    let field = text.get(..at).unwrap_or_default();
+    let value = text.get(at + sign.len()..).unwrap_or_default();
     if value.starts_with(['=', '<', '>', '!', '~']) || field.ends_with(['!', '~', '&', '|']) {
         let begin = field.trim_end_matches(|char: char| "=<>!~&|".contains(char)).len();
         let signs: String = text.chars().skip(text.get(..begin).unwrap_or_default().chars().count()).collect();
@@ -134,7 +135,8 @@ fn two(value: &str) -> Option<(&str, &str, &str)> {
     let joints = [" and ", " or ", " && ", " || ", " AND ", " OR "];
     let found = joints.iter().filter_map(|joint| Some((value.find(joint)?, *joint)));
     let (at, joint) = found.min()?;
-    let (first, second) = (value.get(..at)?, value.get(at + joint.len()..)?.trim());
+    let first = value.get(..at)?;
+    let second = value.get(at + joint.len()..)?.trim();
     let has_sign = SIGNS.iter().any(|(sign, _)| second.contains(sign));
     let has_word = second.split_whitespace().nth(1).is_some_and(|word| word.parse::<Operator>().is_ok());
     (has_sign || has_word).then_some((first, joint.trim(), second))

@@ -23,7 +23,8 @@ pub(super) fn written(answer: &str) -> Cow<'_, str> {
         return Cow::Borrowed(answer);
     }
     let quoted = format!("\"{}", *MARK);
-    let (mut written, mut rest) = (String::with_capacity(answer.len()), answer);
+    let mut written = String::with_capacity(answer.len());
+    let mut rest = answer;
     while let Some((before, from)) = rest.split_once(&quoted) {
         let (number, behind) = from.split_once('"').unwrap_or((from, ""));
         written.extend([before, number]);

@@ -295,7 +295,8 @@ impl Doc {
                     return explained::answer(&session.out, &page.explain().await?.explanation, "documents");
                 }
                 let (found, next_cursor, revision) = part(all, query.all(), page.page()).await?;
-                let (items, rows) = (found.iter().map(object).collect(), found.iter().map(row).collect());
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
                 session.out.list(&["id", "document", "changed", "owner"], List { items, rows, next_cursor, revision })
             }
             Command::Count { place, filter } => {
@@ -308,12 +309,15 @@ impl Doc {
                 session.out.answer(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
             }
             Command::Update { place, filter, update, upsert, limit, if_revision, batches } => {
-                let (filter, update, new_id) = (given(&filter)?, given(&update)?, String::new());
+                let filter = given(&filter)?;
+                let update = given(&update)?;
+                let new_id = String::new();
                 let modification = Modification { filter, update, upsert, new_id, limit, if_revision };
                 self::update(session, &write(place)?, (modification, batches)).await
             }
             Command::FindAndUpdate { place, filter, update, sort, upsert, before } => {
-                let (filter, update) = (given(&filter)?, given(&update)?);
+                let filter = given(&filter)?;
+                let update = given(&update)?;
                 let modification = Modification { filter, update, upsert, ..Modification::default() };
                 let wanted = FindAndUpdate { modification, sort: fields(&sort)?, before };
                 match write(place)?.find_and_update(wanted).await? {

@@ -224,7 +224,9 @@ impl Plan {
             }
         });
         for node in &cluster.nodes {
-            let (id, host, insecure) = (node.id, node.peer.host(), if self.tls { "" } else { " --insecure" });
+            let id = node.id;
+            let host = node.peer.host();
+            let insecure = if self.tls { "" } else { " --insecure" };
             let _ = match self.is_local {
                 true => writeln!(text, "  meshstore serve --config {} --node {id}", file(FILE)),
                 false => writeln!(
@@ -236,7 +238,8 @@ impl Plan {
         let endpoints: Vec<_> = cluster.nodes.iter().map(|node| node.client.to_string()).collect();
         let _ = write!(text, "\nTry:\n  export MESHSTORE_ENDPOINTS={}\n", endpoints.join(","));
         if self.tls {
-            let (ca, token) = (file(&format!("{TLS}/ca.crt")), file(&format!("{TLS}/admin.token")));
+            let ca = file(&format!("{TLS}/ca.crt"));
+            let token = file(&format!("{TLS}/admin.token"));
             let _ = writeln!(text, "  export MESHSTORE_CA={ca} MESHSTORE_TOKEN_FILE={token}");
         }
         text + "  meshstore doctor\n  meshstore state put greeting hello"

@@ -99,7 +99,8 @@ impl Command {
             Self::List { part } => {
                 let leases = session.reader()?.leases();
                 let (found, next_cursor, revision) = part.of(leases.list_all(), leases.list(part.request())).await?;
-                let (items, rows) = (found.iter().map(object).collect(), found.iter().map(row).collect());
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
                 out.list(&["lease", "time", "granted", "by"], List { items, rows, next_cursor, revision })
             }
         }

@@ -97,7 +97,8 @@ async fn tell_of_waiting(out: &Output, lock: &meshstore_client::Lock, what: &str
         return;
     }
     if let Ok(Ok((Some(holder), waiting))) = tokio::time::timeout(Duration::from_secs(2), lock.show()).await {
-        let (by, since) = (output::visible(&holder.principal), output::time(holder.since_ms));
+        let by = output::visible(&holder.principal);
+        let since = output::time(holder.since_ms);
         let queue = if waiting == 0 { String::new() } else { format!(", behind {waiting} more") };
         out.note(&format!(
             "waiting for {}{queue}: {by} holds it since {since}, with lease {}",

@@ -123,7 +123,9 @@ async fn append(
     match (group, term, index) {
         (None, ..) => {
             let placed = client.raft_log().append(&entry).await?;
-            let (term, index, ordinal) = (placed.position.term, placed.position.index, placed.ordinal);
+            let term = placed.position.term;
+            let index = placed.position.index;
+            let ordinal = placed.ordinal;
             let json = json!({ "term": term, "index": index, "ordinal": ordinal });
             session
                 .out
@@ -221,7 +223,8 @@ fn raft_text(entry: &RaftEntry) -> String {
                     0 => String::new(),
                     session => format!("{session}/{}", proposal.sequence),
                 };
-                let (ordinal, action) = (proposal.ordinal.to_string(), proposal.action.replace('_', " "));
+                let ordinal = proposal.ordinal.to_string();
+                let action = proposal.action.replace('_', " ");
                 let what = output::cell(&proposal_text(proposal));
                 vec![ordinal, output::cell(&proposal.principal), session, action, proposal.compares.to_string(), what]
             });
@@ -249,7 +252,8 @@ fn raft_json(entry: &RaftEntry) -> Value {
         }
         Some(RaftPayload::Batch(batch)) => {
             let proposals: Vec<_> = batch.proposals.iter().map(proposal_json).collect();
-            let (log_time_ms, wall_time_ms) = (batch.log_time_ms, batch.wall_time_ms);
+            let log_time_ms = batch.log_time_ms;
+            let wall_time_ms = batch.wall_time_ms;
             ("batch", json!({ "log_time_ms": log_time_ms, "wall_time_ms": wall_time_ms, "proposals": proposals }))
         }
     };

@@ -149,7 +149,9 @@ impl Store {
         let written = content::store(&session.writer()?.messages(), message).await?;
         let json = serde_json::json!({ "id": id, "revision": written.revision, "leader_id": written.leader_id });
         session.out.answer(&json, || {
-            let (id, revision, leader) = (output::visible(&id), written.revision, written.leader_id);
+            let id = output::visible(&id);
+            let revision = written.revision;
+            let leader = written.leader_id;
             match session.out.waits {
                 true => output::Output::waiting(revision),
                 false => format!("stored {id} at revision {revision} (leader: node {leader})"),

@@ -226,7 +226,8 @@ pub(super) fn stored_json(
 
 /// The columns of [`json_row`].
 pub(super) fn json_row(key: &str, stored: &Stored<Json>) -> Vec<String> {
-    let (key, value) = (self::key(key), visible(stored.value.raw()));
+    let key = self::key(key);
+    let value = visible(stored.value.raw());
     vec![
         cell(&key),
         cell(&value),
@@ -238,17 +239,21 @@ pub(super) fn json_row(key: &str, stored: &Stored<Json>) -> Vec<String> {
 
 /// Milliseconds since 1970 as a date and time of day, UTC.
 pub(super) fn time(ms: u64) -> String {
-    let (days, in_day) = (ms / 86_400_000, ms % 86_400_000);
+    let days = ms / 86_400_000;
+    let in_day = ms % 86_400_000;
     // Days to a civil date, by eras of 400 years that begin on 1 March.
     let z = days + 719_468;
-    let (era, day_of_era) = (z / 146_097, z % 146_097);
+    let era = z / 146_097;
+    let day_of_era = z % 146_097;
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_from_march = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
     let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
     let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (hour, minute, second) = (in_day / 3_600_000, in_day / 60_000 % 60, in_day / 1_000 % 60);
+    let hour = in_day / 3_600_000;
+    let minute = in_day / 60_000 % 60;
+    let second = in_day / 1_000 % 60;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", in_day % 1_000)
 }
 

@@ -201,7 +201,8 @@ impl Command {
                 let policy = session.reader()?.policy();
                 let page = policy.grants(&to, part.request());
                 let (found, next_cursor, revision) = part.of(policy.all_grants(&to), page).await?;
-                let (items, rows) = (found.iter().map(object).collect(), found.iter().map(row).collect());
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
                 out.list(&["to", "granted", "by", "at", "until", "reason"], List { items, rows, next_cursor, revision })
             }
             Self::WhyDenied { who, permission, resource } => {

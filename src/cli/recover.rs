@@ -169,7 +169,8 @@ fn verdict(survey: &Survey, chosen: &Survivor) -> String {
     ];
     let others = survey.survivors.iter().filter(|other| other.path != chosen.path && other.damage.is_none());
     for other in others.filter(|other| other.last.map(|at| at.index) > Some(last.index)) {
-        let (path, at) = (other.path.display(), place(other.last));
+        let path = other.path.display();
+        let at = place(other.last);
         lines.push(format!(
             "Discarded: entries of {path} up to {at}, from an older term. Since {last} exists, no quorum can have acknowledged them."
         ));

@@ -283,7 +283,8 @@ fn nodes_of(cluster: &Cluster) -> Vec<Node> {
 }
 
 fn next_steps(dir: &Path, ids: &[u64]) -> String {
-    let (shown, ids) = (dir.display(), ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "));
+    let shown = dir.display();
+    let ids = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     format!(
         "created an authority, certificates for the nodes {ids}, and a certificate and a token for person/admin
 
@@ -309,7 +310,8 @@ impl TokenCommand {
     fn run(self, out: &Output, now_ms: u64) -> Result<(), Failure> {
         match self {
             Self::Add { dir, client, days } => {
-                let (path, principal) = (dir.join(TOKENS), client.required()?);
+                let path = dir.join(TOKENS);
+                let principal = client.required()?;
                 let mut tokens = read(&path)?;
                 let expires_ms =
                     days.map(|days| now_ms.saturating_add(u64::try_from((days * DAY).as_millis()).unwrap_or(u64::MAX)));

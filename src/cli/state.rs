@@ -110,7 +110,8 @@ pub(super) fn object(key: &str, stored: &Stored<bytes::Bytes>) -> Value {
 }
 
 fn row(key: &str, stored: &Stored<bytes::Bytes>) -> Vec<String> {
-    let (version, revision) = (stored.version.to_string(), stored.mod_revision.to_string());
+    let version = stored.version.to_string();
+    let revision = stored.mod_revision.to_string();
     let value = output::cell(&output::shown(&stored.value));
     vec![output::cell(&output::key(key)), value, version, revision, output::time(stored.updated_at_ms)]
 }

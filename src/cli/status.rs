@@ -165,7 +165,8 @@ fn alarms(answers: &Answers) -> Vec<String> {
     let mut lines = Vec::new();
     for status in alive(answers) {
         let Some(disk) = status.disk.filter(|disk| disk.short) else { continue };
-        let (free, needed) = (disk.free_bytes >> 20, disk.needed_bytes.div_ceil(1 << 20));
+        let free = disk.free_bytes >> 20;
+        let needed = disk.needed_bytes.div_ceil(1 << 20);
         let what = if disk.full { "the disk is full" } else { "short of disk space" };
         lines.push(format!("ALARM node {}: {what}: {free} MiB free, {needed} MiB needed", status.node_id));
     }
@@ -186,7 +187,8 @@ fn alarms(answers: &Answers) -> Vec<String> {
 /// How far the nodes are that still verify their storage.
 fn verifying(answers: &Answers) -> Option<String> {
     let line = |status: &NodeStatus| {
-        let (node, percent) = (status.node_id, status.verifying_percent?);
+        let node = status.node_id;
+        let percent = status.verifying_percent?;
         Some(format!("node {node} has verified {percent} % of its storage, and is slower until it is done"))
     };
     let lines: Vec<String> = alive(answers).filter_map(line).collect();
@@ -201,7 +203,9 @@ fn programs(answers: &Answers) -> Option<String> {
         return None;
     }
     let lines = alive(answers).map(|status| {
-        let (node, version, level) = (status.node_id, &status.version, status.known_feature_level.max(1));
+        let node = status.node_id;
+        let version = &status.version;
+        let level = status.known_feature_level.max(1);
         format!("node {node} runs meshstore {} (feature level {level})", output::visible(version))
     });
     Some(format!("the nodes run different versions:\n{}", lines.collect::<Vec<_>>().join("\n")))
@@ -275,7 +279,8 @@ fn cluster_text(status: &NodeStatus) -> String {
         let kind = if member.voter { "voter" } else { "learner" };
         let leader = if member.leader { "leader" } else { "" };
         let matched = member.matched_index.map(|index| index.to_string()).unwrap_or_default();
-        let (client, peer) = (output::cell(&member.client_address), output::cell(&member.peer_address));
+        let client = output::cell(&member.client_address);
+        let peer = output::cell(&member.peer_address);
         let disk = disk_cell(member.disk.as_ref());
         vec![member.node_id.to_string(), kind.into(), leader.into(), client, peer, matched, disk]
     });

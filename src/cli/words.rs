@@ -11,7 +11,8 @@ use clap::{Arg, Command};
 /// Returns the command line with the options in front of such a list.
 pub(super) fn arranged(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments = arguments.into_iter();
-    let (mut arranged, mut path): (Vec<OsString>, _) = (arguments.by_ref().take(1).collect(), vec![command]);
+    let mut arranged: Vec<OsString> = arguments.by_ref().take(1).collect();
+    let mut path = vec![command];
     let is_list = |path: &[&Command]| {
         let mut all = path.last().into_iter().flat_map(|command| command.get_positionals());
         all.any(|one| {
@@ -56,7 +57,8 @@ pub(super) fn arranged(command: &Command, arguments: impl IntoIterator<Item = Os
 
 /// The option that an argument names, also if it belongs to an outer command.
 fn option<'c>(path: &[&'c Command], text: &str) -> Option<&'c Arg> {
-    let (long, short) = (text.strip_prefix("--"), text.strip_prefix('-').filter(|short| short.chars().count() == 1));
+    let long = text.strip_prefix("--");
+    let short = text.strip_prefix('-').filter(|short| short.chars().count() == 1);
     let mut all = path.iter().flat_map(|command| command.get_arguments());
     all.find(|one| match long {
         Some(long) => one.get_long().is_some_and(|name| name == long),

@@ -64,7 +64,8 @@ impl Audit {
     pub async fn verify(&self, known_seal: &str, mut progress: impl FnMut(&Verified)) -> Result<Verified> {
         let mut all = Verified::default();
         loop {
-            let (cursor, known_seal) = (std::mem::take(&mut all.next_cursor), known_seal.to_owned());
+            let cursor = std::mem::take(&mut all.next_cursor);
+            let known_seal = known_seal.to_owned();
             let part = self.0.read(v1::VerifyAuditRequest { read: None, cursor, known_seal }).await?;
             all.join(part.try_into()?);
             progress(&all);

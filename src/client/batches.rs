@@ -140,7 +140,8 @@ impl Documents {
 
 /// Splits documents into the parts in which they are sent, limited in number and bytes.
 pub fn parts(texts: &[String]) -> Vec<&[String]> {
-    let (mut parts, mut rest) = (Vec::new(), texts);
+    let mut parts = Vec::new();
+    let mut rest = texts;
     while !rest.is_empty() {
         let mut bytes = 0;
         let fits = |text: &&String| {
@@ -228,7 +229,8 @@ impl InBatches {
                 Ok(next) => next,
                 Err(error) => return Err(Unfinished { until: done.behind.clone(), done, error }),
             };
-            let (mut rest, mut size) = (ids.as_slice(), ids.len());
+            let mut rest = ids.as_slice();
+            let mut size = ids.len();
             while !rest.is_empty() {
                 let (batch, others) = rest.split_at(size.min(rest.len()));
                 let until = batch.last().cloned().unwrap_or_default();

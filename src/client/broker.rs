@@ -46,7 +46,8 @@ impl Broker {
     /// Errors: `InvalidArgument`, which lists everything that is wrong with the manifest; `PermissionDenied` if it is the
     /// manifest of another service.
     pub async fn apply_manifest(&self, manifest: &str, (strict, dry_run): (bool, bool)) -> Result<AppliedManifest> {
-        let (service, manifest) = (self.service.clone(), manifest.to_owned());
+        let service = self.service.clone();
+        let manifest = manifest.to_owned();
         let request = v1::ApplyManifestRequest { attempt: None, service, manifest, strict, dry_run };
         self.client.execute(request).await?.try_into()
     }
@@ -61,7 +62,9 @@ impl Broker {
         (owner, denied): (&str, bool),
         page: PageRequest,
     ) -> Result<Page<AccessRequest>> {
-        let (service, owner, page) = (self.service.clone(), owner.to_owned(), Some(page.into()));
+        let service = self.service.clone();
+        let owner = owner.to_owned();
+        let page = Some(page.into());
         let request = v1::ListAccessRequestsRequest { read: None, service, owner, denied, page };
         self.client.read(request).await?.try_into()
     }
@@ -78,7 +81,8 @@ impl Broker {
     /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
     pub async fn collections(&self, owner: &str, page: PageRequest) -> Result<Page<Collection>> {
         let request = |page: PageRequest| {
-            let (service, owner) = (self.service.clone(), owner.to_owned());
+            let service = self.service.clone();
+            let owner = owner.to_owned();
             v1::ListCollectionsRequest { read: None, service, owner, page: Some(page.into()) }
         };
         pages::whole(page, async |page| self.client.read(request(page)).await?.try_into()).await

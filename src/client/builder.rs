@@ -221,7 +221,9 @@ pub(super) async fn probe(client: &Client) -> Result<()> {
             (endpoint, answer)
         });
     }
-    let (mut answered, mut refused, mut last) = (false, Vec::new(), None);
+    let mut answered = false;
+    let mut refused = Vec::new();
+    let mut last = None;
     while let Some(joined) = asked.join_next().await {
         match joined {
             Ok((endpoint, Ok(status))) => {

@@ -41,7 +41,8 @@ pub struct Cached<T> {
 
 impl<T> Clone for Cached<T> {
     fn clone(&self) -> Self {
-        let (shared, revision) = (Arc::clone(&self.shared), self.revision.clone());
+        let shared = Arc::clone(&self.shared);
+        let revision = self.revision.clone();
         Self { shared, revision, _following: Arc::clone(&self._following) }
     }
 }

@@ -188,7 +188,8 @@ impl<'a> Call<'a> {
         let most = if work.is_some() { self.deadline.saturating_duration_since(began) } else { time };
         let recorded = self.record(&endpoint);
         let request = self.request(kind, message, most);
-        let (call, trace) = (self.name, self.trace.trace_id());
+        let call = self.name;
+        let trace = self.trace.trace_id();
         let span = tracing::debug_span!("attempt", call, %trace, endpoint = endpoint.address, attempt = self.attempts);
         let line = endpoint.line()?;
         // Pinned here, so that the futures around it hold a reference and not each a copy.

@@ -118,7 +118,8 @@ impl Cluster {
     /// Errors, also of the following methods: `InvalidArgument`; `NotFound` if the node is not a member; `Refused`, with the
     /// reason.
     pub async fn add(&self, node_id: u64, peer_address: impl Into<String>, learner: bool) -> Result<Written> {
-        let (peer_address, request_id) = (peer_address.into(), self.request_id());
+        let peer_address = peer_address.into();
+        let request_id = self.request_id();
         self.change(v1::AddMemberRequest { node_id, peer_address, learner, request_id }).await
     }
 
@@ -134,7 +135,8 @@ impl Cluster {
 
     /// Changes the addresses of a member. The node must already be reachable at the new peer address.
     pub async fn update(&self, node_id: u64, peer: Option<String>, client: Option<String>) -> Result<Written> {
-        let (peer_address, client_address) = (peer.unwrap_or_default(), client.unwrap_or_default());
+        let peer_address = peer.unwrap_or_default();
+        let client_address = client.unwrap_or_default();
         self.change(v1::UpdateMemberRequest { node_id, peer_address, client_address }).await
     }
 
@@ -174,14 +176,17 @@ impl Cluster {
     /// Sends a request to every node once, without retries. A node that is reachable at several addresses is asked once.
     pub(super) async fn ask_all<R: Rpc<Reply: 'static>>(&self, request: R) -> Vec<(Arc<Endpoint>, Result<R::Reply>)> {
         let statuses = self.status_of_all(false).await;
-        let (mut seen, mut answers, mut asked) = (BTreeSet::new(), Vec::new(), JoinSet::new());
+        let mut seen = BTreeSet::new();
+        let mut answers = Vec::new();
+        let mut asked = JoinSet::new();
         for (address, status) in statuses {
             let known = self.client.shared.endpoints.all().into_iter().find(|endpoint| endpoint.address == address);
             let Some(endpoint) = known else { continue };
             match status {
                 Ok(status) if !seen.insert(status.node_id) => {}
                 Ok(_) => {
-                    let (client, request) = (self.client.clone(), request.clone());
+                    let client = self.client.clone();
+                    let request = request.clone();
                     asked.spawn(async move { (endpoint.clone(), client.ask_once(endpoint, request).await) });
                 }
                 Err(error) => answers.push((endpoint, Err(error))),

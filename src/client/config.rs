@@ -37,7 +37,9 @@ impl Config {
     ///
     /// Errors: also `InvalidArgument` if it is not JSON.
     pub async fn save_json(&self, key: &str, raw: &str) -> Result<Written> {
-        let (key, value_json, lease) = (key.into(), raw.into(), self.client.lease);
+        let key = key.into();
+        let value_json = raw.into();
+        let lease = self.client.lease;
         self.client.write(v1::SaveConfigRequest { attempt: None, key, value_json, lease }).await
     }
 

@@ -88,7 +88,8 @@ impl<'a> Parameters<'a> {
 
     fn read_mode(&mut self) -> Result<Option<ReadMode>> {
         let read = self.0.remove("read");
-        let (max_age, revision) = (self.time("max_age")?, self.parsed::<u64>("revision", "must be a number")?);
+        let max_age = self.time("max_age")?;
+        let revision = self.parsed::<u64>("revision", "must be a number")?;
         if max_age.is_some() && read != Some("stale") {
             return Err(wrong("max_age", "", "can only be used with read=stale"));
         }

@@ -70,7 +70,8 @@ impl GroupLog {
     /// Errors: `Refused` if the log already has an entry with this term and index; `InvalidArgument` if the group's name is
     /// empty or longer than 255 bytes, or the entry is not JSON or larger than 1 MiB.
     pub async fn append(&self, term: u64, index: u64, entry_json: &str) -> Result<Written> {
-        let (group, entry_json) = (self.group.clone(), entry_json.into());
+        let group = self.group.clone();
+        let entry_json = entry_json.into();
         self.client.write(v1::AppendEntryRequest { attempt: None, group, term, index, entry_json }).await
     }
 
@@ -90,7 +91,8 @@ impl GroupLog {
         let indexes = indexes.into();
         let Indexes { first: first_index, last: last_index } = indexes.covering();
         let request = |page: PageRequest| {
-            let (group, page) = (self.group.clone(), Some(page.into()));
+            let group = self.group.clone();
+            let page = Some(page.into());
             v1::ListEntriesRequest { read: None, group, first_index, last_index, page }
         };
         let read = async |page| Page::<StoredEntry>::try_from(self.client.read(request(page)).await?);

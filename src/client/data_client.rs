@@ -195,7 +195,8 @@ impl DataClient {
             .iter()
             .map(|document| json::text("documents", document))
             .collect::<meshstore_api::Result<Vec<_>>>();
-        let (texts, into) = (of(collection, texts)?, self.collection(collection));
+        let texts = of(collection, texts)?;
+        let into = self.collection(collection);
         let mut inserted = Vec::with_capacity(texts.len());
         for part in parts(&texts) {
             match of(collection, into.insert_part(part, true, &mut inserted).await) {

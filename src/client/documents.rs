@@ -56,7 +56,8 @@ impl Documents {
 
     /// Returns this handle with linearizable reads.
     pub(super) fn newest(&self) -> Self {
-        let (broker, collection) = (self.broker.clone().with_read(ReadMode::Linearizable), self.collection.clone());
+        let broker = self.broker.clone().with_read(ReadMode::Linearizable);
+        let collection = self.collection.clone();
         Self { broker, collection }
     }
 
@@ -123,7 +124,9 @@ impl Documents {
     ///
     /// Errors: `NotFound`; `PermissionDenied` if the caller may not administer the collection.
     pub async fn misfits(&self, mut progress: impl FnMut(u64)) -> Result<Vec<Misfit>> {
-        let (mut all, mut checked, mut behind) = (Vec::new(), 0, String::new());
+        let mut all = Vec::new();
+        let mut checked = 0;
+        let mut behind = String::new();
         loop {
             let (service, collection) = self.place();
             let request = v1::ValidateCollectionRequest { read: None, service, collection, behind };
@@ -192,7 +195,8 @@ impl Documents {
     ///
     /// Errors: `InvalidArgument` if the filter cannot be serialized as JSON. [`Watching::start`] reports all other errors.
     pub fn watch(&self, filter: &(impl Serialize + ?Sized)) -> Result<Watching> {
-        let ((service, collection), filter) = (self.place(), json::text("filter", filter)?);
+        let (service, collection) = self.place();
+        let filter = json::text("filter", filter)?;
         Ok(self.client().watch(Target::Documents { service, collection, filter }))
     }
 

@@ -133,7 +133,8 @@ impl Endpoints {
             .keep_alive_while_idle(true);
         let line = |_| Line::new((self.connect)(endpoint.clone()), self.streaming);
         let lines = (0..self.connections).map(line).collect();
-        let (connect, window) = (Arc::clone(&self.connect), u32::try_from(WATCH_BYTES).unwrap_or(u32::MAX));
+        let connect = Arc::clone(&self.connect);
+        let window = u32::try_from(WATCH_BYTES).unwrap_or(u32::MAX);
         // The connection's window is larger than those of all its watches together, so watches that nobody reads do not block
         // the others.
         let watching = endpoint
@@ -290,7 +291,8 @@ impl Endpoint {
         if let Some((channel, places)) = watching.iter().find(has_room) {
             return (channel.clone(), Arc::clone(places));
         }
-        let (channel, places) = ((self.connect)(), Arc::new(()));
+        let channel = (self.connect)();
+        let places = Arc::new(());
         watching.push((channel.clone(), Arc::clone(&places)));
         (channel, places)
     }

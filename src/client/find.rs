@@ -118,7 +118,8 @@ impl Find {
             return self.answer().await;
         }
         let default = u32::try_from(limits::PAGE_DEFAULT).unwrap_or(u32::MAX);
-        let (limit, cursor) = (self.query.limit.unwrap_or(default), self.query.cursor.clone());
+        let limit = self.query.limit.unwrap_or(default);
+        let cursor = self.query.cursor.clone();
         pages::whole(PageRequest { limit, cursor }, |request| self.follow(request).answer()).await
     }
 

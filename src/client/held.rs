@@ -327,7 +327,8 @@ impl Drop for Held {
         }
         // Nobody waits for this rollback. Without a runtime it cannot be sent, and the transaction's timeout ends it.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let (client, id) = (self.client.outside(), self.begun.id.clone());
+            let client = self.client.outside();
+            let id = self.begun.id.clone();
             drop(runtime.spawn(async move { client.rollback_held(&id).await }));
         }
     }

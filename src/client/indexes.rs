@@ -30,14 +30,16 @@ impl Documents {
     /// Errors: `Refused`, with the reason, if the build of an index failed, including those in `added`, which may have failed
     /// before the first look; others as for [`show`](Self::show).
     pub async fn until_built(&self, added: &[String], mut progress: impl FnMut(&Collection)) -> Result<()> {
-        let (newest, mut awaited) = (self.newest(), added.iter().cloned().collect::<BTreeSet<_>>());
+        let newest = self.newest();
+        let mut awaited = added.iter().cloned().collect::<BTreeSet<_>>();
         loop {
             let collection = newest.show().await?;
             let building = collection.indexes.iter().filter(|index| index.state == IndexState::Building);
             let building: Vec<String> = building.map(|index| index.spec.name.clone()).collect();
             for index in collection.indexes.iter().filter(|index| awaited.contains(&index.spec.name)) {
                 if let IndexState::Failed(why) = &index.state {
-                    let (name, of) = (&index.spec.name, &collection.name);
+                    let name = &index.spec.name;
+                    let of = &collection.name;
                     return Err(Error::Refused(format!("the index {name} of {of} could not be built: {why}")));
                 }
             }

@@ -41,7 +41,8 @@ type Each<T> = Vec<(Arc<Endpoint>, T)>;
 
 /// Separates answers from errors. Errors: that of the first node, if none has answered.
 fn sorted<T>(answers: Each<Result<T>>) -> Result<OfAll<Each<T>>> {
-    let (mut found, mut silent) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut silent = Vec::new();
     for (endpoint, answer) in answers {
         match answer {
             Ok(answer) => found.push((endpoint, answer)),
@@ -70,7 +71,8 @@ impl Broker {
     ///
     /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
     pub async fn sizes(&self, owner: &str, page: PageRequest) -> Result<Page<CollectionSize>> {
-        let (service, owner) = (self.service().to_owned(), owner.to_owned());
+        let service = self.service().to_owned();
+        let owner = owner.to_owned();
         let request = v1::ListSizesRequest { read: None, service, owner, page: Some(page.into()) };
         self.client().read(request).await?.try_into()
     }
@@ -122,7 +124,8 @@ impl Documents {
     /// Errors: `PermissionDenied`; `Refused` if no place for archives is configured; `Unavailable` if no node answers.
     pub async fn archives(&self, cluster: &str) -> Result<OfAll<Vec<KeptArchive>>> {
         let request = |behind: &str| {
-            let ((service, collection), behind) = (self.place(), behind.to_owned());
+            let (service, collection) = self.place();
+            let behind = behind.to_owned();
             v1::ListArchivesRequest { service, collection, behind, cluster: cluster.into() }
         };
         let answers = sorted(self.client().cluster().ask_all(request("")).await)?;
@@ -146,10 +149,13 @@ impl Documents {
 
     /// Reads the file of an archive. Errors: as for [`archives`](Self::archives); `NotFound` if it no longer exists.
     pub async fn read_archive(&self, archive: &KeptArchive) -> Result<Bytes> {
-        let (mut file, endpoint) = (BytesMut::new(), self.client().shared.endpoints.at(&archive.address)?);
+        let mut file = BytesMut::new();
+        let endpoint = self.client().shared.endpoints.at(&archive.address)?;
         loop {
-            let ((service, collection), cluster) = (self.place(), archive.cluster.clone());
-            let (name, offset) = (archive.archive.name.clone(), file.len() as u64);
+            let (service, collection) = self.place();
+            let cluster = archive.cluster.clone();
+            let name = archive.archive.name.clone();
+            let offset = file.len() as u64;
             let request = v1::ReadArchiveRequest { service, collection, name, offset, cluster };
             let part = self.client().ask_once(Arc::clone(&endpoint), request).await?;
             file.extend_from_slice(&part.data);

@@ -62,7 +62,8 @@ impl Kv {
         key: &str,
         (include_metadata, as_of_revision): (bool, Option<u64>),
     ) -> Result<Entry> {
-        let (namespace, key) = (self.namespace.clone(), key.to_owned());
+        let namespace = self.namespace.clone();
+        let key = key.to_owned();
         let request = v1::StorageGetRequest { read: None, namespace, key, include_metadata, as_of_revision };
         expected("entry", self.client.read(request).await?.entry)?.try_into()
     }
@@ -73,7 +74,8 @@ impl Kv {
     /// `AlreadyExists` if the value exists and must not be overwritten; `ConditionFailed` if the condition does not hold;
     /// `ResourceExhausted` if the namespace is full.
     pub async fn set(&self, set: Set) -> Result<Saved> {
-        let (namespace, set) = (self.namespace.clone(), Some(self.sent(set)));
+        let namespace = self.namespace.clone();
+        let set = Some(self.sent(set));
         let request = v1::StorageSetRequest { attempt: None, namespace, set };
         Ok(saved(&self.client.execute(request).await?))
     }
@@ -106,7 +108,8 @@ impl Kv {
 
     /// Deletes a value, optionally under a condition.
     pub(crate) async fn delete_as(&self, key: &str, condition: Option<Condition>) -> Result<bool> {
-        let (namespace, condition) = (self.namespace.clone(), condition.map(Into::into));
+        let namespace = self.namespace.clone();
+        let condition = condition.map(Into::into);
         let request = v1::StorageDeleteRequest { attempt: None, namespace, key: key.into(), condition };
         Ok(self.client.execute(request).await?.deleted)
     }
@@ -158,7 +161,8 @@ impl Kv {
 
     /// Writes several values: all or none, or with `per_key` those that can be written.
     pub(crate) async fn set_many_as(&self, sets: Vec<Set>, per_key: bool) -> Result<Vec<SetResult>> {
-        let (namespace, sets) = (self.namespace.clone(), sets.into_iter().map(|set| self.sent(set)).collect());
+        let namespace = self.namespace.clone();
+        let sets = sets.into_iter().map(|set| self.sent(set)).collect();
         let request = v1::StorageSetManyRequest { attempt: None, namespace, sets, per_key };
         Ok(self.client.execute(request).await?.results.into_iter().map(Into::into).collect())
     }
@@ -258,8 +262,11 @@ impl Kv {
         merge: bool,
         if_attributes_revision: Option<u64>,
     ) -> Result<Written> {
-        let (namespace, key, metadata_json) = (self.namespace.clone(), key.into(), attributes.into());
-        let (attempt, merge) = (None, Some(merge));
+        let namespace = self.namespace.clone();
+        let key = key.into();
+        let metadata_json = attributes.into();
+        let attempt = None;
+        let merge = Some(merge);
         let request = v1::SetMetadataRequest { attempt, namespace, key, metadata_json, merge, if_attributes_revision };
         self.client.write(request).await
     }
@@ -268,9 +275,13 @@ impl Kv {
     ///
     /// Errors: `NotFound` if the value does not exist.
     pub async fn history(&self, key: &str) -> Result<Vec<Version>> {
-        let (mut versions, mut at, mut starts) = (Vec::new(), None, 1);
+        let mut versions = Vec::new();
+        let mut at = None;
+        let mut starts = 1;
         loop {
-            let (namespace, key, before) = (self.namespace.clone(), key.to_owned(), at.map(|(_, before)| before));
+            let namespace = self.namespace.clone();
+            let key = key.to_owned();
+            let before = at.map(|(_, before)| before);
             let request = v1::StorageHistoryRequest { read: None, namespace, key, before };
             // All parts are read at the revision of the first.
             let answer = match at {
@@ -312,7 +323,9 @@ impl Kv {
 
     /// Restores an older value with a condition; see [`restore`](Self::restore).
     pub async fn restore_as(&self, key: &str, (as_of_revision, condition): (u64, Option<Condition>)) -> Result<Saved> {
-        let (namespace, key, condition) = (self.namespace.clone(), key.to_owned(), condition.map(Into::into));
+        let namespace = self.namespace.clone();
+        let key = key.to_owned();
+        let condition = condition.map(Into::into);
         let request = v1::StorageRestoreRequest { attempt: None, namespace, key, as_of_revision, condition };
         Ok(saved(&self.client.execute(request).await?))
     }
@@ -343,7 +356,8 @@ impl Namespaces {
     ///
     /// Errors: `AlreadyExists`; `InvalidArgument` if the name is empty or contains one of `/ : *`.
     pub async fn create(&self, name: &str, metadata: &str, settings: NamespaceSettings) -> Result<Written> {
-        let (name, metadata_json) = (name.to_owned(), metadata.to_owned());
+        let name = name.to_owned();
+        let metadata_json = metadata.to_owned();
         let settings = Some(settings.into());
         self.client.write(v1::CreateNamespaceRequest { attempt: None, name, metadata_json, settings }).await
     }
@@ -369,7 +383,8 @@ impl Namespaces {
     ///
     /// Errors: `NotFound` if one of them does not exist; `InvalidArgument` if both names are the same.
     pub async fn swap(&self, name: &str, other: &str) -> Result<Written> {
-        let (name, other) = (name.into(), other.into());
+        let name = name.into();
+        let other = other.into();
         self.client.write(v1::SwapNamespacesRequest { attempt: None, name, other }).await
     }
 

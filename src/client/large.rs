@@ -121,7 +121,8 @@ impl Messages {
     ///
     /// Errors: as for [`get`](Self::get).
     pub async fn get_large(&self, id: &str) -> Result<Stored<Message>> {
-        let (until, mut failures) = (Instant::now() + self.client().deadline, 0);
+        let until = Instant::now() + self.client().deadline;
+        let mut failures = 0;
         loop {
             let error = match self.read_large(id).await?.whole().await {
                 Ok(message) => return Ok(message),
@@ -163,7 +164,8 @@ impl Attempts for Upload {
             sent: Arc::clone(&sent),
             progress: Arc::clone(&self.progress),
         };
-        let (caller, time) = (call.client(), call.attempt_time());
+        let caller = call.client();
+        let time = call.attempt_time();
         call.attempt_by(Kind::WRITE, frames, left, |request, line| async move {
             let mut client = v1::mesh_client::MeshClient::new(line.channel.clone());
             let life = Life { client: caller, line: &line, work: Work::Read { least: 0 } };
@@ -193,7 +195,8 @@ async fn watched<T>(
     (life, time): (Life<'_>, Duration),
 ) -> Result<T, Status> {
     tokio::pin!(answer);
-    let (mut before, mut heard) = (0, Instant::now());
+    let mut before = 0;
+    let mut heard = Instant::now();
     let mut alive = heard;
     loop {
         if let Ok(answer) = tokio::time::timeout(LOOK, &mut answer).await {

@@ -229,7 +229,8 @@ impl Client {
     }
 
     fn of(shared: Arc<Shared>) -> Self {
-        let (mode, deadline) = (shared.mode, shared.deadline);
+        let mode = shared.mode;
+        let deadline = shared.deadline;
         Self { shared, mode, deadline, pin: None, lease: 0, fence: None, transaction: None }
     }
 

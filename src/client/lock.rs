@@ -223,7 +223,8 @@ impl Tenure {
     /// Asks for the lock, and waits for a few seconds at the leader. Returns the token if the lock is held. The place in the
     /// queue is kept between calls.
     async fn ask(&self, lock: &Lock, until: Instant, only_if_free: bool) -> Result<Option<u64>> {
-        let (name, value) = (lock.name.clone(), lock.value.clone());
+        let name = lock.name.clone();
+        let value = lock.value.clone();
         let request = v1::AcquireLockRequest { name, lease: self.id, value, only_if_free };
         let Ok(_turn) = timeout_at(until, lock.client.shared.waits.acquire()).await else { return Ok(None) };
         let deadline = patience(until).min(Instant::now() + lock.client.deadline);
@@ -267,7 +268,8 @@ impl Drop for Tenure {
         if self.lease.take().is_none() {
             return;
         }
-        let (client, id) = (self.client.clone(), self.id);
+        let client = self.client.clone();
+        let id = self.id;
         // Without a runtime the lease expires by itself.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
@@ -405,7 +407,8 @@ impl Observer {
                 None => self.client.mode,
                 Some(_) => ReadMode::AtLeast(self.revision),
             };
-            let (name, known_token) = (self.name.clone(), self.known);
+            let name = self.name.clone();
+            let known_token = self.known;
             let request = v1::ObserveLockRequest { read: Some(read.into()), name, known_token };
             let turn = self.client.shared.waits.acquire().await;
             let answer = self.client.ask(Preference::Any, request).await?;

@@ -54,7 +54,8 @@ impl State {
     ///
     /// Errors: `InvalidArgument` if the pattern is invalid or empty.
     pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
-        let (glob, newest) = (&read(pattern)?, &self.clone().with_read(ReadMode::Linearizable));
+        let glob = &read(pattern)?;
+        let newest = &self.clone().with_read(ReadMode::Linearizable);
         let keys = pages::all(|page| async move {
             let Page { items, next_cursor, revision } = newest.list(glob.prefix(), page).await?;
             let items = items.into_iter().map(|(key, _)| key).filter(|key| glob.matches(key)).collect();
@@ -76,7 +77,8 @@ impl Config {
     ///
     /// Errors: `InvalidArgument` if the pattern is invalid or empty.
     pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
-        let (glob, newest) = (read(pattern)?, self.clone().with_read(ReadMode::Linearizable));
+        let glob = read(pattern)?;
+        let newest = self.clone().with_read(ReadMode::Linearizable);
         let mut keys = newest.list_all_keys(glob.prefix()).await?;
         keys.retain(|key| glob.matches(key));
         if self.client().transaction.is_none() {

@@ -33,7 +33,9 @@ impl NodeStates {
     ///
     /// Errors: also `InvalidArgument` if it is not JSON.
     pub async fn save_json(&self, node_id: &str, raw: &str) -> Result<Written> {
-        let (node_id, state_json, lease) = (node_id.into(), raw.into(), self.client.lease);
+        let node_id = node_id.into();
+        let state_json = raw.into();
+        let lease = self.client.lease;
         self.client.write(v1::SaveNodeStateRequest { attempt: None, node_id, state_json, lease }).await
     }
 

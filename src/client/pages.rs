@@ -52,7 +52,9 @@ async fn begun<T, F>((most, wanted): (u32, usize), page: impl Fn(PageRequest) ->
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    let (mut items, mut cursor, mut starts) = (Vec::new(), String::new(), 1);
+    let mut items = Vec::new();
+    let mut cursor = String::new();
+    let mut starts = 1;
     loop {
         // An answer may hold fewer items than requested.
         let left = wanted.saturating_sub(items.len()).min(limits::PAGE_MAX);

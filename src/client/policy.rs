@@ -40,7 +40,9 @@ impl Policy {
     /// what the rule is about.
     pub async fn grant(&self, to: &str, granted: Granted, (reason, ttl): (&str, Option<Duration>)) -> Result<Written> {
         let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let (to, granted, reason) = (to.into(), granted.to_string(), reason.into());
+        let to = to.into();
+        let granted = granted.to_string();
+        let reason = reason.into();
         self.0.write(v1::GrantPolicyRequest { attempt: None, to, granted, reason, ttl_ms }).await
     }
 
@@ -48,7 +50,8 @@ impl Policy {
     ///
     /// Errors: as for [`grant`](Self::grant); `NotFound` if there is no such grant.
     pub async fn revoke(&self, to: &str, granted: Granted) -> Result<Written> {
-        let (to, granted) = (to.into(), granted.to_string());
+        let to = to.into();
+        let granted = granted.to_string();
         self.0.write(v1::RevokePolicyRequest { attempt: None, to, granted }).await
     }
 
@@ -103,7 +106,8 @@ impl Policy {
 
     /// Explains whether a principal may do something, and lists its rules. Errors: `PermissionDenied`.
     pub async fn explain(&self, principal: &Principal, needed: &Rule) -> Result<Explained> {
-        let (principal, needed) = (principal.to_string(), needed.to_string());
+        let principal = principal.to_string();
+        let needed = needed.to_string();
         self.0.read(v1::ExplainPolicyRequest { read: None, principal, needed }).await?.try_into()
     }
 }

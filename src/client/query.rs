@@ -84,7 +84,8 @@ impl Kv {
     /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`; `NotFound` if the namespace
     /// does not exist; `Refused` if it already has 16 indexes, or a node of the cluster is too old to support them.
     pub async fn create_index(&self, name: &str, of: Vec<SortField>) -> Result<Written> {
-        let (namespace, name) = (self.name().to_owned(), name.to_owned());
+        let namespace = self.name().to_owned();
+        let name = name.to_owned();
         self.client().write(v1::CreateIndexRequest { attempt: None, namespace, name, fields: fields(of) }).await
     }
 
@@ -92,7 +93,8 @@ impl Kv {
     ///
     /// Errors: `NotFound`.
     pub async fn drop_index(&self, name: &str) -> Result<Written> {
-        let (namespace, name) = (self.name().to_owned(), name.to_owned());
+        let namespace = self.name().to_owned();
+        let name = name.to_owned();
         self.client().write(v1::DropIndexRequest { attempt: None, namespace, name }).await
     }
 
@@ -151,7 +153,8 @@ impl KvQuery {
             return self.answer().await;
         }
         let default = u32::try_from(limits::PAGE_DEFAULT).unwrap_or(u32::MAX);
-        let (limit, cursor) = (self.query.limit.unwrap_or(default), self.query.cursor.clone());
+        let limit = self.query.limit.unwrap_or(default);
+        let cursor = self.query.cursor.clone();
         pages::whole(PageRequest { limit, cursor }, |request| self.follow(request).answer()).await
     }
 

@@ -16,7 +16,8 @@ impl Client {
     ///
     /// Errors: those of the repository concerned.
     pub async fn execute_in_registry(&self, by: &str, command: Command) -> Result<String> {
-        let (attempt, by) = (None, by.to_owned());
+        let attempt = None;
+        let by = by.to_owned();
         let answer = match command {
             Command::Push { contract, how } => {
                 self.execute(v1::PushContractRequest { attempt, by, contract, how_json: written(&how)? }).await

@@ -26,7 +26,8 @@ impl Retentions {
     ///
     /// Errors: `InvalidArgument` if the rule limits nothing, has an age of less than a second, or would keep no messages.
     pub async fn set(&self, mailbox: Option<&str>, retention: Retention) -> Result<Written> {
-        let (mailbox, retention) = (name(mailbox), Some(retention.into()));
+        let mailbox = name(mailbox);
+        let retention = Some(retention.into());
         self.client.write(v1::SetRetentionRequest { attempt: None, mailbox, retention }).await
     }
 

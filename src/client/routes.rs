@@ -34,7 +34,9 @@ impl Routes {
     ///
     /// Errors: also `InvalidArgument` if it is not JSON.
     pub async fn save_json(&self, destination: &str, raw: &str) -> Result<Written> {
-        let (destination, route_json, lease) = (destination.into(), raw.into(), self.client.lease);
+        let destination = destination.into();
+        let route_json = raw.into();
+        let lease = self.client.lease;
         self.client.write(v1::SaveRouteRequest { attempt: None, destination, route_json, lease }).await
     }
 

@@ -204,7 +204,8 @@ async fn keep_alive(open: Weak<Open>, interval: Duration, client: Weak<Shared>) 
     loop {
         tokio::time::sleep(interval).await;
         let (Some(open), Some(shared)) = (open.upgrade(), client.upgrade()) else { return };
-        let (session, used) = (open.id, lock(&open.calls).used);
+        let session = open.id;
+        let used = lock(&open.calls).used;
         drop(open);
         if used.elapsed() < interval {
             continue;

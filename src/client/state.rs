@@ -30,7 +30,9 @@ impl State {
     ///
     /// Errors: `InvalidArgument` if the key is empty or longer than 1,024 bytes, or the value larger than 1 MiB.
     pub async fn put(&self, key: &str, value: impl Into<Bytes>) -> Result<Written> {
-        let (key, value, lease) = (key.into(), value.into(), self.client.lease);
+        let key = key.into();
+        let value = value.into();
+        let lease = self.client.lease;
         self.client.write(v1::PutStateRequest { attempt: None, key, value, lease }).await
     }
 

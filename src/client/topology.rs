@@ -97,7 +97,8 @@ impl Topology {
         node: NodeChange,
     ) -> Result<(String, String)> {
         let mesh = MeshChange { name: Some(mesh_name.into()), ..mesh };
-        let (mesh, node) = (Some(mesh_fields(mesh, join_key)), Some(node.into()));
+        let mesh = Some(mesh_fields(mesh, join_key));
+        let node = Some(node.into());
         let request = v1::SeedMeshRequest { attempt: None, note: self.note(), mesh, node };
         let seeded = self.client.execute(request).await?;
         Ok((seeded.mesh_id, seeded.node_id))
@@ -119,20 +120,25 @@ impl Topology {
 
     /// Removes a node from its mesh, together with the routes from and to it. Errors: `NotFound`.
     pub async fn leave_mesh(&self, mesh_id: &str, node_id: &str) -> Result<Written> {
-        let (note, mesh_id, node_id) = (self.note(), mesh_id.into(), node_id.into());
+        let note = self.note();
+        let mesh_id = mesh_id.into();
+        let node_id = node_id.into();
         self.client.write(v1::LeaveMeshRequest { attempt: None, note, mesh_id, node_id }).await
     }
 
     /// Removes a node by decision of others; a reason is required. Errors: `NotFound`.
     pub async fn evict_node(&self, mesh_id: &str, node_id: &str) -> Result<Written> {
-        let (note, mesh_id, node_id) = (self.note(), mesh_id.into(), node_id.into());
+        let note = self.note();
+        let mesh_id = mesh_id.into();
+        let node_id = node_id.into();
         self.client.write(v1::EvictNodeRequest { attempt: None, note, mesh_id, node_id }).await
     }
 
     /// Changes a mesh; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is
     /// taken.
     pub async fn modify_mesh(&self, mesh_id: &str, change: MeshChange, join_key: Option<String>) -> Result<Written> {
-        let (note, fields) = (self.note(), Some(mesh_fields(change, join_key)));
+        let note = self.note();
+        let fields = Some(mesh_fields(change, join_key));
         self.client.write(v1::ModifyMeshRequest { attempt: None, note, mesh_id: mesh_id.into(), fields }).await
     }
 
@@ -144,7 +150,9 @@ impl Topology {
     /// Changes a node; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is
     /// taken.
     pub async fn modify_node(&self, mesh_id: &str, node_id: &str, change: NodeChange) -> Result<Written> {
-        let (mesh_id, node_id, fields) = (mesh_id.into(), node_id.into(), Some(change.into()));
+        let mesh_id = mesh_id.into();
+        let node_id = node_id.into();
+        let fields = Some(change.into());
         self.client.write(v1::ModifyNodeRequest { attempt: None, note: self.note(), mesh_id, node_id, fields }).await
     }
 
@@ -196,7 +204,9 @@ impl Topology {
     /// Changes a region; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name
     /// is taken.
     pub async fn modify_region(&self, region_id: &str, region: RegionChange) -> Result<Written> {
-        let (note, region_id, fields) = (self.note(), region_id.into(), Some(region.into()));
+        let note = self.note();
+        let region_id = region_id.into();
+        let fields = Some(region.into());
         self.client.write(v1::ModifyRegionRequest { attempt: None, note, region_id, fields }).await
     }
 
@@ -291,7 +301,8 @@ impl Topology {
     }
 
     async fn show_mesh(&self, mesh_id: &str, mesh_name: &str) -> Result<(Stored<Mesh>, Option<(u64, Pending)>)> {
-        let (mesh_id, mesh_name) = (mesh_id.into(), mesh_name.into());
+        let mesh_id = mesh_id.into();
+        let mesh_name = mesh_name.into();
         let shown = self.client.read(v1::ShowMeshRequest { read: None, mesh_id, mesh_name }).await?;
         Ok((stored_mesh(expected("mesh", shown.mesh)?)?, shown.pending.map(Into::into)))
     }
@@ -317,7 +328,8 @@ impl Topology {
     }
 
     async fn show_node(&self, node_id: &str, node_name: &str) -> Result<Stored<Node>> {
-        let (node_id, node_name) = (node_id.into(), node_name.into());
+        let node_id = node_id.into();
+        let node_name = node_name.into();
         let shown = self.client.read(v1::ShowNodeRequest { read: None, node_id, node_name }).await?;
         stored_node(expected("node", shown.node)?)
     }

@@ -58,7 +58,8 @@ impl<B: Base> Overlay<'_, B> {
             return Ok(scope.account.last_revision <= since);
         }
         let limit = usize::try_from(count).unwrap_or(usize::MAX).saturating_add(1);
-        let (mut found, mut all_older) = (0, true);
+        let mut found = 0;
+        let mut all_older = true;
         self.scan(start.as_bytes(), end, limit, |key, value| {
             found += 1;
             all_older &= stored::decode(&key, &value)?.mod_revision <= since;

@@ -42,7 +42,8 @@ impl<B: Base> Overlay<'_, B> {
     fn check_references(&self, referrer: &Key, record: &Record) -> Result<(), Stop> {
         for reference in &record.references {
             if !self.exists(&reference.key)? {
-                let (referrer, missing) = (referrer.clone(), reference.key.clone());
+                let referrer = referrer.clone();
+                let missing = reference.key.clone();
                 return Err(Refusal::MissingReference { referrer, missing }.into());
             }
         }
@@ -71,7 +72,8 @@ impl<B: Base> Overlay<'_, B> {
         }
         for (id, delta) in &self.deltas {
             let Some(scope) = self.scope(*id) else { continue };
-            let (settings, after) = (scope.settings, scope.account.changed(delta, self.revision));
+            let settings = scope.settings;
+            let after = scope.account.changed(delta, self.revision);
             let over = |grew: bool, max: u64, now: u64| grew && max > 0 && now > max;
             if over(delta.count > 0, settings.max_keys, after.count)
                 || over(delta.bytes > 0, settings.max_bytes, after.bytes)

@@ -107,7 +107,8 @@ impl<B: Base> Overlay<'_, B> {
             .filter(|sum| (min..=max).contains(sum))
             .ok_or_else(|| Refusal::OutOfBounds { key: record_key.clone(), current })?;
         let value = Bytes::copy_from_slice(&sum.to_be_bytes());
-        let (revision, wall_ms) = (self.revision, self.wall_ms);
+        let revision = self.revision;
+        let wall_ms = self.wall_ms;
         let record = match old.clone() {
             Some(old) => {
                 Record { value, mod_revision: revision, version: old.version + 1, updated_at_ms: wall_ms, ..old }

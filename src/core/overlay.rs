@@ -152,7 +152,8 @@ impl<'a, B: Base> Overlay<'a, B> {
         limit: usize,
         mut visit: impl FnMut(Bytes, Bytes) -> Result<bool, E>,
     ) -> Result<(), E> {
-        let (mut from, mut left) = (Bytes::copy_from_slice(start), limit);
+        let mut from = Bytes::copy_from_slice(start);
+        let mut left = limit;
         while left > 0 {
             let asked = left.min(PAGE);
             let page = self.pairs_in(&from, Some(end), asked)?;

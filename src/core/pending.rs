@@ -263,7 +263,8 @@ impl Pending {
         };
         let gone: Vec<Key> =
             overlay.touched.iter().filter(|(_, touched)| touched.new.is_none()).map(|(key, _)| key.clone()).collect();
-        let (replaced, deletions) = (self.replaced + overlay.replaced_bytes, self.deleted + overlay.deleted);
+        let replaced = self.replaced + overlay.replaced_bytes;
+        let deletions = self.deleted + overlay.deleted;
         let effect = overlay.into_effect();
         let named = deleted(operations);
         let with: Vec<Key> = gone.iter().filter(|key| !named.contains(key) && !self.writes(key)).cloned().collect();

@@ -165,7 +165,8 @@ impl Reads {
             return self.note_scope(scope);
         }
         // A list is read in consecutive parts, which are joined into one range.
-        let (mut start, mut count) = (start, count);
+        let mut start = start;
+        let mut count = count;
         if let Some((before, more)) = self.ranges.get(start.as_bytes()).cloned()
             && before.scope() == scope
         {
@@ -215,7 +216,8 @@ impl Shown {
         };
         let start = Key::from_bytes(Bytes::copy_from_slice(start));
         let start = start.ok_or_else(|| self.fault(Fault::bug("a range without a scope was read")))?;
-        let (scope, count) = (start.scope(), count as u64);
+        let scope = start.scope();
+        let count = count as u64;
         if is_record_keyspace(scope.keyspace) && count <= UNCHANGED_KEYS {
             reads.note_range(start, end, count);
         } else {
@@ -238,7 +240,8 @@ fn is_of_marks(start: &[u8], end: &[u8]) -> bool {
     let of_layers =
         |scope: &ScopeId| scope.keyspace == keyspace::ENTRIES && scope.scope >= keyspace::FIRST_DYNAMIC_SCOPE;
     let Some(scope) = key::scope_of(start).filter(of_layers) else { return false };
-    let (first, behind) = (scope.key(&[keyspace::INDEX_MARK]), scope.key(&[keyspace::INDEX_MARK + 1]));
+    let first = scope.key(&[keyspace::INDEX_MARK]);
+    let behind = scope.key(&[keyspace::INDEX_MARK + 1]);
     first.as_bytes().as_ref() <= start && end <= behind.as_bytes().as_ref()
 }
 

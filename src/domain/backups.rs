@@ -157,7 +157,9 @@ impl Ledger {
     pub fn alarm(&self, now_ms: u64) -> Option<String> {
         let newest_ms = self.last.as_ref().map_or(self.since_ms, |last| last.at_ms);
         let age_ms = now_ms.saturating_sub(newest_ms);
-        let (age, every, late_ms) = (age_ms / 60_000, self.every_ms / 60_000, self.every_ms.saturating_mul(2));
+        let age = age_ms / 60_000;
+        let every = self.every_ms / 60_000;
+        let late_ms = self.every_ms.saturating_mul(2);
         let late = match (&self.last, &self.failed) {
             (None, Some(_)) if age_ms > late_ms.min(FIRST_MS) => Some(format!("no backup was made in {age} min")),
             (None, _) if age_ms > late_ms => Some(format!("no backup was made in {age} min")),

@@ -117,8 +117,10 @@ fn members<'a>(field: &str, text: &'a str) -> Result<BTreeMap<String, &'a RawVal
 
 /// The deepest nesting of brackets outside of strings; exact for valid JSON.
 fn depth(text: &str) -> usize {
-    let (mut depth, mut deepest) = (0usize, 0);
-    let (mut in_string, mut escaped) = (false, false);
+    let mut depth = 0usize;
+    let mut deepest = 0;
+    let mut in_string = false;
+    let mut escaped = false;
     for byte in text.bytes() {
         match byte {
             _ if escaped => escaped = false,
@@ -142,7 +144,8 @@ pub fn is_same(one: &str, other: &str) -> bool {
 }
 
 fn without_space(text: &str) -> impl Iterator<Item = u8> + '_ {
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     text.bytes().filter(move |byte| {
         if quoted {
             quoted = escaped || *byte != b'"';

@@ -118,7 +118,9 @@ fn put(key: Key, stored: &Stored) -> Operation {
 /// Resets the remaining time of leases to their full time to live. Errors: `InvalidArgument`; `NotFound` if none of them exists.
 pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Kept)> {
     check_some("ids", ids.len(), limits::LEASES)?;
-    let (mut guards, mut operations, mut answer) = (vec![], vec![], Kept::default());
+    let mut guards = vec![];
+    let mut operations = vec![];
+    let mut answer = Kept::default();
     let mut absent = vec![];
     for id in ids.iter().copied().collect::<BTreeSet<_>>() {
         check_id("ids", id)?;
@@ -155,7 +157,8 @@ pub fn revoke(view: &View, id: u64) -> Result<Write> {
 
 /// Guards that the lease is still the same one. If it has ended, somebody else may have been granted a new one with the same id.
 fn unchanged(key: &Key, record: &Record) -> Compare {
-    let (field, relation) = (NumberField::CreateRevision, Relation::Equal);
+    let field = NumberField::CreateRevision;
+    let relation = Relation::Equal;
     Compare::Number { key: key.clone(), field, relation, to: record.create_revision }
 }
 

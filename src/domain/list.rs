@@ -116,8 +116,11 @@ impl Walk {
         if let Some(cursor) = &self.after {
             cursor.check_revision(view)?;
         }
-        let (mut items, mut bytes, mut last) = (Vec::new(), 0usize, Bytes::new());
-        let (mut start, mut sparse) = (self.start(), false);
+        let mut items = Vec::new();
+        let mut bytes = 0usize;
+        let mut last = Bytes::new();
+        let mut start = self.start();
+        let mut sparse = false;
         loop {
             if self.range.end.as_ref().is_some_and(|end| start.as_slice() >= end.as_ref()) {
                 return Ok(self.page(view, items, None));
@@ -236,7 +239,8 @@ mod tests {
     fn pages_follow_each_other_without_gap_or_repetition() {
         let pairs = states(100, 10);
         for limit in [1, 7, 31, 32, 33, 99, 100, 101] {
-            let (mut keys, mut cursor) = (Vec::new(), String::new());
+            let mut keys = Vec::new();
+            let mut cursor = String::new();
             loop {
                 let page = page(&pairs, limit, &cursor);
                 assert!(page.items.len() == limit as usize || page.next_cursor.is_empty());
@@ -374,7 +378,8 @@ mod tests {
         fn any_forged_position_stays_in_its_list(position in prop::collection::vec(any::<u8>(), 0..24), time in 0..4i64) {
             let mut pairs = Pairs::default();
             for (id, from, timestamp) in [("1", "a", 0), ("2", "a", 1), ("3", "a", 2), ("4", "b", 1), ("5", "ab", 1)] {
-                let (id, from) = (id.to_owned(), from.to_owned());
+                let id = id.to_owned();
+                let from = from.to_owned();
                 let to = from.clone();
                 pairs.put(message::store(Message { id, from, to, content: Bytes::new(), timestamp, large: None }).unwrap());
             }

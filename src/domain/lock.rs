@@ -148,7 +148,8 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
         return Ok((None, Standing::Holds(record.create_revision)));
     }
     let stored = Stored { lease: *lease, principal: principal.into(), value: value.clone() };
-    let (first, place) = (first(view, name)?, place(view, name, *lease)?);
+    let first = first(view, name)?;
+    let place = place(view, name, *lease)?;
     let free = Compare::Exists { key: key.clone(), exists: false };
     Ok(match (held.is_none(), first, place) {
         (true, Some(first), Some(place)) if first == place => {
@@ -198,7 +199,8 @@ pub fn is_due(view: &View, Claim { name, lease, .. }: &Claim) -> Result<bool> {
 pub fn release(view: &View, name: &str, lease: u64, end_lease: bool) -> Result<Write> {
     check_lock(name)?;
     let key = lock_key(name);
-    let (mut guards, mut operations) = (vec![], vec![]);
+    let mut guards = vec![];
+    let mut operations = vec![];
     if let Some(record) = view.record(&key)?
         && open(view, &key, &record)?.lease == lease
     {
@@ -238,7 +240,8 @@ pub fn holder(view: &View, name: &str) -> Result<Option<Holder>> {
 /// The guard of a write that carries a fence. It is a guard and not a compare: a compare that does not hold would be the outcome
 /// of the call, which its session remembers, but here nothing has happened.
 pub fn guard(Fence { lock, token }: &Fence) -> Compare {
-    let (field, relation) = (NumberField::CreateRevision, Relation::Equal);
+    let field = NumberField::CreateRevision;
+    let relation = Relation::Equal;
     Compare::Number { key: lock_key(lock), field, relation, to: *token }
 }
 

@@ -116,7 +116,8 @@ fn open_grant(view: &View, key: &Key, record: &Record) -> Result<PolicyGrant> {
     let granted = String::from_utf8_lossy(granted).parse().map_err(|why: String| broken(&why))?;
     let StoredGrant { reason, granted_by, ttl_ms } =
         codec::decode(Kind::PolicyGrant, &record.value).map_err(|error| broken(&error.to_string()))?;
-    let (to, granted_at_ms) = (String::from_utf8_lossy(&to).into_owned(), record.updated_at_ms);
+    let to = String::from_utf8_lossy(&to).into_owned();
+    let granted_at_ms = record.updated_at_ms;
     Ok(PolicyGrant { to, granted, reason, granted_by, granted_at_ms, ttl_ms })
 }
 
@@ -155,7 +156,8 @@ pub fn put_role(view: &View, role: &Role) -> Result<Write> {
 /// Deletes a role and all grants of it. Errors: `InvalidArgument`; `NotFound`; `Refused` for a role that always exists.
 pub fn delete_role(name: &str) -> Result<Write> {
     check_role_name(name)?;
-    let (key, missing) = (role_key(name), Error::NotFound { kind: kind::ROLE, name: name.into() });
+    let key = role_key(name);
+    let missing = Error::NotFound { kind: kind::ROLE, name: name.into() };
     Ok(Write::if_exists(key.clone(), vec![Operation::Delete { key }], missing))
 }
 
@@ -186,7 +188,8 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
         references.extend((!found.is_system).then_some(Reference { key, mode: ReferenceMode::Cascade }));
     }
     let stored = StoredGrant { reason: reason.clone(), granted_by: granted_by.clone(), ttl_ms: *ttl_ms };
-    let (key, value) = (grant_key(to, granted), codec::encode(Kind::PolicyGrant, &stored));
+    let key = grant_key(to, granted);
+    let value = codec::encode(Kind::PolicyGrant, &stored);
     match view.record(&key)? {
         Some(record) if *ttl_ms == 0 && record.value == value => return Ok(None),
         Some(_) => {}

@@ -63,8 +63,10 @@ impl Filter {
         open: impl Fn(Key, Record) -> Result<Option<Change>>,
     ) -> Result<Part> {
         let (start, end) = self.range();
-        let (mut start, mut part) = (start.max(from.to_vec()), Part::default());
-        let (mut bytes, mut looked_at) = (0, 0);
+        let mut start = start.max(from.to_vec());
+        let mut part = Part::default();
+        let mut bytes = 0;
+        let mut looked_at = 0;
         loop {
             let records = view.records(scope, &start, end.as_deref(), CHUNK)?;
             let ended = records.len() < CHUNK;
@@ -208,7 +210,8 @@ impl Lens {
     /// The changes of a transaction, beginning at change number `from`, as many as fit into a message. Also returns where to
     /// continue, if there are more. Afterwards the lens has the state behind these changes. Faults are reported to `view`.
     pub fn changes(&mut self, view: &View, commit: &Commit, from: usize) -> Result<(Vec<Change>, Option<usize>)> {
-        let (mut told, mut bytes) = (Vec::new(), 0);
+        let mut told = Vec::new();
+        let mut bytes = 0;
         for (at, change) in commit.changes.iter().enumerate().skip(from) {
             // Dropped scopes are ignored: the record of their namespace or collection changes in the same transaction.
             let state::Change::Record { key, old, new } = change else { continue };
@@ -290,7 +293,8 @@ impl Past {
 
     /// The next transaction: its revision and entries; `None` if the view has no more.
     pub fn next(&mut self, view: &View) -> Result<Option<(u64, Vec<Change>)>> {
-        let (mut told, mut of) = (Vec::new(), None);
+        let mut told = Vec::new();
+        let mut of = None;
         loop {
             if self.read.is_empty() {
                 for (position, entry) in history::behind(view, &self.next)? {

@@ -158,7 +158,8 @@ impl Local {
             Some(revision) if revision > newest => Err(ahead(revision, newest)),
             Some(revision) if revision < newest => Err(Error::ViewTooOld { revision, oldest: newest }),
             _ => {
-                let (open, broken) = (Arc::clone(&self.open), Arc::clone(&self.broken));
+                let open = Arc::clone(&self.open);
+                let broken = Arc::clone(&self.broken);
                 let snapshot = Arc::new(Snapshot { pairs: Mutex::new(Some(pairs)), revision: newest, open, broken });
                 lock(&self.open).entry(newest).or_default().push(Arc::downgrade(&snapshot));
                 Ok(View::new(newest, Box::new(Opened(snapshot))))
@@ -307,7 +308,8 @@ impl Core for Local {
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         // One proposal lets only a limited number of records expire, so there may be more.
         while self.is_due() {
-            let (principal, action) = (OWN.into(), Action::Tick);
+            let principal = OWN.into();
+            let action = Action::Tick;
             self.submit(Proposal { principal, call: None, guards: Guards::default(), action }, deadline).await?;
         }
         let view = self.view(revision)?;
@@ -333,7 +335,8 @@ impl Core for Local {
 
     async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
         let action = Action::Refuse { reason };
-        let (call, guards) = (Some(attempt.into()), Guards::default());
+        let call = Some(attempt.into());
+        let guards = Guards::default();
         self.submit(Proposal { principal, call, guards, action }, deadline).await
     }
 

@@ -140,7 +140,8 @@ type Prefix = [u8; PREFIX_BYTES];
 
 impl Versions {
     fn of(shown: Arc<Mutex<Shown>>) -> Self {
-        let (live, garbage) = (Amount::default(), Amount::default());
+        let live = Amount::default();
+        let garbage = Amount::default();
         Self { shown, live, garbage, forgotten: HashSet::new(), uncounted: Vec::new() }
     }
 
@@ -211,7 +212,8 @@ impl Keeper for Versions {
     fn reclaim(&mut self) -> Result<bool, Fault> {
         // Counted here and not in `forget`, since a scope may hold many pairs.
         for prefix in std::mem::take(&mut self.uncounted) {
-            let (table, end) = (self.table(), prefix_end(&prefix));
+            let table = self.table();
+            let end = prefix_end(&prefix);
             for (key, value) in table.scan(Bound::Included(&prefix), end.as_deref(), u64::MAX) {
                 if let Some(value) = value {
                     let gone = Amount::of(&key, &value);
@@ -223,7 +225,8 @@ impl Keeper for Versions {
         if !self.garbage.exceeds(self.live, GARBAGE) {
             return Ok(false);
         }
-        let (old, new) = (self.table(), Memtable::default());
+        let old = self.table();
+        let new = Memtable::default();
         let revision = lock(&self.shown).revision;
         self.live = Amount::default();
         for (key, value) in old.scan(Bound::Unbounded, None, u64::MAX) {
@@ -291,7 +294,8 @@ mod tests {
         let hand = Arc::new(Hand::default());
         let clock: Arc<Hand> = Arc::clone(&hand);
         let store = Memory::open(&Environment { clock, ..Environment::real() }).unwrap();
-        let (core, deadline) = (store.core(), Instant::now() + Duration::from_secs(60));
+        let core = store.core();
+        let deadline = Instant::now() + Duration::from_secs(60);
         let key = meshstore_api::model::ScopeId::new(keyspace::STATE, keyspace::NO_SCOPE).key(b"k");
         let put = Put { ttl_ms: Some(1_000), ..Put::value("v") };
         let then = vec![Operation::Put { key: key.clone(), put }];
@@ -330,7 +334,8 @@ mod tests {
                 break;
             }
         }
-        let (live, garbage) = (versions.live, versions.garbage);
+        let live = versions.live;
+        let garbage = versions.garbage;
         assert_eq!(
             (live.versions, garbage),
             (1, Amount::default()),

@@ -324,7 +324,8 @@ impl<B: Backend> Storage for Store<B> {
     async fn history(&self, key: &str, options: HistoryOptions) -> Result<Vec<Version>> {
         let place = place(self, options.transaction.as_deref()).await?;
         look(&place, None, |view| {
-            let (mut versions, mut before) = (Vec::new(), None);
+            let mut versions = Vec::new();
+            let mut before = None;
             loop {
                 let (mut part, more) = read::history(view, &options.namespace, key, before)?;
                 versions.append(&mut part);
@@ -356,7 +357,8 @@ impl<B: Backend> Storage for Store<B> {
     async fn begin_transaction(&self, options: BeginTransactionOptions) -> Result<Begun> {
         let BeginTransactionOptions { isolation, timeout } = options;
         let timeout_ms = timeout.map_or(0, |timeout| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1));
-        let (principal, options) = (self.principal.to_string(), Options { isolation, timeout_ms });
+        let principal = self.principal.to_string();
+        let options = Options { isolation, timeout_ms };
         let begun = self.transactions.begin(self.core(), &principal, options, deadline()).await?;
         // Ends transactions that were left open when their time is over, even if no further call is made.
         if let Some(sweeping) = self.transactions.sweeping(self.core().leads()) {
@@ -376,7 +378,9 @@ impl<B: Backend> Storage for Store<B> {
     async fn commit_despite_failures(&self, transaction: &str) -> Result<u64> {
         // Runs in a task of its own, so that it finishes even if the caller goes away: there is no session in which the caller
         // could ask for the outcome later.
-        let (transactions, handle, id) = (self.transactions.clone(), self.backend.handle(), transaction.to_owned());
+        let transactions = self.transactions.clone();
+        let handle = self.backend.handle();
+        let id = transaction.to_owned();
         let caller = Caller { deadline: Instant::now() + COMMIT, ..caller(self) };
         let committing = tokio::spawn(async move { transactions.commit(&*handle, caller, (&id, true)).await });
         match tokio::time::timeout_at(deadline(), committing).await {

@@ -151,9 +151,11 @@ impl<'v> Keys<'v> {
             Span::One(key) => (Included(key), Included(key)),
             Span::Many { start, end } => (Included(start), end.as_ref().map_or(Unbounded, Excluded)),
         };
-        let (view, mut changed) = (self.view, self.changed.range::<Bytes, _>(bounds).peekable());
+        let view = self.view;
+        let mut changed = self.changed.range::<Bytes, _>(bounds).peekable();
         let merge = |key: &Key, record: &Record| {
-            let (name, mut is_replaced) = (key.user_bytes(), false);
+            let name = key.user_bytes();
+            let mut is_replaced = false;
             while let Some((other, now)) = changed.next_if(|(other, _)| **other <= name) {
                 is_replaced = *other == name;
                 now.iter().try_for_each(|now| visit(Found::Changed(now)))?;
@@ -187,7 +189,10 @@ fn stored(
         let end = end.map(|end| scope.key(end).as_bytes().clone()).or_else(|| prefix_end(&scope.prefix()));
         Compare::Unchanged { start: scope.key(start), end: end.unwrap_or_default(), count, since: view.revision() }
     };
-    let (mut guards, mut unguarded, mut next, mut count) = (Vec::new(), start.to_vec(), start.to_vec(), 0);
+    let mut guards = Vec::new();
+    let mut unguarded = start.to_vec();
+    let mut next = start.to_vec();
+    let mut count = 0;
     loop {
         let records = view.records(scope, &next, end, CHUNK)?;
         records.iter().try_for_each(|(key, record)| visit(key, record))?;

@@ -57,7 +57,8 @@ pub(crate) fn changes<'c>(
     // The record of a namespace comes before its values.
     for change in &commit.changes {
         let Change::Record { key, old, new } = change else { continue };
-        let (old, new) = (old.as_ref(), new.as_ref());
+        let old = old.as_ref();
+        let new = new.as_ref();
         if Some(key.scope()) == *values {
             changed.push(Changed { key, old, new });
         } else if raw::is_record_of(NAMESPACE, key) {
@@ -74,7 +75,8 @@ pub(crate) fn changes<'c>(
 
 /// The keys of a span at an earlier revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`], `NoLongerCovered`.
 pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &Span) -> Result<Keys<'v>> {
-    let (mut keys, revision) = (Keys::of(view)?, revision.cast_unsigned());
+    let mut keys = Keys::of(view)?;
+    let revision = revision.cast_unsigned();
     if revision > view.revision().max(FIRST_REVISION) {
         return Err(FUTURE_REVISION.into());
     }

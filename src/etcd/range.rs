@@ -79,7 +79,8 @@ pub fn read(
 
 fn select(keys: &mut Keys<'_>, span: &Span, request: &RangeRequest, room: &mut Room) -> Result<RangeResponse> {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-    let (order, target) = (request.sort_order(), request.sort_target());
+    let order = request.sort_order();
+    let target = request.sort_target();
     let bounds =
         [request.min_mod_revision, request.max_mod_revision, request.min_create_revision, request.max_create_revision];
     // Without an order or a filter etcd takes one key more than the limit, even if it then sorts them by something else.
@@ -138,7 +139,8 @@ fn compare(request: &RangeRequest, one: &KeyValue, other: &KeyValue) -> Ordering
 
 /// A checksum of all keys at a revision; 0: the present. It is the same on all nodes, but not etcd's. Errors: those of [`keys_at`].
 pub fn hash(keys: Keys<'_>, history: &dyn History, revision: i64) -> Result<u32> {
-    let (all, mut hash) = (Span::Many { start: Bytes::new(), end: None }, 0);
+    let all = Span::Many { start: Bytes::new(), end: None };
+    let mut hash = 0;
     let mut keys = if revision > 0 { keys_at(keys.view, history, revision, &all)? } else { keys };
     keys.visit(&all, |found| {
         hash = crc32c::crc32c_append(hash, &found.open()?.encode_length_delimited_to_vec());

@@ -239,7 +239,8 @@ impl Watch {
 
     /// A fragment is larger than it should be only if a single event is.
     fn send(&mut self, id: i64, outbox: &mut VecDeque<WatchResponse>) {
-        let (mut last, mut bytes) = (message(id, self.position), 0);
+        let mut last = message(id, self.position);
+        let mut bytes = 0;
         for event in std::mem::take(&mut self.unsent) {
             bytes += event.encoded_len();
             if bytes > self.fragment_bytes && !last.events.is_empty() {

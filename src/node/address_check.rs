@@ -97,7 +97,8 @@ pub(super) async fn begin(node: &Node, config: &Config, configured: BTreeMap<Nod
 
 impl Place {
     async fn keep(self, node: Node, mut settled: bool) {
-        let (mut waiting, began) = (Waiting::default(), Instant::now());
+        let mut waiting = Waiting::default();
+        let began = Instant::now();
         let consensus = &node.shared.consensus;
         if !consensus.hold().is_over() {
             // Who may not vote for others yet may not vote for itself either.
@@ -206,7 +207,8 @@ impl Place {
         let configured = self.configured.iter().map(|(id, address)| (*id, address.peer.clone()));
         let others = configured.chain(recorded).filter(|(id, _)| *id != own);
         let mut open: Vec<String> = others.map(|(_, address)| address).collect();
-        let (mut asked, mut problems) = (BTreeSet::new(), Vec::new());
+        let mut asked = BTreeSet::new();
+        let mut problems = Vec::new();
         while let Some(address) = open.pop() {
             if !asked.insert(address.clone()) {
                 continue;
@@ -222,7 +224,8 @@ impl Place {
     }
 
     async fn ask(&self, node: &Node, address: &str) -> Result<JoinResponse, String> {
-        let (identity, net) = (node.shared.directory.identity(), &node.shared.environment.net);
+        let identity = node.shared.directory.identity();
+        let net = &node.shared.environment.net;
         let channel = net::channel(net, address, &ChannelOptions::default()).map_err(|error| error.to_string())?;
         let answer = identity::identify(channel.clone()).await?;
         let directory = from_hex(&answer.directory).filter(|_| from_hex(&answer.cluster) == identity.cluster());
@@ -250,7 +253,8 @@ fn member(address: &Address, before: &Member) -> Member {
 
 /// The fault of a process that runs with a copy of a node's data directory.
 fn copy(node: &Node, address: &str) -> Fault {
-    let (directory, id) = (node.shared.directory.path().display(), node.shared.node_id);
+    let directory = node.shared.directory.path().display();
+    let id = node.shared.node_id;
     Fault::new(format!(
         "{directory} is a copy: node {id} runs at {address} with the same data directory, but only one of the two may \
          run; to turn the copy into a separate cluster with all its data, run: meshstore recover apply --data \

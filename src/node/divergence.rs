@@ -129,7 +129,8 @@ pub(super) async fn leave(shared: Arc<Shared>, storage: PathBuf) {
             shared.consensus.hand_over(to).await;
         }
     }
-    let (disk, text) = (Arc::clone(&shared.environment.disk), why.clone());
+    let disk = Arc::clone(&shared.environment.disk);
+    let text = why.clone();
     let marked = move || mark(&*disk, &storage, &text);
     match executor::run_blocking(shared.environment.executor.as_ref(), "mark-diverged", marked).await {
         Ok(()) => {
@@ -140,7 +141,8 @@ pub(super) async fn leave(shared: Arc<Shared>, storage: PathBuf) {
 }
 
 fn told(node: NodeId, Diverged { index, own, agreed }: &Diverged) -> String {
-    let (own, agreed) = (hex(*own), hex(*agreed));
+    let own = hex(*own);
+    let agreed = hex(*agreed);
     format!(
         "the state of node {node} differs from the majority's at log index {index} (its hash is {own}, not {agreed})"
     )

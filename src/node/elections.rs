@@ -29,7 +29,8 @@ impl Elections {
         if distance <= self.min {
             return None;
         }
-        let (takes_ms, min_ms) = (distance.as_millis(), self.min.as_millis());
+        let takes_ms = distance.as_millis();
+        let min_ms = self.min.as_millis();
         let wanted_ms = (takes_ms * 3 / 2).next_multiple_of(50);
         let wanted_max_ms = (wanted_ms * 5 / 3).next_multiple_of(50);
         Some(format!(
@@ -48,7 +49,9 @@ impl Shared {
 
 /// Logs a warning when the other nodes become too far away.
 pub(super) async fn watch_distance(shared: Arc<Shared>) {
-    let (mut looks, mut seen, mut said) = (tokio::time::interval(LOOK), false, false);
+    let mut looks = tokio::time::interval(LOOK);
+    let mut seen = false;
+    let mut said = false;
     loop {
         looks.tick().await;
         let too_far = shared.too_far();

@@ -38,7 +38,8 @@ impl Node {
         let received_at_ms = self.wall_ms();
         let others = self.shared.consensus.members().all.into_iter().filter(|(id, _)| *id != self.id());
         let round_trips = join_all(others.map(|(id, member)| self.round_trip(id, member))).await;
-        let (vitals, syncs) = (self.vitals(), self.log_syncs());
+        let vitals = self.vitals();
+        let syncs = self.log_syncs();
         let configured = &self.shared.configured;
         ExamineResponse {
             received_at_ms,

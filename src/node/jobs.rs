@@ -50,7 +50,8 @@ pub(super) async fn freeze(shared: Arc<Shared>) {
 /// that installs a snapshot, which takes long for large data, would find that the log behind it is gone, need another
 /// snapshot, and so on.
 pub(super) async fn advance_snapshot(shared: Arc<Shared>) {
-    let (mut flushed, answers_within) = (shared.machine.store().flushed(), shared.elections.max * 2);
+    let mut flushed = shared.machine.store().flushed();
+    let answers_within = shared.elections.max * 2;
     // How much had been written to the log when the wait for a member began.
     let mut waiting = None;
     loop {
@@ -62,7 +63,8 @@ pub(super) async fn advance_snapshot(shared: Arc<Shared>) {
                 let _ = shared.log.purge(applied).await;
             }
             shared.log.set_purge_floor(position);
-            let (written, files) = (shared.log.statistics().bytes, shared.machine.store().status());
+            let written = shared.log.statistics().bytes;
+            let files = shared.machine.store().status();
             let most = AWAITED_BYTES + files.base_bytes + files.run_bytes;
             let is_behind = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
             waiting = is_behind.then(|| waiting.unwrap_or(written)).filter(|before| written < before + most);

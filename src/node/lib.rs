@@ -285,7 +285,8 @@ impl Node {
         let shared = &self.shared;
         let Request { principal, attempt, guards, transaction, permit } = request;
         check_size(&transaction)?;
-        let (call, action) = (attempt.map(|attempt| self.call(attempt)), Action::Transact(transaction));
+        let call = attempt.map(|attempt| self.call(attempt));
+        let action = Action::Transact(transaction);
         let mut proposal = Proposal { principal, call, guards, action };
         loop {
             let permitted = permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;

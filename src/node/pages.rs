@@ -96,7 +96,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_revision_stays_readable_for_a_while_after_its_last_page() {
         let home = tempfile::tempdir().unwrap();
-        let (store, pages) = (open(home.path()), PagedViews::default());
+        let store = open(home.path());
+        let pages = PagedViews::default();
         let keep = |revision| pages.keep(revision, store.view(revision).unwrap());
         merge(&store, 1).await;
         let page = store.view(1).unwrap();
@@ -120,7 +121,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn so_many_revisions_are_kept_and_no_more() {
         let home = tempfile::tempdir().unwrap();
-        let (store, pages) = (open(home.path()), PagedViews::default());
+        let store = open(home.path());
+        let pages = PagedViews::default();
         let keep = |revision| pages.keep(revision, store.view(revision).unwrap());
         let last = REVISIONS as u64 + 1;
         for revision in 1..=last {

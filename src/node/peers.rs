@@ -254,7 +254,8 @@ pub(super) fn formed(
     addresses: Addresses,
     closed: watch::Receiver<bool>,
 ) -> (IdentityLayer, Routes) {
-    let (shared, peers) = (&node.shared, &node.shared.network);
+    let shared = &node.shared;
+    let peers = &node.shared.network;
     let identity = shared.directory.identity();
     let standing: Arc<dyn Standing> = Arc::new(NodeStanding(Arc::clone(shared)));
     let faults = shared.faults.clone();
@@ -286,7 +287,8 @@ pub(super) struct AskOverPeers {
 
 impl super::read_index::AskLeader for AskOverPeers {
     fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Answer<u64>> {
-        let (peers, limit) = (Arc::clone(&self.peers), self.limit);
+        let peers = Arc::clone(&self.peers);
+        let limit = self.limit;
         Box::pin(async move { peers.read_index(leader, &member, limit).await })
     }
 }

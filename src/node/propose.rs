@@ -186,7 +186,8 @@ fn full(limit: String) -> Error {
 impl Packer {
     /// Packs until all senders are gone.
     pub(super) async fn run(mut self) {
-        let (mut last_left, mut last_callers) = (Instant::now(), None);
+        let mut last_left = Instant::now();
+        let mut last_callers = None;
         loop {
             let first = match self.carried.take() {
                 Some(carried) => carried,

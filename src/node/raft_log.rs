@@ -39,7 +39,8 @@ impl Node {
         let (first_index, entries) =
             answered.map_err(|fault| read::answer(ViewError::Fault(fault), &self.shared.faults))?;
         if entries.is_empty() && indexes.first == indexes.last && indexes.last != 0 {
-            let (kind, index) = (kind::LOG_ENTRY, indexes.first);
+            let kind = kind::LOG_ENTRY;
+            let index = indexes.first;
             let name =
                 format!("index {index} in the Raft log, of which this node has {first_index} to {committed_index}");
             return Err(Error::NotFound { kind, name });

@@ -57,7 +57,8 @@ impl Node {
                 self.age_ms()
             }
             ReadMode::Stale(max_age) => {
-                let (age_ms, max_age_ms) = (self.age_ms(), u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX));
+                let age_ms = self.age_ms();
+                let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
                 if age_ms > max_age_ms {
                     return Err(Error::TooStale { age_ms, max_age_ms });
                 }
@@ -151,7 +152,8 @@ impl Node {
             let revision = named.unwrap_or_else(|| self.shared.machine.progress().borrow().revision);
             match store.view(revision) {
                 Ok(view) => {
-                    let (faults, node) = (self.shared.faults.clone(), Arc::downgrade(&self.shared));
+                    let faults = self.shared.faults.clone();
+                    let node = Arc::downgrade(&self.shared);
                     let source = NodeView { view, faults, node, until };
                     return Ok(View::new(revision, Box::new(source)));
                 }

@@ -147,7 +147,8 @@ impl Repair<'_> {
     }
 
     async fn put_in_place(&self, from: NodeId, prepared: Prepared) -> Result<(), Fault> {
-        let (position, pairs) = (prepared.checkpoint().position, prepared.pairs());
+        let position = prepared.checkpoint().position;
+        let pairs = prepared.pairs();
         let executor = self.environment.executor.as_ref();
         let put = move || prepared.put_in_place();
         let aside = meshstore_platform::executor::run_blocking(executor, "storage-replace", put).await?;

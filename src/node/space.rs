@@ -102,7 +102,8 @@ pub(super) fn measure(shared: &Shared) {
     let store = shared.machine.store();
     let status = store.status();
     let data = status.base_bytes.saturating_add(status.run_bytes).saturating_sub(status.compacting_bytes);
-    let (space, places) = (shared.network.space(), &shared.places);
+    let space = shared.network.space();
+    let places = &shared.places;
     let before = space.level();
     let (free, needed) = match places.measure(&*shared.environment.disk, data) {
         Ok(measured) => measured,
@@ -151,7 +152,8 @@ pub(super) async fn keep_room(shared: Arc<Shared>) {
             known.clear();
             continue;
         }
-        let (space, own) = (shared.network.space(), shared.node_id);
+        let space = shared.network.space();
+        let own = shared.node_id;
         let others = space.others();
         tell_changes(&mut known, &others);
         let refusal = too_few(&status, own, space.level(), &others);
@@ -274,7 +276,8 @@ mod tests {
         let key = |keyspace| ScopeId::new(keyspace, 0).key(b"12345678");
         let put = |keyspace| Operation::Put { key: key(keyspace), put: Put::value("v") };
         let there = |keyspace, to| {
-            let (field, relation) = (NumberField::CreateRevision, Relation::Equal);
+            let field = NumberField::CreateRevision;
+            let relation = Relation::Equal;
             Compare::Number { key: key(keyspace), field, relation, to }
         };
         let renews = |then, compares| {
@@ -291,7 +294,8 @@ mod tests {
     }
 
     fn places() -> Places {
-        let (storage, log) = ("storage".into(), "log".into());
+        let storage = "storage".into();
+        let log = "log".into();
         let held = Reserve::new(Arc::new(RealDisk), "reserve".into(), 256 * MIB);
         Places {
             held: Arc::new(held),

@@ -97,7 +97,8 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
 
     let (store, workers) = open_or_repair(&environment, &config, &directory, &formed, &log).await?;
     workers.into_iter().for_each(|worker| supervise(&environment, &faults, worker));
-    let (report, checks) = (faults.clone(), Checks::new(config.cluster.raft.check_entries));
+    let report = faults.clone();
+    let checks = Checks::new(config.cluster.raft.check_entries);
     let report = Arc::new(move |fault| report.report(fault));
     let watches = Hub::new(config.cluster.limits.watch_bytes, observer);
     let observer: Arc<dyn Observer> = Arc::<Hub>::clone(&watches);
@@ -115,11 +116,13 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     );
     // The replay may wait for a worker of the store that has ended with a fault.
     let consensus = faults.unless_reported(replay).await?;
-    let (asked, progress) = (consensus.clone(), machine.progress());
+    let asked = consensus.clone();
+    let progress = machine.progress();
     freshness.set_lead(move || asked.lead(|| progress.borrow().position));
 
     let log_clock = Arc::new(LogClock::new(config.cluster.raft.election_max));
-    let (measures, clock) = (Measures::begin(&environment), Arc::clone(&environment.clock));
+    let measures = Measures::begin(&environment);
+    let clock = Arc::clone(&environment.clock);
     let (proposer, packer) = Proposer::new(consensus.clone(), clock, (Arc::clone(&log_clock), Arc::clone(&measures)));
     let shared = Arc::new(Shared {
         node_id: config.node.id,
@@ -175,13 +178,15 @@ async fn run_raft(node: &Node, config: &Config, formed: Formed) -> Result<(), Fa
 async fn listen(node: &Node, calls: Routes, config: &Config) -> Result<PeerListener, Fault> {
     let (stop, closed) = watch::channel(false);
     let served = peers::formed(node, calls, own_addresses(config), closed);
-    let (environment, faults) = (&node.shared.environment, node.shared.faults.clone());
+    let environment = &node.shared.environment;
+    let faults = node.shared.faults.clone();
     PeerListener::start(environment, &config.node.peer.to_string(), served, stop, faults).await
 }
 
 /// Gives the node's disk a reserve, which its writes may use when the disk is full.
 fn with_reserve(parts: Parts, config: &Config) -> (Parts, Arc<Reserve>) {
-    let (file, bytes) = (config.data_dir.join(RESERVE), config.cluster.storage.reserve_bytes);
+    let file = config.data_dir.join(RESERVE);
+    let bytes = config.cluster.storage.reserve_bytes;
     let reserve = Arc::new(Reserve::new(parts.environment.disk, file, bytes));
     let environment = Environment { disk: Arc::<Reserve>::clone(&reserve), ..parts.environment };
     (Parts { environment, ..parts }, reserve)
@@ -244,7 +249,8 @@ async fn form(
     }
     let nodes = addresses(config);
     let Addresses { peer, client, .. } = own_addresses(config);
-    let (own, members) = (identity::Address { peer, client }, join_addresses(config));
+    let own = identity::Address { peer, client };
+    let members = join_addresses(config);
     let joining = Joining { directory, net: &environment.net, members, own, learner: config.learner };
     if !empty {
         joining.check_place().await?;
@@ -265,7 +271,8 @@ async fn form(
 }
 
 fn own_addresses(config: &Config) -> Addresses {
-    let (peer, client) = (config.node.peer.to_string(), config.node.client.to_string());
+    let peer = config.node.peer.to_string();
+    let client = config.node.client.to_string();
     Addresses { peer, client, console_url: config.console_url(&config.node) }
 }
 
@@ -285,7 +292,8 @@ fn start_jobs(node: &Node, config: &Config) {
     let shared = &node.shared;
     let limit = config.cluster.raft.election_max * 2;
     let ask = Arc::new(AskOverPeers { peers: Arc::clone(&shared.network), limit });
-    let (consensus, measures) = (shared.consensus.clone(), Arc::clone(&shared.measures));
+    let consensus = shared.consensus.clone();
+    let measures = Arc::clone(&shared.measures);
     let lease = LeaseReads::new(shared.machine.progress());
     let confirm = Confirm::new(Arc::clone(&shared.network), shared.log.clone(), shared.machine.progress());
     let rounds = Rounds { consensus, ask, confirm, lease: Arc::clone(&lease), limit, measures };

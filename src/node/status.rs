@@ -104,8 +104,10 @@ impl Node {
                 (position, meta.revision, meta.log_time_ms, meta.sessions.len() as u64, hash, keyspaces(meta))
             });
         let longest = shared.elections.reign().as_millis();
-        let (space, leads) = (shared.network.space(), raft.role == "leader");
-        let (disk, others) = (space.own(), if leads { space.others() } else { Default::default() });
+        let space = shared.network.space();
+        let leads = raft.role == "leader";
+        let disk = space.own();
+        let others = if leads { space.others() } else { Default::default() };
         let members = raft.members.iter().map(|(id, member, voter)| MemberStatus {
             node_id: *id,
             client_address: member.client_address.clone(),

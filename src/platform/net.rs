@@ -206,7 +206,8 @@ impl Net for RealNet {
 
 /// Accepts connections on a bound socket. `address` is for messages.
 pub fn accepting(listener: tokio::net::TcpListener, address: &str) -> Box<dyn Listener> {
-    let (address, bound) = (address.to_owned(), connections());
+    let address = address.to_owned();
+    let bound = connections();
     let places = Arc::new(Semaphore::new(bound));
     Box::new(RealListener { listener, address, bound, places, full: false })
 }
@@ -249,7 +250,8 @@ impl Listener for RealListener {
                 let (stream, _) = self.listener.accept().await?;
                 let Ok(place) = self.places.clone().try_acquire_owned() else {
                     if !std::mem::replace(&mut self.full, true) {
-                        let (address, open) = (&self.address, self.bound);
+                        let address = &self.address;
+                        let open = self.bound;
                         tracing::warn!(%address, open, "too many connections: closing new ones");
                     }
                     continue;
@@ -267,7 +269,8 @@ impl Listener for RealListener {
 
 fn tcp(stream: tokio::net::TcpStream) -> io::Result<Io> {
     stream.set_nodelay(true)?;
-    let (local, remote) = (stream.local_addr().ok(), stream.peer_addr().ok());
+    let local = stream.local_addr().ok();
+    let remote = stream.peer_addr().ok();
     Ok(Io::new(stream, local, remote))
 }
 
@@ -349,10 +352,13 @@ pub fn channel(net: &Arc<dyn Net>, address: &str, options: &ChannelOptions) -> i
         .keep_alive_while_idle(true)
         .initial_stream_window_size(options.stream_window)
         .initial_connection_window_size(options.connection_window);
-    let (net, address, timeout) = (net.clone(), Arc::<str>::from(address), options.connect_timeout);
+    let net = net.clone();
+    let address = Arc::<str>::from(address);
+    let timeout = options.connect_timeout;
     // The endpoint's own timeout is not used, because its error looks the same as that of a call that was sent.
     let connector = tower::service_fn(move |_| {
-        let (net, address) = (net.clone(), address.clone());
+        let net = net.clone();
+        let address = address.clone();
         async move {
             let connection = tokio::time::timeout(timeout, net.connect(&address)).await;
             let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {timeout:?}"));
@@ -374,7 +380,8 @@ mod tests {
         let mut listener = RealNet.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap().to_string();
         let (client, server) = tokio::join!(RealNet.connect(&address), listener.accept());
-        let (mut client, mut server) = (client.unwrap(), server.unwrap());
+        let mut client = client.unwrap();
+        let mut server = server.unwrap();
         assert_eq!(client.remote_address().unwrap().to_string(), address);
         assert_eq!(server.local_address().unwrap().to_string(), address);
         assert_eq!(server.connect_info().proof, Proof::Plain);

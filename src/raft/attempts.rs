@@ -61,7 +61,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_fails_twice_a_second_is_told_once() {
         let attempts = Attempts::default();
-        let (mut begun, mut warned) = (0, 0);
+        let mut begun = 0;
+        let mut warned = 0;
         for _ in 0..100 {
             begun += u32::from(attempts.begin(2));
             warned += u32::from(attempts.fail(2));

@@ -95,7 +95,8 @@ impl Followers {
 
     /// How long ago a quorum of each of these sets of voters last followed `own`, as far as is known. `own` follows itself.
     pub fn quorum_age(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
-        let (now, known) = (self.now(), self.known());
+        let now = self.now();
+        let known = self.known();
         let age = |id: &NodeId| match *id == own {
             true => Some(Duration::ZERO),
             false => known.followed.get(id).map(|followed| now.saturating_sub(*followed)),
@@ -106,7 +107,8 @@ impl Followers {
     /// The nearest nodes that are a quorum of each of these sets of voters together with `own`; `None` if too few have followed
     /// lately.
     pub fn nearest_quorum(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<BTreeSet<NodeId>> {
-        let (now, known) = (self.now(), self.known());
+        let now = self.now();
+        let known = self.known();
         let mut nearest = BTreeSet::new();
         for voters in voters {
             let follows =
@@ -122,7 +124,8 @@ impl Followers {
 
     /// How long a quorum of each of these sets of voters takes to answer `own`, if that was measured lately.
     pub fn quorum_distance(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
-        let (now, known) = (self.now(), self.known());
+        let now = self.now();
+        let known = self.known();
         let distance = |id: &NodeId| match known.distances.get(id) {
             _ if *id == own => Some(Duration::ZERO),
             Some(distance) if now.saturating_sub(distance.answered) <= FRESH => distance.takes,
@@ -157,7 +160,8 @@ mod tests {
     fn the_nearest_that_follow_are_asked_first() {
         let hand = Arc::new(Hand::default());
         let followers = Followers::new(hand.clone());
-        let (three, five) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3, 4, 5]));
+        let three = BTreeSet::from([1, 2, 3]);
+        let five = BTreeSet::from([1, 2, 3, 4, 5]);
         let nearest = |voters: &[&BTreeSet<NodeId>]| {
             let voters: Vec<BTreeSet<NodeId>> = voters.iter().copied().cloned().collect();
             followers.nearest_quorum(1, &voters).map(Vec::from_iter)
@@ -192,7 +196,8 @@ mod tests {
     fn a_quorum_is_as_old_as_the_oldest_that_it_needs() {
         let hand = Arc::new(Hand::default());
         let followers = Followers::new(hand.clone());
-        let (three, five) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3, 4, 5]));
+        let three = BTreeSet::from([1, 2, 3]);
+        let five = BTreeSet::from([1, 2, 3, 4, 5]);
         let age = |voters: &[&BTreeSet<NodeId>]| {
             let voters: Vec<BTreeSet<NodeId>> = voters.iter().copied().cloned().collect();
             followers.quorum_age(1, &voters)

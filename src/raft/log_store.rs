@@ -110,7 +110,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<LogEntry> = entries.into_iter().collect();
         let at = |entry: Option<&LogEntry>| entry.map(|entry| position_of(entry.log_id())).unwrap_or_default();
-        let (first, last) = (at(entries.first()), at(entries.last()));
+        let first = at(entries.first());
+        let last = at(entries.last());
         let _span = tracing::debug_span!("append", %first, %last).entered();
         tracing::debug!("appended to the log");
         let traced = Begun::now().map(|begun| (self.log.clone(), begun));

@@ -25,7 +25,8 @@ pub fn look(environment: &Environment, directory: &Path) -> Result<Log, Fault> {
 ///
 /// Errors: damage, with file and offset.
 pub fn members(log: &Log, from: u64) -> Result<Option<StoredMembers>, Fault> {
-    let (mut next, mut found) = (from.max(log.first_index()), None);
+    let mut next = from.max(log.first_index());
+    let mut found = None;
     loop {
         let entries = log.entries(next..u64::MAX, limits::APPEND_BYTES)?;
         if entries.is_empty() {

@@ -89,7 +89,8 @@ impl SnapshotSink for Sink {
                 fault
             }
         })?;
-        let (announced, found) = (head.meta.last_log_id.map(position_of), received.checkpoint().position);
+        let announced = head.meta.last_log_id.map(position_of);
+        let found = received.checkpoint().position;
         if announced != Some(found) {
             return Err(Fault::new(format!("the snapshot reaches {found}, but was announced as {announced:?}")));
         }

@@ -255,7 +255,9 @@ impl Machine {
     /// Applies one entry, and returns the outcomes of its proposals.
     fn apply_entry(&self, entry: &LogEntry) -> Result<Applied, Fault> {
         let clock = &self.inner.environment.clock;
-        let (began, traced, index) = (clock.monotonic(), Begun::now(), entry.log_id().index);
+        let began = clock.monotonic();
+        let traced = Begun::now();
+        let index = entry.log_id().index;
         let _span = tracing::debug_span!("apply", entry = %position_of(entry.log_id())).entered();
         let applied = self.apply_to_core(entry)?;
         self.inner.applies.note(clock.monotonic().saturating_sub(began));
@@ -273,7 +275,9 @@ impl Machine {
         }
         let log_id = entry.log_id();
         let mut base = Latest(&self.inner.store);
-        let (mut outcomes, mut commits, mut known) = (Vec::new(), Vec::new(), Ok(()));
+        let mut outcomes = Vec::new();
+        let mut commits = Vec::new();
+        let mut known = Ok(());
         match entry.payload() {
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => {

@@ -210,7 +210,8 @@ pub fn open_append(request: v1::AppendRequest) -> Result<Append, DecodeError> {
     let before = previous.map(|previous| previous.index);
     let indexes = before.into_iter().chain(entries.iter().map(|entry| RaftEntry::log_id(entry).index));
     if indexes.is_sorted_by(|one, next| one.checked_add(1) == Some(*next)) {
-        let (vote, prev_log_id) = (vote.into(), previous.map(log_id_of));
+        let vote = vote.into();
+        let prev_log_id = previous.map(log_id_of);
         Ok(Append { vote, prev_log_id, entries, leader_commit: committed.map(log_id_of) })
     } else {
         Err(other("entries that follow each other"))

@@ -53,7 +53,8 @@ impl Starting<'_> {
     /// Builds the index with this number from the files. If the disk has no room for it, answers one that reads the files
     /// directly.
     pub(super) fn build(&self, number: u64) -> Result<Index, Fault> {
-        let (set, began) = (self.files.set(), self.environment.clock.monotonic());
+        let set = self.files.set();
+        let began = self.environment.clock.monotonic();
         // sled may panic on a full disk, too, so panics are caught here as for an existing index.
         let mut opened = None;
         let filled = attempted(panic::catch_unwind(AssertUnwindSafe(|| {
@@ -97,7 +98,8 @@ impl Starting<'_> {
 
 /// The pairs for a step of background work; none at the end.
 pub(super) fn take_step(pairs: &mut Merge<Reader>) -> Result<Vec<Pair>, Fault> {
-    let (mut taken, mut bytes) = (Vec::new(), 0);
+    let mut taken = Vec::new();
+    let mut bytes = 0;
     while taken.len() < STEP_BATCHES * BATCH_PAIRS
         && bytes < STEP_BATCHES * BATCH_BYTES
         && let Some(pair) = pairs.next().transpose()?

@@ -139,7 +139,8 @@ fn ended(shared: &Shared) {
 }
 
 fn verify(shared: &Shared, verifying: Box<Verifying>) -> Result<Option<Stage>, Fault> {
-    let (number, set) = (verifying.number, Arc::clone(&verifying.set));
+    let number = verifying.number;
+    let set = Arc::clone(&verifying.set);
     match verifying.step(shared)? {
         Verdict::Open(verifying) => Ok(Some(Stage::Verifying(verifying))),
         Verdict::Whole(engine) => {

@@ -264,7 +264,9 @@ mod tests {
 
     #[test]
     fn joining_again_and_again_keeps_few_files_and_costs_little() {
-        let (mut runs, mut written, base) = (Vec::<u64>::new(), 0, 1_000_000);
+        let mut runs = Vec::<u64>::new();
+        let mut written = 0;
+        let base = 1_000_000;
         for _ in 0..10_000 {
             runs.push(10);
             if let Some(Plan { runs: range, with_base }) = plan(base, &runs, MIN, 8) {

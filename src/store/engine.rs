@@ -26,7 +26,8 @@ impl Page {
         limit: usize,
         mut open: impl FnMut(T) -> Result<Option<(Bytes, Bytes)>, Fault>,
     ) -> Result<Self, Fault> {
-        let (mut page, mut bytes) = (Self::default(), 0);
+        let mut page = Self::default();
+        let mut bytes = 0;
         for pair in found {
             if page.pairs.len() >= limit || bytes >= PAGE_BYTES {
                 return Ok(page);

@@ -70,7 +70,8 @@ impl Manifest {
     ///
     /// Errors: if [there was no room](Fault::is_full), the old manifest is still in force; otherwise either of them may be.
     pub(super) fn write(&self, disk: &Arc<dyn Disk>, directory: &Path) -> Result<(), Fault> {
-        let (path, temporary) = (directory.join(NAME), directory.join(TEMPORARY));
+        let path = directory.join(NAME);
+        let temporary = directory.join(TEMPORARY);
         let replace = || {
             let file = disk.open(&temporary, OpenMode::Create)?;
             file.write_all_at(&codec::encode(Kind::Manifest, self), 0)?;

@@ -211,7 +211,8 @@ impl Memtable {
         if let Some(slot) = self.places.look(hash, &key, Arc::clone) {
             self.supersede(slot, version);
         } else {
-            let (name, versions) = (Name::new(&key), Versions { newest: version, older: VecDeque::new() });
+            let name = Name::new(&key);
+            let versions = Versions { newest: version, older: VecDeque::new() };
             let slot = Arc::new(Slot { name: name.clone(), versions: versions.into() });
             self.order.insert(name, slot.clone());
             self.places.add(hash, slot);
@@ -224,7 +225,8 @@ impl Memtable {
 
     /// Adds a version of a key that is already in the table.
     fn supersede(&self, slot: Arc<Slot>, version: Version) {
-        let (revision, added) = (version.revision, version.bytes());
+        let revision = version.revision;
+        let added = version.bytes();
         let before = {
             let mut versions = slot.versions();
             let before = mem::replace(&mut versions.newest, version);
@@ -388,7 +390,8 @@ mod tests {
         let each = "value".len() + VERSION_OVERHEAD;
         assert_eq!(table.to_retire(table.superseded_bytes()), None);
         assert_eq!(table.to_retire(table.superseded_bytes() - each), Some(2), "the first is enough");
-        let (before, written) = (table.bytes(), table.written_bytes());
+        let before = table.bytes();
+        let written = table.written_bytes();
         table.retire(10);
         assert!(table.bytes() < before && table.written_bytes() == written);
         for revision in 10..=20 {

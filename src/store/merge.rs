@@ -77,7 +77,8 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
             self.sources.retain(|(head, _)| head.is_some());
             // `min_by` answers the first of equal keys, which is the newest.
             let next = self.sources.iter_mut().map(|(head, _)| head).min_by(|a, b| {
-                let (a, b) = (a.as_ref().map(Head::key), b.as_ref().map(Head::key));
+                let a = a.as_ref().map(Head::key);
+                let b = b.as_ref().map(Head::key);
                 if self.back { b.cmp(&a) } else { a.cmp(&b) }
             });
             let Some(head) = next.and_then(Option::take) else { return Ok(None) };

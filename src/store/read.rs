@@ -205,7 +205,9 @@ mod tests {
 
     #[test]
     fn pages_of_an_older_revision_read_the_index_once() {
-        let (engine, table, undo) = (Counting::default(), Memtable::default(), Undo::new(9));
+        let engine = Counting::default();
+        let table = Memtable::default();
+        let undo = Undo::new(9);
         let keys: Vec<Bytes> = (0..KEYS).map(|key| format!("{key:06}").into()).collect();
         for key in &keys {
             table.insert(1, key.clone(), Some(key.clone()));
@@ -221,7 +223,9 @@ mod tests {
             Tables { frozen: vec![Arc::new(frozen)], undo: vec![Arc::new(undo)], ..Tables::new(1, Arc::new(index)) };
         let tables = ArcSwap::from_pointee(tables);
         for back in [false, true] {
-            let (mut found, mut start, mut end) = (Vec::new(), Bytes::new(), None);
+            let mut found = Vec::new();
+            let mut start = Bytes::new();
+            let mut end = None;
             loop {
                 let page = range(&tables, (&start[..], end.as_deref()), PAGE, 5, back).unwrap();
                 let Some((last, _)) = page.last().cloned() else { break };

@@ -85,7 +85,8 @@ impl Incoming {
     }
 
     fn check_room(&self) -> Result<(), Fault> {
-        let (free, path) = (self.shared.files.free_bytes()?, self.place.path());
+        let free = self.shared.files.free_bytes()?;
+        let path = self.place.path();
         if free < self.shared.options.floor_bytes.saturating_add(ROOM_EVERY) {
             return Err(Fault::new(format!("there is no room for {}: {} MiB are free", path.display(), free >> 20)));
         }

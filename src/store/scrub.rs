@@ -63,7 +63,8 @@ struct Reading {
 impl Scrub {
     /// Reads some chunks, and says when to go on; `None` if there are none to read. Errors: damage, with file and offset.
     pub(super) fn step(&mut self, shared: &Shared) -> Result<Option<Step>, Fault> {
-        let (begun, next) = (self.0.take(), shared.unread.files().first().cloned());
+        let begun = self.0.take();
+        let next = shared.unread.files().first().cloned();
         let Some(file) = next else { return Ok(None) };
         if let Some(rest) = shared.head_start() {
             return Ok(Some(Step::WaitFor(rest)));

@@ -182,7 +182,9 @@ impl Store {
 
     /// State of the store, for status and metrics.
     pub fn status(&self) -> StoreStatus {
-        let (tables, set, views) = (self.0.tables.load(), self.0.files.set(), self.0.views());
+        let tables = self.0.tables.load();
+        let set = self.0.files.set();
+        let views = self.0.views();
         StoreStatus {
             engine: self.0.options.engine,
             memtable_bytes: tables.active.bytes(),
@@ -303,7 +305,8 @@ impl Store {
     /// Whether the writer is so far ahead of the index that it should pause. Each step of the merger lets the writer continue by
     /// as much, so a writer that is too fast is slowed down evenly instead of being stopped for a whole merge.
     pub fn is_backed_up(&self) -> bool {
-        let (tables, flush_bytes) = (self.0.tables.load(), self.0.options.flush_bytes);
+        let tables = self.0.tables.load();
+        let flush_bytes = self.0.options.flush_bytes;
         tables.unmerged().count() >= FROZEN_TABLES
             || tables.ahead_bytes() >= flush_bytes.saturating_add(flush_bytes / 2)
     }

@@ -99,8 +99,10 @@ fn read_all(clock: &dyn Clock, files: &Files, set: &FileSet, stretches: SyncSend
     let mut largest_first: Vec<_> = set.newest_first().collect();
     largest_first.sort_by_key(|file| Reverse(file.bytes));
     let total: u64 = largest_first.iter().map(|file| file.bytes).sum();
-    let (mut begin, mut stretches) = (Bytes::new(), Some(stretches));
-    let (mut before, mut said) = (0, clock.monotonic());
+    let mut begin = Bytes::new();
+    let mut stretches = Some(stretches);
+    let mut before = 0;
+    let mut said = clock.monotonic();
     for file in largest_first {
         let mut reader = files.read(file)?;
         while let Some(pair) = reader.next() {

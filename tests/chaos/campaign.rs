@@ -80,8 +80,11 @@ pub async fn run() {
     for why in &skipped {
         eprintln!("left out: {why}");
     }
-    let (runs, first) = (number("CHAOS_RUNS").unwrap_or(1), seed());
-    let (mut failures, mut answered, mut faults) = (Vec::new(), 0, 0);
+    let runs = number("CHAOS_RUNS").unwrap_or(1);
+    let first = seed();
+    let mut failures = Vec::new();
+    let mut answered = 0;
+    let mut faults = 0;
     let mut summary = String::from("# Runs\n\n");
     for number in 0..runs {
         let plan = plan(first + number, &nemeses, !wanted.is_empty());
@@ -100,7 +103,8 @@ pub async fn run() {
 /// Repeats the runs that once found a bug.
 pub async fn regress() {
     super::tools::sweep();
-    let (mut failures, mut runs) = (Vec::new(), 0);
+    let mut failures = Vec::new();
+    let mut runs = 0;
     for line in include_str!("../regress/chaos.txt").lines().filter(|line| !line.starts_with('#')) {
         let (schedule, found) = line.split_once(": ").expect("a schedule and what it found");
         let [seed, seconds, nodes, kinds, faults] = schedule.split(' ').collect::<Vec<_>>()[..] else {

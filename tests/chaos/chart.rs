@@ -80,7 +80,8 @@ fn bands(svg: &mut String, faults: &[Fault], x: &impl Fn(u64) -> f64) {
     let bottom = TOP + 2.0 * PANEL + GAP;
     let mut free = 0.0;
     for fault in faults {
-        let (from, until) = (x(fault.from_ns), x(fault.until_ns));
+        let from = x(fault.from_ns);
+        let until = x(fault.until_ns);
         // Names of concurrent faults stand next to each other.
         let name = f64::max(from + 4.0, free);
         free = name + 13.0;
@@ -161,8 +162,10 @@ fn count_panel(svg: &mut String, slots: &[Slot], x: impl Fn(usize) -> f64) {
     );
     let scale = (PANEL - 20.0) / most as f64;
     for (number, slot) in slots.iter().enumerate() {
-        let (from, width) = (x(number), (x(number + 1) - x(number) - 0.3).max(0.3));
-        let (ok, failed) = (slot.ok as f64 * scale, slot.failed as f64 * scale);
+        let from = x(number);
+        let width = (x(number + 1) - x(number) - 0.3).max(0.3);
+        let ok = slot.ok as f64 * scale;
+        let failed = slot.failed as f64 * scale;
         let bottom = top + PANEL;
         for (colour, at, height) in [("#4f8a5b", bottom - ok, ok), ("#c0392b", bottom - ok - failed, failed)] {
             if height > 0.0 {

@@ -197,7 +197,9 @@ impl Cluster {
     /// Replaces a removed node by a new one with a new id, which has no data yet and will join. Returns that id.
     pub fn renew(&mut self, id: u64) -> u64 {
         self.youngest += 1;
-        let (common, new, join) = (self.common.clone(), self.youngest, self.nodes.iter().filter(|node| node.id != id));
+        let common = self.common.clone();
+        let new = self.youngest;
+        let join = self.nodes.iter().filter(|node| node.id != id);
         let join = join.map(|node| node.peer.clone()).collect();
         let node = self.node(id);
         node.kill();

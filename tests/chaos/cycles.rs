@@ -156,7 +156,8 @@ pub async fn damages(cycles: u64, seed: u64, out: &Path) -> Totals {
     let mut rng = StdRng::seed_from_u64(seed);
     let logs = fresh(out.join("damage"));
     let mut cluster = Cluster::start(&Settings::plain(1), &logs).await;
-    let (mut totals, mut ledger) = (Totals::default(), Ledger::new());
+    let mut totals = Totals::default();
+    let mut ledger = Ledger::new();
     for cycle in 0..cycles {
         if let Err(error) = damage_once(&mut cluster, cycle, &mut ledger, &mut totals, &mut rng).await {
             totals.wrong.push(format!("cycle {cycle}: {error}"));

@@ -23,7 +23,8 @@ pub const KINDS: &[Kind] = &[Kind::Flip, Kind::Flip, Kind::Truncate, Kind::Zeros
 const PAGE: usize = 4_096;
 
 fn files(directory: &Path) -> Vec<PathBuf> {
-    let (mut found, mut open) = (Vec::new(), vec![directory.to_owned()]);
+    let mut found = Vec::new();
+    let mut open = vec![directory.to_owned()];
     while let Some(next) = open.pop() {
         for entry in fs::read_dir(next).unwrap() {
             let path = entry.unwrap().path();

@@ -31,7 +31,9 @@ pub async fn measure(rounds: u64, distance: Duration, out: &Path) {
     let mut cluster = apart(distance, &fresh(out.join("failover"))).await;
     let mut writers = Writers::start(&cluster, 0);
     writers.more(500).await.unwrap();
-    let (mut killed, mut stopped, mut handed_over) = (Vec::new(), Vec::new(), Vec::new());
+    let mut killed = Vec::new();
+    let mut stopped = Vec::new();
+    let mut handed_over = Vec::new();
     for round in 0..rounds {
         killed.push(round_of(&mut cluster, &mut writers, Loss::Kill).await);
         stopped.push(round_of(&mut cluster, &mut writers, Loss::Stop).await);

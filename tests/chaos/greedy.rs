@@ -37,9 +37,13 @@ pub async fn measure(nodes: u64, out: &Path) {
 
     // No document matches, so each one is compared with all conditions.
     let any: Vec<Value> = (0..254).map(|number| json!({ "number": -1 - number })).collect();
-    let (filter, counted, mut counts) = (json!({ "$or": any }), Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let filter = json!({ "$or": any });
+    let counted = Arc::new(AtomicU64::new(0));
+    let mut counts = JoinSet::new();
     for _ in 0..COUNTS {
-        let (client, filter, counted) = (cluster.client(LIMIT), filter.clone(), Arc::clone(&counted));
+        let client = cluster.client(LIMIT);
+        let filter = filter.clone();
+        let counted = Arc::clone(&counted);
         counts.spawn(async move {
             let documents = client.broker("shop").collection("orders");
             loop {
@@ -58,9 +62,13 @@ pub async fn measure(nodes: u64, out: &Path) {
 
 /// Measures the latency of gets, puts, reads of a document by id, and `/readyz`.
 async fn calls(cluster: &Cluster, when: &str) -> String {
-    let (client, node) = (cluster.client(LIMIT), &cluster.nodes[0]);
+    let client = cluster.client(LIMIT);
+    let node = &cluster.nodes[0];
     let documents = client.broker("shop").collection("orders");
-    let (mut gets, mut puts, mut finds, mut healths) = (vec![], vec![], vec![], vec![]);
+    let mut gets = vec![];
+    let mut puts = vec![];
+    let mut finds = vec![];
+    let mut healths = vec![];
     let end = Instant::now() + LENGTH;
     let timed = |times: &mut Vec<u64>, begun: Instant| times.push(begun.elapsed().as_nanos() as u64);
     while Instant::now() < end {

@@ -74,7 +74,8 @@ async fn fill(client: &Client, records: u64) {
     let next = Arc::new(AtomicU64::new(0));
     let mut filling = JoinSet::new();
     for _ in 0..4 {
-        let (kv, next) = (client.kv("filled"), next.clone());
+        let kv = client.kv("filled");
+        let next = next.clone();
         filling.spawn(async move {
             loop {
                 let first = next.fetch_add(AT_ONCE, Relaxed);
@@ -95,7 +96,8 @@ async fn writes(client: &Client, until: impl Future<Output = ()>) -> Vec<u64> {
     let (stop, stopped) = watch::channel(false);
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        let (state, stopped) = (client.state(), stopped.clone());
+        let state = client.state();
+        let stopped = stopped.clone();
         writers.spawn(async move {
             let mut latencies = Vec::new();
             for n in 0u64.. {

@@ -166,7 +166,8 @@ async fn campaign_of_kills() {
 #[ignore = "scripts/chaos runs it"]
 async fn campaign_of_power_cuts() {
     assert_eq!(volume::Volume::missing(), None, "this cannot be run here");
-    let (cycles, all) = (number("CHAOS_CYCLES").unwrap_or(200), number("CHAOS_ALL").is_some());
+    let cycles = number("CHAOS_CYCLES").unwrap_or(200);
+    let all = number("CHAOS_ALL").is_some();
     judge(&cycles::power_cuts(cycles, all, campaign::seed(), &out()).await);
 }
 

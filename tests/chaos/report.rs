@@ -41,7 +41,9 @@ pub struct Report {
 impl History {
     /// Parses the lines of a history file.
     pub fn new(name: &'static str, verdict: Verdict, lines: &str) -> Self {
-        let (mut open, mut calls, mut counts) = (BTreeMap::<(u64, String), Vec<u64>>::new(), Vec::new(), [0; 3]);
+        let mut open = BTreeMap::<(u64, String), Vec<u64>>::new();
+        let mut calls = Vec::new();
+        let mut counts = [0; 3];
         for line in lines.lines() {
             let event: serde_json::Value = serde_json::from_str(line).unwrap();
             let at = event["time"].as_u64().unwrap();
@@ -182,7 +184,8 @@ impl Report {
             "![Answers and their latency over time, faults marked](report.svg)\n\n| from s | until s | fault | what was done |\n|---|---|---|---|"
         );
         for fault in &self.faults {
-            let (from, until) = (seconds(fault.from_ns - self.begin_ns), seconds(fault.until_ns - self.begin_ns));
+            let from = seconds(fault.from_ns - self.begin_ns);
+            let until = seconds(fault.until_ns - self.begin_ns);
             let _ = writeln!(text, "| {from:.2} | {until:.2} | {} | {} |", fault.name, fault.what);
         }
         for history in self.histories.iter().filter(|history| !history.verdict.is_valid()) {

@@ -233,7 +233,8 @@ fn conclude(
 /// Splits the faults with these names (or all, if there are none) into those that are possible here, and reasons why others are
 /// not.
 pub fn available(names: &[String], other_binary: bool) -> (Vec<Nemesis>, Vec<String>) {
-    let (mut there, mut skipped) = (Vec::new(), Vec::new());
+    let mut there = Vec::new();
+    let mut skipped = Vec::new();
     for (nemesis, name, ..) in ALL {
         if !names.is_empty() && !names.iter().any(|wanted| wanted == name) {
             continue;

@@ -69,7 +69,8 @@ pub fn sweep() {
         }
     }
     for entry in std::fs::read_dir(std::env::temp_dir()).unwrap().flatten() {
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         let process = name.to_str().and_then(|name| name.strip_prefix(super::cluster::DIRECTORY)?.split('-').next());
         if process.is_some_and(is_gone) {
             for inside in std::fs::read_dir(&path).unwrap().flatten().filter(|inside| inside.path().is_dir()) {

@@ -39,7 +39,8 @@ impl Volume {
     }
 
     pub fn create(directory: &Path, name: &str, kind: FileSystem) -> Self {
-        let (image, mount) = (directory.join(format!("{name}.image")), directory.join(format!("{name}.mount")));
+        let image = directory.join(format!("{name}.image"));
+        let mount = directory.join(format!("{name}.mount"));
         fs::create_dir(&mount).unwrap();
         fs::File::create(&image).unwrap().set_len(MIB << 20).unwrap();
         let text = image.to_str().unwrap();

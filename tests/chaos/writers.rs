@@ -68,7 +68,8 @@ impl Writers {
     pub fn start(cluster: &Cluster, cycle: u64) -> Self {
         let ledger = Arc::<Mutex<Ledger>>::default();
         let cycle = Arc::new(AtomicU64::new(cycle));
-        let ((count, acknowledged), (newest, newest_start)) = (watch::channel(0), watch::channel(None));
+        let (count, acknowledged) = watch::channel(0);
+        let (newest, newest_start) = watch::channel(None);
         let pause = Arc::new(Mutex::new(Pause { last: Instant::now(), longest: Duration::ZERO }));
         let shared = Shared {
             ledger: ledger.clone(),
@@ -77,7 +78,8 @@ impl Writers {
             newest_start: newest,
             pause: pause.clone(),
         };
-        let (shared, (stop, stopped)) = (Arc::new(shared), watch::channel(false));
+        let shared = Arc::new(shared);
+        let (stop, stopped) = watch::channel(false);
         let mut running = JoinSet::new();
         for writer in 0..WRITERS {
             let client = cluster.client(Duration::from_secs(40));
@@ -155,7 +157,8 @@ impl Shared {
             if told == Told::Acknowledged {
                 self.acknowledged.send_modify(|count| *count += 1);
                 self.newest_start.send_modify(|newest| *newest = (*newest).max(Some(begun)));
-                let (mut pause, now) = (self.pause.lock().unwrap(), Instant::now());
+                let mut pause = self.pause.lock().unwrap();
+                let now = Instant::now();
                 *pause = Pause { last: now, longest: pause.longest.max(now - pause.last) };
             }
             self.ledger.lock().unwrap().entry(cycle).or_default().insert(name, told);

@@ -36,7 +36,8 @@ fn the_shipped_file_is_valid_for_each_node_and_shows_the_defaults() {
         assert_eq!(config.cluster.name, "local");
     }
     // The optional sections of the shipped file must contain the default values.
-    let (mut short, mut keep) = (String::new(), true);
+    let mut short = String::new();
+    let mut keep = true;
     for line in FILE.lines() {
         keep = if line.starts_with('[') {
             !["storage", "raft", "limits"].iter().any(|name| line.contains(name))

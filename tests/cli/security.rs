@@ -60,7 +60,8 @@ fn init_makes_what_a_cluster_needs_and_says_what_to_do() {
         assert_eq!(mode, if name.ends_with(".crt") { 0o644 } else { 0o600 }, "{name}");
     }
     let secret = fs::read_to_string(tls.join("admin.token")).unwrap();
-    let (token, tokens) = (secret.trim(), fs::read_to_string(tls.join("tokens.toml")).unwrap());
+    let token = secret.trim();
+    let tokens = fs::read_to_string(tls.join("tokens.toml")).unwrap();
     assert!(token.starts_with("mst_") && !tokens.contains(token) && !stdout.contains(token));
     assert!(tokens.contains("principal = \"person/admin\""), "{tokens}");
 }
@@ -84,7 +85,8 @@ fn init_never_overwrites() {
 fn certificates_are_added_and_renewed() {
     let directory = initialised();
     let at = |name: &str| fs::read(directory.path().join(name));
-    let (old, old_key) = (at("node-1.crt").unwrap(), at("node-1.key").unwrap());
+    let old = at("node-1.crt").unwrap();
+    let old_key = at("node-1.key").unwrap();
     let (code, stdout, _) = security(directory.path(), &["cert", "DIR", "--node", "1=127.0.0.1", "--replace"]);
     assert!(code == 0 && stdout.contains("node-1.crt"), "{stdout}");
     assert!(at("node-1.crt").unwrap() != old && at("node-1.key").unwrap() != old_key);

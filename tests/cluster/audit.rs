@@ -28,10 +28,13 @@ struct Writers {
 
 impl Writers {
     fn start(cluster: &Cluster) -> Self {
-        let (stop, acknowledged) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
+        let stop = Arc::<AtomicBool>::default();
+        let acknowledged = Arc::<AtomicUsize>::default();
         let mut running = JoinSet::new();
         for writer in 0..WRITERS {
-            let (orders, stop, acknowledged) = (orders(cluster), Arc::clone(&stop), Arc::clone(&acknowledged));
+            let orders = orders(cluster);
+            let stop = Arc::clone(&stop);
+            let acknowledged = Arc::clone(&acknowledged);
             running.spawn(async move {
                 let mut inserted = Vec::new();
                 while !stop.load(Relaxed) {

@@ -66,7 +66,8 @@ async fn any_damage_to_a_backup_is_found() {
     load.more(200).await;
     load.finish().await;
     let directory = tempfile::tempdir().unwrap();
-    let (file, damaged) = (directory.path().join("whole"), directory.path().join("damaged"));
+    let file = directory.path().join("whole");
+    let damaged = directory.path().join("damaged");
     json(&["--endpoints", &cluster.endpoints().join(","), "backup", "create", text(&file)]);
     let whole = fs::read(&file).unwrap();
     let refused = |bytes: &[u8], what: &str| {

@@ -15,7 +15,8 @@ async fn syncs(cluster: &Cluster) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_put_of_a_single_caller_is_synced_by_two_of_three_nodes() {
     let cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
-    let (state, before) = (cluster.client().state(), syncs(&cluster).await);
+    let state = cluster.client().state();
+    let before = syncs(&cluster).await;
     for number in 1..=PUTS {
         state.put("key", number.to_string()).await.unwrap();
         for node in cluster.nodes.iter().filter(|_| number % 100 == 0) {
@@ -30,7 +31,8 @@ async fn each_put_of_a_single_caller_is_synced_by_two_of_three_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn either_follower_may_stand_still_in_a_burst() {
     let mut cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
-    let (state, leader) = (cluster.client().state(), cluster.leader().await);
+    let state = cluster.client().state();
+    let leader = cluster.leader().await;
     for follower in (1..=3).filter(|id| *id != leader) {
         for number in 0..100 {
             if number == 50 {

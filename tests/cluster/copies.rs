@@ -55,7 +55,8 @@ async fn recorded(cluster: &Cluster, id: u64) -> Option<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_one_node_does_not_take_its_place() {
     let (mut cluster, ledger) = filled(3).await;
-    let (leader, id) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let id = cluster.follower().await;
     assert!(cluster.node(id).terminate().await.success());
     let mut copies = copied(&cluster, &[id]);
     cluster.node(id).start();

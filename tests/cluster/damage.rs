@@ -145,7 +145,8 @@ fn next_version(bytes: &mut [u8]) {
 async fn what_a_newer_program_wrote_is_refused_as_such() {
     let (mut cluster, ledger) = stopped().await;
     let data = cluster.nodes[0].data.clone();
-    let (log, storage) = (data.join("mesh_consensus_log"), data.join("storage"));
+    let log = data.join("mesh_consensus_log");
+    let storage = data.join("storage");
     let files = [data.join("IDENTITY"), file(&log, ".log"), storage.join("manifest"), file(&storage, ".run")];
     for path in files {
         let said = refusal_with(&mut cluster, &path, |bytes| next_version(bytes)).await;

@@ -14,7 +14,8 @@ fn target(namespace: &str) -> Target {
 /// Reads a watch until it has shown the current content. Returns whether it was reset, and for each reported key whether it
 /// exists.
 async fn shown(watch: &mut Watch) -> (bool, BTreeMap<String, bool>) {
-    let (mut reset, mut found) = (false, BTreeMap::new());
+    let mut reset = false;
+    let mut found = BTreeMap::new();
     loop {
         match watch.next().await.unwrap() {
             Event::Reset { .. } => reset = true,
@@ -33,13 +34,15 @@ async fn shown(watch: &mut Watch) -> (bool, BTreeMap<String, bool>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
     let cluster = Cluster::start(3, EAGER).await;
-    let (client, home) = (cluster.client(), tempfile::tempdir().unwrap());
+    let client = cluster.client();
+    let home = tempfile::tempdir().unwrap();
     let users = client.kv("users");
     let value = |number: u32| Value::json(&json!({ "number": number })).unwrap();
     let sets = (0..600).map(|number| Set::new(format!("user-{number:04}"), value(number)));
     users.set_many(sets.collect()).await.unwrap();
     users.create_index("by-number", vec![SortField::ascending("number")]).await.unwrap();
-    let (endpoints, file) = (cluster.endpoints().join(","), home.path().join("backup"));
+    let endpoints = cluster.endpoints().join(",");
+    let file = home.path().join("backup");
     json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
     // Accidental changes after the backup.
     users.delete("user-0007").await.unwrap();
@@ -88,7 +91,8 @@ async fn a_namespace_comes_back_beside_the_live_one_and_takes_its_place() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_collection_comes_back_under_another_name() {
     let cluster = Cluster::start(1, EAGER).await;
-    let (client, home) = (cluster.client(), tempfile::tempdir().unwrap());
+    let client = cluster.client();
+    let home = tempfile::tempdir().unwrap();
     let orders = client.broker("shop").collection("orders");
     let indexes = Some(vec![IndexSpec::ascending("number")]);
     orders.declare(Declaration { indexes, ..Declaration::default() }).await.unwrap();
@@ -102,7 +106,8 @@ async fn a_collection_comes_back_under_another_name() {
     let schema =
         json!({ "ownerField": "_owner", "fields": { "number": { "type": "integer" }, "state": { "default": "new" } } });
     orders.declare(Declaration::new().schema(&schema)).await.unwrap();
-    let (endpoints, file) = (cluster.endpoints().join(","), home.path().join("backup"));
+    let endpoints = cluster.endpoints().join(",");
+    let file = home.path().join("backup");
     json(&["--endpoints", &endpoints, "backup", "create", text(&file)]);
     orders.delete(&json!({ "number": 7 })).await.unwrap();
     let command = ["--endpoints", &endpoints, "backup", "extract", text(&file), "--collection", "shop.orders"];

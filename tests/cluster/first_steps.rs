@@ -50,7 +50,8 @@ impl Drop for Served {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_without_a_file_grows_to_three_and_to_five() {
-    let (home, places) = (tempfile::tempdir().unwrap(), [(); 5].map(|()| addresses()));
+    let home = tempfile::tempdir().unwrap();
+    let places = [(); 5].map(|()| addresses());
     let [client, peer, http] = &places[0];
     let (first, welcome) = Served::ready(home.path(), &places[0], &[]).await;
     for line in [
@@ -79,7 +80,8 @@ async fn one_node_without_a_file_grows_to_three_and_to_five() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_run_with_a_file_does_not_run_without_one() {
-    let (home, place) = (tempfile::tempdir().unwrap(), addresses());
+    let home = tempfile::tempdir().unwrap();
+    let place = addresses();
     let [client, peer, http] = &place;
     drop(Served::ready(home.path(), &place, &[]).await);
     let node = format!("[[node]]\nid = 1\nclient = {client:?}\npeer = {peer:?}\nhttp = {http:?}\n");
@@ -126,7 +128,8 @@ fn the_first_node_without_its_data_forms_no_second_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_listens_where_it_is_told() {
-    let (home, place) = (tempfile::tempdir().unwrap(), addresses());
+    let home = tempfile::tempdir().unwrap();
+    let place = addresses();
     let _node = Served::ready(home.path(), &place, &["--listen", "127.0.0.2"]).await;
     assert_eq!(http_get(&place[2].replace("127.0.0.1", "127.0.0.2"), "/livez").await.unwrap().0, 200);
     assert_eq!(http_get(&place[2], "/livez").await, None);
@@ -147,9 +150,11 @@ async fn a_node_listens_where_it_is_told() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_init_writes_is_checked_started_and_examined() {
     let home = tempfile::tempdir().unwrap();
-    let (file, tls) = (home.path().join("cluster.toml"), |name| home.path().join("tls").join(name));
+    let file = home.path().join("cluster.toml");
+    let tls = |name| home.path().join("tls").join(name);
     json(&["init", text(home.path()), "--tls", "--name", "a \"b\""]);
-    let (mut written, places) = (fs::read_to_string(&file).unwrap(), [(); 3].map(|()| addresses()));
+    let mut written = fs::read_to_string(&file).unwrap();
+    let places = [(); 3].map(|()| addresses());
     for (id, place) in (1..).zip(&places) {
         for (port, free) in [7400, 7500, 7600].into_iter().zip(place) {
             written = written.replace(&format!("\"127.0.0.1:{}\"", port + id), &format!("\"{free}\""));
@@ -171,7 +176,8 @@ async fn what_init_writes_is_checked_started_and_examined() {
     for [.., http] in &places {
         until("a ready node", async || http_get(http, "/readyz").await.filter(|(code, _)| *code == 200)).await;
     }
-    let (ca, token) = (tls("ca.crt"), tls("admin.token"));
+    let ca = tls("ca.crt");
+    let token = tls("admin.token");
     let nobody = ["--endpoints", &places[0][0], "--ca", text(&ca)];
     let (_, found) = doctor(&[&nobody[..], &["--token-file", text(&token)]].concat());
     for line in [

@@ -341,7 +341,8 @@ impl Node {
 
     /// Waits until the node is ready, which includes that it knows a leader.
     pub async fn ready(&mut self) {
-        let (id, http) = (self.id, self.http.clone());
+        let id = self.id;
+        let http = self.http.clone();
         until(&format!("node {id} to be ready"), async || {
             let ended = self.process.as_mut().unwrap().try_wait().unwrap();
             assert!(ended.is_none(), "node {id} has ended: {}", self.log());
@@ -431,7 +432,8 @@ pub fn text(path: &Path) -> &str {
 
 /// The path and the bytes of each file in a directory, except the file `reserve`, which only reserves disk space.
 pub fn contents(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let (mut found, mut open) = (Vec::new(), vec![directory.to_owned()]);
+    let mut found = Vec::new();
+    let mut open = vec![directory.to_owned()];
     while let Some(next) = open.pop() {
         for entry in fs::read_dir(next).unwrap() {
             let path = entry.unwrap().path();

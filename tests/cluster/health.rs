@@ -49,7 +49,8 @@ async fn a_node_without_a_quorum_says_so_and_why() {
     for id in &others {
         cluster.node(*id).pause();
     }
-    let (client, http) = (cluster.node(leader).client.clone(), cluster.node(leader).http.clone());
+    let client = cluster.node(leader).client.clone();
+    let http = cluster.node(leader).http.clone();
     let refuses = async || health(&client, MESH).await.filter(|status| *status == ServingStatus::NotServing);
     until("the node to say that it does not serve", refuses).await;
     let (code, reason) = http_get(&http, "/readyz").await.unwrap();
@@ -109,7 +110,8 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_dashboard_and_the_documents_name_is_measured() {
     let cluster = Cluster::start(3, Settings::default()).await;
-    let (client, leader) = (cluster.client(), cluster.leader().await);
+    let client = cluster.client();
+    let leader = cluster.leader().await;
     client.state().put("key", "value").await.unwrap();
     client.state().get("key").await.unwrap();
     client.clone().with_read(ReadMode::AtLeast(1)).state().get("key").await.unwrap();
@@ -182,7 +184,8 @@ async fn a_call_is_followed_from_the_follower_that_got_it_to_the_entry_on_all_no
     let entry = line.split("proposed, and applied here").nth(1).unwrap().split("entry=").nth(1).unwrap();
     let entry = entry.split(' ').next().unwrap().to_owned();
     for id in 1..=3 {
-        let (node, applied) = (cluster.node(id), format!("apply{{entry={entry}}}"));
+        let node = cluster.node(id);
+        let applied = format!("apply{{entry={entry}}}");
         until(&format!("node {id} to log that it applied {entry}"), async || {
             node.log().contains(&applied).then_some(())
         })

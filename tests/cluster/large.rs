@@ -34,10 +34,12 @@ async fn held(client: &Client) -> Option<[u64; 3]> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_is_killed_while_large_messages_arrive() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
-    let (client, sent) = (cluster.client().with_deadline(Duration::from_secs(120)), Arc::new(AtomicU64::new(0)));
+    let client = cluster.client().with_deadline(Duration::from_secs(120));
+    let sent = Arc::new(AtomicU64::new(0));
     let mut uploads = tokio::task::JoinSet::new();
     for n in 0..UPLOADS {
-        let (client, sent) = (client.clone(), Arc::clone(&sent));
+        let client = client.clone();
+        let sent = Arc::clone(&sent);
         uploads.spawn(async move {
             let progress = Arc::new(move |bytes| {
                 sent.fetch_max(bytes, Ordering::SeqCst);

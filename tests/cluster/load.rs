@@ -109,7 +109,9 @@ impl Load {
         let acknowledge = Arc::new(acknowledge);
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
-            let (client, ledger, acknowledge) = (cluster.client(), ledger.clone(), acknowledge.clone());
+            let client = cluster.client();
+            let ledger = ledger.clone();
+            let acknowledge = acknowledge.clone();
             let stopped = stopped.clone();
             writers.spawn(async move {
                 for number in 0.. {
@@ -140,7 +142,8 @@ impl Load {
 
     /// Waits until `count` more writes are acknowledged.
     pub async fn more(&mut self, count: usize) {
-        let (begin, limit) = (*self.acknowledged.borrow(), Instant::now() + PATIENCE);
+        let begin = *self.acknowledged.borrow();
+        let limit = Instant::now() + PATIENCE;
         while *self.acknowledged.borrow_and_update() < begin + count {
             let change = timeout(limit - Instant::now(), self.acknowledged.changed()).await;
             change.ok().and_then(Result::ok).unwrap_or_else(|| {
@@ -163,7 +166,8 @@ impl Load {
 
 /// The message that is written with this id.
 pub fn message(id: &str, bytes: usize) -> Message {
-    let (from, to) = (format!("from-{}", &id[..1]), "to".to_owned());
+    let from = format!("from-{}", &id[..1]);
+    let to = "to".to_owned();
     let timestamp = id.len() as i64;
     Message { id: id.into(), from, to, content: content(id, bytes).into(), timestamp, large: None }
 }

@@ -29,9 +29,10 @@ async fn a_lease_is_kept_alive_through_an_outage_until_it_is_revoked_or_interrup
     let leases = cluster.client().leases();
     let id = leases.grant_only(Duration::from_secs(9), None).await.unwrap();
     let keep = ["lease", "keep-alive", &id.to_string(), "--forever", "--timeout", "1s"];
-    let (mut keeping, mut interrupted) = (start(&cluster, &keep), start(&cluster, &keep));
-    let (mut out, mut notes) =
-        (BufReader::new(keeping.stdout.take().unwrap()), BufReader::new(keeping.stderr.take().unwrap()));
+    let mut keeping = start(&cluster, &keep);
+    let mut interrupted = start(&cluster, &keep);
+    let mut out = BufReader::new(keeping.stdout.take().unwrap());
+    let mut notes = BufReader::new(keeping.stderr.take().unwrap());
     let renewed = format!("lease {id} now ends in 9000 ms\n");
     let mut other = BufReader::new(interrupted.stdout.take().unwrap());
     assert_eq!([line(&mut out).await, line(&mut other).await], [renewed.as_str(); 2]);
@@ -68,8 +69,10 @@ async fn who_waits_for_a_lock_is_told_who_has_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_gives_changes_to_its_command_as_data() {
-    let (cluster, home) = (Cluster::start(1, Settings::default()).await, tempfile::tempdir().unwrap());
-    let (state, seen) = (cluster.client().state(), home.path().join("seen"));
+    let cluster = Cluster::start(1, Settings::default()).await;
+    let home = tempfile::tempdir().unwrap();
+    let state = cluster.client().state();
+    let seen = home.path().join("seen");
     state.put("a $(exit 9)", "`exit 9`; \"").await.unwrap();
     state.put("b large", vec![b'x'; 500_000]).await.unwrap();
     state.put("c nul", "a\0b").await.unwrap();

@@ -206,7 +206,8 @@ async fn a_member_moves_to_another_address() {
     [node.client, node.peer, _] = addresses();
     // After a node has joined, it does not need `--join` any more.
     node.join.clear();
-    let (peer, of_clients) = (node.peer.clone(), node.client.clone());
+    let peer = node.peer.clone();
+    let of_clients = node.client.clone();
     let nobody = refused(client.cluster().update(4, Some(peer.clone()), None).await);
     assert!(nobody.contains("cannot be reached at"), "{nobody}");
     cluster.node(4).start();
@@ -297,7 +298,9 @@ async fn a_newcomer_catches_up_with_what_is_written_meanwhile() {
     let written = Arc::<AtomicUsize>::default();
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        let (client, stopped, written) = (cluster.client(), stopped.clone(), Arc::clone(&written));
+        let client = cluster.client();
+        let stopped = stopped.clone();
+        let written = Arc::clone(&written);
         writers.spawn(async move {
             for number in 0.. {
                 if *stopped.borrow() {

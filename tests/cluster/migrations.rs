@@ -47,7 +47,8 @@ async fn kinds(users: &Documents) -> (usize, usize) {
 async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
     let mut cluster = Cluster::start(3, Settings { storage: "", raft: "" }).await;
     let client = cluster.client();
-    let (users, migrations) = (client.broker("shop").collection("users"), client.migrations("shop"));
+    let users = client.broker("shop").collection("users");
+    let migrations = client.migrations("shop");
     users.declare(Declaration::new().index(IndexSpec::ascending("mail").unique())).await.unwrap();
     insert(&users, 0, DOCUMENTS).await;
     let up = json!([
@@ -94,8 +95,8 @@ async fn a_migration_takes_effect_as_a_whole_though_leaders_are_killed_in_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_types_of_the_example_are_those_that_the_command_prints() {
     let cluster = Cluster::start(1, Settings { storage: "", raft: "" }).await;
-    let (endpoints, home) =
-        (cluster.endpoints().join(","), Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/accounts"));
+    let endpoints = cluster.endpoints().join(",");
+    let home = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/accounts");
     let data = |arguments: &[&str]| {
         let (code, out, err) =
             run(&[&["--endpoints", &endpoints, "data", "--service", "accounts"], arguments].concat());

@@ -42,7 +42,8 @@ async fn a_directory_of_another_node() {
     load.more(50).await;
     let ledger = load.finish().await;
     cluster.terminate_all().await;
-    let (own, other) = (cluster.nodes[1].data.clone(), cluster.nodes[0].data.clone());
+    let own = cluster.nodes[1].data.clone();
+    let other = cluster.nodes[0].data.clone();
     cluster.nodes[1].data = other.clone();
     let before = contents(&other);
     assert_eq!(
@@ -91,7 +92,8 @@ async fn a_wiped_directory_under_an_old_id() {
 async fn a_directory_without_its_log() {
     let (mut cluster, ledger) = stopped(Settings::default()).await;
     let data = cluster.nodes[0].data.clone();
-    let (log, away) = (data.join("mesh_consensus_log"), data.with_extension("away"));
+    let log = data.join("mesh_consensus_log");
+    let away = data.with_extension("away");
     fs::rename(&log, &away).unwrap();
     let said = cluster.nodes[0].refusal(1).await;
     assert!(said.starts_with(&format!("{} has lost its log, ", data.display())), "{said}");

@@ -79,7 +79,8 @@ async fn a_backup_made_under_load_becomes_a_new_cluster_that_others_join() {
     let home = tempfile::tempdir().unwrap();
     let place = home.path().join("kept");
     fs::create_dir(&place).unwrap();
-    let (mut load, client) = (Load::start(&cluster, BYTES), cluster.client());
+    let mut load = Load::start(&cluster, BYTES);
+    let client = cluster.client();
     load.more(300).await;
     let before = client.state().put("before", "the backup").await.unwrap().revision;
     let made = json(&["--endpoints", &cluster.endpoints()[1], "backup", "create", text(&place)]);
@@ -94,11 +95,13 @@ async fn a_backup_made_under_load_becomes_a_new_cluster_that_others_join() {
     assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &made["state_hash"]), "{tried}");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1, "nothing is left of the trial");
 
-    let (data, toml) = (home.path().join("node-2"), cluster.nodes[0].toml.clone());
+    let data = home.path().join("node-2");
+    let toml = cluster.nodes[0].toml.clone();
     let restored = json(&restore(&place, &toml, "2", &data));
     assert_ne!(restored["cluster_id"], old.as_str());
     assert_eq!((&restored["old_cluster_id"], &restored["before"]), (&Value::from(old), &Value::Null), "{restored}");
-    let (revision, first) = (made["revision"].as_u64().unwrap(), restored["revision"].as_u64().unwrap());
+    let revision = made["revision"].as_u64().unwrap();
+    let first = restored["revision"].as_u64().unwrap();
     assert_eq!(first, revision + LEAP);
 
     // The restored cluster has the data of the backup's revision, and nothing newer.
@@ -227,7 +230,8 @@ async fn what_cannot_be_restored_says_why_and_changes_nothing() {
 
     // A place for backups also has a description with checksums, so damage is found without the key.
     let name = made["name"].as_str().unwrap();
-    let (kept, described) = (place.join(name), place.join(name.replace(".backup", ".json")));
+    let kept = place.join(name);
+    let described = place.join(name.replace(".backup", ".json"));
     let mut bytes = fs::read(&kept).unwrap();
     bytes[200] ^= 1;
     fs::write(&kept, &bytes).unwrap();
@@ -267,7 +271,8 @@ async fn an_object_store_is_a_place_like_any_other() {
     let home = tempfile::tempdir().unwrap();
     let own = home.path().join("own");
     let recipient = key(&own);
-    let (place, endpoints) = (bucket.place("of/the/mesh"), cluster.endpoints().join(","));
+    let place = bucket.place("of/the/mesh");
+    let endpoints = cluster.endpoints().join(",");
     let create = ["--endpoints", &endpoints, "backup", "create", &place];
     let plain = allowed_json(&create).await;
     let sealed = allowed_json(&[&create[..], &["--recipient", &recipient]].concat()).await;
@@ -278,7 +283,8 @@ async fn an_object_store_is_a_place_like_any_other() {
     assert_eq!(allowed_json(&["backup", "inspect", &named]).await["state_hash"], plain["state_hash"]);
     let tried = allowed_json(&["backup", "verify", &place, "--identity", text(&own), "--restore"]).await;
     assert_eq!((&tried["restored"], &tried["state_hash"]), (&Value::Bool(true), &sealed["state_hash"]), "{tried}");
-    let (data, toml) = (home.path().join("data"), &cluster.nodes[0].toml);
+    let data = home.path().join("data");
+    let toml = &cluster.nodes[0].toml;
     let mut command = restore(Path::new(&named), toml, "1", &data);
     let restored = allowed_json(&command).await;
     assert_eq!(restored["restored_revision"], plain["revision"]);

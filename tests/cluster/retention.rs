@@ -57,7 +57,8 @@ async fn an_archived_document_is_never_lost_though_leaders_are_killed() {
     let endpoints = cluster.endpoints().join(",");
     for round in 0..3 {
         // Kills the leader as soon as it has written another archive, before or while it deletes the archived documents.
-        let (directory, before) = (archives(&cluster), files(&archives(&cluster)));
+        let directory = archives(&cluster);
+        let before = files(&archives(&cluster));
         let leader = cluster.leader().await;
         until("another archive", async || (files(&directory) > before).then_some(())).await;
         cluster.node(leader).kill();
@@ -93,7 +94,8 @@ async fn what_refers_to_a_document_is_archived_with_it_and_a_place_in_the_way_is
     fs::write(&place, "in the way").unwrap();
     cluster.start_all().await;
     let broker = cluster.client().broker("shop");
-    let (orders, items) = (broker.collection("orders"), broker.collection("items"));
+    let orders = broker.collection("orders");
+    let items = broker.collection("items");
     orders.declare(Declaration::new()).await.unwrap();
     let refers = json!({"fields": {"order": {"references": "orders", "onDelete": "cascade"}}});
     items.declare(Declaration::new().schema(&refers)).await.unwrap();
@@ -136,9 +138,11 @@ async fn what_refers_to_a_document_is_archived_with_it_and_a_place_in_the_way_is
 
 #[tokio::test(flavor = "multi_thread")]
 async fn archives_stand_sealed_in_an_object_store() {
-    let (bucket, home) = (Bucket::start().await, tempfile::tempdir().unwrap());
+    let bucket = Bucket::start().await;
+    let home = tempfile::tempdir().unwrap();
     let own = home.path().join("own");
-    let (place, recipient) = (bucket.place("of/the/mesh"), key(&own));
+    let place = bucket.place("of/the/mesh");
+    let recipient = key(&own);
     let backup = format!("[backup]\nplace = \"{place}\"\ntrial_every = 0\nrecipients = [\"{recipient}\"]\n");
     let mut cluster = Cluster::new(1, Settings { storage: "", raft: backup.leak() });
     cluster.nodes[0].environment = Bucket::credentials().into();
@@ -175,7 +179,8 @@ async fn archives_stand_sealed_in_an_object_store() {
 async fn documents_go_though_somebody_writes_to_what_would_go_along() {
     let cluster = Cluster::start(1, KEPT).await;
     let broker = cluster.client().broker("shop");
-    let (orders, items) = (broker.collection("orders"), broker.collection("items"));
+    let orders = broker.collection("orders");
+    let items = broker.collection("items");
     orders.declare(Declaration::new()).await.unwrap();
     let refers = json!({"fields": {"order": {"references": "orders", "onDelete": "cascade"}}});
     items.declare(Declaration::new().schema(&refers)).await.unwrap();

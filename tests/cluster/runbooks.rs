@@ -128,8 +128,10 @@ async fn out_of_space() {
 #[tokio::test(flavor = "multi_thread")]
 async fn connection_lost() {
     let mut cluster = Cluster::start(3, Settings::default()).await;
-    let (client, leader) = (cluster.client(), cluster.leader().await);
-    let (other, endpoints) = (leader % 3 + 1, cluster.endpoints().join(","));
+    let client = cluster.client();
+    let leader = cluster.leader().await;
+    let other = leader % 3 + 1;
+    let endpoints = cluster.endpoints().join(",");
     client.state().put("before", "1").await.unwrap();
     // One of three nodes is down: nothing is lost, and writes continue.
     cluster.node(leader).kill();
@@ -163,7 +165,8 @@ async fn corrupted_data() {
     let orders = cluster.client().broker("shop").collection("orders");
     orders.declare(Declaration::new()).await.unwrap();
     orders.insert_many([json!({"_id": "good", "n": 1}), json!({"_id": "bad", "n": "one"})]).await.unwrap();
-    let (home, endpoints) = (tempfile::tempdir().unwrap(), cluster.endpoints().join(","));
+    let home = tempfile::tempdir().unwrap();
+    let endpoints = cluster.endpoints().join(",");
     let backup = home.path().join("before.backup");
     let backup = backup.to_str().unwrap();
     assert_eq!(run(&["--endpoints", &endpoints, "backup", "create", backup]).0, 0);

@@ -78,7 +78,8 @@ const READERS: [(&str, &str, &str); 10] = [
 
 /// The text in various encodings and with various line ends, each with its description.
 fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
-    let (windows, marked) = (text.replace('\n', "\r\n"), format!("\u{feff}{text}"));
+    let windows = text.replace('\n', "\r\n");
+    let marked = format!("\u{feff}{text}");
     let utf16 = |text: &str, of: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(of).collect::<Vec<u8>>();
     vec![
         ("as it is", text.into()),

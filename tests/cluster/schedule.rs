@@ -91,7 +91,8 @@ async fn who_is_down_before_the_first_backup_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trial_that_cannot_be_made_says_nothing_of_the_backup() {
     let home = tempfile::tempdir().unwrap();
-    let (own, other) = (home.path().join("own"), home.path().join("other"));
+    let own = home.path().join("own");
+    let other = home.path().join("other");
     let recipient = key(&own);
     key(&other);
     let backup = format!(

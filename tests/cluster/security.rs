@@ -90,7 +90,9 @@ impl Secured {
     fn allow(&self, flags: &[&str]) {
         let (code, _, stderr) = self.put(flags);
         assert!(code == 5 && stderr.contains("meshstore policy grant service/billing write 'state:key'"), "{stderr}");
-        let (ca, admin, endpoints) = (self.ca(), file(&self.tls, "admin.token"), self.cluster.endpoints().join(","));
+        let ca = self.ca();
+        let admin = file(&self.tls, "admin.token");
+        let endpoints = self.cluster.endpoints().join(",");
         let ask = ["--ca", &ca, "--token-file", &admin, "--endpoints", &endpoints];
         done(&[&ask[..], &["policy", "grant", "service/billing", "write", "state"]].concat());
         let (code, _, stderr) = self.put(flags);
@@ -112,10 +114,14 @@ impl Secured {
 async fn whoever_is_known_is_served_and_nobody_else() {
     let secured = Secured::start(3).await;
     let other = Secured::new(1);
-    let (ca, admin) = (secured.ca(), file(&secured.tls, "admin.token"));
-    let (cert, key) = (file(&secured.tls, "admin.crt"), file(&secured.tls, "admin.key"));
-    let (wrong_ca, wrong_token) = (other.ca(), file(&other.tls, "admin.token"));
-    let (wrong_cert, wrong_key) = (file(&other.tls, "admin.crt"), file(&other.tls, "admin.key"));
+    let ca = secured.ca();
+    let admin = file(&secured.tls, "admin.token");
+    let cert = file(&secured.tls, "admin.crt");
+    let key = file(&secured.tls, "admin.key");
+    let wrong_ca = other.ca();
+    let wrong_token = file(&other.tls, "admin.token");
+    let wrong_cert = file(&other.tls, "admin.crt");
+    let wrong_key = file(&other.tls, "admin.key");
 
     for known in [&["--ca", &ca, "--token-file", &admin][..], &["--ca", &ca, "--cert", &cert, "--key", &key]] {
         let (code, _, stderr) = secured.put(known);
@@ -154,7 +160,8 @@ async fn whoever_calls_in_plain_text_is_told_by_the_answer() {
         assert!(refused.message().contains("the node speaks TLS"), "{refused}");
     }
     let plain = Cluster::start(1, Settings::default()).await;
-    let (ca, endpoints) = (secured.ca(), plain.endpoints().join(","));
+    let ca = secured.ca();
+    let endpoints = plain.endpoints().join(",");
     let (code, _, stderr) = run(&["--ca", &ca, "--endpoints", &endpoints, "state", "get", "key"]);
     assert!(code == 2 && stderr.contains("the node does not speak TLS: leave out --ca"), "{stderr}");
 }
@@ -182,7 +189,8 @@ async fn a_client_gets_no_answer_at_a_peer_s_address() {
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_and_tokens_change_while_the_nodes_run() {
     let mut secured = Secured::start(3).await;
-    let (ca, tls) = (secured.ca(), secured.tls.to_str().unwrap().to_owned());
+    let ca = secured.ca();
+    let tls = secured.tls.to_str().unwrap().to_owned();
     let token = done(&["security", "token", "add", &tls, "--service", "billing"]);
     let billing = secured.token_file("billing.token", &token);
     let flags = ["--ca", &ca, "--token-file", &billing];

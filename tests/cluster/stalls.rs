@@ -168,7 +168,8 @@ impl Inside {
         let config = Config::load(&node.toml, &flags).unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let raft = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let (handle, stopped) = (raft.handle().clone(), async move { drop(stopped.await) });
+        let handle = raft.handle().clone();
+        let stopped = async move { drop(stopped.await) };
         let serving = tokio::spawn(async move {
             server::serve(environment, config, observer, handle, stopped).await.unwrap();
         });
@@ -211,7 +212,8 @@ async fn stands_still(inside: Inside, gate: &Gate, reason: &str) {
     // These wait for apply. They must not hold up the threads that answer health checks.
     let mut asking = JoinSet::new();
     for _ in 0..Handle::current().metrics().num_workers() {
-        let (cluster, http) = (inside.cluster.client().cluster(), inside.cluster.nodes[0].http.clone());
+        let cluster = inside.cluster.client().cluster();
+        let http = inside.cluster.nodes[0].http.clone();
         asking.spawn(async move { drop(tokio::join!(cluster.status(false), http_get(&http, "/metrics"))) });
         inside.says(503, reason).await;
     }

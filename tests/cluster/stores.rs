@@ -22,7 +22,8 @@ fn put(bucket: &Bucket, name: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_place_says_where_the_store_is_and_it_need_not_delete_many_at_once() {
-    let (bucket, (elsewhere, _listener)) = (Bucket::start().await, nowhere().await);
+    let bucket = Bucket::start().await;
+    let (elsewhere, _listener) = nowhere().await;
     let names = ["20200101T000000.000Z-r1-00000000", "20210101T000000.000Z-r2-00000000"];
     names.iter().for_each(|name| put(&bucket, name));
     let [key, secret] = Bucket::credentials();
@@ -38,7 +39,8 @@ async fn the_place_says_where_the_store_is_and_it_need_not_delete_many_at_once()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_is_asked_through_the_proxy_of_the_environment() {
     // The store itself acts as the proxy. The endpoint in the URL never answers, so the command works only through the proxy.
-    let (bucket, (behind, _listener)) = (Bucket::start().await, nowhere().await);
+    let bucket = Bucket::start().await;
+    let (behind, _listener) = nowhere().await;
     put(&bucket, "20200101T000000.000Z-r1-00000000");
     let [key, secret] = Bucket::credentials();
     let place = format!("s3://backups/old?endpoint={behind}");

@@ -42,7 +42,8 @@ impl TraceService for Collector {
 impl Collector {
     /// Listens for a protocol. Returns the variables that lead a program here.
     async fn listen(&self, protocol: &'static str) -> Vec<(&'static str, &'static str)> {
-        let (listener, collector) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), self.clone());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let collector = self.clone();
         let url: &str = format!("http://{}", listener.local_addr().unwrap()).leak();
         tokio::spawn(async move {
             if protocol == "grpc" {
@@ -62,7 +63,8 @@ impl Collector {
     }
 
     async fn answer(&self, stream: TcpStream) -> Option<()> {
-        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             stream.read_line(&mut head).await.ok().filter(|read| *read > 0)?;
         }
@@ -87,7 +89,8 @@ impl Collector {
 
     /// Waits for a span of a node whose parent has this id.
     async fn child(&self, parent: &[u8], node: impl ToString, name: &str) -> Span {
-        let (node, spans) = (node.to_string(), || self.0.lock().unwrap().clone());
+        let node = node.to_string();
+        let spans = || self.0.lock().unwrap().clone();
         let is_it = |(of, span): &(String, Span)| *of == node && span.name == name && span.parent_span_id == parent;
         until(&format!("the span {name} of {node:?}"), async || spans().into_iter().find(is_it)).await.1
     }
@@ -148,7 +151,8 @@ async fn a_write_is_traced_from_the_command_to_the_disk() {
 async fn a_client_without_spans_is_traced_from_its_node_on() {
     let collector = Collector::default();
     let mut cluster = traced(3, &collector.listen("grpc").await).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let state = cluster.node(follower).pinned().state();
     state.put("key", "value").await.unwrap();
     state.get("key").await.unwrap();

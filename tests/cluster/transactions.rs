@@ -45,7 +45,8 @@ async fn a_transaction_is_lost_with_its_leader() {
     // A leader that hands over loses its transactions as well, even if it becomes the leader again.
     cluster.node(killed).start();
     cluster.node(killed).ready().await;
-    let (open, leader) = (begin(&client).await, cluster.leader().await);
+    let open = begin(&client).await;
+    let leader = cluster.leader().await;
     let next = cluster.follower().await;
     client.cluster().transfer_leadership(next).await.unwrap();
     client.cluster().transfer_leadership(leader).await.unwrap();

@@ -110,7 +110,9 @@ impl Run {
 
     /// Runs all commands of a page, and returns the page with the actual output.
     async fn write(&mut self, text: &str) -> String {
-        let (mut now, mut lines, mut inside) = (String::new(), text.lines().peekable(), false);
+        let mut now = String::new();
+        let mut lines = text.lines().peekable();
+        let mut inside = false;
         while let Some(line) = lines.next() {
             let command = line.strip_prefix("$ ").filter(|_| inside).map(str::to_owned);
             now.push_str(line);

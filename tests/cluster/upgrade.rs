@@ -160,7 +160,8 @@ async fn the_first_release_is_upgraded_under_load_and_comes_back() {
         println!("skipped: MESHSTORE_RELEASED_BINARY names no build of 221b1da; scripts/upgrade makes one");
         return;
     };
-    let (new, mut cluster) = (binary(), Cluster::new(3, EAGER));
+    let new = binary();
+    let mut cluster = Cluster::new(3, EAGER);
     cluster.nodes.iter_mut().for_each(|node| node.binary = old.clone());
     cluster.start_all().await;
     let mut load = Load::start(&cluster, 256);

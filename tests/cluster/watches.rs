@@ -236,7 +236,8 @@ async fn a_watcher_that_is_too_slow_is_told_so_and_shown_the_difference() {
         "{error}"
     );
     let until = client.state().put("slow/last", "1").await.unwrap().revision;
-    let (mut resets, mut in_reset) = (0, false);
+    let mut resets = 0;
+    let mut in_reset = false;
     while slow.revision() < until {
         match tokio::time::timeout(LIMIT, slow.next()).await.expect("an event").unwrap() {
             Event::Changes { changes, resynced, .. } => {

@@ -80,7 +80,8 @@ impl Etcd {
         let create = wire::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request =
             wire::WatchRequest { request_union: Some(wire::watch_request::RequestUnion::CreateRequest(create)) };
-        let (mut grpc, requests) = (self.grpc().await, Request::new(stream::iter([request])));
+        let mut grpc = self.grpc().await;
+        let requests = Request::new(stream::iter([request]));
         let opened = grpc.streaming(requests, path::WATCH.parse().unwrap(), ProstCodec::default()).await;
         let mut messages: Streaming<wire::WatchResponse> = opened.unwrap().into_inner();
         assert!(next(&mut messages).await.created);
@@ -117,7 +118,8 @@ fn delete(key: &'static str, range_end: &'static str) -> RequestOp {
 #[tokio::test(flavor = "multi_thread")]
 async fn both_apis_share_the_namespace_and_its_transactions() {
     let nodes = Nodes::start(3, "memory").await;
-    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let etcd = Etcd::of(&nodes).await;
+    let client = nodes.client().connect().await.unwrap();
     let mut theirs = etcd.watch(0).await;
     let revision = etcd.put(put("a", "1")).await.unwrap();
     let entry = client.kv("etcd").get("a").await.unwrap();
@@ -138,7 +140,8 @@ async fn both_apis_share_the_namespace_and_its_transactions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_is_not_text_breaks_no_reader_of_ours() {
     let nodes = Nodes::start(1, "memory").await;
-    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let etcd = Etcd::of(&nodes).await;
+    let client = nodes.client().connect().await.unwrap();
     let target = Target::Values { namespace: "etcd".into(), keys: Keys::All, attributes: false };
     let mut ours = client.watch(target).start().await.unwrap();
     let lease = etcd.lease().await;
@@ -166,7 +169,8 @@ async fn a_key_that_is_not_text_breaks_no_reader_of_ours() {
 async fn a_lease_holds_many_small_keys_or_few_large_ones() {
     let nodes = Nodes::start(1, "memory").await;
     let etcd = Etcd::of(&nodes).await;
-    let (many, few) = (etcd.lease().await, etcd.lease().await);
+    let many = etcd.lease().await;
+    let few = etcd.lease().await;
     etcd.fill(limits::ETCD_LEASE_KEYS, many).await;
     etcd.put(PutRequest { lease: many, ..put("k00000", "again") }).await.unwrap();
     let full = etcd.put(PutRequest { lease: many, ..put("one more", "v") }).await.unwrap_err();
@@ -219,7 +223,8 @@ async fn transactions_that_read_what_others_write_all_succeed_in_one_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_past_that_is_not_kept_is_compacted() {
     let nodes = Nodes::start_with(1, "memory", "[limits]\nwatch_mib = 1\n").await;
-    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let etcd = Etcd::of(&nodes).await;
+    let client = nodes.client().connect().await.unwrap();
     let first = etcd.put(put("k", "first")).await.unwrap();
     for _ in 0..20 {
         etcd.put(put("k", vec![1; 100_000])).await.unwrap();
@@ -250,7 +255,8 @@ async fn a_watch_knows_the_compaction_that_its_node_has_just_acknowledged() {
     for endpoint in &nodes.endpoints {
         let etcd = Etcd::at(endpoint);
         for _ in 0..30 {
-            let (first, revision) = (etcd.put(put("a", "1")).await.unwrap(), etcd.put(put("a", "2")).await.unwrap());
+            let first = etcd.put(put("a", "1")).await.unwrap();
+            let revision = etcd.put(put("a", "2")).await.unwrap();
             let compaction = wire::CompactionRequest { revision, ..Default::default() };
             etcd.call::<wire::Done>(path::COMPACT, compaction).await.unwrap();
             let told = next(&mut etcd.watch(first).await).await;
@@ -263,7 +269,8 @@ async fn a_watch_knows_the_compaction_that_its_node_has_just_acknowledged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_limits_of_the_namespace_and_the_audit_trail_apply() {
     let nodes = Nodes::start_with(1, "memory", "[audit]\netcd = true\nreads = \"sync\"\n").await;
-    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let etcd = Etcd::of(&nodes).await;
+    let client = nodes.client().connect().await.unwrap();
     client.namespaces().create("etcd", "{}", NamespaceSettings { max_entries: 1, ..Default::default() }).await.unwrap();
     etcd.put(put("a", "1")).await.unwrap();
     let replaced: wire::PutResponse =
@@ -302,7 +309,8 @@ async fn the_gateway_refuses_web_pages_and_garbage() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_is_not_told_what_happened_in_a_namespace_that_was_swapped_in() {
     let nodes = Nodes::start(1, "memory").await;
-    let (etcd, client) = (Etcd::of(&nodes).await, nodes.client().connect().await.unwrap());
+    let etcd = Etcd::of(&nodes).await;
+    let client = nodes.client().connect().await.unwrap();
     let before = etcd.put(put("a", "1")).await.unwrap();
     let mut idle = etcd.watch(0).await;
     client.kv("staging").set_json("secret", &1).await.unwrap();
@@ -322,7 +330,9 @@ async fn a_long_past_comes_whole_and_in_order() {
     for n in 0..50 {
         written.push(etcd.put(put(format!("k{}", n % 7), vec![n; 100_000])).await.unwrap());
     }
-    let (mut watch, mut told, mut messages) = (etcd.watch(1).await, Vec::new(), 0);
+    let mut watch = etcd.watch(1).await;
+    let mut told = Vec::new();
+    let mut messages = 0;
     while told.len() < written.len() {
         told.extend(next(&mut watch).await.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision));
         messages += 1;

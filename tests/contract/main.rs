@@ -82,7 +82,8 @@ async fn run_at_once<T: Clone + Send + Sync + 'static>(
     at_once: usize,
 ) -> Vec<String> {
     let only = std::env::var("MESHSTORE_CASE").unwrap_or_default();
-    let (mut running, mut failed) = (JoinSet::new(), Vec::new());
+    let mut running = JoinSet::new();
+    let mut failed = Vec::new();
     for (name, case) in cases.into_iter().filter(|(name, _)| name.contains(&only)) {
         if running.len() == at_once {
             failed.extend(running.join_next().await.unwrap().unwrap());

@@ -103,8 +103,11 @@ const OTHERS: &str = "others.things";
 
 /// Calls a method of the data broker with a valid request, so that only missing permissions can make it fail.
 async fn ask_broker(of: (&Channel, Option<&str>, &'static str)) -> Code {
-    let (collection, target_service) = (OTHERS.to_owned(), "third".to_owned());
-    let (id, document_json, update_json) = ("a".to_owned(), "{}".to_owned(), r#"{"a":1}"#.to_owned());
+    let collection = OTHERS.to_owned();
+    let target_service = "third".to_owned();
+    let id = "a".to_owned();
+    let document_json = "{}".to_owned();
+    let update_json = r#"{"a":1}"#.to_owned();
     let filter_json = "{}".to_owned();
     macro_rules! ask {
         ($request:ident { $($field:ident $(: $value:expr)?),* }) => {
@@ -141,7 +144,9 @@ async fn ask_broker(of: (&Channel, Option<&str>, &'static str)) -> Code {
         "ListAccessRequests" => ask!(ListAccessRequestsRequest { owner: "others".into() }),
         "DecideAccessRequest" => ask!(DecideAccessRequestRequest { collection, target_service, allow: true }),
         "BeginMigration" => {
-            let (service, name, migration) = ("others".into(), "new".into(), r#"{"up": [], "down": []}"#.into());
+            let service = "others".into();
+            let name = "new".into();
+            let migration = r#"{"up": [], "down": []}"#.into();
             ask!(BeginMigrationRequest { service, name, migration, version: 1 })
         }
         "ShowQueries" => ask!(ShowQueriesRequest { owner: "others".into() }),
@@ -223,7 +228,8 @@ async fn what_is_granted_counts_at_once_whichever_node_is_asked() {
     let why = denied(billing.kv("orders").set(set("o1", 1)).await);
     assert!(why.contains("meshstore policy grant service/billing write 'namespace:orders'"), "{why}");
     for (round, node) in cluster.nodes.endpoints.iter().cycle().take(9).enumerate() {
-        let (at, rule) = (billing.clone().pin(node).unwrap(), format!("write namespace:orders-{round}*"));
+        let at = billing.clone().pin(node).unwrap();
+        let rule = format!("write namespace:orders-{round}*");
         let kv = at.kv(format!("orders-{round}-a"));
         denied(kv.set(set("o1", 1)).await);
         // Any node accepts grants, and forwards them to the leader.
@@ -240,7 +246,8 @@ async fn what_is_granted_counts_at_once_whichever_node_is_asked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_outlives_the_grant_that_allowed_it() {
     let cluster = Cluster::start(1).await;
-    let (admin, billing) = (&cluster.admin, cluster.client("service/billing").await);
+    let admin = &cluster.admin;
+    let billing = cluster.client("service/billing").await;
     grant(admin, "service/*", "write state:jobs/*").await;
     grant(admin, "service/*", "read namespace:jobs").await;
     admin.kv("jobs").set(set("a", 1)).await.unwrap();
@@ -300,8 +307,9 @@ async fn nothing_outlives_the_grant_that_allowed_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_administers_something_allows_it_to_others() {
     let cluster = Cluster::start(1).await;
-    let (admin, ada, billing) =
-        (&cluster.admin, cluster.client("person/ada").await, cluster.client("service/billing").await);
+    let admin = &cluster.admin;
+    let ada = cluster.client("person/ada").await;
+    let billing = cluster.client("service/billing").await;
     grant(admin, "person/ada", "admin namespace:shop*").await;
     ada.policy().grant("service/billing", granted("write namespace:shop-1"), ("", None)).await.unwrap();
     billing.kv("shop-1").set(set("k", 1)).await.unwrap();
@@ -356,8 +364,10 @@ async fn who_administers_something_allows_it_to_others() {
 #[tokio::test(flavor = "multi_thread")]
 async fn collections_are_open_to_owners_grants_and_rules() {
     let cluster = Cluster::start(1).await;
-    let (admin, ada) = (&cluster.admin, cluster.client("person/ada").await);
-    let (billing, stranger) = (cluster.client("service/billing").await, cluster.client("service/stranger").await);
+    let admin = &cluster.admin;
+    let ada = cluster.client("person/ada").await;
+    let billing = cluster.client("service/billing").await;
+    let stranger = cluster.client("service/stranger").await;
     let own = billing.broker("").collection("bills");
     own.declare(Declaration::new()).await.unwrap();
     own.insert(&json!({"_id": "b1"})).await.unwrap();
@@ -399,7 +409,8 @@ async fn collections_are_open_to_owners_grants_and_rules() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_is_whose_it_is() {
     let cluster = Cluster::start(1).await;
-    let (admin, billing) = (&cluster.admin, cluster.client("service/billing").await);
+    let admin = &cluster.admin;
+    let billing = cluster.client("service/billing").await;
     let stranger = cluster.client("service/stranger").await;
     for rule in ["write lease", "write lock:till", "write state:billing"] {
         grant(admin, "service/*", rule).await;
@@ -437,12 +448,14 @@ async fn a_lease_is_whose_it_is() {
 #[tokio::test(flavor = "multi_thread")]
 async fn quotas_bound_calls_and_what_a_service_holds() {
     let cluster = Cluster::start(1).await;
-    let (admin, billing) = (&cluster.admin, cluster.client("service/billing").await);
+    let admin = &cluster.admin;
+    let billing = cluster.client("service/billing").await;
     let of = |of: &str| Quota { of: of.into(), ..Quota::default() };
     admin.policy().put_quota(Quota { max_documents: 9, ..of("service/*") }).await.unwrap();
     admin.policy().put_quota(Quota { max_documents: 3, max_bytes: 2_000, ..of("service/billing") }).await.unwrap();
     let broker = billing.broker("");
-    let (bills, more) = (broker.collection("bills"), broker.collection("more"));
+    let bills = broker.collection("bills");
+    let more = broker.collection("more");
     for collection in [&bills, &more] {
         collection.declare(Declaration::new()).await.unwrap();
         collection.insert(&json!({"_id": "1"})).await.unwrap();

@@ -115,7 +115,8 @@ fn refused<'f, T: std::fmt::Debug>(
 }
 
 async fn a_contract_is_created_read_and_changed(registry: &Registry) {
-    let (registry, id) = (registry.clone().acting_as("ada"), unique("contract"));
+    let registry = registry.clone().acting_as("ada");
+    let id = unique("contract");
     let contracts = registry.contracts();
     assert!(!contracts.exists(&id).await.unwrap());
     let first = contract(&id, "1.0.0", json!([number()]));
@@ -178,7 +179,8 @@ async fn json_of(calls: &dyn Calls, repository: Repository, id: &str) -> String 
 /// Compares the JSON text of answers, since a [`Value`] would round the numbers.
 async fn numbers_keep_all_their_digits(calls: &dyn Calls) {
     let id = unique("digits");
-    let (long, longer) = ("12345678901234567890.123456789", "12345678901234567890.999999999");
+    let long = "12345678901234567890.123456789";
+    let longer = "12345678901234567890.999999999";
     let push = async |version: &str, maximum: &str| {
         let options = json!({"maximum": "MAXIMUM", "multipleOf": 0.5});
         let field = json!({"name": "total", "logicalType": "number", "logicalTypeOptions": options});
@@ -277,7 +279,8 @@ async fn what_breaks_others_is_refused_with_a_list(registry: &Registry) {
 }
 
 async fn names_are_unique_if_that_is_asked_for(registry: &Registry) {
-    let (one, other) = (created(registry, "name").await, unique("name"));
+    let one = created(registry, "name").await;
+    let other = unique("name");
     let contracts = registry.contracts();
     let mut same = contract(&other, "1.0.0", json!([]));
     same["name"] = format!("{one} name").into();
@@ -425,7 +428,8 @@ async fn who_made_a_contract_overrules_no_rejection(registry: &Registry) {
 }
 
 async fn a_retired_contract_gives_its_name_free(registry: &Registry) {
-    let (old, new) = (created(registry, "retired").await, unique("retired"));
+    let old = created(registry, "retired").await;
+    let new = unique("retired");
     let mut next = contract(&new, "1.0.0", json!([number()]));
     next["name"] = format!("{old} name").into();
     assert!(matches!(refused(registry.contracts().create(&next.to_string())).await, Error::AlreadyExists { .. }));
@@ -436,10 +440,12 @@ async fn a_retired_contract_gives_its_name_free(registry: &Registry) {
 }
 
 async fn contracts_follow_the_defaults_of_the_registry(registry: &Registry) {
-    let (old, own) = (created(registry, "defaults").await, created(registry, "defaults").await);
+    let old = created(registry, "defaults").await;
+    let own = created(registry, "defaults").await;
     registry.contracts().act(&own, ContractAction::SetCompatibility(Compatibility::Forward)).await.unwrap();
     registry.set_defaults(Defaults { compatibility: Compatibility::Full }).await.unwrap();
-    let (new, now) = (created(registry, "defaults").await, registry.defaults().await);
+    let new = created(registry, "defaults").await;
+    let now = registry.defaults().await;
     let has = async |id: &String| registry.contracts().get(id).await.unwrap().unwrap().compatibility;
     let found = [has(&old).await, has(&new).await, has(&own).await];
     registry.set_defaults(Defaults::default()).await.unwrap();
@@ -513,7 +519,8 @@ async fn a_contract_goes_from_the_older_layout_to_the_newer(registry: &Registry)
 }
 
 async fn a_deprecated_contract_names_another(registry: &Registry) {
-    let (old, new) = (created(registry, "old").await, created(registry, "new").await);
+    let old = created(registry, "old").await;
+    let new = created(registry, "new").await;
     let contracts = registry.contracts();
     let deprecate = |reason: &str, replacement: &str| ContractAction::Deprecate {
         reason: reason.into(),
@@ -590,7 +597,8 @@ async fn contracts_are_listed_with_their_total(registry: &Registry) {
 
 async fn contracts_are_found_by_words_in_their_fields(registry: &Registry) {
     let word = unique("zebra").replace(['-', '_'], "");
-    let (named, described) = (unique("found"), unique("found"));
+    let named = unique("found");
+    let described = unique("found");
     let mut one = contract(&named, "1.0.0", json!([number()]));
     one["name"] = format!("{word} events").into();
     let mut other = contract(
@@ -762,7 +770,8 @@ async fn comments_are_oldest_first_and_reactions_count_once(registry: &Registry)
     let new =
         |content: &str| Comment { contract_id: contract_id.clone(), content: content.into(), ..Comment::default() };
     let comments = registry.comments();
-    let (first, second) = (comments.create(new("one")).await.unwrap(), comments.create(new("two")).await.unwrap());
+    let first = comments.create(new("one")).await.unwrap();
+    let second = comments.create(new("two")).await.unwrap();
     for by in ["ada", "ada", "grace"] {
         registry.clone().acting_as(by).comments().add_reaction(&first.id, "+1").await.unwrap();
     }

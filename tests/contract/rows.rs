@@ -262,7 +262,8 @@ async fn what_is_not_his_changes_nothing_for_somebody_nor_does_he_change_it() {
         let client = nodes.client_of(plan.who).connect().await.unwrap().with_deadline(Duration::from_secs(20));
         let mut both = Vec::new();
         for side in ["left", "rite"] {
-            let (service, has_ghost) = (format!("{side}{seed:03}"), side == "left");
+            let service = format!("{side}{seed:03}");
+            let has_ghost = side == "left";
             let world = World { plan: &plan, service, owner: owner.clone(), has_ghost };
             world.make(&mut StdRng::seed_from_u64(seed << 8 | u64::from(has_ghost))).await;
             let before = world.hidden().await;
@@ -294,7 +295,8 @@ async fn a_service_and_a_person_of_one_name_are_two() {
     let rule = "write collection:shop.notes".parse().unwrap();
     admin.policy().grant("person/bob", rule, ("", None)).await.unwrap();
     let of = async |who: &str| nodes.client_of(who).connect().await.unwrap().broker("").collection("shop.notes");
-    let (service, person) = (of("service/bob").await, of("person/bob").await);
+    let service = of("service/bob").await;
+    let person = of("person/bob").await;
     // The owner field may hold the bare name; if it is missing, the store fills in the caller.
     person.insert(&json!({"_id": "p1", "by": "bob"})).await.unwrap();
     person.insert(&json!({"_id": "p2"})).await.unwrap();
@@ -349,7 +351,8 @@ async fn what_is_denied_and_what_is_not_there_are_one_answer() {
 async fn a_deletion_reaches_what_whoever_deletes_may_change() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
-    let (users, orders) = (admin.broker("shop").collection("users"), admin.broker("billing").collection("orders"));
+    let users = admin.broker("shop").collection("users");
+    let orders = admin.broker("billing").collection("orders");
     let visits = admin.broker("shop").collection("visits");
     users.declare(Declaration::new()).await.unwrap();
     users.grant("billing", Permission::Write, ("to refer to them", None)).await.unwrap();

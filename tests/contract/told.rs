@@ -24,7 +24,8 @@ async fn overtaken(shop: &Client, user: &str, isolation: Isolation, meanwhile: i
 async fn a_conflict_names_no_document_that_may_not_be_read() {
     let nodes = Nodes::start_with_tls(1, "memory").await;
     let admin = nodes.client().connect().await.unwrap();
-    let (shop, billing) = (admin.broker("shop"), admin.broker("billing"));
+    let shop = admin.broker("shop");
+    let billing = admin.broker("billing");
     let users = shop.collection("users");
     users.declare(Declaration::new()).await.unwrap();
     users.grant("billing", Permission::Write, ("to refer to them", None)).await.unwrap();

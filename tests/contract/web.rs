@@ -41,7 +41,8 @@ impl Answer {
 
     /// The flags and the message of each frame.
     fn frames(&self) -> Vec<(u8, &[u8])> {
-        let (mut frames, mut rest) = (Vec::new(), self.body.as_slice());
+        let mut frames = Vec::new();
+        let mut rest = self.body.as_slice();
         while let Some(([flags, length @ ..], after)) = rest.split_first_chunk::<5>() {
             let (message, after) = after.split_at(u32::from_be_bytes(*length) as usize);
             frames.push((*flags, message));
@@ -192,7 +193,8 @@ async fn bad_requests_are_refused_by_name_and_change_nothing() {
     let client = nodes.client().connect().await.unwrap();
     client.state().put("ready", "").await.unwrap();
     let curl = Curl::to(&nodes.endpoints[0]);
-    let (good, gzip) = (br#"{"key":"k"}"#.to_vec(), curl.with(&["-H", "Content-Encoding: gzip"]));
+    let good = br#"{"key":"k"}"#.to_vec();
+    let gzip = curl.with(&["-H", "Content-Encoding: gzip"]);
     let huge = vec![b' '; limits::HTTP_MESSAGE_BYTES + 1];
     for (curl, call, body, status, said) in [
         (curl.clone(), PUT, br#"{"key":"k","vaule":""}"#.to_vec(), 400, "vaule"),
@@ -267,7 +269,8 @@ async fn callers_are_checked_as_over_grpc() {
     }
     let nodes = Nodes::start_with_tls(1, "memory").await;
     nodes.client().connect().await.unwrap().state().put("k", "hi").await.unwrap();
-    let (access, ca) = (nodes.access.as_ref().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let access = nodes.access.as_ref().unwrap();
+    let ca = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&ca, &access.ca).unwrap();
     let plain = Curl::to(&nodes.endpoints[0]);
     let told = plain.post(GET, r#"{"key":"k"}"#).await.json();

@@ -16,7 +16,8 @@ use crate::{
 type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut fresh, mut lists) = (0, BTreeMap::<u64, Vec<u64>>::new());
+    let mut fresh = 0;
+    let mut lists = BTreeMap::<u64, Vec<u64>>::new();
     let next = |rng: &mut StdRng| {
         let count = rng.random_range(1..5);
         let action = |_| {

@@ -25,7 +25,8 @@ fn make(seed: u64) -> Vec<Op> {
         if rng.random_bool(0.3) {
             return Call::Read;
         }
-        let (from, by) = (rng.random_range(0..4), rng.random_range(1..4));
+        let from = rng.random_range(0..4);
+        let by = rng.random_range(1..4);
         Call::Transfer { from, to: (from + by) % 4, amount: rng.random_range(1..12) }
     };
     let apply = |call: &Call| match call {

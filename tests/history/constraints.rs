@@ -18,13 +18,16 @@ type Op = Operation<Call, Reply>;
 const TEAMS: u64 = 4;
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut teams, mut people, mut person) = (BTreeSet::new(), BTreeMap::<u64, Person>::new(), 0);
+    let mut teams = BTreeSet::new();
+    let mut people = BTreeMap::<u64, Person>::new();
+    let mut person = 0;
     let next = |rng: &mut StdRng| match rng.random_range(0..10) {
         0..3 => Call::Found(rng.random_range(0..TEAMS)),
         3 => Call::Remove(rng.random_range(0..TEAMS)),
         4..8 => {
             person += 1;
-            let (team, guest_of) = (rng.random_range(0..TEAMS), Some(rng.random_range(0..TEAMS)));
+            let team = rng.random_range(0..TEAMS);
+            let guest_of = Some(rng.random_range(0..TEAMS));
             Call::Join(Person { person, team, guest_of, seat: rng.random_range(0..30) })
         }
         _ => Call::Read,
@@ -109,7 +112,8 @@ fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let mut found = Vec::new();
     for (read, join) in reads(history).into_iter().flat_map(|read| history.iter().map(move |join| (read, join))) {
         let Call::Join(person) = &join.call else { continue };
-        let (seen, team) = (&history[read], Call::Remove(person.team));
+        let seen = &history[read];
+        let team = Call::Remove(person.team);
         let removes = |op: &Op| {
             let is_meanwhile = op.latest() > join.earliest() && op.earliest() < seen.latest();
             op.call == team && op.may_have_applied() && is_meanwhile

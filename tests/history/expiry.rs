@@ -19,7 +19,8 @@ const MS: u64 = 1_000_000;
 /// takes effect somewhere in between.
 fn make(seed: u64) -> Vec<Op> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let (recorder, mut now_ms) = (Recorder::default(), 0);
+    let recorder = Recorder::default();
+    let mut now_ms = 0;
     let mut call = |rng: &mut StdRng, call: Call, told: &mut dyn FnMut(u64) -> Reply| {
         let number = recorder.invoke(1, call, now_ms * MS);
         let at_ms = now_ms + rng.random_range(0..15);
@@ -95,7 +96,8 @@ fn expiry() {
 /// Expired right after the session was opened or kept alive.
 fn ended_too_early(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let soon = |history: &[Op], at: usize| {
-        let (before, this) = (&history[at - 1], &history[at]);
+        let before = &history[at - 1];
+        let this = &history[at];
         before.is_ok() && this.end.ns - before.start.ns < 150 * MS
     };
     set(history, rng, Reply::Kept, Reply::Expired, soon)

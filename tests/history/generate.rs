@@ -38,7 +38,9 @@ pub fn history<C: Clone, R: Clone>(
     let recorder = Recorder::default();
     let mut open: Vec<Option<Open<C, R>>> = (0..plan.processes).map(|_| None).collect();
     let mut adrift: Vec<Open<C, R>> = Vec::new();
-    let (mut process, mut begun, mut ns) = (plan.processes, 0, 0);
+    let mut process = plan.processes;
+    let mut begun = 0;
+    let mut ns = 0;
     let mut names: Vec<u64> = (0..plan.processes).collect();
     while begun < plan.operations || open.iter().any(Option::is_some) {
         ns += rng.random_range(1..1_000);
@@ -54,8 +56,8 @@ pub fn history<C: Clone, R: Clone>(
                 let call = next(&mut rng);
                 let number = recorder.invoke(names[client], call.clone(), ns);
                 let chance = rng.random_range(0..1_000);
-                let (abandoned, refused) =
-                    (chance < plan.unknown, chance >= plan.unknown && chance < plan.unknown + plan.failed);
+                let abandoned = chance < plan.unknown;
+                let refused = chance >= plan.unknown && chance < plan.unknown + plan.failed;
                 open[client] = Some(Open { number, call, reply: None, abandoned, refused });
             }
             None => {}

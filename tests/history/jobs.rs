@@ -16,7 +16,8 @@ use crate::{
 type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut store, mut taker) = (BTreeMap::<u64, Option<u64>>::new(), 0);
+    let mut store = BTreeMap::<u64, Option<u64>>::new();
+    let mut taker = 0;
     let next = |rng: &mut StdRng| match rng.random_range(0..10) {
         0..4 => Call::Add(rng.random_range(0..40)),
         4..8 => {
@@ -65,7 +66,8 @@ fn with(history: &[Op], wanted: impl Fn(&Reply) -> bool) -> Vec<usize> {
 
 fn doubled(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let takes = with(history, |reply| matches!(reply, Reply::Taken(Some(_))));
-    let (one, other) = (choose(&takes, rng)?, choose(&takes, rng)?);
+    let one = choose(&takes, rng)?;
+    let other = choose(&takes, rng)?;
     if one == other {
         return None;
     }

@@ -14,7 +14,10 @@ use crate::{
 type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut fresh, mut last, mut revision, mut items) = (0, 0, 100, Items::new());
+    let mut fresh = 0;
+    let mut last = 0;
+    let mut revision = 100;
+    let mut items = Items::new();
     let next = |rng: &mut StdRng| {
         if rng.random_bool(0.4) {
             return Call::Read;

@@ -21,7 +21,8 @@ type LeaseOp = Operation<lease::Call, lease::Reply>;
 fn leases(seed: u64) -> Vec<LeaseOp> {
     use lease::{Call, Reply};
     let mut rng = StdRng::seed_from_u64(seed);
-    let (recorder, mut now_ms) = (Recorder::default(), 0);
+    let recorder = Recorder::default();
+    let mut now_ms = 0;
     let mut call = |rng: &mut StdRng, call: Call, told: &mut dyn FnMut(u64) -> Reply| {
         let number = recorder.invoke(rng.random_range(0..3), call, now_ms * MS);
         let at_ms = now_ms + rng.random_range(0..15);
@@ -151,9 +152,15 @@ type LockOp = Operation<lock::Call, lock::Reply>;
 fn locks(seed: u64) -> Vec<LockOp> {
     use lock::{Call, Reply};
     let mut rng = StdRng::seed_from_u64(seed);
-    let (recorder, mut now_ms, mut revision, mut number) = (Recorder::default(), 0, 0, 0);
-    let (mut held, mut there, mut old) = (0, None, Vec::new());
-    let (lock, mut next) = (1, 0);
+    let recorder = Recorder::default();
+    let mut now_ms = 0;
+    let mut revision = 0;
+    let mut number = 0;
+    let mut held = 0;
+    let mut there = None;
+    let mut old = Vec::new();
+    let lock = 1;
+    let mut next = 0;
     for _ in 0..120 {
         let call = match rng.random_range(0..10) {
             0 => Call::Acquire { lock },

@@ -14,7 +14,8 @@ use crate::{
 type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut fresh, mut store) = (0, Vec::<Listed>::new());
+    let mut fresh = 0;
+    let mut store = Vec::<Listed>::new();
     // Leaves gaps between revisions, as writes of others would.
     let mut revision = 100;
     let next = |rng: &mut StdRng| {
@@ -26,7 +27,8 @@ fn make(seed: u64) -> Vec<Op> {
             return Call::Get(rng.random_range(1..=fresh + 1));
         }
         fresh += 1;
-        let (from, to) = (rng.random_range(0..3), rng.random_range(0..3));
+        let from = rng.random_range(0..3);
+        let to = rng.random_range(0..3);
         Call::Store(Message { id: fresh, from, to, timestamp: rng.random_range(0..20) })
     };
     let apply = |call: &Call| match call {

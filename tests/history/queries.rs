@@ -16,9 +16,12 @@ use crate::{
 type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut store, mut revision) = (BTreeMap::<String, Row>::new(), 0);
+    let mut store = BTreeMap::<String, Row>::new();
+    let mut revision = 0;
     let next = |rng: &mut StdRng| {
-        let (key, group, number) = (rng.random_range(0..6u64), rng.random_range(0..2), rng.random_range(0..4));
+        let key = rng.random_range(0..6u64);
+        let group = rng.random_range(0..2);
+        let number = rng.random_range(0..4);
         match rng.random_range(0..10) {
             0..4 => Call::Query { group, least: number },
             4..7 => Call::Scan,
@@ -42,7 +45,8 @@ fn make(seed: u64) -> Vec<Op> {
                 if words[0] == "delete" {
                     store.remove(&key);
                 } else {
-                    let (group, number) = (words[2].parse().unwrap(), words[3].parse().unwrap());
+                    let group = words[2].parse().unwrap();
+                    let number = words[3].parse().unwrap();
                     store.insert(key.clone(), Row { key, written: revision, group, number });
                 }
             }

@@ -109,7 +109,8 @@ fn phantom(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
 /// From some moment on the key reads as if it had never been written.
 fn lost(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let (read, ..) = choose(&places(history), rng)?;
-    let (key, from) = (history[read].call.key, history[read].start.order);
+    let key = history[read].call.key;
+    let from = history[read].start.order;
     for operation in history.iter_mut().filter(|operation| operation.call.key == key && operation.start.order >= from) {
         if let Some(reply @ Reply::Read(_)) = reply_mut(operation) {
             *reply = Reply::Read(None);
@@ -124,7 +125,8 @@ fn doubled(history: &mut Vec<Op>, rng: &mut StdRng) -> Option<()> {
     let all: Vec<usize> = (0..history.len()).filter(swaps).collect();
     let mut found = Vec::new();
     for (won, late) in all.iter().flat_map(|won| all.iter().map(move |late| (*won, *late))) {
-        let (a, b) = (&history[won], &history[late]);
+        let a = &history[won];
+        let b = &history[late];
         let Action::Swap { from, to } = a.call.action else { continue };
         let same = a.call.key == b.call.key && from.is_some() && from != to;
         let wants = matches!(b.call.action, Action::Swap { from: wanted, .. } if wanted == from);
@@ -204,7 +206,8 @@ fn extend(open: &[&Op], value: Value) -> bool {
 
 #[test]
 fn the_search_agrees_with_trying_all_orders() {
-    let (mut valid, mut invalid) = (0, 0);
+    let mut valid = 0;
+    let mut invalid = 0;
     for seed in 0..crate::seeds().end * 40 {
         let mut rng = StdRng::seed_from_u64(seed);
         let plan = Plan { processes: rng.random_range(2..5), operations: 8, unknown: 150, failed: 50 };
@@ -217,7 +220,8 @@ fn the_search_agrees_with_trying_all_orders() {
                 history[read].outcome = Outcome::Ok(Reply::Read(Some(rng.random_range(1..5))));
             }
         }
-        let (found, expected) = (check(&history), all_orders(&history));
+        let found = check(&history);
+        let expected = all_orders(&history);
         assert_eq!(found.is_valid(), expected, "seed {seed}: {found}\n{history:#?}");
         assert_eq!(found.is_invalid(), !expected, "seed {seed}: {found}");
         *(if expected { &mut valid } else { &mut invalid }) += 1;

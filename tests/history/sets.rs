@@ -16,7 +16,8 @@ use crate::{
 type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut fresh, mut store) = (0, BTreeSet::new());
+    let mut fresh = 0;
+    let mut store = BTreeSet::new();
     let next = |rng: &mut StdRng| {
         fresh += 1;
         if rng.random_bool(0.3) { Call::Read } else { Call::Add(fresh) }

@@ -15,7 +15,8 @@ type Op = Operation<Call, Reply>;
 
 fn make(seed: u64) -> Vec<Op> {
     let mut changes = Vec::new();
-    let (mut revision, mut next) = (0, 0);
+    let mut revision = 0;
+    let mut next = 0;
     let call = |rng: &mut StdRng| {
         if rng.random_bool(0.2) {
             return Call::Read;

@@ -43,7 +43,8 @@ fn told(log: &Log, rng: &mut StdRng) -> Vec<Event> {
     let begin = rng.random_range(0..log.len() / 4);
     let reset = rng.random_bool(0.5).then(|| rng.random_range(log.len() / 3..log.len() * 2 / 3));
     let mut mirror = Values::new();
-    let (mut events, mut lost) = (Vec::new(), None::<Values>);
+    let mut events = Vec::new();
+    let mut lost = None::<Values>;
     for (at, (revision, changes)) in log.iter().enumerate() {
         let held = mirror.clone();
         for change in changes {
@@ -72,7 +73,9 @@ fn told(log: &Log, rng: &mut StdRng) -> Vec<Event> {
 }
 
 fn make(seed: u64) -> Vec<Op> {
-    let (mut log, mut values, mut fresh) = (Log::new(), Values::new(), 0);
+    let mut log = Log::new();
+    let mut values = Values::new();
+    let mut fresh = 0;
     let next = |rng: &mut StdRng| {
         let first = rng.random_range(0..KEYS);
         let mut write = BTreeMap::new();
@@ -88,7 +91,8 @@ fn make(seed: u64) -> Vec<Op> {
     let mut add = |process, call, reply| {
         order += 2;
         let moment = |order| Moment { order, ns: order };
-        let (start, end) = (moment(order), moment(order + 1));
+        let start = moment(order);
+        let end = moment(order + 1);
         history.push(Operation { process, call, outcome: Outcome::Ok(reply), error: None, start, end });
     };
     for watcher in 0..3 {

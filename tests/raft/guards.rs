@@ -62,7 +62,8 @@ impl Node {
         let space = Arc::new(Space::new(environment.clock.clone(), "data".as_ref()));
         let peers = Peers::new(environment.net.clone(), Identity::new(OWN, 2, Some(CLUSTER)), freshness, space);
         let timing = Timing { heartbeat_ms: 50, election_min_ms: 300, election_max_ms: 500, keep_entries: 0 };
-        let (log, machine) = (LogStore::new(replica.log.clone()), replica.machine.clone());
+        let log = LogStore::new(replica.log.clone());
+        let machine = replica.machine.clone();
         let start = async {
             let network = PeerNetwork::new(&environment, peers);
             let consensus = Consensus::build(OWN, ("guards", timing), 0, log, machine, network).await.unwrap();

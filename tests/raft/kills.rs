@@ -56,7 +56,8 @@ impl World {
     fn live(&self, replica: &mut Replica, end: u64, promise: &mut Promise) -> Result<(), Fault> {
         while replica.next_index() < end {
             let next = replica.next_index();
-            let (round, last) = (next / 3, (next + 2).min(end - 1));
+            let round = next / 3;
+            let last = (next + 2).min(end - 1);
             if term_of(last) > promise.term {
                 replica.vote(term_of(last))?;
                 promise.term = term_of(last);
@@ -141,7 +142,8 @@ fn kill_everywhere(before: &SimDisk, promised: Promise, life: Life<'_>) {
             let disk = before.fork();
             disk.reseed(at << 8 | salt as u64);
             disk.set_loss(loss);
-            let (mut promise, mut kills) = (promised, vec![at]);
+            let mut promise = promised;
+            let mut kills = vec![at];
             if at % 2 == 0 {
                 kills.push(1 + at % 23);
             }

@@ -97,7 +97,8 @@ proptest! {
 /// would receive unreadable data through the log or in a snapshot.
 #[test]
 fn a_program_that_is_too_old_for_the_log_stops() {
-    let (disk, other) = (SimDisk::new(1), SimDisk::new(2));
+    let disk = SimDisk::new(1);
+    let other = SimDisk::new(2);
     let mut entries = history(1, 3);
     entries.push(put_at(3, features::key(features::LEVEL + 2)));
     let told = |done: Result<(), meshstore::error::Fault>| {

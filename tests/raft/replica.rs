@@ -114,7 +114,8 @@ impl Replica {
     /// Does what openraft does with log and state machine at its start: compares them, reapplies committed entries, and purges
     /// what a snapshot has replaced.
     pub fn recover(&mut self) -> Result<(), Fault> {
-        let (mut log, mut machine) = (LogStore::new(self.log.clone()), self.machine.clone());
+        let mut log = LogStore::new(self.log.clone());
+        let mut machine = self.machine.clone();
         let recovered = async move { StorageHelper::new(&mut log, &mut machine).with_id(1).get_initial_state().await };
         self.finish(recovered)?.map(drop).map_err(|error| Fault::new(error.to_string()))
     }
@@ -222,7 +223,8 @@ impl Replica {
     /// Receives and installs another replica's snapshot, and purges the log at the same time, as openraft does.
     pub fn install(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), Fault> {
         let received = receive(self.store(), meta, data)?;
-        let (mut log, mut machine) = (LogStore::new(self.log.clone()), self.machine.clone());
+        let mut log = LogStore::new(self.log.clone());
+        let mut machine = self.machine.clone();
         let both = async move {
             let purge = log.purge(meta.last_log_id.unwrap());
             let install = machine.install_snapshot(meta, received);
@@ -234,7 +236,8 @@ impl Replica {
 
     /// Closes the replica cleanly, like a node that stops.
     pub fn close(mut self) -> Result<(), Fault> {
-        let (log, store) = (self.log.clone(), self.store().clone());
+        let log = self.log.clone();
+        let store = self.store().clone();
         let closing = self.runtime.spawn(async move { store.close().await });
         self.runtime.clone().block_on(tokio::task::yield_now());
         // Drops each worker as soon as it is done, as its thread would: others may wait for that.

@@ -44,7 +44,8 @@ struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        let (log, store) = (self.log.clone(), self.store.clone());
+        let log = self.log.clone();
+        let store = self.store.clone();
         let close = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             runtime.block_on(async {

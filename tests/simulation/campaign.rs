@@ -99,12 +99,14 @@ pub fn run() {
     let style = "{prefix} [{bar:30}] {pos}/{len} seeds, {msg}, {eta} left";
     let bar = ProgressBar::new(seeds).with_prefix("simulating");
     bar.set_style(ProgressStyle::with_template(style).unwrap().progress_chars("=> "));
-    let (totals, began) = (Mutex::new(Totals::default()), Instant::now());
+    let totals = Mutex::new(Totals::default());
+    let began = Instant::now();
     let workers = thread::available_parallelism().map_or(1, usize::from) as u64;
     thread::scope(|scope| {
         for worker in 0..workers.min(seeds) {
             let count = (seeds - worker).div_ceil(workers);
-            let (totals, bar) = (&totals, &bar);
+            let totals = &totals;
+            let bar = &bar;
             scope.spawn(move || {
                 follow(start(first + worker, count, workers), |outcome| {
                     let mut totals = totals.lock().unwrap();
@@ -195,7 +197,8 @@ fn follow(mut worker: Child, mut ended: impl FnMut(Outcome) -> bool) {
     }
     let status = worker.wait().unwrap();
     if let Some(seed) = running {
-        let (why, nothing) = (format!("its process ended: {status}"), Duration::ZERO);
+        let why = format!("its process ended: {status}");
+        let nothing = Duration::ZERO;
         ended(Outcome { seed, twice: false, answered: 0, faults: 0, simulated: nothing, failed: Some(why) });
     }
 }
@@ -203,7 +206,8 @@ fn follow(mut worker: Child, mut ended: impl FnMut(Outcome) -> bool) {
 /// Runs a worker's share of the seeds, one after the other.
 pub fn work() {
     let first = number("SIMULATION_SEED").unwrap_or(0);
-    let (seeds, every) = (number("SIMULATION_SEEDS").unwrap_or(1), number("SIMULATION_EVERY").unwrap_or(1));
+    let seeds = number("SIMULATION_SEEDS").unwrap_or(1);
+    let every = number("SIMULATION_EVERY").unwrap_or(1);
     let again = number("SIMULATION_TWICE").unwrap_or(50).max(1);
     if number("SIMULATION_VERBOSE").is_some() {
         let filter = "info,turmoil=warn,openraft=warn";
@@ -263,7 +267,8 @@ fn one(seed: u64, length: Duration, twice: bool) -> Outcome {
 
 /// Compares two runs of a seed, event by event and call by call.
 fn same_trace(first: &Report, second: &Report) -> Result<(), String> {
-    let (a, b) = (first.ledger.events(), second.ledger.events());
+    let a = first.ledger.events();
+    let b = second.ledger.events();
     for (number, (a, b)) in a.iter().zip(&b).enumerate() {
         if a != b {
             return Err(format!("not deterministic: event {number} was\n{a:?}\nand then\n{b:?}"));

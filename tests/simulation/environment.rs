@@ -194,7 +194,8 @@ impl Net for SimNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Io>> {
         Box::pin(async move {
             let stream = turmoil::net::TcpStream::connect(address).await?;
-            let (local, remote) = (stream.local_addr().ok(), stream.peer_addr().ok());
+            let local = stream.local_addr().ok();
+            let remote = stream.peer_addr().ok();
             Ok(Io::new(stream, local, remote))
         })
     }

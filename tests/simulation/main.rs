@@ -73,7 +73,8 @@ fn number_of_commit() -> u64 {
 fn run_share(share: u64) {
     let fixed = (0..SEEDS.0).map(|number| share * SEEDS.0 + number);
     let first = 1_000_000 + (number_of_commit() * SHARES as u64 + share) * SEEDS.1;
-    let (mut answered, mut faults) = (0, 0);
+    let mut answered = 0;
+    let mut faults = 0;
     for seed in fixed.chain(first..first + SEEDS.1) {
         println!("seed {seed}");
         let report = run(seed, LENGTH);

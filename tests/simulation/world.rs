@@ -292,13 +292,19 @@ fn host(sim: &mut turmoil::Sim<'_>, id: u64, settings: Settings, ledger: &Ledger
         gate: if id > settings.nodes { Gate::default() } else { Gate::opened() },
     };
     let ended = host.ended.clone();
-    let (disk, knobs, stop) = (host.disk.clone(), host.knobs.clone(), host.stop.clone());
-    let (excused, ledger, seed) = (host.excused.clone(), ledger.clone(), rng.random::<u64>());
-    let (gate, gone) = (host.gate.clone(), host.gone.clone());
+    let disk = host.disk.clone();
+    let knobs = host.knobs.clone();
+    let stop = host.stop.clone();
+    let excused = host.excused.clone();
+    let ledger = ledger.clone();
+    let seed = rng.random::<u64>();
+    let gate = host.gate.clone();
+    let gone = host.gone.clone();
     sim.host(format!("n{id}"), move || {
         let life = Life { id, settings, disk: disk.clone(), knobs: knobs.clone(), stop: stop.clone(), seed };
         let running = life.run(ledger.clone(), excused.clone(), ended.clone());
-        let (gate, gone) = (gate.clone(), gone.get());
+        let gate = gate.clone();
+        let gone = gone.get();
         async move {
             if gone {
                 return std::future::pending().await;

@@ -287,8 +287,10 @@ fn records() {
 }
 
 fn refusals() -> Vec<Refusal> {
-    let (key, referrer) = (k(b"key"), k(b"referrer"));
-    let (one, other) = (ScopeId::new(0x40, 1_024), ScopeId::new(0x41, 1_025));
+    let key = k(b"key");
+    let referrer = k(b"referrer");
+    let one = ScopeId::new(0x40, 1_024);
+    let other = ScopeId::new(0x41, 1_025);
     vec![
         Refusal::KeyWrittenTwice(key.clone()),
         Refusal::UniqueTaken { scope: 300, entry: Bytes::from_static(b"entry"), owner: key.clone() },

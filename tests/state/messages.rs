@@ -122,7 +122,8 @@ fn store_large(store: &mut Store, id: u128, message: Message, chunks: u32) -> Re
 
 #[test]
 fn an_upload_that_nobody_ends_expires_and_is_reclaimed() {
-    let (mut store, mut reclaim) = (Store::new(), Reclaim::default());
+    let mut store = Store::new();
+    let mut reclaim = Reclaim::default();
     store_large(&mut store, 1, message("kept", "t", 1), 3).unwrap();
     let left = upload(&mut store, 2, message("left", "t", 1), (2, 3)).unwrap();
     assert_eq!(held(&store), [2, 1, 5]);
@@ -176,7 +177,8 @@ fn only_so_many_uploads_are_open() {
 /// A message of 64 MiB is more than one transaction may delete. Still it disappears at once; its chunks follow in parts.
 #[test]
 fn the_largest_message_goes_in_parts() {
-    let (mut store, mut reclaim) = (Store::new(), Reclaim::default());
+    let mut store = Store::new();
+    let mut reclaim = Reclaim::default();
     store_large(&mut store, 1, message("m", "t", 1), 128).unwrap();
     write(&mut store, message::store(message("m", "t", 2)).unwrap()).unwrap();
     assert_eq!(message::get(&view(&store), "m").unwrap().value, message("m", "t", 2));
@@ -206,7 +208,8 @@ fn rule(store: &mut Store, mailbox: &str, max_age_ms: Option<u64>, max_count: Op
 
 #[test]
 fn the_rule_of_all_holds_for_those_without_one() {
-    let (mut store, mut trim) = (Store::new(), Trim::default());
+    let mut store = Store::new();
+    let mut trim = Trim::default();
     for mailbox in ["a", "a\0", "a\0b", "b", "\u{10ffff}"] {
         fill(&mut store, mailbox, 0..5);
     }
@@ -226,7 +229,8 @@ fn the_rule_of_all_holds_for_those_without_one() {
 
 #[test]
 fn messages_age_from_when_they_were_stored_last() {
-    let (mut store, mut trim) = (Store::new(), Trim::default());
+    let mut store = Store::new();
+    let mut trim = Trim::default();
     store.wall_ms = 1_000_000;
     rule(&mut store, "t", Some(10_000), None);
     fill(&mut store, "t", [5, 6, 7]);
@@ -247,7 +251,8 @@ fn messages_age_from_when_they_were_stored_last() {
 
 #[test]
 fn age_and_count_hold_together() {
-    let (mut store, mut trim) = (Store::new(), Trim::default());
+    let mut store = Store::new();
+    let mut trim = Trim::default();
     rule(&mut store, "t", Some(10_000), Some(150));
     fill(&mut store, "t", (0..100).map(|n| n * 2));
     store.wall_ms += 10_000;
@@ -329,7 +334,8 @@ fn a_receiver_that_takes_the_oldest_does_not_hold_up_the_trimming() {
 /// If the receiver removes messages during a pass over the mailbox, the pass must not delete more messages because of that.
 #[test]
 fn no_more_go_than_were_too_many() {
-    let (mut store, mut trim) = (Store::new(), Trim::default());
+    let mut store = Store::new();
+    let mut trim = Trim::default();
     fill(&mut store, "t", 0..20);
     rule(&mut store, "t", None, Some(10));
     let step = |store: &Store, trim: &mut Trim| {

@@ -29,7 +29,8 @@ use crate::store::{STATE, Store, cascade, delete, entry, key as state, put, put_
 impl Store {
     /// Buffers operations on top of the current state of this store.
     fn take(&self, pending: &mut Pending, operations: &[Operation]) -> Taken {
-        let (readable, meta) = (self.readable(), self.state.meta());
+        let readable = self.readable();
+        let meta = self.state.meta();
         let scopes = |wanted: &[ScopeId]| {
             (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
         };
@@ -140,7 +141,8 @@ fn all(source: &dyn Source, revision: u64) -> BTreeMap<Bytes, Option<Record>> {
             return (pair_key, None);
         }
         let record = stored::decode(&pair_key, &value).unwrap();
-        let (create_revision, mod_revision) = (at(record.create_revision), at(record.mod_revision));
+        let create_revision = at(record.create_revision);
+        let mod_revision = at(record.mod_revision);
         let pair_key = match pair_key.strip_suffix(&UNCOMMITTED.to_be_bytes()) {
             Some(front) if scope.keyspace == keyspace::HISTORY => [front, &revision.to_be_bytes()].concat().into(),
             _ => pair_key,
@@ -176,7 +178,8 @@ proptest! {
 
     #[test]
     fn what_is_shown_is_what_is_committed(before in calls(8), calls in calls(10)) {
-        let ((mut committed, scopes, index), (mut one_by_one, ..)) = (store(&before), store(&before));
+        let (mut committed, scopes, index) = store(&before);
+        let (mut one_by_one, ..) = store(&before);
         let mut pending = Pending::default();
         for call in &calls {
             let operations: Vec<Operation> = call.iter().map(|wish| wish.operation(scopes, index)).collect();
@@ -209,7 +212,8 @@ proptest! {
             store.transact(Transaction::blind(call.iter().map(|wish| wish.operation(scopes, index)).collect()));
         }
         let readable = store.readable();
-        let (last, known) = (store.state.meta().last_scope, store.state.meta().scopes.clone());
+        let last = store.state.meta().last_scope;
+        let known = store.state.meta().scopes.clone();
         let scopes = |wanted: &[ScopeId]| (last, wanted.iter().map(|scope| known.get(scope).copied()).collect());
         let ground = Ground { source: &readable, scopes: &scopes, wall_ms: store.wall_ms };
         let laid = pending.laid_over(&ground).unwrap();

@@ -163,7 +163,8 @@ impl Store {
 
     /// Tries operations that must be refused without changing anything, and returns the reason.
     pub(crate) fn refused(&mut self, operations: Vec<Operation>) -> Refusal {
-        let (hash, pairs) = (self.hash(), self.pairs.clone());
+        let hash = self.hash();
+        let pairs = self.pairs.clone();
         match self.transact(Transaction::blind(operations)) {
             Outcome::Refused { revision, refusal } => {
                 assert_eq!(revision, self.revision());
@@ -266,7 +267,8 @@ impl Drop for Store {
         if std::thread::panicking() {
             return;
         }
-        let (mut state, mut pairs) = (State::default(), Pairs::default());
+        let mut state = State::default();
+        let mut pairs = Pairs::default();
         for batch in &self.log {
             state = State::from_meta(Meta::decode(&state.meta().encode()).unwrap());
             state.apply(&mut pairs, &logged(batch)).unwrap();
@@ -312,7 +314,8 @@ pub(crate) fn delete(key: &Key) -> Operation {
 
 /// Deletes the keys from `start` up to `end` (exclusive) in a scope.
 pub(crate) fn delete_range(scope: ScopeId, start: &str, end: &str) -> Operation {
-    let (start, end) = (scope.key(start.as_bytes()), scope.key(end.as_bytes()));
+    let start = scope.key(start.as_bytes());
+    let end = scope.key(end.as_bytes());
     Operation::DeleteRange { start, end: end.as_bytes().clone() }
 }
 
@@ -326,7 +329,8 @@ pub(crate) fn get(key: &Key) -> Operation {
 }
 
 pub(crate) fn range(scope: ScopeId, start: &str, end: &str, limit: u32) -> Operation {
-    let (start, end) = (scope.key(start.as_bytes()), scope.key(end.as_bytes()));
+    let start = scope.key(start.as_bytes());
+    let end = scope.key(end.as_bytes());
     Operation::Range { start, end: end.as_bytes().clone(), limit }
 }
 

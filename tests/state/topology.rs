@@ -52,7 +52,9 @@ enum Wish {
 }
 
 fn wish() -> impl Strategy<Value = Wish> {
-    let (node, name, region) = (0..8usize, 0..6u8, 0..4usize);
+    let node = 0..8usize;
+    let name = 0..6u8;
+    let region = 0..4usize;
     let ends = || (0..8usize, 0..8usize);
     prop_oneof![
         3 => (name.clone(), prop::option::of(region.clone())).prop_map(|(name, region)| Wish::Join { name, region }),

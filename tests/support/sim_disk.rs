@@ -302,7 +302,8 @@ impl Inner {
 
     /// Bytes of all files that have a name, and all reserved bytes.
     fn used(&self) -> u64 {
-        let (mut used, mut open) = (self.allocated.values().sum(), vec![ROOT]);
+        let mut used = self.allocated.values().sum();
+        let mut open = vec![ROOT];
         while let Some(ino) = open.pop() {
             match self.nodes.get(&ino) {
                 Some(Node::Directory(directory)) => open.extend(directory.live.values()),
@@ -323,14 +324,16 @@ impl Inner {
     fn crash(&mut self) {
         self.epoch += 1;
         (self.dead, self.fail_at, self.fail_syncs) = (false, None, 0);
-        let (loss, rng) = (self.loss, &mut self.rng);
+        let loss = self.loss;
+        let rng = &mut self.rng;
         for node in self.nodes.values_mut() {
             match node {
                 Node::Directory(directory) => directory.crash(loss, rng),
                 Node::File(contents) => contents.crash(loss, rng),
             }
         }
-        let (mut named, mut open) = (BTreeSet::from([ROOT]), vec![ROOT]);
+        let mut named = BTreeSet::from([ROOT]);
+        let mut open = vec![ROOT];
         while let Some(ino) = open.pop() {
             if let Some(Node::Directory(directory)) = self.nodes.get(&ino) {
                 open.extend(directory.live.values().filter(|ino| named.insert(**ino)));
@@ -505,7 +508,8 @@ impl Disk for SimDisk {
         let mut inner = self.inner();
         inner.alive()?;
         let ino = inner.lookup(from)?;
-        let ((old, old_name), (new, new_name)) = (inner.parent(from)?, inner.parent(to)?);
+        let (old, old_name) = inner.parent(from)?;
+        let (new, new_name) = inner.parent(to)?;
         if let Ok(target) = inner.lookup(to)
             && let Ok(directory) = inner.directory(target)
             && !directory.live.is_empty()
@@ -617,7 +621,8 @@ impl File for SimFile {
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut inner = self.writable()?;
-        let (ino, at) = (self.ino, offset as usize);
+        let ino = self.ino;
+        let at = offset as usize;
         let whole = inner.change(|| format!("write {} bytes at {at} of file {ino}", bytes.len()))?;
         let length = inner.file(ino)?.live.len();
         let fits = inner.room(length, (at + bytes.len()).max(length)).saturating_sub(at).min(bytes.len());
@@ -638,7 +643,8 @@ impl File for SimFile {
         let mut inner = self.writable()?;
         let ino = self.ino;
         let whole = inner.change(|| format!("set the length of file {ino} to {len}"))?;
-        let (old, new) = (inner.file(ino)?.live.len(), len as usize);
+        let old = inner.file(ino)?.live.len();
+        let new = len as usize;
         if inner.room(old, new.max(old)) < new {
             return Err(ErrorKind::StorageFull.into());
         }

@@ -35,7 +35,8 @@ struct Axis {
 impl Axis {
     /// An axis for these values. `whole` extends a logarithmic axis to whole decades.
     fn of(scale: Scale, values: impl Iterator<Item = f64>, whole: bool) -> Self {
-        let (mut low, mut high) = (f64::INFINITY, 0.0_f64);
+        let mut low = f64::INFINITY;
+        let mut high = 0.0_f64;
         for value in values.filter(|value| *value > 0.0) {
             (low, high) = (low.min(value), high.max(value));
         }
@@ -46,7 +47,8 @@ impl Axis {
             }
             Scale::Logarithmic if high == 0.0 => Self { scale, low: 0.0, high: 1.0 },
             Scale::Logarithmic if whole => {
-                let (low, high) = (low.log10().floor(), high.log10().ceil());
+                let low = low.log10().floor();
+                let high = high.log10().ceil();
                 Self { scale, low, high: high.max(low + 1.0) }
             }
             Scale::Logarithmic => Self { scale, low: 0.0, high: high.max(2.0).log10() },

@@ -117,7 +117,8 @@ async fn overwrite(system: &System, plan: &Footprint, look: u64, times: u64) -> 
     let left = Arc::new(AtomicI64::new(times.try_into()?));
     let mut loops = JoinSet::new();
     for number in 0..CLIENTS {
-        let (client, left) = (system.client(number).await?, left.clone());
+        let client = system.client(number).await?;
+        let left = left.clone();
         let mut turn = Turn::new(plan.keys, load::value(plan.value_bytes), (look, number));
         loops.spawn(async move {
             while left.fetch_sub(1, Relaxed) > 0 {

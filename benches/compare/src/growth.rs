@@ -74,7 +74,8 @@ pub async fn run(shared: &Shared, plan: &Growth) -> Result<()> {
         ("records", |point| point.records, records.collect()),
         ("watchers", |point| point.watchers.into(), numbers(&plan.watchers, |watchers| Point { watchers, ..USUAL })),
     ];
-    let (mut all, mut tables) = (Vec::<Found>::new(), String::new());
+    let mut all = Vec::<Found>::new();
+    let mut tables = String::new();
     for (thing, number, points) in things {
         let _ = write!(
             tables,

@@ -227,7 +227,8 @@ pub async fn run(system: &System, plan: &Plan) -> Result<Measured> {
     for number in 0..plan.clients {
         let client = system.client(number).await?;
         let mut turn = turn(plan, number);
-        let (op, calls) = (plan.op, calls.clone());
+        let op = plan.op;
+        let calls = calls.clone();
         loops.spawn(async move {
             let mut latency_us = histogram()?;
             let mut errors = BTreeMap::<String, u64>::new();

@@ -122,15 +122,19 @@ async fn look(
     (all, end): (&[Arc<Notes>], Instant),
     home: &Path,
 ) -> Result<Vec<Look>> {
-    let (began, mut looks) = (Instant::now(), Vec::<Look>::new());
-    let (mut ticks, mut backup, mut last) = (interval(LOOK), None, Instant::now());
+    let began = Instant::now();
+    let mut looks = Vec::<Look>::new();
+    let mut ticks = interval(LOOK);
+    let mut backup = None;
+    let mut last = Instant::now();
     ticks.tick().await;
     loop {
         let was_made = backup.is_some();
         ticks.tick().await;
         let took = last.elapsed().as_secs_f64();
         last = Instant::now();
-        let (mut puts, mut gets) = (histogram()?, histogram()?);
+        let mut puts = histogram()?;
+        let mut gets = histogram()?;
         for notes in all {
             puts.add(taken(&notes.puts))?;
             gets.add(taken(&notes.gets))?;

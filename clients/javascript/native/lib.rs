@@ -55,7 +55,8 @@ impl Store {
         traceparent: Option<String>,
         tracestate: Option<String>,
     ) -> napi::Result<PromiseRaw<'env, Either<Buffer, Refusal>>> {
-        let (backend, request) = (self.backend(), Bytes::copy_from_slice(request));
+        let backend = self.backend();
+        let request = Bytes::copy_from_slice(request);
         let answer = async move { backend?.call(&path, request, transaction).await };
         let answer = telemetry::within_headers(traceparent.as_deref(), tracestate.as_deref(), answer);
         env.spawn_future(async move { Ok(settled(answer.await.map(Buffer::from))) })

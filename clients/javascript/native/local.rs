@@ -77,7 +77,8 @@ async fn call_outside_transactions(storage: &dyn Storage, name: &str, request: B
             let v1::PageRequest { limit, cursor } =
                 decoded::<v1::ListNamespacesRequest>(request)?.page.unwrap_or_default();
             let Page { items, next_cursor, revision } = storage.list_namespaces(PageRequest { limit, cursor }).await?;
-            let (header, namespaces) = (Some(header(revision)), fields(items));
+            let header = Some(header(revision));
+            let namespaces = fields(items);
             Ok(v1::ListNamespacesResponse { header, namespaces, next_cursor }.encode_to_vec())
         }
         "Clear" => {
@@ -123,13 +124,15 @@ impl Call<'_> {
     async fn set(self, request: v1::StorageSetRequest) -> Result<v1::StorageSetResponse> {
         let Set { key, value, attributes: metadata, overwrite, condition, .. } =
             request.set.unwrap_or_default().try_into()?;
-        let (namespace, transaction) = (request.namespace, self.transaction);
+        let namespace = request.namespace;
+        let transaction = self.transaction;
         let options = contract::SetOptions { namespace, metadata, overwrite, condition, transaction };
         self.storage.set(&key, value, options).await.map(saved)
     }
 
     async fn delete(self, request: v1::StorageDeleteRequest) -> Result<v1::StorageDeleteResponse> {
-        let (namespace, condition) = (request.namespace, condition(request.condition)?);
+        let namespace = request.namespace;
+        let condition = condition(request.condition)?;
         let options = contract::DeleteOptions { namespace, condition, transaction: self.transaction };
         let deleted = self.storage.delete(&request.key, options).await?;
         Ok(v1::StorageDeleteResponse { deleted, ..Default::default() })
@@ -161,7 +164,8 @@ impl Call<'_> {
     }
 
     async fn delete_many(self, request: v1::StorageDeleteManyRequest) -> Result<v1::StorageDeleteManyResponse> {
-        let (namespace, per_key) = (request.namespace.clone(), request.per_key);
+        let namespace = request.namespace.clone();
+        let per_key = request.per_key;
         let options = contract::DeleteManyOptions { namespace, per_key, transaction: self.transaction };
         let results = fields(self.storage.delete_many(request.deletions()?, options).await?);
         Ok(v1::StorageDeleteManyResponse { results, ..Default::default() })
@@ -169,7 +173,8 @@ impl Call<'_> {
 
     async fn list(self, request: v1::StorageListRequest) -> Result<v1::StorageListResponse> {
         let v1::StorageListRequest { read, namespace, pattern, limit, offset, cursor } = request;
-        let (keep_revision, transaction) = (read.is_some_and(|read| read.keep), self.transaction);
+        let keep_revision = read.is_some_and(|read| read.keep);
+        let transaction = self.transaction;
         let options = contract::ListOptions { namespace, pattern, limit, offset, cursor, keep_revision, transaction };
         let Page { items: keys, next_cursor, revision } = self.storage.list(options).await?;
         Ok(v1::StorageListResponse { header: Some(header(revision)), keys, next_cursor })
@@ -183,13 +188,16 @@ impl Call<'_> {
 
     async fn query(self, request: v1::StorageQueryRequest) -> Result<v1::StorageQueryResponse> {
         let v1::StorageQueryRequest { namespace, limit, offset, cursor, include_metadata, .. } = request;
-        let (filter, sort, transaction) = (filter(request.filter)?, fields(request.sort), self.transaction);
+        let filter = filter(request.filter)?;
+        let sort = fields(request.sort);
+        let transaction = self.transaction;
         let options = contract::QueryOptions { namespace, sort, limit, offset, cursor, include_metadata, transaction };
         if request.explain {
             return Ok((header(0), self.storage.explain(filter, options).await?, true).into());
         }
         let Page { items, next_cursor, revision } = self.storage.query(filter, options).await?;
-        let (header, entries) = (Some(header(revision)), fields(items));
+        let header = Some(header(revision));
+        let entries = fields(items);
         Ok(v1::StorageQueryResponse { header, entries, next_cursor, explanation: None })
     }
 
@@ -200,7 +208,8 @@ impl Call<'_> {
 
     async fn set_metadata(self, request: v1::SetMetadataRequest) -> Result<u64> {
         let v1::SetMetadataRequest { namespace, key, metadata_json, merge, if_attributes_revision, .. } = request;
-        let (merge, transaction) = (merge.unwrap_or(true), self.transaction);
+        let merge = merge.unwrap_or(true);
+        let transaction = self.transaction;
         let options = contract::SetMetadataOptions { namespace, merge, if_attributes_revision, transaction };
         self.storage.set_metadata(&key, &metadata_json, options).await
     }
@@ -211,7 +220,8 @@ impl Call<'_> {
     }
 
     async fn restore(self, request: v1::StorageRestoreRequest) -> Result<v1::StorageSetResponse> {
-        let (namespace, condition) = (request.namespace, condition(request.condition)?);
+        let namespace = request.namespace;
+        let condition = condition(request.condition)?;
         let options = contract::RestoreOptions { namespace, condition, transaction: self.transaction };
         self.storage.restore(&request.key, request.as_of_revision, options).await.map(saved)
     }

@@ -50,7 +50,8 @@ impl Connection {
     /// Connects, and is done once a node has answered.
     #[staticmethod]
     fn open(settings: Settings) -> PyResult<Pending> {
-        let (home, builder) = (Home::current()?, settings.builder()?);
+        let home = Home::current()?;
+        let builder = settings.builder()?;
         Ok(Pending::of(home, async move { Ok(Self(home.own(builder.connect().await?))) }))
     }
 
@@ -90,19 +91,22 @@ impl Connection {
 
     /// Starts the watch that a `WatchRequest` describes.
     fn watch(&self, request: &Bound<'_, PyAny>) -> PyResult<Pending> {
-        let (home, request) = (self.0.home, encoded("WatchRequest", request)?);
+        let home = self.0.home;
+        let request = encoded("WatchRequest", request)?;
         self.pending(|client| async move { Ok(Watch::of(home, client.watch_encoded(request)?.start().await?)) })
     }
 
     /// Grants a lease, and keeps it alive.
     fn lease(&self, ttl_ms: u64) -> PyResult<Pending> {
-        let (home, ttl) = (self.0.home, Duration::from_millis(ttl_ms));
+        let home = self.0.home;
+        let ttl = Duration::from_millis(ttl_ms);
         self.pending(|client| async move { Ok(Hold::of_lease(home, client.leases().grant(ttl).await?)) })
     }
 
     /// Takes a lock. With `wait_ms` 0 it does not wait, and the outcome is `None` if the lock is taken.
     fn lock(&self, name: &Bound<'_, PyAny>, value: Vec<u8>, ttl_ms: u64, wait_ms: u64) -> PyResult<Pending> {
-        let (home, name) = (self.0.home, text("name", name)?);
+        let home = self.0.home;
+        let name = text("name", name)?;
         self.pending(|client| async move {
             let lock = client.election(name).with_ttl(Duration::from_millis(ttl_ms)).candidate(value);
             let guard = match wait_ms {

@@ -84,7 +84,8 @@ fn is_sound(announced: &Announced) -> bool {
     let Announced { message: Message { id, from, to, content, large, .. }, size, chunks, .. } = announced;
     let named = [id, from, to].into_iter().all(|name| (1..=limits::ID_BYTES).contains(&name.len()));
     let chunks = u64::from(*chunks);
-    let (least, most) = (size.div_ceil(limits::MESSAGE_CHUNK_BYTES as u64), (*size).min(limits::MESSAGE_CHUNKS as u64));
+    let least = size.div_ceil(limits::MESSAGE_CHUNK_BYTES as u64);
+    let most = (*size).min(limits::MESSAGE_CHUNKS as u64);
     named
         && content.is_empty()
         && large.is_none()

@@ -130,7 +130,8 @@ impl Case {
     }
 
     fn get(&self, input: &mut Input<'_>) {
-        let (group, index) = (group(input), input.number());
+        let group = group(input);
+        let index = input.number();
         let term = input.flag().then(|| input.number());
         let mut expected = self.expected(&group, Indexes { first: index, last: index });
         // The last index 0 stands for all.
@@ -150,7 +151,8 @@ impl Case {
     }
 
     fn list(&self, input: &mut Input<'_>) {
-        let (group, indexes) = (group(input), Indexes { first: input.number(), last: input.number() });
+        let group = group(input);
+        let indexes = Indexes { first: input.number(), last: input.number() };
         let limit = u32::from(input.byte() % 5);
         let mut page = PageRequest { limit, cursor: String::new() };
         let mut found = Vec::new();
@@ -177,7 +179,8 @@ impl Case {
     }
 
     fn delete(&mut self, input: &mut Input<'_>) {
-        let (group, indexes) = (group(input), Indexes { first: input.number(), last: input.number() });
+        let group = group(input);
+        let indexes = Indexes { first: input.number(), last: input.number() };
         let gone = self.expected(&group, indexes);
         let before = self.replica.revision();
         match delete(&group, indexes) {
@@ -215,7 +218,8 @@ impl Case {
 
     /// A cursor of this very list, with another position: it reads the rest of its own list and nothing else.
     fn forged(&self, input: &mut Input<'_>) {
-        let (group, indexes) = (group(input), Indexes { first: input.number(), last: input.number() });
+        let group = group(input);
+        let indexes = Indexes { first: input.number(), last: input.number() };
         let view = self.replica.view();
         let read = |page: &PageRequest| list(&group, indexes, page).and_then(|list| list.read(&view));
         let Ok(first) = read(&PageRequest { limit: 1, cursor: String::new() }) else { return };
@@ -239,8 +243,10 @@ impl Case {
 
     /// A cursor of another list is of no use.
     fn foreign(&self, input: &mut Input<'_>) {
-        let (one, other) = (group(input), group(input));
-        let (of_one, of_other) = (indexes(input), indexes(input));
+        let one = group(input);
+        let other = group(input);
+        let of_one = indexes(input);
+        let of_other = indexes(input);
         let view = self.replica.view();
         let first = list(&one, of_one, &PageRequest { limit: 1, cursor: String::new() });
         let Ok(cursor) = first.and_then(|list| list.read(&view)).map(|page| page.next_cursor) else { return };

@@ -116,9 +116,11 @@ impl Case {
     /// Where a case begins: with more and more messages and uploads, and then with rules.
     fn prepare(&mut self, much: usize) {
         for at in 0..(2 * much).min(4) {
-            let (id, to) = (IDS[at].into(), BOXES[at & 1].into());
+            let id = IDS[at].into();
+            let to = BOXES[at & 1].into();
             let message = Message { id, from: "f".into(), to, timestamp: TIMES[at & 1], ..Message::default() };
-            let (size, chunks) = (2 + at as u64, 1 + at as u32 % 3);
+            let size = 2 + at as u64;
+            let chunks = 1 + at as u32 % 3;
             let announced = Announced { message, size, chunks, crc32c: None };
             self.open(
                 UploadId(1 << 120 | self.uploads.len() as u128),
@@ -430,8 +432,8 @@ impl Case {
 
     fn message(&self, input: &mut Input<'_>) -> Message {
         let choice = input.byte();
-        let (from, to) =
-            (BOXES[usize::from(choice & 7) % BOXES.len()], BOXES[usize::from(choice >> 3 & 7) % BOXES.len()]);
+        let from = BOXES[usize::from(choice & 7) % BOXES.len()];
+        let to = BOXES[usize::from(choice >> 3 & 7) % BOXES.len()];
         let to = if choice == 255 { "" } else { to };
         let timestamp = TIMES[usize::from(choice >> 6) % TIMES.len()];
         let id = id(input);

@@ -95,13 +95,15 @@ impl Choice<'_, '_> {
         let mesh_id = self.id(ItemKind::Mesh);
         let node = Some(self.new_node());
         let join_key = if self.input.below(8) == 7 { "other" } else { "key" };
-        let (note, join_key) = (self.note(), join_key.into());
+        let note = self.note();
+        let join_key = join_key.into();
         Wish::Join(sent(&v1::JoinMeshRequest { attempt: None, note, mesh_id, node, join_key }))
     }
 
     fn route(&mut self, kind: usize) -> Wish {
         let (mesh_id, source_node_id, target_node_id) = self.ends(kind);
-        let (fields, note) = (Some(self.route_fields()), self.note());
+        let fields = Some(self.route_fields());
+        let note = self.note();
         match kind {
             11 | 12 => Wish::AddRoute(sent(&v1::AddRouteRequest {
                 attempt: None,
@@ -141,7 +143,8 @@ impl Choice<'_, '_> {
                 return (source.mesh_id.clone(), ends.0, ends.1);
             }
             if let Some(Item::Node(source)) = self.live(ItemKind::Node) {
-                let (mesh_id, source_id) = (source.mesh_id.clone(), source.id.clone());
+                let mesh_id = source.mesh_id.clone();
+                let source_id = source.id.clone();
                 let beside = |item: &&Item| matches!(item, Item::Node(node) if node.mesh_id == mesh_id);
                 let count = self.items.values().filter(beside).count();
                 let target = self.items.values().filter(beside).nth(usize::from(choice) % count);
@@ -166,7 +169,8 @@ impl Choice<'_, '_> {
         });
         let nodes = nodes.collect();
         let routes = (0..shape >> 4 & 7).map(|_| {
-            let (source, target) = (self.name(), self.name());
+            let source = self.name();
+            let target = self.name();
             v1::RouteSpec { source, target, fields: Some(self.route_fields()) }
         });
         let spec = Some(v1::TopologySpec { mesh, regions, nodes, routes: routes.collect() });
@@ -217,7 +221,8 @@ impl Choice<'_, '_> {
             240..=243 => String::new(),
             244..=247 => format!("{}_{}", kind.prefix(), "U".repeat(26)),
             248..=251 => {
-                let (one, other) = (self.input.below(4), self.input.byte());
+                let one = self.input.below(4);
+                let other = self.input.byte();
                 let ids = &self.made.ids[one];
                 ids.get(usize::from(other) % ids.len().max(1)).cloned().unwrap_or_default()
             }
@@ -296,7 +301,8 @@ impl Choice<'_, '_> {
                 v1::NodeFields { node_name, ip_address, ..v1::NodeFields::default() }
             }
             192..=223 => {
-                let (ip_address, region_id) = (Some("host".into()), Some(self.id(ItemKind::Region)));
+                let ip_address = Some("host".into());
+                let region_id = Some(self.id(ItemKind::Region));
                 v1::NodeFields { node_name, ip_address, region_id, ..v1::NodeFields::default() }
             }
             _ => self.node_fields(),
@@ -304,7 +310,8 @@ impl Choice<'_, '_> {
     }
 
     fn node_fields(&mut self) -> v1::NodeFields {
-        let (shape, more) = (self.input.byte(), self.input.byte());
+        let shape = self.input.byte();
+        let more = self.input.byte();
         v1::NodeFields {
             node_name: (shape & 1 == 1).then(|| self.name()),
             node_description: (shape & 2 == 2).then(|| self.text()),

@@ -25,7 +25,8 @@ pub(super) type Items = Rc<BTreeMap<String, Item>>;
 
 /// All pages of a list, of `limit` items each.
 pub(super) fn pages<T>(limit: u32, read: impl Fn(&PageRequest) -> Page<T>) -> Vec<T> {
-    let (mut all, mut page) = (Vec::new(), PageRequest { limit, cursor: String::new() });
+    let mut all = Vec::new();
+    let mut page = PageRequest { limit, cursor: String::new() };
     loop {
         let Page { items, next_cursor, .. } = read(&page);
         assert!(items.len() <= limit as usize && (!items.is_empty() || next_cursor.is_empty()));
@@ -57,7 +58,8 @@ pub(super) fn difference(before: &Items, after: &Items) -> Vec<Edit> {
 
 /// That nothing names what is not there, and that no name, and no way from one node to another, is there twice.
 pub(super) fn sound(items: &Items) {
-    let (mut names, mut ends) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut ends = BTreeSet::new();
     for (id, item) in items.iter() {
         assert_eq!(id, item.id());
         if let Some(name) = item.name() {

@@ -74,7 +74,9 @@ pub fn is_changed(number: &str) -> bool {
 
 /// Replaces numbers in a JSON text, but not digits within strings.
 pub fn replaced(text: &str, mut by: impl FnMut(&str) -> Option<String>) -> Cow<'_, str> {
-    let (mut replaced, mut kept, mut at) = (String::new(), 0, 0);
+    let mut replaced = String::new();
+    let mut kept = 0;
+    let mut at = 0;
     while let Some(begin) =
         text.get(at..).and_then(|rest| rest.find(|one: char| one == '"' || one == '-' || one.is_ascii_digit()))
     {

@@ -294,7 +294,8 @@ fn object(raw: &RawValue, place: &str, depth: usize) -> Result<Filter> {
             serde_json::from_str(member.get())
                 .map_err(|_| Error::invalid(inside(name), member.get(), "must be a string"))
         };
-        let (field, operator) = (text("field")?, text("operator")?);
+        let field = text("field")?;
+        let operator = text("operator")?;
         let operator = operator.parse().map_err(|rule| Error::invalid(inside("operator"), &operator, rule))?;
         let operand = members.remove("value").ok_or_else(|| Error::invalid(inside("value"), "", MEMBERS))?;
         Filter::Field(Comparison { field, operator, operand: operand.get().to_owned() })

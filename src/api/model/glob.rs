@@ -28,7 +28,8 @@ impl Glob {
         if pattern.is_empty() {
             return Ok(Self { parts: vec![String::new(), String::new()] });
         }
-        let (mut parts, mut part) = (Vec::new(), String::new());
+        let mut parts = Vec::new();
+        let mut part = String::new();
         let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
             match character {

@@ -64,8 +64,10 @@ pub struct Queries {
 impl Queries {
     /// Combines the statistics of several nodes.
     pub fn merged(all: impl IntoIterator<Item = Self>) -> Self {
-        let (mut shapes, mut indexes) = (BTreeMap::<Shape, ShapeUse>::new(), BTreeMap::<(String, String), u64>::new());
-        let (mut since_ms, mut forgotten) = (0, 0);
+        let mut shapes = BTreeMap::<Shape, ShapeUse>::new();
+        let mut indexes = BTreeMap::<(String, String), u64>::new();
+        let mut since_ms = 0;
+        let mut forgotten = 0;
         for seen in all {
             since_ms = since_ms.max(seen.since_ms);
             forgotten += seen.forgotten;
@@ -150,7 +152,8 @@ impl Times {
     /// The 99th percentile, in microseconds.
     pub fn p99_us(&self) -> u64 {
         let calls = self.calls();
-        let (wanted, mut so_far) = (calls - calls / 100, 0);
+        let wanted = calls - calls / 100;
+        let mut so_far = 0;
         let reached = self.about.iter().find(|(_, count)| {
             so_far += **count;
             so_far >= wanted

@@ -52,7 +52,8 @@ impl MigrationFile {
     pub fn is_same(begun: &str, json: &str) -> bool {
         let mut digits = Digits::default();
         let mut read = |text: &str| digits.read::<Self>("migration", text).ok();
-        let (there, here) = (read(begun), read(json));
+        let there = read(begun);
+        let here = read(json);
         let rounded = || parsed::<Self>("migration", json).and_then(|file| written(&file)).ok();
         there.is_some() && (there == here || there == rounded().and_then(|text| read(&text)))
     }

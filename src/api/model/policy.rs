@@ -331,7 +331,8 @@ pub fn decide<'r>(
 
 fn denied(principal: &Principal, lacking: &Rule) -> String {
     let Rule { permission, resource } = lacking;
-    let (verb, text) = (permission.verb(), resource.to_string());
+    let verb = permission.verb();
+    let text = resource.to_string();
     let what = match text.as_str() {
         EVERYBODY => "everything".to_owned(),
         text => shortened(text, SHOWN_BYTES).escape_debug().to_string(),

@@ -50,7 +50,8 @@ impl fmt::Display for Json {
 
 /// Replaces what JSON allows but Rust types cannot represent; see [`Json::parse`].
 fn mended(text: &str) -> String {
-    let (mut mended, mut rest) = (String::with_capacity(text.len()), text);
+    let mut mended = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let length = match first {
             '"' => string(rest, &mut mended),
@@ -80,7 +81,8 @@ fn string(text: &str, mended: &mut String) -> usize {
         let digits = text.get(at..)?.strip_prefix("\\u")?.get(..4)?;
         u16::from_str_radix(digits, 16).ok()
     };
-    let (mut at, mut chars) = (1, text.char_indices().skip(1));
+    let mut at = 1;
+    let mut chars = text.char_indices().skip(1);
     mended.push('"');
     while let Some((here, char)) = chars.next() {
         at = here + char.len_utf8();

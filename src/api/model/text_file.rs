@@ -298,7 +298,8 @@ impl<R: BufRead> Values<R> {
     /// Reads the value that begins here into `text`.
     fn read(&mut self) -> Result<(), Unreadable> {
         self.text.clear();
-        let (mut scan, begin) = (Scan::default(), self.line);
+        let mut scan = Scan::default();
+        let begin = self.line;
         loop {
             let buffer = self.from.fill_buf()?;
             if buffer.is_empty() {
@@ -398,7 +399,8 @@ mod tests {
 
     #[test]
     fn values_stand_on_lines_or_in_an_array() {
-        let (one, two) = ("{\"a\":[1,{\"b\":\"}\\\"\"}]}", "{\n  \"c\": 2\n}");
+        let one = "{\"a\":[1,{\"b\":\"}\\\"\"}]}";
+        let two = "{\n  \"c\": 2\n}";
         for (text, lines) in [
             (format!("{one}\n{two}\n"), (1, 2)),
             (format!("\r\n{one}\r\n\r\n  \r\n{two}"), (2, 5)),

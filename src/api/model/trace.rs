@@ -50,7 +50,8 @@ impl TraceParent {
         if !(later || version == 0 && rest.is_empty()) {
             return None;
         }
-        let (trace, parent) = (hex(trace)?, u64::try_from(hex(parent.strip_prefix(b"-")?)?).ok()?);
+        let trace = hex(trace)?;
+        let parent = u64::try_from(hex(parent.strip_prefix(b"-")?)?).ok()?;
         let flags = u8::try_from(hex(&[*f1, *f2])?).ok()?;
         (trace != 0 && parent != 0).then_some(Self { trace, parent, flags })
     }

@@ -42,7 +42,8 @@ impl<'de> de::Visitor<'de> for Taking {
 
     fn visit_borrowed_bytes<E>(self, bytes: &'de [u8]) -> Result<Bytes, E> {
         SOURCE.with_borrow(|source| {
-            let (all, part) = (source.as_ptr_range(), bytes.as_ptr_range());
+            let all = source.as_ptr_range();
+            let part = bytes.as_ptr_range();
             let shares = all.start <= part.start && part.end <= all.end;
             Ok(if shares { source.slice_ref(bytes) } else { Bytes::copy_from_slice(bytes) })
         })

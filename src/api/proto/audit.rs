@@ -84,7 +84,8 @@ impl v1::ListAuditRequest {
     /// Creates the request from a filter.
     pub fn of(filter: AuditFilter, (page, last_first): (PageRequest, bool)) -> Self {
         let AuditFilter { since_ms, until_ms, service, principal, collection, operation, outcome } = filter;
-        let (outcome, page) = (outcome.map_or(0, |outcome| v1::AuditOutcome::from(outcome).into()), Some(page.into()));
+        let outcome = outcome.map_or(0, |outcome| v1::AuditOutcome::from(outcome).into());
+        let page = Some(page.into());
         let read = None;
         Self { read, since_ms, until_ms, service, collection, operation, outcome, page, principal, last_first }
     }

@@ -74,7 +74,8 @@ impl From<Collection> for v1::Collection {
             name, owner, description, schema_hint: schema_hint_json, schema: schema_json, settings, ..
         } = collection;
         let Collection { indexes, created_at_ms, create_revision, documents, bytes, .. } = collection;
-        let (settings, indexes) = (Some(settings.into()), fields(indexes));
+        let settings = Some(settings.into());
+        let indexes = fields(indexes);
         Self {
             name,
             owner,
@@ -181,7 +182,9 @@ impl v1::FindRequest {
     pub fn of((service, collection): (&str, &str), query: DocumentQuery, explain: bool) -> Self {
         let DocumentQuery { filter: filter_json, include, exclude, related, sort, limit, skip, cursor } = query;
         let projection = projection(include, exclude);
-        let (service, collection, sort) = (service.to_owned(), collection.to_owned(), fields(sort));
+        let service = service.to_owned();
+        let collection = collection.to_owned();
+        let sort = fields(sort);
         Self { read: None, service, collection, filter_json, projection, related, sort, limit, skip, cursor, explain }
     }
 
@@ -308,7 +311,8 @@ impl v1::UpdateRequest {
     /// Creates the request from a modification.
     pub fn of((service, collection): (&str, &str), modification: Modification) -> Self {
         let Modification { filter: filter_json, update: update_json, upsert, limit, if_revision, .. } = modification;
-        let (service, collection) = (service.to_owned(), collection.to_owned());
+        let service = service.to_owned();
+        let collection = collection.to_owned();
         Self { attempt: None, service, collection, filter_json, update_json, upsert, limit, if_revision }
     }
 
@@ -324,7 +328,9 @@ impl v1::FindAndUpdateRequest {
     pub fn of((service, collection): (&str, &str), wanted: FindAndUpdate) -> Self {
         let FindAndUpdate { modification, sort, before } = wanted;
         let Modification { filter: filter_json, update: update_json, upsert, if_revision, .. } = modification;
-        let (service, collection, sort) = (service.to_owned(), collection.to_owned(), fields(sort));
+        let service = service.to_owned();
+        let collection = collection.to_owned();
+        let sort = fields(sort);
         Self {
             attempt: None,
             service,
@@ -390,7 +396,8 @@ impl From<v1::DeclaredCollection> for DeclaredCollection {
 impl From<(u64, u64, AppliedManifest)> for v1::ApplyManifestResponse {
     fn from((revision, leader_id, applied): (u64, u64, AppliedManifest)) -> Self {
         let AppliedManifest { service, collections, requests, warnings } = applied;
-        let (collections, requests) = (fields(collections), fields(requests));
+        let collections = fields(collections);
+        let requests = fields(requests);
         Self { revision, leader_id, service, collections, requests, warnings }
     }
 }

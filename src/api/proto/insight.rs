@@ -18,7 +18,8 @@ use crate::{
 impl From<ShapeUse> for v1::QueryShape {
     fn from(seen: ShapeUse) -> Self {
         let ShapeUse { shape, times, examined, returned, scans, index, wanted } = seen;
-        let (Shape { collection, operation, filter, sort }, Times { total_us, max_us, about }) = (shape, times);
+        let Shape { collection, operation, filter, sort } = shape;
+        let Times { total_us, max_us, about } = times;
         let times = about.into_iter().map(|(number, count)| (number.into(), count)).collect();
         let wanted = fields(wanted);
         Self { collection, operation, filter, sort, total_us, max_us, times, examined, returned, scans, index, wanted }
@@ -31,7 +32,8 @@ impl From<v1::QueryShape> for ShapeUse {
         let v1::QueryShape { examined, returned, scans, index, wanted, .. } = sent;
         // A number out of range, perhaps from a newer version, counts as the longest time.
         let about = times.into_iter().map(|(number, count)| (u8::try_from(number).unwrap_or(u8::MAX), count));
-        let (shape, about) = (Shape { collection, operation, filter, sort }, about.collect());
+        let shape = Shape { collection, operation, filter, sort };
+        let about = about.collect();
         let times = Times { total_us, max_us, about };
         Self { shape, times, examined, returned, scans, index, wanted: fields(wanted) }
     }
@@ -78,7 +80,8 @@ impl From<v1::PastSize> for PastSize {
 impl From<CollectionSize> for v1::CollectionSize {
     fn from(size: CollectionSize) -> Self {
         let CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms } = size;
-        let (day_ago, week_ago) = (day_ago.map(Into::into), week_ago.map(Into::into));
+        let day_ago = day_ago.map(Into::into);
+        let week_ago = week_ago.map(Into::into);
         Self { collection: Some(collection.into()), indexed_at_ms, day_ago, week_ago, kept_ms }
     }
 }
@@ -89,7 +92,8 @@ impl TryFrom<v1::CollectionSize> for CollectionSize {
     fn try_from(sent: v1::CollectionSize) -> Result<Self> {
         let v1::CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms } = sent;
         let collection = expected("collection", collection)?.try_into()?;
-        let (day_ago, week_ago) = (day_ago.map(Into::into), week_ago.map(Into::into));
+        let day_ago = day_ago.map(Into::into);
+        let week_ago = week_ago.map(Into::into);
         Ok(Self { collection, indexed_at_ms, day_ago, week_ago, kept_ms })
     }
 }
@@ -133,7 +137,8 @@ impl v1::SetDocumentRetentionRequest {
 impl From<(v1::ReadHeader, Retained)> for v1::ShowDocumentRetentionResponse {
     fn from((header, retained): (v1::ReadHeader, Retained)) -> Self {
         let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
-        let (header, retention) = (Some(header), Some(retention.into()));
+        let header = Some(header);
+        let retention = Some(retention.into());
         Self { header, collection, retention, deleted, archived, held, held_by, undated, problem }
     }
 }

@@ -35,7 +35,8 @@ pub fn to_protobuf(kind: MessageDescriptor, json: &[u8]) -> Result<Bytes> {
     if json.trim_ascii().is_empty() {
         return Ok(Bytes::new());
     }
-    let (mut text, mut track) = (serde_json::Deserializer::from_slice(json), serde_path_to_error::Track::new());
+    let mut text = serde_json::Deserializer::from_slice(json);
+    let mut track = serde_path_to_error::Track::new();
     let read = DynamicMessage::deserialize(kind.clone(), serde_path_to_error::Deserializer::new(&mut text, &mut track));
     match read.and_then(|message| text.end().map(|()| message)) {
         Ok(message) => Ok(message.encode_to_vec().into()),

@@ -115,7 +115,8 @@ pub fn condition(condition: Option<v1::WriteCondition>) -> Result<Option<Conditi
 impl From<Set> for v1::SetValue {
     fn from(set: Set) -> Self {
         let Set { key, value, attributes: metadata_json, overwrite, condition, lease } = set;
-        let (condition, lease) = (condition.map(Into::into), lease.unwrap_or_default());
+        let condition = condition.map(Into::into);
+        let lease = lease.unwrap_or_default();
         Self { key, value: Some(value.into()), metadata_json, overwrite: Some(overwrite), condition, lease }
     }
 }
@@ -260,7 +261,9 @@ impl v1::ModifyNamespaceRequest {
 impl From<Namespace> for v1::NamespaceInfo {
     fn from(namespace: Namespace) -> Self {
         let Namespace { name, settings, metadata, entries, bytes, indexes } = namespace;
-        let (version, settings, indexes) = (Some(version_of(&metadata)), Some(settings.into()), fields(indexes));
+        let version = Some(version_of(&metadata));
+        let settings = Some(settings.into());
+        let indexes = fields(indexes);
         Self { name, settings, metadata_json: metadata.value, version, entries, bytes, indexes }
     }
 }
@@ -270,7 +273,8 @@ impl TryFrom<v1::NamespaceInfo> for Namespace {
 
     fn try_from(sent: v1::NamespaceInfo) -> Result<Self> {
         let v1::NamespaceInfo { name, settings, metadata_json, version, entries, bytes, indexes } = sent;
-        let (settings, metadata) = (expected("settings", settings)?.into(), stored(metadata_json, version)?);
+        let settings = expected("settings", settings)?.into();
+        let metadata = stored(metadata_json, version)?;
         Ok(Self { name, settings, metadata, entries, bytes, indexes: fields(indexes) })
     }
 }

@@ -47,7 +47,8 @@ pub fn fence(metadata: &MetadataMap) -> Result<Option<Fence>> {
 impl From<Lease> for v1::LeaseInfo {
     fn from(lease: Lease) -> Self {
         let Lease { id, ttl_ms, remaining_ms, principal, create_revision, mod_revision, version, .. } = lease;
-        let (created_at_ms, updated_at_ms) = (lease.granted_at_ms, lease.kept_at_ms);
+        let created_at_ms = lease.granted_at_ms;
+        let updated_at_ms = lease.kept_at_ms;
         let version =
             version_of(&Stored { value: (), created_at_ms, updated_at_ms, create_revision, mod_revision, version });
         Self { id, ttl_ms, remaining_ms, principal, version: Some(version) }

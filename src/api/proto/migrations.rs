@@ -72,7 +72,8 @@ impl From<Migration> for v1::Migration {
             MigrationState::Withdrawn => v1::MigrationState::Withdrawn,
         };
         let work = work.into_iter().map(Into::into).collect();
-        let (migration_json, state) = (text, state.into());
+        let migration_json = text;
+        let state = state.into();
         Self { version, name, migration_json, author, state, back, failed, begun_at_ms, changed_at_ms, work }
     }
 }
@@ -91,7 +92,8 @@ impl TryFrom<v1::Migration> for Migration {
             }
         };
         let v1::Migration { version, name, migration_json: text, author, back, failed, .. } = sent;
-        let (begun_at_ms, changed_at_ms) = (sent.begun_at_ms, sent.changed_at_ms);
+        let begun_at_ms = sent.begun_at_ms;
+        let changed_at_ms = sent.changed_at_ms;
         let work = sent.work.into_iter().map(Into::into).collect();
         Ok(Self { version, name, text, author, state, back, failed, begun_at_ms, changed_at_ms, work })
     }

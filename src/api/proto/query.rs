@@ -102,7 +102,8 @@ impl v1::StorageQueryRequest {
     pub fn of(namespace: &str, query: Query, explain: bool) -> Self {
         let Query { filter, sort, limit, offset, cursor, attributes } = query;
         let filter = (!filter.is_empty()).then(|| filter.into());
-        let (namespace, sort) = (namespace.to_owned(), fields(sort));
+        let namespace = namespace.to_owned();
+        let sort = fields(sort);
         Self { read: None, namespace, filter, sort, limit, offset, cursor, include_metadata: attributes, explain }
     }
 

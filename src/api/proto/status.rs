@@ -188,7 +188,8 @@ fn from_details(info: &ErrorInfo, details: &ErrorDetails) -> Option<Error> {
     Some(match info.reason.as_str() {
         reason::INVALID_ARGUMENT => {
             let violation = details.bad_request()?.field_violations.first()?;
-            let (field, rule) = (violation.field.clone(), violation.description.clone());
+            let field = violation.field.clone();
+            let rule = violation.description.clone();
             Error::InvalidArgument { field, value: text("value")?, rule }
         }
         reason::NOT_FOUND => {

@@ -107,7 +107,8 @@ impl TryFrom<v1::WatchRequest> for WatchRequest {
             Some(watch_request::Start::AfterRevision(revision)) => Start::After(revision),
             Some(watch_request::Start::Current(_)) => Start::Current,
         };
-        let (target, mode) = (required("what", what)?.into(), ReadMode::from(Some(options)));
+        let target = required("what", what)?.into();
+        let mode = ReadMode::from(Some(options));
         Ok(Self { target, start, mode, progress_ms, previous: !omit_previous })
     }
 }
@@ -128,7 +129,8 @@ macro_rules! changed {
 
             fn try_from(changed: v1::$wire) -> Result<Self> {
                 let item = |item| <(String, Stored<$type>)>::try_from(item).map(|(_, stored)| stored);
-                let (now, before) = (changed.now.map(item).transpose()?, changed.before.map(item).transpose()?);
+                let now = changed.now.map(item).transpose()?;
+                let before = changed.before.map(item).transpose()?;
                 Ok(Self { key: changed.$key, now, before })
             }
         }
@@ -150,7 +152,8 @@ impl TryFrom<v1::MessageChange> for Changed<Message> {
     type Error = Error;
 
     fn try_from(v1::MessageChange { id, now, before }: v1::MessageChange) -> Result<Self> {
-        let (now, before) = (now.map(TryInto::try_into).transpose()?, before.map(TryInto::try_into).transpose()?);
+        let now = now.map(TryInto::try_into).transpose()?;
+        let before = before.map(TryInto::try_into).transpose()?;
         Ok(Self { key: id, now, before })
     }
 }
@@ -345,7 +348,9 @@ mod tests {
                 Target::Topology,
                 Target::Documents { service: "s".into(), collection: "c".into(), filter: "{}".into() },
             ] {
-                let (mode, progress_ms, previous) = (ReadMode::AtLeast(7), 100, false);
+                let mode = ReadMode::AtLeast(7);
+                let progress_ms = 100;
+                let previous = false;
                 let request = WatchRequest { target, start, mode, progress_ms, previous };
                 assert_eq!(WatchRequest::try_from(v1::WatchRequest::from(request.clone())), Ok(request));
             }

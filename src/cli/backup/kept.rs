@@ -18,7 +18,8 @@ use super::{
 
 pub(super) async fn list(out: &Output, place: &str) -> Result<(), Failure> {
     let place = Place::open(&Environment::real().disk, place)?;
-    let (mut found, mut unreadable) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut unreadable = Vec::new();
     for name in place.names().await? {
         match place.describe(&name).await {
             Ok(description) => found.push((name, description)),

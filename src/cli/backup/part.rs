@@ -66,11 +66,13 @@ impl Extract {
     async fn take(&self, session: &Session, from: Client) -> Result<(), Failure> {
         match (&self.namespace, &self.collection, &self.to) {
             (Some(name), _, None) => {
-                let (from, live) = (Remote::new(from), Remote::new(session.reader()?));
+                let from = Remote::new(from);
+                let live = Remote::new(session.reader()?);
                 told(session, name, &transfer::compare((&live, name), (&from, name)).await?)
             }
             (Some(name), _, Some(to)) => {
-                let (from, live) = (Remote::new(from), session.writer()?);
+                let from = Remote::new(from);
+                let live = session.writer()?;
                 check_free(live.namespaces().show(to).await.map(drop), to)?;
                 let shown = from.client().namespaces().show(name).await?;
                 live.namespaces().create(to, &shown.metadata.value, shown.settings).await?;
@@ -82,7 +84,8 @@ impl Extract {
                     bar.set_length(done.of);
                     bar.set_position(done.done);
                 };
-                let (source, target) = ((&from as _, name.as_str()), Remote::new(live));
+                let source = (&from as _, name.as_str());
+                let target = Remote::new(live);
                 let copied = transfer::copy(source, (&target, to), transfer::IfExists::Fail, &mut progress).await;
                 let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
                 bar.finish_and_clear();
@@ -102,7 +105,8 @@ impl Extract {
         let source = collection(from, name)?;
         let Some(to) = to else {
             let live = collection(&session.reader()?, name)?;
-            let (mut old, mut new) = (Pages::of(&live), Pages::of(&source));
+            let mut old = Pages::of(&live);
+            let mut new = Pages::of(&source);
             let found = transfer::compare_parts(async || old.next().await, async || new.next().await).await?;
             return told(session, name, &found);
         };
@@ -153,7 +157,8 @@ fn on_the_way(text: &str, schema: &CollectionSchema) -> Result<String, Failure> 
 
 /// Copies all documents, and returns their number. `field` is the one that names the owner of each.
 async fn fill(live: &Documents, source: &Documents, field: &str, progress: impl Fn(u64)) -> Result<u64, Error> {
-    let (mut pages, mut written) = (Pages::of(source), 0);
+    let mut pages = Pages::of(source);
+    let mut written = 0;
     while let Some(page) = pages.documents().await? {
         written += page.len() as u64;
         let by_persons = if field.is_empty() || field == OWNER { BTreeMap::new() } else { by_persons(&page) };

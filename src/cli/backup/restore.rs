@@ -48,7 +48,9 @@ impl Restore {
             "revision": made.revision, "before": made.before,
         });
         out.answer(&json, || {
-            let (node, cluster, of) = (config.node.id, made.cluster, contents.cluster);
+            let node = config.node.id;
+            let cluster = made.cluster;
+            let of = contents.cluster;
             let mut lines = vec![
                 format!("Node {node} is the only voter of the new cluster {cluster:032x}."),
                 format!(

@@ -27,11 +27,14 @@ fn text(backups: &ScheduledBackups) -> String {
     let mut lines = vec![("made", format!("{}, one every {} s", backups.made, backups.every_ms / 1_000))];
     if let Some(last) = &backups.last {
         lines.push(("last", visible(&last.backup).into_owned()));
-        let (at, took) = (time(last.at_ms), last.took_ms);
+        let at = time(last.at_ms);
+        let took = last.took_ms;
         lines.push(("", format!("{at}, by node {} in {took} ms: revision {}", last.node_id, last.revision)));
     }
     if let Some(failure) = &backups.failure {
-        let (times, at, node) = (failure.times, time(failure.at_ms), failure.node_id);
+        let times = failure.times;
+        let at = time(failure.at_ms);
+        let node = failure.node_id;
         lines.push(("failed", format!("{times} times, at {at} on node {node}: {}", visible(&failure.reason))));
     }
     if let Some(trial) = &backups.trial {

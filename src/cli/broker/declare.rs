@@ -91,7 +91,9 @@ fn index(text: &str) -> Result<IndexSpec, Failure> {
         let filter = filter.map_or(String::new(), |filter| filter.get().to_owned());
         return Ok(IndexSpec { name, fields: fields(&of.join(","))?, unique, filter, text });
     }
-    let (mut of, mut unique, mut words) = (text.trim(), false, false);
+    let mut of = text.trim();
+    let mut unique = false;
+    let mut words = false;
     while let Some((before, flag)) = of.rsplit_once(char::is_whitespace) {
         match flag {
             "unique" => unique = true,

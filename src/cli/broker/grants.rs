@@ -71,7 +71,8 @@ impl Command {
                 let documents = session.reader()?.broker(service).collection(collection);
                 let page = documents.grants(part.request());
                 let (found, next_cursor, revision) = part.of(documents.all_grants(), page).await?;
-                let (items, rows) = (found.iter().map(grant).collect(), found.iter().map(grant_row).collect());
+                let items = found.iter().map(grant).collect();
+                let rows = found.iter().map(grant_row).collect();
                 let columns = ["service", "may", "granted", "by", "valid for", "reason"];
                 out.list(&columns, List { items, rows, next_cursor, revision })
             }
@@ -80,7 +81,8 @@ impl Command {
                 let of = (owner.as_str(), denied);
                 let page = broker.access_requests(of, part.request());
                 let (found, next_cursor, revision) = part.of(broker.all_access_requests(of), page).await?;
-                let (items, rows) = (found.iter().map(request).collect(), found.iter().map(request_row).collect());
+                let items = found.iter().map(request).collect();
+                let rows = found.iter().map(request_row).collect();
                 let columns = ["collection", "service", "asks for", "since", "denied by", "reason"];
                 out.list(&columns, List { items, rows, next_cursor, revision })
             }

@@ -33,7 +33,8 @@ impl Check {
         if let (Some(file), Some(config)) = (&file, setup.which.config.as_ref().filter(is_typed))
             && file != config
         {
-            let (file, config) = (file.display(), config.display());
+            let file = file.display();
+            let config = config.display();
             return Err(Failure::usage(format!("both {file} and --config {config} name a file: pass only one")));
         }
         setup.which.config = Some(file.unwrap_or_else(|| setup.file().to_owned()));
@@ -88,7 +89,8 @@ fn notes_on(cluster: &Cluster) -> Vec<String> {
 
 /// Reads the certificates, keys and tokens that the configuration names, as a start does.
 fn check_files(setup: &Setup, config: &Config) -> Result<(), String> {
-    let (environment, node) = (setup.environment(), &config.node);
+    let environment = setup.environment();
+    let node = &config.node;
     Schedule::new(&environment, config, Backups::default()).map_err(|fault| fault.to_string())?;
     let Some(tls) = &config.tls else { return Ok(()) };
     let security = Security::open(tls, node.id, &environment.clock).map_err(|fault| fault.to_string())?;

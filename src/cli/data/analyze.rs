@@ -54,7 +54,8 @@ struct Analysis {
 impl Analyze {
     pub(crate) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
         let broker = session.reader()?.broker(service);
-        let (queries, sizes) = (broker.queries(service).await?, broker.all_sizes(service).await?);
+        let queries = broker.queries(service).await?;
+        let sizes = broker.all_sizes(service).await?;
         let now_ms = Environment::real().clock.wall_ms();
         let unused = unused(&queries.found, &sizes);
         let suggestions = suggest((&queries.found, &sizes, &unused), now_ms);
@@ -141,7 +142,8 @@ fn by(one: &ShapeUse) -> String {
 }
 
 fn row(one: &ShapeUse) -> Vec<String> {
-    let (shape, times) = (&one.shape, &one.times);
+    let shape = &one.shape;
+    let times = &one.times;
     let examined = match one.returned {
         0 => format!("{} (no results)", one.examined),
         returned => (one.examined / returned).to_string(),
@@ -160,7 +162,8 @@ fn row(one: &ShapeUse) -> Vec<String> {
 }
 
 fn shape_object(one: &ShapeUse) -> Json {
-    let (shape, times) = (&one.shape, &one.times);
+    let shape = &one.shape;
+    let times = &one.times;
     json!({
         "collection": shape.collection, "operation": shape.operation, "filter": shape.filter, "sort": shape.sort,
         "calls": times.calls(), "mean_us": times.mean_us(), "p99_us": times.p99_us(), "max_us": times.max_us,

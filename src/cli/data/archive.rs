@@ -77,7 +77,8 @@ impl Command {
                         archive.bytes.to_string(),
                     ]
                 };
-                let (items, rows) = (found.iter().map(item).collect(), found.iter().map(row).collect());
+                let items = found.iter().map(item).collect();
+                let rows = found.iter().map(row).collect();
                 session
                     .out
                     .list(&["archive", "written at", "documents", "bytes"], List { items, rows, ..List::default() })

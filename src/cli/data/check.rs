@@ -22,7 +22,8 @@ const FOUND: u8 = super::super::failure::CONFLICT;
 
 /// How many documents were checked, and those that do not fit, with their collections.
 async fn misfits(broker: &Broker, service: &str) -> Result<(u64, Vec<(String, Misfit)>), Failure> {
-    let (mut all, mut checked) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut checked = 0;
     for collection in broker.all_collections(service).await?.into_iter().filter(|one| !one.schema.is_empty()) {
         let bar = ProgressBar::new(collection.documents).with_message(collection.name.clone());
         if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos} of {len} documents of {msg}") {
@@ -65,7 +66,8 @@ pub(super) async fn all(
     (directory, manifest): (&Path, Option<&Path>),
 ) -> Result<(), Failure> {
     let client = session.outside()?;
-    let (broker, mut looked) = (client.broker(service), Vec::<Looked>::new());
+    let broker = client.broker(service);
+    let mut looked = Vec::<Looked>::new();
     let begun = client.migrations(service).all().await?;
     let waiting = match files::pending(files::all(directory)?, &begun) {
         Ok(files) => files.iter().map(|file| format!("{} is not applied", file.path.display())).collect(),

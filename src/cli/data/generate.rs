@@ -100,7 +100,8 @@ async fn compared(
         )));
     }
     let broker = client.broker(service);
-    let (mut there, mut declared) = (broker.all_collections(service).await?, declared(service, manifest).await?);
+    let mut there = broker.all_collections(service).await?;
+    let mut declared = declared(service, manifest).await?;
     let mut said = Said::default();
     for one in there.iter_mut().chain(&mut declared) {
         one.schema = said.digits.held(&one.schema);

@@ -48,7 +48,8 @@ fn told(done: &Done, word: &str) -> String {
 
 /// Waits until a migration is complete, and returns the number of its documents. Errors: why it failed.
 pub(super) async fn ended(migrations: &Migrations, version: u64, back: bool) -> Result<u64, Failure> {
-    let (bar, mut documents) = (ProgressBar::new(0), 0);
+    let bar = ProgressBar::new(0);
+    let mut documents = 0;
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos} of {len} documents, {eta} left") {
         bar.set_style(style);
     }
@@ -150,8 +151,10 @@ fn word(one: &Migration) -> &'static str {
 }
 
 pub(super) async fn status(session: &Session, service: &str, directory: &Path) -> Result<(), Failure> {
-    let (files, begun) = (files::all(directory)?, migrations(session, service)?.all().await?);
-    let (mut items, mut rows) = (Vec::new(), Vec::new());
+    let files = files::all(directory)?;
+    let begun = migrations(session, service)?.all().await?;
+    let mut items = Vec::new();
+    let mut rows = Vec::new();
     for one in &begun {
         let file = files.iter().find(|file| file.version == one.version);
         let changed = one.state == MigrationState::Applied && file.is_some_and(|file| !file.says(one));
@@ -166,7 +169,8 @@ pub(super) async fn status(session: &Session, service: &str, directory: &Path) -
             "version": one.version, "name": one.name, "state": word(one), "by": one.author, "begun_at": time(one.begun_at_ms),
             "changed_at": time(one.changed_at_ms), "failed": one.failed, "file_changed": changed, "done": done, "documents": documents,
         }));
-        let (name, at) = (cell(&visible(&one.name)), time(one.changed_at_ms));
+        let name = cell(&visible(&one.name));
+        let at = time(one.changed_at_ms);
         rows.push(vec![
             one.version.to_string(),
             name,

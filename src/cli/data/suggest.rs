@@ -130,7 +130,8 @@ pub(super) fn suggest(
     let of = |name: &str| sizes.iter().find(|size| size.collection.name == name);
     let mut lacking: BTreeMap<(&str, String), Lacking> = BTreeMap::new();
     for one in queries.shapes.iter().filter(|one| !one.wanted.is_empty()) {
-        let (name, calls) = (one.shape.collection.as_str(), one.times.calls());
+        let name = one.shape.collection.as_str();
+        let calls = one.times.calls();
         // A query may examine many documents for few results even if it uses an index.
         let in_vain = one.scans > 0 || one.examined / one.returned.max(1) >= IN_VAIN;
         let is_slow = one.examined / calls.max(1) >= EXAMINED;
@@ -181,7 +182,8 @@ fn kept(size: &CollectionSize) -> Option<Suggestion> {
     let settings = size.collection.settings;
     let bounded = size.kept_ms > 0 || settings.ttl_ms > 0 || settings.max_documents > 0 || settings.max_bytes > 0;
     (documents >= GROWTH && !bounded && size.collection.owner != OWN).then(|| {
-        let (name, grown) = (&size.collection.name, grouped(documents.unsigned_abs()));
+        let name = &size.collection.name;
+        let grown = grouped(documents.unsigned_abs());
         let what = format!(
             "limit how long the documents of {name} are kept: there are {grown} more each day, and none is ever deleted"
         );
@@ -232,7 +234,8 @@ mod tests {
     }
 
     fn suggested(shapes: Vec<ShapeUse>, size: CollectionSize, now_ms: u64) -> Vec<Suggestion> {
-        let (queries, sizes) = (Queries { since_ms: 7, shapes, ..Queries::default() }, [size]);
+        let queries = Queries { since_ms: 7, shapes, ..Queries::default() };
+        let sizes = [size];
         suggest((&queries, &sizes, &unused(&queries, &sizes)), now_ms)
     }
 

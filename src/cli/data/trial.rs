@@ -87,7 +87,9 @@ async fn all(
     service: &str,
     (pending, mut after): (&[File], u64),
 ) -> Result<(), Failure> {
-    let (migrations, broker, mut items) = (client.migrations(service), client.broker(service), Vec::new());
+    let migrations = client.migrations(service);
+    let broker = client.broker(service);
+    let mut items = Vec::new();
     for file in pending {
         let before = held(&broker, service).await?;
         let begin = async |migrations: &Migrations| {

@@ -62,7 +62,8 @@ pub(super) async fn insert(
 fn texts(argument: &str) -> Result<Vec<String>, Failure> {
     let text = input::object(argument)?;
     input::check_documents(argument, &text)?;
-    let (mut values, mut texts) = (Values::new(text.as_bytes(), limits::VALUE_BYTES), Vec::new());
+    let mut values = Values::new(text.as_bytes(), limits::VALUE_BYTES);
+    let mut texts = Vec::new();
     while let Some((_, text)) = values.next_value()? {
         texts.push(text.to_owned());
     }
@@ -225,7 +226,8 @@ mod tests {
         let arguments = ["@first".to_owned(), "@many".to_owned()];
         let sources = vec![source(LINE.as_bytes()), source(Lines { left: 200_000, ready: Vec::new() })];
         let mut input = Input { arguments: &arguments, sources, file: 0 };
-        let (mut read, mut batches) = (0, 0);
+        let mut read = 0;
+        let mut batches = 0;
         let failure = loop {
             match input.next() {
                 Ok(batch) => {

@@ -43,7 +43,8 @@ pub(super) async fn write(session: &Session, query: Find, wanted: Most) -> Resul
         Most::Unsaid => PAGE as usize,
     };
     let first = u32::try_from(most.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
-    let (mut pages, mut left) = (query.limit(first).pages(), most);
+    let mut pages = query.limit(first).pages();
+    let mut left = most;
     while let Some(page) = pages.next().await? {
         let lines: String =
             page.items.iter().take(left).map(|document| format!("{}\n", one_line(&document.json))).collect();

@@ -66,7 +66,8 @@ impl<W: Write> Report<W> {
     }
 
     fn add_text(&mut self, results: &[Inserted]) -> io::Result<()> {
-        let (mut all, mut refused) = (String::new(), String::new());
+        let mut all = String::new();
+        let mut refused = String::new();
         for Inserted { id, error } in results {
             if error.is_empty() {
                 all.push_str(&visible(id));
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn ids_are_shown_of_one_part_and_counted_of_more() {
-        let (one, two) = ([inserted("a"), refused("b")], [inserted("c"), refused("d")]);
+        let one = [inserted("a"), refused("b")];
+        let two = [inserted("c"), refused("d")];
         let unmet = |said: &str| Some(said.to_owned());
         assert_eq!(written(false, &[&one[..1]]), ("a\n".into(), None));
         assert_eq!(

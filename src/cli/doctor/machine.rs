@@ -34,8 +34,10 @@ const UNFIT: [(u64, &str); 4] = [
 
 /// Errors: `Usage` if the configuration is wrong.
 pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
-    let (config, environment) = (setup.load(setup.flags())?, setup.environment());
-    let (node, mut findings) = (&config.node, Vec::new());
+    let config = setup.load(setup.flags())?;
+    let environment = setup.environment();
+    let node = &config.node;
+    let mut findings = Vec::new();
     for (whom, address) in [("clients", &node.client), ("peers", &node.peer), ("HTTP", &node.http)] {
         findings.push(port(&environment, whom, address).await);
     }
@@ -100,7 +102,8 @@ async fn way_to(
     name: String,
     address: &Address,
 ) -> Finding {
-    let (election_min, must_run) = (config.cluster.raft.election_min, config.join.contains(address));
+    let election_min = config.cluster.raft.election_min;
+    let must_run = config.join.contains(address);
     let found = tokio::net::lookup_host(address.to_string()).await.map(|mut all| all.next());
     let Ok(Some(found)) = found else {
         return Finding::ok("ports", format!("the host of {name} is not known here"))
@@ -144,10 +147,12 @@ fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> 
 
 /// Writes as the log does: into blocks that exist already, with `fdatasync`.
 fn time_syncs(directory: &Path) -> io::Result<Syncs> {
-    let (file, places) = (tempfile::tempfile_in(directory)?, (0..SYNCS).map(|block| block * BLOCK.len() as u64));
+    let file = tempfile::tempfile_in(directory)?;
+    let places = (0..SYNCS).map(|block| block * BLOCK.len() as u64);
     places.clone().try_for_each(|at| file.write_all_at(&[0; BLOCK.len()], at))?;
     file.sync_all()?;
-    let (end, mut times) = (Instant::now() + PATIENCE, Vec::new());
+    let end = Instant::now() + PATIENCE;
+    let mut times = Vec::new();
     for at in places.take_while(|at| *at == 0 || Instant::now() < end) {
         file.write_all_at(&BLOCK, at)?;
         let began = Instant::now();

@@ -82,7 +82,8 @@ impl Copy {
     }
 
     async fn pass(&mut self, pass: Pass) -> Result<Differences, Failure> {
-        let (mut found, mut rest) = (Differences::default(), self.all.clone());
+        let mut found = Differences::default();
+        let mut rest = self.all.clone();
         loop {
             let mut same_keys = RangeRequest { revision: 0, ..rest.clone() };
             let page = next_page(&mut self.from, &mut rest).await?;

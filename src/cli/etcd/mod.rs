@@ -60,7 +60,8 @@ pub(super) struct Other {
 impl Command {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let (Self::Import(other) | Self::Export(other)) = &self;
-        let (ours, theirs) = (ours(session).await?, other.connect(session.options.timeout).await?);
+        let ours = ours(session).await?;
+        let theirs = other.connect(session.options.timeout).await?;
         let (from, to) = if matches!(self, Self::Import(_)) { (theirs, ours) } else { (ours, theirs) };
         let mut copy = Copy::new(from, to, other.prefix.as_bytes());
         let done = copy.write(other.delete).await?;
@@ -103,7 +104,8 @@ async fn ours(session: &Session) -> Result<Remote, Failure> {
     if options.read.is_some() {
         return Err(Failure::usage("--read does not apply: a copy always reads the newest data"));
     }
-    let (mut addresses, mut failure) = (Vec::new(), None);
+    let mut addresses = Vec::new();
+    let mut failure = None;
     for (address, answer) in session.reader()?.cluster().status_of_all(false).await {
         match answer {
             Ok(_) => addresses.push(address),

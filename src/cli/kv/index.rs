@@ -58,7 +58,8 @@ impl Command {
             Self::Drop { name, place } => session.out.written(place.write(session)?.drop_index(&name).await?),
             Self::List { place } => {
                 let indexes = place.read(session)?.indexes().await?;
-                let (items, rows) = (indexes.iter().map(object).collect(), indexes.iter().map(row).collect());
+                let items = indexes.iter().map(object).collect();
+                let rows = indexes.iter().map(row).collect();
                 session.out.list(&["name", "fields", "state"], List { items, rows, ..List::default() })
             }
         }

@@ -89,7 +89,8 @@ impl SetMany {
 }
 
 fn sets(text: &str) -> Result<Vec<Set>, Failure> {
-    let (mut values, mut sets) = (Values::new(text.as_bytes(), limits::TRANSACTION_BYTES), Vec::new());
+    let mut values = Values::new(text.as_bytes(), limits::TRANSACTION_BYTES);
+    let mut sets = Vec::new();
     while let Some((begin, text)) = values.next_value()? {
         let wrong = |line: u64, what: &str| Failure::usage(format!("line {line}: {what}"));
         let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
@@ -142,7 +143,8 @@ pub(super) async fn delete(session: &Session, place: &In, keys: Vec<String>, eac
         };
         vec![output::cell(&output::visible(&result.key)), output::visible(what).into_owned()]
     };
-    let (items, rows) = (results.iter().map(item).collect(), results.iter().map(row).collect());
+    let items = results.iter().map(item).collect();
+    let rows = results.iter().map(row).collect();
     session.out.list(&["key", "result"], List { items, rows, ..List::default() })?;
     match results.iter().filter(|result| !result.error.is_empty()).count() {
         0 => Ok(()),
@@ -156,7 +158,8 @@ mod tests {
 
     #[test]
     fn values_stand_one_after_the_other_or_in_an_array() {
-        let (one, two) = (r#"{"key": "a", "value": 1}"#, r#"{"key": "b", "value": [2]}"#);
+        let one = r#"{"key": "a", "value": 1}"#;
+        let two = r#"{"key": "b", "value": [2]}"#;
         let both = sets(&format!("{one}\n{two}")).unwrap();
         assert_eq!(both.iter().map(|set| set.key.as_str()).collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(sets(&format!(" [{one}, {two}]")).unwrap(), both);

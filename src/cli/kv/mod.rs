@@ -306,7 +306,8 @@ impl Command {
                     true => Value::Bytes(input::bytes(&value)?.into()),
                     false => Value::Json(input::json(&value)?),
                 };
-                let (condition, lease) = (only.condition(), with.lease);
+                let condition = only.condition();
+                let lease = with.lease;
                 let set = Set { key, value, attributes: metadata, overwrite: !create, condition, lease };
                 saved(session, place.write(session)?.set(set).await?)
             }
@@ -330,7 +331,8 @@ impl Command {
                 list(session, &place, filter, (all, bare)).await
             }
             Self::Count { wanted, place } => {
-                let (kv, filter) = (place.read(session)?, wanted.filter()?);
+                let kv = place.read(session)?;
+                let filter = wanted.filter()?;
                 let count = if filter.is_empty() { kv.count().await? } else { kv.count_where(filter).await? };
                 out.answer(&json!({ "count": count }), || count.to_string())
             }
@@ -340,7 +342,8 @@ impl Command {
                 out.answer(&json, || output::fields(&show::metadata_lines(&metadata)))
             }
             Self::SetMetadata { key, attributes, place, replace, if_revision } => {
-                let (kv, attributes) = (place.write(session)?, input::json(&input::or_piped(attributes)?)?);
+                let kv = place.write(session)?;
+                let attributes = input::json(&input::or_piped(attributes)?)?;
                 out.written(match if_revision {
                     Some(revision) => kv.set_metadata_if(&key, &attributes, !replace, revision).await?,
                     None => kv.set_metadata(&key, &attributes, !replace).await?,

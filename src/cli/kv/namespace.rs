@@ -134,7 +134,8 @@ impl Command {
                         part.of(namespaces.all_matching(&pattern), page).await?
                     }
                 };
-                let (items, rows) = (found.iter().map(object).collect(), found.iter().map(row).collect());
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
                 out.list(&["name", "values", "bytes", "history", "limits"], List { items, rows, next_cursor, revision })
             }
             Self::Count { pattern } => {

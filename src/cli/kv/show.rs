@@ -61,7 +61,8 @@ fn value(value: &Value) -> String {
 
 /// The metadata of a value, as lines of text.
 pub(super) fn metadata_lines(metadata: &Metadata) -> Vec<(&'static str, String)> {
-    let (written, version) = (metadata.mod_revision, metadata.version);
+    let written = metadata.mod_revision;
+    let version = metadata.version;
     // Attributes have revisions of their own, and their time is the later one then.
     let updated = written.max(metadata.attributes_revision);
     let version =
@@ -115,7 +116,8 @@ pub(super) fn history(session: &Session, versions: &[Version]) -> Result<(), Fai
             vec![revision.to_string(), String::new(), "(deleted)".into(), time(*at_ms), String::new()]
         }
     };
-    let (items, rows) = (versions.iter().map(item).collect(), versions.iter().map(row).collect());
+    let items = versions.iter().map(item).collect();
+    let rows = versions.iter().map(row).collect();
     let list = List { items, rows, ..List::default() };
     session.out.list(&["revision", "version", "value", "written", "by"], list)
 }

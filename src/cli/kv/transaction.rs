@@ -64,7 +64,8 @@ impl Begin {
 
 /// Commits the transaction.
 pub(super) async fn commit(session: &Session, id: Option<String>, despite_refusals: bool) -> Result<(), Failure> {
-    let (id, client) = (session.transaction(id)?, session.outside()?);
+    let id = session.transaction(id)?;
+    let client = session.outside()?;
     let committed = match despite_refusals {
         true => client.commit_held(&id).await,
         false => client.commit_held_whole(&id).await,

@@ -195,7 +195,8 @@ impl Change {
                 }
                 let change = MeshChange { join: Some(join), description, ..MeshChange::default() };
                 let topology = writer(session, by)?;
-                let (join_key, fields) = (key(join_key)?, new.fields(&topology, &node).await?);
+                let join_key = key(join_key)?;
+                let fields = new.fields(&topology, &node).await?;
                 let (mesh_id, node_id) = topology.seed_mesh(&mesh, (change, join_key), fields).await?;
                 let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
                 session.out.answer(&json, || {

@@ -272,7 +272,8 @@ mod tests {
         let yaml = "mesh:\n  name: m\n  allow_join: OPEN\nnodes:\n- {name: a, ip_address: 10.0.0.1, port: 7}\nroutes:\n- {source: a, target: b, latency: 1.5}\n";
         let json = r#"{"mesh":{"name":"m","allow_join":"OPEN"},"nodes":[{"name":"a","ip_address":"10.0.0.1","port":7}],
             "routes":[{"source":"a","target":"b","latency":1.5}]}"#;
-        let (from_yaml, from_json) = (read(yaml).unwrap(), read(json).unwrap());
+        let from_yaml = read(yaml).unwrap();
+        let from_json = read(json).unwrap();
         assert_eq!(from_yaml, from_json);
         assert_eq!(from_yaml.0.nodes[0].change.port, Some(7));
     }

@@ -253,7 +253,8 @@ impl Item {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Change { mesh, name, description, join, join_key, status, by } => {
-                let (topology, join_key) = (writer(session, by)?, super::key(join_key)?);
+                let topology = writer(session, by)?;
+                let join_key = super::key(join_key)?;
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 let change = MeshChange { name, description, join, join_key_hash: None, status };
                 session.out.written(topology.modify_mesh(&mesh_id, change, join_key).await?)
@@ -267,7 +268,8 @@ impl Item {
                     None | Some("") => region,
                     Some(region) => Some(region_id(&topology, region).await?),
                 };
-                let (ip_address, version) = (address, node_version);
+                let ip_address = address;
+                let version = node_version;
                 let change = NodeChange {
                     name,
                     description,
@@ -312,14 +314,16 @@ impl Item {
 impl Routes {
     async fn run(self, session: &Session) -> Result<(), Failure> {
         let ends = async |topology: &Topology, source: &str, target: &str| {
-            let (from, to) = (node(topology, source).await?, node(topology, target).await?);
+            let from = node(topology, source).await?;
+            let to = node(topology, target).await?;
             Ok::<_, Error>((from.mesh_id, from.id, to.id))
         };
         match self {
             Self::List { node: name } => {
                 let topology = session.reader()?.topology();
                 let routes = topology.routes_for_node(&node(&topology, &name).await?.id).await?;
-                let (mut items, mut rows) = (Vec::new(), Vec::new());
+                let mut items = Vec::new();
+                let mut rows = Vec::new();
                 for route in routes.iter().map(|route| &route.value) {
                     let from = topology.node(&route.source_node_id).await?.value.name;
                     let to = topology.node(&route.target_node_id).await?.value.name;

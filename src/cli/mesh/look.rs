@@ -80,7 +80,8 @@ pub(crate) enum Look {
 
 impl Look {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let (topology, out) = (session.reader()?.topology(), &session.out);
+        let topology = session.reader()?.topology();
+        let out = &session.out;
         let id_of = async |name: &str| topology.mesh_by_name(name).await.map(|mesh| mesh.value.id);
         match self {
             Self::List => {
@@ -117,7 +118,8 @@ async fn history(
     since: u64,
     (last, part): (Option<usize>, Part),
 ) -> Result<(), Failure> {
-    let (mut entries, mut page) = (Vec::new(), part.request());
+    let mut entries = Vec::new();
+    let mut page = part.request();
     let next_cursor = loop {
         let found = topology.history(since, page.clone()).await?;
         entries.extend(found.items);

@@ -213,7 +213,8 @@ fn edit_line(edit: &Edit, names: &Names) -> String {
         (None, Some(item)) => format!("+ {}", label(item, names)),
         (Some(item), None) => format!("- {}", label(item, names)),
         (Some(before), Some(after)) => {
-            let (old, new) = (item_json(before), item_json(after));
+            let old = item_json(before);
+            let new = item_json(after);
             let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else { return String::new() };
             let different: Vec<String> = new
                 .iter()

@@ -38,7 +38,8 @@ impl Check {
             return Err(Failure::usage("only one of FILE and --against can be standard input"));
         }
         let registry = Registry::new(Exact(Memory::new()?));
-        let (contracts, contract) = (registry.contracts(), contract_in(&file)?);
+        let contracts = registry.contracts();
+        let contract = contract_in(&file)?;
         let before = match against {
             None => None,
             Some(before) => {

@@ -231,7 +231,8 @@ impl Slice {
     /// Prints a part of a list, and the total number.
     fn answer(&self, out: &Output, columns: &[&str], (list, total): (List, u64)) -> Result<(), Failure> {
         let List { items, rows, .. } = list;
-        let (first, last) = (self.offset + 1, self.offset + rows.len() as u64);
+        let first = self.offset + 1;
+        let last = self.offset + rows.len() as u64;
         out.answer(&json!({ "items": items, "total": total }), || match rows.is_empty() {
             true if total > 0 => format!("none after --offset, {total} in total"),
             true => "none".into(),

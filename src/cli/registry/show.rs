@@ -65,7 +65,8 @@ pub(super) fn schemas(found: &[SchemaEntry]) -> List {
     let row = |one: &SchemaEntry| {
         let personal = if one.has_pii { "yes" } else { "" };
         let contract = if one.contract_name.is_empty() { &one.contract_id } else { &one.contract_name };
-        let (version, fields) = (one.contract_version.clone(), one.field_count.to_string());
+        let version = one.contract_version.clone();
+        let fields = one.field_count.to_string();
         vec![cell(&one.name), cell(contract), version, fields, cell(&one.primary_key_field), personal.into()]
     };
     List { items: found.iter().map(value).collect(), rows: found.iter().map(row).collect(), ..List::default() }
@@ -214,7 +215,8 @@ pub(super) fn statistics(out: &Output, found: &Statistics) -> Result<(), Failure
 }
 
 pub(super) fn settings(out: &Output, settings: &Settings, defaults: &Defaults) -> Result<(), Failure> {
-    let (Settings { unique_names, refuse_findings }, Defaults { compatibility }) = (settings, defaults);
+    let Settings { unique_names, refuse_findings } = settings;
+    let Defaults { compatibility } = defaults;
     let json = json!({
         "unique_names": unique_names, "refuse_findings": refuse_findings, "compatibility": compatibility,
     });

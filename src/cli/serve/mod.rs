@@ -116,7 +116,8 @@ fn start_traces(config: &Config) -> Option<Traces> {
 fn start_again() -> Failure {
     tracing::warn!("restarting");
     let cannot = |error: io::Error| Failure::Failed(format!("the node cannot restart itself: {error}"));
-    let (mut arguments, program) = (env::args_os(), env::current_exe());
+    let mut arguments = env::args_os();
+    let program = env::current_exe();
     match program.map(|program| still_there(program, Path::new(RUNNING))) {
         Ok(program) => {
             let name = arguments.next().unwrap_or_else(|| program.clone().into());
@@ -161,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_program_whose_file_was_replaced_is_started_from_the_process() {
-        let (directory, running) = (tempfile::tempdir().unwrap(), Path::new("running"));
+        let directory = tempfile::tempdir().unwrap();
+        let running = Path::new("running");
         let replaced = directory.path().join("meshstore (deleted)");
         assert_eq!(still_there(replaced.clone(), running), running);
         std::fs::write(&replaced, "a program of that name").unwrap();

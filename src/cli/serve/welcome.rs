@@ -8,7 +8,8 @@ use crate::options::DEFAULT_ENDPOINTS;
 
 /// The text for a node whose cluster has so many members.
 pub(super) fn text(config: &Config, members: usize) -> String {
-    let (node, data) = (&config.node, config.data_dir.display());
+    let node = &config.node;
+    let data = config.data_dir.display();
     let client = node.client.to_string();
     let is_default = DEFAULT_ENDPOINTS.split(',').any(|default| default == client);
     let endpoints = if is_default { String::new() } else { format!("  export MESHSTORE_ENDPOINTS={client}\n") };

@@ -21,7 +21,8 @@ pub(super) fn without_quorum(answers: &Answers) -> Option<String> {
     let voters = best(answers)?.members.iter().filter(|member| member.voter);
     let voters: BTreeSet<u64> = voters.map(|member| member.node_id).collect();
     let answering = formed().filter(|status| voters.contains(&status.node_id)).map(|status| status.node_id);
-    let (answering, needed) = (answering.collect::<BTreeSet<_>>().len(), voters.len() / 2 + 1);
+    let answering = answering.collect::<BTreeSet<_>>().len();
+    let needed = voters.len() / 2 + 1;
     let why = if answering < needed {
         "start the others, or check the network"
     } else {

@@ -271,7 +271,8 @@ fn wanted(step: Step) -> Result<Wanted, String> {
         }
         Step::InsertDocument { collection, document } => Wanted::Insert { collection, document: text(document) },
         Step::UpdateDocuments { collection, filter, update, upsert } => {
-            let (filter, update) = (text(filter), text(update));
+            let filter = text(filter);
+            let update = text(update);
             Wanted::Update { collection, modification: Modification { filter, update, upsert, ..Default::default() } }
         }
         Step::ReplaceDocument { collection, id, document } => {
@@ -358,7 +359,8 @@ mod tests {
         let Asked::Held(together) = read(text).unwrap() else { panic!("values and documents are in it") };
         let counts = (together.required.len(), together.steps.len());
         assert_eq!(counts, (2, 12));
-        let (collection, document) = ("shop.orders".to_owned(), r#"{"item":"tea"}"#.to_owned());
+        let collection = "shop.orders".to_owned();
+        let document = r#"{"item":"tea"}"#.to_owned();
         assert_eq!(together.steps[7], Wanted::Insert { collection, document });
         let item = "\n    - ";
         let of_one_call = |step: &&str| !step.contains("set_value") && !step.contains("_document");

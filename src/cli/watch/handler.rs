@@ -32,7 +32,8 @@ pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Res
     child.stdin(Stdio::piped());
     let revision = change.get("revision").and_then(Value::as_u64).unwrap_or_default();
     let value = ["value", "bytes", "content", "document"].iter().find_map(|name| change.get("now")?.get(name));
-    let (event, key) = (change.get("event"), change.get("key"));
+    let event = change.get("event");
+    let key = change.get("key");
     for (name, field) in [("EVENT", event), ("KEY", key), ("VALUE", value), ("REVISION", change.get("revision"))] {
         let name = format!("MESHSTORE_WATCH_{name}");
         match field.map(text).filter(|text| text.len() <= VARIABLE_BYTES && !text.contains('\0')) {

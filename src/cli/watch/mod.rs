@@ -212,7 +212,9 @@ fn arguments_of_documents(collection: Option<String>, filter: String, words: &mu
 }
 
 async fn show(session: &Session, watching: Watching, span: &Span) -> Result<(), Failure> {
-    let (out, mut watch, mut count) = (&session.out, watching.start().await?, 0);
+    let out = &session.out;
+    let mut watch = watching.start().await?;
+    let mut count = 0;
     while span.count.is_none_or(|most| count < most) {
         match watch.next().await? {
             Event::Content { revision, records } => {

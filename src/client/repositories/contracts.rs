@@ -99,7 +99,8 @@ impl SchemaCatalogRepository for Registry {
     }
 
     async fn get_contracts_by_schema(&self, name: &str) -> Result<Vec<String>> {
-        let (mut found, mut part) = (BTreeSet::new(), Part { limit: 100, offset: 0 });
+        let mut found = BTreeSet::new();
+        let mut part = Part { limit: 100, offset: 0 };
         loop {
             let filter = ContractFilter { schema_name: Some(name.into()), ..ContractFilter::default() };
             let (contracts, total) = ContractRepository::list(self, filter, part).await?;

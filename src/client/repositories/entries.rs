@@ -100,7 +100,8 @@ impl CommentRepository for Registry {
 #[async_trait]
 impl ApprovalRepository for Registry {
     async fn create_request(&self, contract_id: &str, approvers: Vec<String>, notes: &str) -> Result<ApprovalRequest> {
-        let (contract_id, notes) = (contract_id.into(), notes.into());
+        let contract_id = contract_id.into();
+        let notes = notes.into();
         let request = ApprovalRequest { contract_id, approvers, notes, ..ApprovalRequest::default() };
         self.create(Repository::Approvals, &request).await
     }

@@ -266,7 +266,8 @@ impl Registry {
         filter: &(impl Serialize + Sync),
         part: Part,
     ) -> Result<(Vec<T>, u64)> {
-        let (filter, mut found) = (written(filter)?, Vec::new());
+        let filter = written(filter)?;
+        let mut found = Vec::new();
         loop {
             let so_far = u32::try_from(found.len()).unwrap_or(u32::MAX);
             let rest = Part { limit: part.limit - so_far, offset: part.offset + u64::from(so_far) };

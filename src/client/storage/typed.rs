@@ -172,7 +172,9 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// Errors: as for [`query`](Storage::query); `Unexpected` if a value does not have the shape of a `T`, with the place of
     /// the mistake.
     pub async fn query(&self, filter: Filter, sort: Vec<SortField>) -> Result<Vec<TypedEntry<T>>> {
-        let (mut all, mut cursor, mut starts) = (Vec::new(), String::new(), 1);
+        let mut all = Vec::new();
+        let mut cursor = String::new();
+        let mut starts = 1;
         loop {
             let sort = sort.clone();
             let options = QueryOptions { sort, cursor, ..QueryOptions::from(self.namespace.as_str()) };

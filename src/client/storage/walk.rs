@@ -33,7 +33,8 @@ impl<'a> Walk<'a> {
     ) -> Result<Self> {
         let limit = Some(u32::try_from(limits::PAGE_MAX).unwrap_or(u32::MAX));
         let list = ListOptions { pattern: pattern.into(), limit, keep_revision: true, ..ListOptions::from(namespace) };
-        let (keys, ended) = (VecDeque::new(), false);
+        let keys = VecDeque::new();
+        let ended = false;
         let mut walk = Self { storage, list, include_metadata, revision: 0, keys, ended, part: FIRST };
         walk.turn_page().await?;
         Ok(walk)

@@ -55,8 +55,10 @@ async fn also_if_it_was_only_tried() {
 /// While a machine is suspended its timers stand still, but leases go on expiring.
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_lost_that_expired_while_the_machine_slept() {
-    let (network, slept_s) = (Network::with(1, 1), Arc::new(AtomicU64::new(0)));
-    let (slept, begun) = (Arc::clone(&slept_s), Instant::now());
+    let network = Network::with(1, 1);
+    let slept_s = Arc::new(AtomicU64::new(0));
+    let slept = Arc::clone(&slept_s);
+    let begun = Instant::now();
     let clock = move || begun.elapsed() + Duration::from_secs(slept.load(Relaxed));
     let client = network.client(&[1]).clock(clock).connect().await.unwrap();
     let lease = client.leases().grant(Duration::from_secs(10)).await.unwrap();

@@ -407,7 +407,8 @@ async fn an_unanswered_write_holds_back_the_ones_too_far_ahead_of_it() {
     }
     stuck.await.unwrap().unwrap();
     let attempts = network.attempts();
-    let (mut seen, mut widest) = (std::collections::BTreeSet::new(), 0);
+    let mut seen = std::collections::BTreeSet::new();
+    let mut widest = 0;
     for (_, _, sequence, _, answered_below) in attempts {
         seen.insert(sequence);
         widest = widest.max(sequence - answered_below);

@@ -242,7 +242,8 @@ macro_rules! mesh {
                 request: Request<v1::GetStateRequest>,
             ) -> Result<Response<v1::GetStateResponse>, Status> {
                 let revision = self.act("get", request.metadata(), None).await?;
-                let (header, version) = (self.header(revision), Some(v1::Version::default()));
+                let header = self.header(revision);
+                let version = Some(v1::Version::default());
                 Ok(Response::new(v1::GetStateResponse { header, version, ..Default::default() }))
             }
 
@@ -254,7 +255,8 @@ macro_rules! mesh {
                 let left = self.act("list", request.metadata(), None).await?;
                 let cursor = request.into_inner().page.unwrap_or_default().cursor;
                 let next_cursor = if left == 0 { String::new() } else { format!("{cursor}+") };
-                let (header, keys) = (self.header(9), vec![format!("key{cursor}")]);
+                let header = self.header(9);
+                let keys = vec![format!("key{cursor}")];
                 Ok(Response::new(v1::ListConfigKeysResponse { header, keys, next_cursor }))
             }
 

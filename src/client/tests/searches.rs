@@ -113,7 +113,8 @@ async fn a_long_change_is_given_up_when_its_node_loses_the_quorum_meanwhile() {
     let network = Network::with(3, 1);
     let client = client(&network).await;
     network.script(1, [Act::Hang]);
-    let (cut, asked) = (network.clone(), network.0.lock().unwrap().status.clone());
+    let cut = network.clone();
+    let asked = network.0.lock().unwrap().status.clone();
     let cut = async move {
         // The node has said twice that it has its quorum.
         asked.notified().await;

@@ -53,7 +53,8 @@ impl OpenTransaction {
         let indexes = indexes.into();
         let Indexes { first: first_index, last: last_index } = indexes.covering();
         let request = |page: PageRequest| {
-            let (group, page) = (group.into(), Some(page.into()));
+            let group = group.into();
+            let page = Some(page.into());
             v1::ListEntriesRequest { read: None, group, first_index, last_index, page }
         };
         let extent = Extent::LogEntries(group.into(), indexes.covering());

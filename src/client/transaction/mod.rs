@@ -244,7 +244,8 @@ impl OpenTransaction {
         open: impl Fn(R::Reply) -> Result<Page<T>>,
     ) -> Result<Vec<T>> {
         let limit = u32::try_from(limits::PAGE_MAX).unwrap_or(u32::MAX);
-        let (mut items, mut cursor) = (Vec::new(), String::new());
+        let mut items = Vec::new();
+        let mut cursor = String::new();
         loop {
             let mut page = open(self.read(request(PageRequest { limit, cursor })).await?)?;
             items.append(&mut page.items);

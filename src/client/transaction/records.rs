@@ -66,7 +66,8 @@ impl OpenTransaction {
 impl OpenTransaction {
     /// Creates or overwrites a state value. Errors: `Refused` if the transaction has ended.
     pub fn put_state(&self, key: &str, value: impl Into<Bytes>) -> Result<()> {
-        let (key, value) = (key.to_owned(), value.into());
+        let key = key.to_owned();
+        let value = value.into();
         self.write(RecordId::State(key.clone()), Change::PutState { key, value })
     }
 

@@ -60,12 +60,14 @@ async fn begin(client: &Client, endpoint: &Arc<Endpoint>, request: WatchRequest,
     let request = client.request(v1::WatchRequest::from(request), &client.shared.names.trace());
     let (channel, place) = endpoint.watching();
     let mut watches = WatchClient::new(channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
-    let (line, began) = (endpoint.line()?, Instant::now());
+    let line = endpoint.line()?;
+    let began = Instant::now();
     let life = Life { client, line: &line, work: Work::Read { least } };
     match timeout(client.deadline, life.wait_for(watches.watch(request), time)).await.ok().flatten() {
         Some(Ok(answer)) => {
             endpoint.answered();
-            let (messages, since) = (answer.into_inner(), Instant::now());
+            let messages = answer.into_inner();
+            let since = Instant::now();
             Ok(Stream { endpoint: Arc::clone(endpoint), messages, since, heard: since, _place: place })
         }
         Some(Err(status)) => {

@@ -112,7 +112,8 @@ impl Watch {
     /// Starts a watch, and returns once a node has answered. `remember` is the limit for the keys that it remembers, in bytes.
     pub(super) async fn start(client: Client, request: WatchRequest, remember: usize) -> Result<Self> {
         let mut watch = Self::new(client, request, remember);
-        let (allowed, begun) = (watch.client.deadline, Instant::now());
+        let allowed = watch.client.deadline;
+        let begun = Instant::now();
         while !watch.started {
             if let Some(error) = watch.ended.take() {
                 return Err(error);

@@ -16,7 +16,9 @@ use super::super::{base::Base, constants::DELETES, derived, overlay::merged, sco
 
 /// The scopes that the core will need to execute these operations, except for permanent ones.
 pub(super) fn concerned(over: &Over<'_>, operations: &[Operation]) -> Result<BTreeSet<ScopeId>, Fault> {
-    let (mut found, mut seen, mut going) = (BTreeSet::new(), BTreeSet::new(), VecDeque::new());
+    let mut found = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    let mut going = VecDeque::new();
     for operation in operations {
         match operation {
             Operation::Put { key, put } => {

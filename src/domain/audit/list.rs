@@ -61,7 +61,8 @@ pub fn list(filter: AuditFilter, (page, back): (&PageRequest, bool)) -> Result<L
     }
     let query = (since_ms, until_ms, service, collection, operation, outcome, principal, back);
     let fingerprint = fingerprint(keyspace::AUDIT, &query);
-    let (limit, after) = (page_limit(page.limit)?, Cursor::parse(&page.cursor, fingerprint)?);
+    let limit = page_limit(page.limit)?;
+    let after = Cursor::parse(&page.cursor, fingerprint)?;
     Ok(List { filter, fingerprint, limit, after, back })
 }
 
@@ -84,7 +85,9 @@ impl List {
         }
         // A position consists of the record's key and the number of the entry in the record.
         let mut start = after.get(..12).unwrap_or_default().to_vec();
-        let (mut items, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut looked_at = 0;
         loop {
             start = self.skip(view, start)?;
             let records = view.records(RECORDS, &start, None, AT_ONCE)?;
@@ -119,7 +122,9 @@ impl List {
     /// Reads a page backwards, beginning with the newest entry. `before`: where the previous page ended.
     fn read_back(&self, view: &View, mut before: Option<Vec<u8>>) -> Result<Page<Audited>> {
         let mut end = before.as_ref().map(|before| successor(before.get(..12).unwrap_or_default()));
-        let (mut items, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut looked_at = 0;
         loop {
             let records = view.records_back(RECORDS, &[], end.as_deref(), AT_ONCE)?;
             let ended = records.len() < AT_ONCE;

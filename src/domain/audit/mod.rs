@@ -95,7 +95,8 @@ pub fn without(mut outcome: Outcome) -> Outcome {
 /// `number` must be greater than in all earlier groups of this node. The transaction stores it in a mark of the node, and does
 /// nothing if the mark has reached it already.
 pub fn gathered(node: u64, number: u128, entries: &[Entry]) -> Transaction {
-    let (key, to) = (MARKS.key(&node.to_be_bytes()), Bytes::copy_from_slice(&number.to_be_bytes()));
+    let key = MARKS.key(&node.to_be_bytes());
+    let to = Bytes::copy_from_slice(&number.to_be_bytes());
     let mut operations: Vec<Operation> = entries.chunks(TOGETHER).map(|some| record(some.to_vec())).collect();
     operations.push(Operation::Put { key: key.clone(), put: Put::value(to.clone()) });
     // A comparison with a missing record is false, so the first group is written, too.

@@ -180,8 +180,12 @@ impl Seals {
         let before = view.record(&SEALS.key(&previous))?.as_ref().and_then(StoredSeal::open);
         // If the previous seal is missing, verification will report that. New records are sealed all the same.
         let previous_hash = before.map(|seal| seal.hash).unwrap_or_default();
-        let (mut content, mut bytes, mut start) = (Content::new(), 0, successor(&previous));
-        let (mut operations, mut from_ms, mut until_ms) = (0, u64::MAX, 0);
+        let mut content = Content::new();
+        let mut bytes = 0;
+        let mut start = successor(&previous);
+        let mut operations = 0;
+        let mut from_ms = u64::MAX;
+        let mut until_ms = 0;
         let mut ended = false;
         while !ended && content.records.len() < COVERED && bytes < COVERED_BYTES {
             let records = view.records(RECORDS, &start, None, AT_ONCE)?;
@@ -227,7 +231,8 @@ impl Seals {
         }
         let at = key.user_bytes();
         tracing::debug!(revision = place(&at).0, operations = seal.operations, "operations that are no longer kept");
-        let (start, end) = (RECORDS.key(&successor(&dropped)), RECORDS.key(&successor(&at)).as_bytes().clone());
+        let start = RECORDS.key(&successor(&dropped));
+        let end = RECORDS.key(&successor(&at)).as_bytes().clone();
         let bare = StoredSeal { records: vec![], dropped: true, ..seal };
         let operations = vec![Operation::DeleteRange { start, end }, bare.put(&at), moved(DROPPED, &at)];
         let guards = vec![guard, Compare::written_at(key, record.mod_revision)];

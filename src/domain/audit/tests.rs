@@ -47,7 +47,8 @@ impl Store {
     /// Runs the sweep until it has nothing left to do.
     fn keep_house(&mut self, wall_ms: u64) {
         let rules = Rules { on: true, reads: Reads::Batched, keep_ms: DAY_MS, keep_bytes: 1_000 };
-        let (mut seals, mut rests) = (Seals::new(rules), 0);
+        let mut seals = Seals::new(rules);
+        let mut rests = 0;
         while rests < 3 {
             let view = || Ok(self.view());
             let account =
@@ -82,7 +83,8 @@ impl Store {
     }
 
     fn list_from(&self, filter: AuditFilter, back: bool) -> Vec<Audited> {
-        let (mut all, mut page) = (Vec::new(), PageRequest { limit: 7, cursor: String::new() });
+        let mut all = Vec::new();
+        let mut page = PageRequest { limit: 7, cursor: String::new() };
         loop {
             let found = list(filter.clone(), (&page, back)).unwrap().read(&self.view()).unwrap();
             all.extend(found.items);
@@ -250,7 +252,8 @@ fn a_seal_that_was_removed_or_made_anew_is_noticed() {
     for (at, (key, _)) in seals.iter().enumerate() {
         let mut store = Store { pairs: store.pairs.clone(), ..store };
         store.pairs.apply(vec![Operation::Delete { key: key.clone() }]);
-        let (flaws, (revision, ordinal)) = (store.flaws(), place(&key.user_bytes()));
+        let flaws = store.flaws();
+        let (revision, ordinal) = place(&key.user_bytes());
         assert!(
             flaws.len() == 1 && flaws[0].starts_with(&format!("{revision}.{ordinal}: its seal")),
             "{at}: {flaws:?}"

@@ -89,7 +89,9 @@ impl Part {
                 return Ok(report.0);
             }
             if report.0.seals >= SEALS_IN_PART || report.0.operations >= LOOKED_AT {
-                let (revision, fingerprint, position) = (view.revision(), of_seals(), before.at.into());
+                let revision = view.revision();
+                let fingerprint = of_seals();
+                let position = before.at.into();
                 report.0.next_cursor = Cursor { revision, fingerprint, position }.text();
                 return Ok(report.0);
             }
@@ -133,9 +135,12 @@ impl Report {
 
     /// Compares the records in a seal's range with its checksums.
     fn compare(&mut self, view: &View, at: &[u8], seal: &StoredSeal) -> Result<()> {
-        let (start, end) = (successor(&seal.previous), successor(at));
+        let start = successor(&seal.previous);
+        let end = successor(at);
         let records = view.records(RECORDS, &start, Some(&end), seal.records.len() + MORE)?;
-        let (mut content, mut said, mut operations) = (Content::new(), BTreeMap::new(), 0);
+        let mut content = Content::new();
+        let mut said = BTreeMap::new();
+        let mut operations = 0;
         for (key, record) in &records {
             content.add(key, record);
             let entries = entries(key, record);
@@ -148,7 +153,8 @@ impl Report {
             self.0.dropped += seal.operations;
         }
         let flaws = self.0.flaws.len();
-        let (mut there, mut sealed) = (content.records.iter().peekable(), seal.records.iter().peekable());
+        let mut there = content.records.iter().peekable();
+        let mut sealed = seal.records.iter().peekable();
         let place = |sum: &Sum| (sum.revision, sum.ordinal);
         loop {
             let order = match (there.peek(), sealed.peek()) {

@@ -329,7 +329,8 @@ pub fn owned(service: &str) -> Held {
 /// the one that `resource` names.
 pub fn held(view: &View, service: &str, resource: &Resource) -> Result<Vec<Held>> {
     let own = owned(service);
-    let (to, mut held) = (own.to.clone(), vec![own]);
+    let to = own.to.clone();
+    let mut held = vec![own];
     if let Some(name) = resource.named(Surface::Collections) {
         let granted = granted(view, name, service)?.0;
         let rule = granted.map(|permission| Rule { permission, resource: resource.clone() });

@@ -60,7 +60,8 @@ pub(super) fn texts(left: &str, right: &str) -> Ordering {
 
 fn lists(left: &str, right: &str) -> Ordering {
     let elements = |text| serde_json::from_str::<Vec<&RawValue>>(text).unwrap_or_default();
-    let (left, right) = (elements(left), elements(right));
+    let left = elements(left);
+    let right = elements(right);
     let pairs = left.iter().zip(&right).map(|(left, right)| texts(left.get(), right.get()));
     pairs.into_iter().find(|order| order.is_ne()).unwrap_or_else(|| left.len().cmp(&right.len()))
 }

@@ -29,8 +29,10 @@ pub(super) const EXACT: &str = "$number";
 
 /// The JSON text of a value in a step, in which marked numbers become ordinary ones with all of their digits.
 pub(super) fn exact(value: &serde_json::Value) -> String {
-    let (json, mark) = (value.to_string(), format!("{{\"{EXACT}\":\""));
-    let (mut written, mut rest) = (String::with_capacity(json.len()), json.as_str());
+    let json = value.to_string();
+    let mark = format!("{{\"{EXACT}\":\"");
+    let mut written = String::with_capacity(json.len());
+    let mut rest = json.as_str();
     while let Some((before, from)) = rest.split_once(&mark) {
         let number = from.split_once("\"}").filter(|(number, _)| is_number(number));
         written.push_str(before);

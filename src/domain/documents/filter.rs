@@ -146,7 +146,8 @@ impl Node {
             Self::Any(nodes) => nodes.iter().any(|node| node.holds(document)),
             Self::Not(node) => !node.holds(document),
             Self::Field(path, tests) => {
-                let (found, moments) = (path.found(document), path.is_moment(document.known.moments));
+                let found = path.found(document);
+                let moments = path.is_moment(document.known.moments);
                 tests.iter().all(|test| test.holds(&found, moments))
             }
         }

@@ -90,7 +90,8 @@ fn days_ago(view: &View, now_ms: u64, days: u64) -> Result<Option<StoredSample>>
 
 /// Adds to each collection how it has changed over time. Its former sizes are only included if its `bool` is true.
 pub fn sized(view: &View, now_ms: u64, collections: Vec<(document::Collection, bool)>) -> Result<Vec<CollectionSize>> {
-    let (day, week) = (days_ago(view, now_ms, 1)?, days_ago(view, now_ms, 7)?);
+    let day = days_ago(view, now_ms, 1)?;
+    let week = days_ago(view, now_ms, 7)?;
     let past = |sample: &Option<StoredSample>, name: &str| {
         let sample = sample.as_ref()?;
         let at = sample.collections.binary_search_by(|size| size.name.as_str().cmp(name)).ok()?;
@@ -104,7 +105,8 @@ pub fn sized(view: &View, now_ms: u64, collections: Vec<(document::Collection, b
         };
         let kept_ms = retention::kept_ms(view, &collection.name)?;
         let past = |sample| past(sample, &collection.name).filter(|_| all);
-        let (day_ago, week_ago) = (past(&day), past(&week));
+        let day_ago = past(&day);
+        let week_ago = past(&week);
         Ok(CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms })
     };
     collections.into_iter().map(size).collect()
@@ -112,7 +114,8 @@ pub fn sized(view: &View, now_ms: u64, collections: Vec<(document::Collection, b
 
 /// All collections, with the scopes of their documents.
 pub fn all(view: &View) -> Result<Vec<(String, ScopeId)>> {
-    let (mut found, mut start) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut start = Vec::new();
     loop {
         let page = super::collection::page(view, &start)?;
         let Some(last) = page.last() else { return Ok(found) };

@@ -374,7 +374,8 @@ impl Index {
             Some(By { field: path.indexed(&self.moments)?, descending: *descending })
         };
         let by = self.fields.iter().filter_map(by);
-        let (name, scope) = (self.definition.name.clone(), self.definition.scope);
+        let name = self.definition.name.clone();
+        let scope = self.definition.scope;
         let several = !view.entries(scope, LISTS, prefix_end(LISTS).as_deref(), 1)?.is_empty();
         Ok(Usable { name, scope, by: by.collect(), several })
     }
@@ -427,7 +428,8 @@ pub(crate) fn labels(collection: &Collection) -> Vec<(u32, String)> {
 /// The indexes that are built and have all documents that a query can want, and the names of those that are still being
 /// built.
 pub(super) fn usable(view: &View, collection: &Collection, matcher: &Matcher) -> Result<(Vec<Usable>, Vec<String>)> {
-    let (mut ready, mut building) = (Vec::new(), Vec::new());
+    let mut ready = Vec::new();
+    let mut building = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.definition.failed && index.text.is_none()) {
         match index.progress(view)?.behind {
             Some(_) => building.push(index.definition.name.clone()),

@@ -15,7 +15,8 @@ use super::{
 /// The entries for the values under a path: each value, each element of a list, and null where nothing is. They are sorted
 /// and distinct, and longer ones are cut to `most` bytes. Also answers whether one was cut.
 pub(super) fn all(document: &Document<'_>, path: &Path, most: Option<usize>) -> (Vec<Vec<u8>>, bool) {
-    let (mut all, mut cut) = (Vec::new(), false);
+    let mut all = Vec::new();
+    let mut cut = false;
     let mut add = |value: &Value<'_>| {
         let (component, shortened) = order::component(Some(value), false, most);
         all.push(component);

@@ -240,7 +240,8 @@ fn read(problems: &mut Problems, value: &Value, strict: bool) -> Option<Manifest
         None => None,
         data => problems.object("spec.dataRequirements", data),
     };
-    let (mut collections, mut requests) = (Vec::new(), Vec::new());
+    let mut collections = Vec::new();
+    let mut requests = Vec::new();
     if let Some(data) = data {
         let place = "spec.dataRequirements";
         problems.only(place, data, &["enabled", "collections", "accessRequests"]);
@@ -425,7 +426,8 @@ fn twice<'n>(problems: &mut Problems, place: &str, names: impl Iterator<Item = &
 /// Errors: `PermissionDenied` for the manifest of another service.
 pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<Write>, AppliedManifest)> {
     if actor.service().is_some_and(|service| service != manifest.service) {
-        let (actor, service) = (actor.name(), &manifest.service);
+        let actor = actor.name();
+        let service = &manifest.service;
         return Err(Error::PermissionDenied(format!("{actor} cannot apply the manifest of {service}")));
     }
     let mut all = Declaring::new(view, actor)?;

@@ -52,7 +52,8 @@ pub(super) fn lacking(text: &str) -> Option<&'static str> {
 
 /// The text of a moment in UTC, with this many digits behind the second.
 fn written(at: OffsetDateTime, digits: usize) -> String {
-    let (date, time) = (at.date(), at.time());
+    let date = at.date();
+    let time = at.time();
     let fraction = format!("{:09}", time.nanosecond());
     format!(
         "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}.{}Z",
@@ -171,7 +172,8 @@ mod tests {
     #[test]
     fn every_spelling_of_a_moment_is_around_it() {
         let (low, high) = around(&text("2025-11-22T00:00:00Z")).unwrap();
-        let (low, high) = (shown(low), shown(high));
+        let low = shown(low);
+        let high = shown(high);
         for spelling in ["2025-11-21T00:01:00-23:59", "2025-11-22T23:59:00+23:59", "2025-11-22T00:00:00Z"] {
             assert!(read(spelling).unwrap() == read("2025-11-22T00:00:00Z").unwrap());
             assert!(low.as_str() <= spelling && spelling < high.as_str(), "{low} {spelling} {high}");

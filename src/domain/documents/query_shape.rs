@@ -107,7 +107,8 @@ pub fn wanted(filter: &str, sort: &[SortField]) -> Vec<SortField> {
     if matcher.text().is_some() {
         return vec![];
     }
-    let (mut equal, mut bounded) = (Vec::new(), Vec::new());
+    let mut equal = Vec::new();
+    let mut bounded = Vec::new();
     for test in matcher.conjuncts(&[]) {
         let Field::Value(path) = &test.field else { return vec![] };
         match test.check {

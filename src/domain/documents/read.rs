@@ -113,7 +113,8 @@ impl Order {
 pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<Search> {
     let DocumentQuery { filter, include, exclude, related, sort, limit, skip, cursor } = query;
     let collection = actor.full_name(collection)?;
-    let (matcher, order) = (Matcher::parse(filter)?, Order::parse(sort)?);
+    let matcher = Matcher::parse(filter)?;
+    let order = Order::parse(sort)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
     let fingerprint = fingerprint(keyspace::DOCUMENTS, &(&collection, filter.trim(), fields));
     let terms = Terms::new((*limit, *skip, cursor), fingerprint, !order.is_empty()).map_err(|error| match error {
@@ -125,7 +126,8 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
     let projection = Projection::parse(include, exclude)?;
     related::check_count(related)?;
     let window = Window::new((*limit, *skip, cursor), fingerprint, !order.is_empty())?;
-    let (actor, related) = (actor.clone(), related.clone());
+    let actor = actor.clone();
+    let related = related.clone();
     Ok(Search { actor, collection, matcher, order, projection, related, terms, window })
 }
 
@@ -185,7 +187,8 @@ impl<'s> Documents<'s> {
         projection: &'s Projection,
     ) -> Self {
         let text = matcher.text().map(|wanted| (wanted, index::of_text(collection)));
-        let (seen, window) = (seen.as_ref(), Window::default());
+        let seen = seen.as_ref();
+        let window = Window::default();
         Self { collection, matcher, seen, order, projection, text, window, related: None }
     }
 
@@ -258,7 +261,8 @@ impl<'s> Documents<'s> {
         let tests: Vec<_> = tests.iter().collect();
         let (indexes, _) = index::usable(view, self.collection, self.matcher)?;
         let (plan, keys_examined) = plan(&indexes, &tests)?;
-        let (terms, access) = (Terms::all(), plan.access());
+        let terms = Terms::all();
+        let access = plan.access();
         let mut run = Run::new(self, view, (&terms, Explanation { access, keys_examined, ..Explanation::default() }));
         let visited = run.visit(&plan, visit);
         view.searched(self.collection.name(), run.explanation());
@@ -313,7 +317,8 @@ pub fn get(
     let projection = Projection::parse(include, exclude)?;
     check::check_name("id", id, limits::KEY_BYTES)?;
     let collection = readable(view, actor, &actor.full_name(name)?)?;
-    let (key, rows) = (collection.key(id), row_access::of(view, actor, &collection)?);
+    let key = collection.key(id);
+    let rows = row_access::of(view, actor, &collection)?;
     let Some(record) = view.record(&key)? else { return Err(missing(&collection, id)) };
     let opened = collection.opened(view, &key, &record)?;
     match rows {
@@ -338,7 +343,10 @@ pub fn count(view: &View, actor: &Actor, (name, filter): (&str, &str)) -> Result
 
 /// The number of documents that a row filter lets through, and their bytes as the core's accounts count them.
 pub(super) fn held(view: &View, collection: &Collection, rows: &Rows) -> Result<(u64, u64)> {
-    let (order, projection, (mut count, mut bytes)) = (Order::default(), Projection::default(), (0, 0));
+    let order = Order::default();
+    let projection = Projection::default();
+    let mut count = 0;
+    let mut bytes = 0;
     let own = Among { wanted: Cow::Borrowed(rows.own()), seen: None };
     Documents::new(collection, &own, &order, &projection).visit(view, |key, record| {
         count += 1;
@@ -374,7 +382,8 @@ pub fn misfits(view: &View, actor: &Actor, name: &str, behind: &str) -> Result<(
     let Some(schema) = collection.schema() else { return Ok((0, vec![], String::new())) };
     let start = if behind.is_empty() { Vec::new() } else { successor(behind.as_bytes()) };
     let records = view.records(collection.documents(), &start, None, limits::PAGE_MAX)?;
-    let (mut found, count) = (Vec::new(), records.len());
+    let mut found = Vec::new();
+    let count = records.len();
     let mut last = String::new();
     for (key, record) in records {
         let opened = collection.opened(view, &key, &record)?;
@@ -390,11 +399,14 @@ pub fn misfits(view: &View, actor: &Actor, name: &str, behind: &str) -> Result<(
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; `Refused` if they are too many.
 pub fn distinct(view: &View, actor: &Actor, name: &str, (field, filter): (&str, &str)) -> Result<Vec<String>> {
-    let (matcher, path) = (Matcher::parse(filter)?, path::parse("field", field)?);
+    let matcher = Matcher::parse(filter)?;
+    let path = path::parse("field", field)?;
     let collection = readable(view, actor, &actor.full_name(name)?)?;
     let among = row_access::among(view, actor, &collection, &matcher)?;
-    let (order, projection) = (Order::default(), Projection::default());
-    let (mut found, mut bytes) = (BTreeMap::new(), 0);
+    let order = Order::default();
+    let projection = Projection::default();
+    let mut found = BTreeMap::new();
+    let mut bytes = 0;
     Documents::new(&collection, &among, &order, &projection).visit(view, |key, record| {
         let opened = collection.opened(view, &key, &record)?;
         for (place, text) in index_key::distinct(&opened.document(&record), &path) {

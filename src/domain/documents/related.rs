@@ -83,7 +83,9 @@ fn followed<'n>(view: &View, actor: &Actor, collection: &Collection, name: &'n s
     }
     // A caller who may not read a collection is not told whether it exists.
     let mut parts = name.split('.');
-    let (first, second, rest) = (parts.next().unwrap_or_default(), parts.next(), parts.next());
+    let first = parts.next().unwrap_or_default();
+    let second = parts.next();
+    let rest = parts.next();
     let short = second.map(|_| format!("{}.{first}", collection.owner()));
     let whole = second.filter(|_| rest.is_some()).map(|second| format!("{first}.{second}"));
     let hidden = |name: String| access::check_other(view, actor, &name, Permission::Read).is_err();
@@ -98,7 +100,8 @@ impl Followed<'_> {
     /// The documents that are related to one, as JSON. `room`: how many bytes they may still take. Errors: `Refused` if they
     /// take more.
     fn of(&self, view: &View, (key, text): (&Key, &str), room: &mut usize) -> Result<String> {
-        let (projection, seen) = (Projection::default(), self.rows.as_ref().map(Rows::own));
+        let projection = Projection::default();
+        let seen = self.rows.as_ref().map(Rows::own);
         let id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
         // `by`: the document is only shown if it refers to this id.
         let mut show = |key: &Key, by: Option<&String>| -> Result<Option<String>> {
@@ -124,7 +127,8 @@ impl Followed<'_> {
         {
             // The result must not depend on how many documents of other owners refer to it, so the caller's own documents are
             // searched instead.
-            let (mut found, order) = (Vec::new(), Order::default());
+            let mut found = Vec::new();
+            let order = Order::default();
             let among = Among { wanted: Cow::Borrowed(own), seen: None };
             Documents::new(&self.other, &among, &order, &projection).visit(view, |key, _| {
                 found.extend(show(&key, Some(&id))?);
@@ -133,7 +137,9 @@ impl Followed<'_> {
             return Ok(list(found));
         }
         if self.back {
-            let (mut found, mut last, mut left) = (Vec::new(), None, LOOKED_AT);
+            let mut found = Vec::new();
+            let mut last = None;
+            let mut left = LOOKED_AT;
             // Some of these may refer to it by another field.
             while found.len() < REFERRERS && left > 0 {
                 let referrers = view.referrers_in(key, self.other.documents(), last.as_ref(), REFERRERS)?;
@@ -148,7 +154,8 @@ impl Followed<'_> {
             return Ok(list(found));
         }
         let document: Value = serde_json::from_str(text).unwrap_or_default();
-        let (mut ids, mut seen) = (schema::refers(&document, &self.relation.field), BTreeSet::new());
+        let mut ids = schema::refers(&document, &self.relation.field);
+        let mut seen = BTreeSet::new();
         ids.retain(|id| seen.insert(id.clone()));
         ids.truncate(REFERRERS);
         let mut found = ids.iter().map(|id| show(&self.other.key(id), None));
@@ -181,7 +188,8 @@ impl<'q> Related<'q> {
     /// The value of `_related` for a document, as JSON; `text` is the whole document. Errors: `Refused` if it is too large
     /// for one answer.
     pub(super) fn of(&self, view: &View, (key, text): (&Key, &str)) -> Result<String> {
-        let (mut related, mut room) = (String::from("{"), limits::LIST_BYTES);
+        let mut related = String::from("{");
+        let mut room = limits::LIST_BYTES;
         for (at, relation) in self.0.iter().enumerate() {
             if at > 0 {
                 related.push(',');

@@ -126,7 +126,8 @@ pub fn decide(
     if allow {
         let permission = permission.unwrap_or(request.permission);
         let AccessRequest { collection, service, reason, .. } = request;
-        let (granted_by, granted_at_ms) = (String::new(), 0);
+        let granted_by = String::new();
+        let granted_at_ms = 0;
         let grant = Grant { collection, service, permission, reason, granted_by, granted_at_ms, ttl_ms };
         let mut write = access::grant(view, actor, &grant)?;
         write.guards.extend(guards);

@@ -16,7 +16,8 @@ pub(super) const AROUND: u64 = 64;
 
 /// The scopes of the documents of all collections of a service.
 pub fn documents_of(view: &View, owner: &str) -> Result<Vec<ScopeId>> {
-    let (mut start, mut found) = (format!("{owner}.").into_bytes(), Vec::new());
+    let mut start = format!("{owner}.").into_bytes();
+    let mut found = Vec::new();
     let end = prefix_end(&start);
     loop {
         let records = view.records(SCOPE, &start, end.as_deref(), limits::PAGE_MAX)?;
@@ -32,7 +33,9 @@ pub fn documents_of(view: &View, owner: &str) -> Result<Vec<ScopeId>> {
 /// The number of documents that a write adds, and by how many bytes the stored documents grow, as the core's accounts count
 /// them.
 pub fn added(view: &View, write: &Write) -> Result<(u64, u64)> {
-    let (mut documents, mut before, mut after) = (0, 0, 0);
+    let mut documents = 0;
+    let mut before = 0;
+    let mut after = 0;
     for operation in &write.transaction.then {
         if let Operation::Put { key, put } = operation
             && key.scope().keyspace == keyspace::DOCUMENTS

@@ -61,7 +61,8 @@ impl Watched {
         match row_access::of(view, &self.actor, &collection)? {
             None => Ok(()),
             Some(_) => {
-                let (actor, name) = (self.actor.name(), &self.name);
+                let actor = self.actor.name();
+                let name = &self.name;
                 Err(Error::PermissionDenied(format!(
                     "{actor} may see only the documents of {name} that it owns, so it cannot watch the collection"
                 )))
@@ -154,7 +155,8 @@ impl Watched {
             return Ok(None);
         }
         let side = |record: &Option<Record>| record.as_ref().map_or(Ok(None), |record| self.shown(view, key, record));
-        let (now, before) = (side(new)?, side(old)?);
+        let now = side(new)?;
+        let before = side(old)?;
         let Some(id) = now.as_ref().or(before.as_ref()).map(|document| document.id.clone()) else { return Ok(None) };
         Ok(Some(Change::Document { id, now, before: before.filter(|_| previous) }))
     }

@@ -190,9 +190,12 @@ fn written(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
 /// The documents that a filter matches, in the order of their ids: at most `limit`, or all with 0. Errors: `InvalidArgument`
 /// if they are more than one transaction can change.
 fn matched(view: &View, target: &Target, (matcher, limit): (&Matcher, u64)) -> Result<Vec<(Key, Record)>> {
-    let (order, projection) = (Order::default(), Projection::default());
-    let (mut found, limit) = (Vec::new(), usize::try_from(limit).unwrap_or(usize::MAX));
-    let (most, mut bytes) = (if limit == 0 { CHANGED } else { limit.min(CHANGED) }, 0);
+    let order = Order::default();
+    let projection = Projection::default();
+    let mut found = Vec::new();
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let most = if limit == 0 { CHANGED } else { limit.min(CHANGED) };
+    let mut bytes = 0;
     let among = target.among(matcher);
     Documents::new(&target.collection, &among, &order, &projection).visit(view, |key, record| {
         bytes += record.value.len();
@@ -243,7 +246,8 @@ fn check_none(target: &Target, wanted: Option<u64>) -> Result<()> {
 /// Inserts a document because none matches: the values that the filter demands by equality, changed by the update. Answers
 /// its id.
 fn upserted(view: &View, target: &mut Target, (matcher, update, new_id): (&Matcher, &Update, &str)) -> Result<String> {
-    let (mut tree, mut id) = (Tree::text("{}"), None);
+    let mut tree = Tree::text("{}");
+    let mut id = None;
     for (path, value) in matcher.equalities() {
         match path {
             Path::Id => {
@@ -260,7 +264,8 @@ fn upserted(view: &View, target: &mut Target, (matcher, update, new_id): (&Match
         }
     }
     let named = id.is_some();
-    let (new, beginning) = (id.as_deref().unwrap_or(new_id), tree.to_text());
+    let new = id.as_deref().unwrap_or(new_id);
+    let beginning = tree.to_text();
     let known = Known { moments: target.collection.moments(), ..Known::default() };
     let text = update.insert(&Document { id: new, text: &beginning, known })?;
     json::check_readable("filter", &text)?;
@@ -283,7 +288,8 @@ pub fn update(
     modification: &Modification,
 ) -> Result<(Option<Write>, Modified)> {
     let Modification { filter, update, upsert, new_id, limit, if_revision } = modification;
-    let (matcher, update) = (which(filter)?, Update::asked(update, new_id)?);
+    let matcher = which(filter)?;
+    let update = Update::asked(update, new_id)?;
     let mut target = Target::open(view, actor, name)?;
     let found = matched(view, &target, (&matcher, *limit))?;
     let mut modified = Modified { matched: found.len() as u64, ..Modified::default() };
@@ -390,9 +396,12 @@ pub fn find_and_update(
 ) -> Result<(Option<Write>, Modified)> {
     let FindAndUpdate { modification, sort, before } = wanted;
     let Modification { filter, update, upsert, new_id, if_revision, .. } = modification;
-    let (matcher, update, order) = (which(filter)?, Update::asked(update, new_id)?, Order::parse(sort)?);
+    let matcher = which(filter)?;
+    let update = Update::asked(update, new_id)?;
+    let order = Order::parse(sort)?;
     let mut target = Target::open(view, actor, name)?;
-    let (projection, terms) = (Projection::default(), Terms::new((Some(1), 0, ""), 0, !order.is_empty())?);
+    let projection = Projection::default();
+    let terms = Terms::new((Some(1), 0, ""), 0, !order.is_empty())?;
     let among = target.among(&matcher);
     let first = Documents::new(&target.collection, &among, &order, &projection).page(view, &terms)?;
     let mut modified = Modified::default();

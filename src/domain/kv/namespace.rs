@@ -121,7 +121,8 @@ pub(super) fn open(view: &View, name: &str, record: Record) -> Result<Namespace>
 impl Namespace {
     /// A namespace to be created. Errors: `InvalidArgument`; `Refused` if there are too many scopes.
     pub(super) fn new(name: &str, metadata: String, settings: NamespaceSettings, scopes: &mut Scopes) -> Result<Self> {
-        let (values, attributes) = (scopes.create()?, scopes.create()?);
+        let values = scopes.create()?;
+        let attributes = scopes.create()?;
         let stored = StoredNamespace { values, attributes, metadata, settings };
         Ok(Self { name: check_name(name)?.into(), stored, indexes: vec![], since: 0, record: None })
     }
@@ -214,7 +215,8 @@ impl Namespace {
         let value = if self.indexes.is_empty() && self.since == 0 {
             codec::encode(Kind::Namespace, &self.stored)
         } else {
-            let (namespace, indexes) = (self.stored.clone(), self.indexes.clone());
+            let namespace = self.stored.clone();
+            let indexes = self.indexes.clone();
             let payload = codec::encode_payload(&IndexedNamespace { namespace, since: self.since, indexes });
             codec::seal(Kind::Namespace, 2, 0, &payload)
         };
@@ -352,7 +354,8 @@ pub fn delete(view: &View, name: &str, recursive: bool) -> Result<Write> {
             let rule = format!("namespace {name} contains values; delete them first, or delete it recursively");
             return Err(Error::Refused(rule));
         }
-        let (scope, field) = (namespace.values(), ScopeField::Count);
+        let scope = namespace.values();
+        let field = ScopeField::Count;
         guards.push(Compare::Scope { scope, field, relation: Relation::Equal, to: 0 });
     }
     let mut operations = namespace.drop_scopes(&mut scopes);
@@ -364,11 +367,13 @@ pub fn delete(view: &View, name: &str, recursive: bool) -> Result<Write> {
 /// to clear. Errors: `InvalidArgument`; `Refused` if there are too many namespaces for one transaction.
 pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
     let mut scopes = Scopes::read(view)?;
-    let (mut guards, mut operations) = (vec![scopes.guard()], Vec::new());
+    let mut guards = vec![scopes.guard()];
+    let mut operations = Vec::new();
     let mut clear = |mut namespace: Namespace| {
         guards.push(namespace.guard());
         operations.extend(namespace.drop_scopes(&mut scopes));
-        let (values, attributes) = (scopes.create()?, scopes.create()?);
+        let values = scopes.create()?;
+        let attributes = scopes.create()?;
         namespace.stored = StoredNamespace { values, attributes, ..namespace.stored };
         namespace.since = 0;
         operations.extend(namespace.set_scopes());
@@ -384,7 +389,8 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
             clear(namespace)?;
         }
         None => {
-            let (mut start, mut any) = (Vec::new(), false);
+            let mut start = Vec::new();
+            let mut any = false;
             loop {
                 let records = view.records(SCOPE, &start, None, CHUNK)?;
                 let ended = records.len() < CHUNK;
@@ -431,7 +437,8 @@ fn unwritten() -> (kv::Namespace, Option<ScopeId>) {
 
 /// The names of the namespaces whose values have these scopes. Scopes of dropped namespaces are left out.
 pub(crate) fn names_of(view: &View, mut wanted: BTreeSet<ScopeId>) -> Result<BTreeMap<ScopeId, String>> {
-    let (mut names, mut start) = (BTreeMap::new(), Vec::new());
+    let mut names = BTreeMap::new();
+    let mut start = Vec::new();
     while !wanted.is_empty() {
         let records = view.records(SCOPE, &start, None, CHUNK)?;
         let ended = records.len() < CHUNK;

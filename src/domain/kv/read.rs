@@ -132,7 +132,9 @@ pub fn history(
     if all.is_empty() {
         return Err(absent());
     }
-    let (mut shown, mut bytes, mut last) = (Vec::new(), 0, None);
+    let mut shown = Vec::new();
+    let mut bytes = 0;
+    let mut last = None;
     for version in all.into_iter().filter(|version| before.is_none_or(|before| version.revision() < before)) {
         if bytes >= limits::PAGE_BYTES {
             return Ok((shown, last));
@@ -174,7 +176,9 @@ pub fn get_many(
         check_key(key)?;
     }
     let Some(found) = Namespace::existing(view, namespace)? else { return Ok((vec![], keys)) };
-    let (mut entries, mut absent, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut absent = Vec::new();
+    let mut bytes = 0;
     for key in keys {
         let Some(record) = view.record(&found.value_key(&key))? else {
             absent.push(key);
@@ -204,7 +208,8 @@ pub fn values_of(view: &View, namespace: &str) -> Result<Option<ScopeId>> {
 /// Counts the values of a scope by reading them.
 pub fn count(view: &View, scope: ScopeId) -> Result<u64> {
     const CHUNK: usize = 64;
-    let (mut count, mut start) = (0, Vec::new());
+    let mut count = 0;
+    let mut start = Vec::new();
     loop {
         let records = view.records(scope, &start, None, CHUNK)?;
         count += records.len() as u64;
@@ -229,7 +234,8 @@ pub struct List {
 /// Requests a page of keys. Errors: `InvalidArgument`.
 pub fn list(namespace: &str, filter: &KeyFilter) -> Result<List> {
     let KeyFilter { pattern, limit, offset, cursor } = filter;
-    let (namespace, glob) = (check_name(namespace)?.to_owned(), Glob::parse(pattern)?);
+    let namespace = check_name(namespace)?.to_owned();
+    let glob = Glob::parse(pattern)?;
     if *offset > 0 && !cursor.is_empty() {
         return Err(Error::invalid(
             "offset",

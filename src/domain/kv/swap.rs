@@ -18,8 +18,10 @@ pub fn swap(view: &View, name: &str, other: &str) -> Result<Write> {
     if check_name(name)? == check_name(other)? {
         return Err(Error::invalid("other", other, "must be another namespace"));
     }
-    let (one, two) = (Namespace::written(view, name)?, Namespace::written(view, other)?);
-    let (guards, mut operations) = (vec![one.guard(), two.guard()], vec![]);
+    let one = Namespace::written(view, name)?;
+    let two = Namespace::written(view, other)?;
+    let guards = vec![one.guard(), two.guard()];
+    let mut operations = vec![];
     for namespace in [one.called(two.name()), two.called(one.name())] {
         operations.push(namespace.put());
         operations.extend(build::moved(view, &namespace)?);

@@ -110,7 +110,8 @@ impl Values {
             return self.moves(view, (old, new), commit);
         }
         let Some(now) = &self.now else { return Ok(None) };
-        let (before, name) = (if previous { old } else { &None }, super::key_text(key));
+        let before = if previous { old } else { &None };
+        let name = super::key_text(key);
         if key.scope() == now.values() {
             let attributes = now.attributes().key(&key.user_bytes());
             let attributes = changed(commit, &attributes).filter(|_| self.attributes);
@@ -123,12 +124,14 @@ impl Values {
                     None => entry,
                 }))
             };
-            let (now, before) = (entry(new, |(_, new)| new.as_ref())?, entry(before, |(old, _)| old.as_ref())?);
+            let now = entry(new, |(_, new)| new.as_ref())?;
+            let before = entry(before, |(old, _)| old.as_ref())?;
             return Ok(Some(Change::Value { key: name, now, before }));
         }
         let text =
             |record: &Option<Record>| record.as_ref().map(|record| super::attributes_of(view, record)).transpose();
-        let (now, before) = (text(new)?, text(before)?);
+        let now = text(new)?;
+        let before = text(before)?;
         Ok(Some(Change::Attributes { key: name, now, before, revision: commit.revision }))
     }
 
@@ -137,7 +140,8 @@ impl Values {
     /// Errors: `NoLongerCovered` if the name was given to another namespace by a swap. No change describes the content of that
     /// one, so the watcher has to read it.
     fn moves(&mut self, view: &View, (old, new): Pair<'_>, commit: &Commit) -> Result<Option<Change>> {
-        let (old, new) = (self.opened(view, old)?, self.opened(view, new)?);
+        let old = self.opened(view, old)?;
+        let new = self.opened(view, new)?;
         if let (Some(old), Some(new)) = (&old, &new)
             && old.values() != new.values()
             && !commit.changes.contains(&state::Change::ScopeDropped { scope: old.values() })

@@ -37,7 +37,10 @@ pub struct Sets {
 pub fn set(view: &View, principal: &str, namespace: &str, sets: Vec<Set>, per_key: bool) -> Result<Sets> {
     check::check_some("sets", sets.len(), limits::CHANGES)?;
     let Creation { namespace, mut guards, mut operations } = for_writing(view, namespace)?;
-    let (mut keys, mut any, mut bytes, mut attached) = (Vec::new(), false, 0, Attachments::default());
+    let mut keys = Vec::new();
+    let mut any = false;
+    let mut bytes = 0;
+    let mut attached = Attachments::default();
     for set in last_of_each(sets, |set| &set.key) {
         let name = set.key.clone();
         bytes += name.len() + set.value.len();
@@ -167,7 +170,8 @@ fn write_attributes(
     };
     check::check_length("metadata", text.len(), limits::ATTRIBUTES_BYTES)?;
     let references = vec![Reference { key: value, mode: ReferenceMode::Cascade }];
-    let (bytes, guard) = (text.len(), unchanged(&key, before.as_ref()));
+    let bytes = text.len();
+    let guard = unchanged(&key, before.as_ref());
     let operation = Operation::Put { key, put: Put { references, ..Put::value(text) } };
     Ok(Attributes { replaced: before.is_some(), bytes, guard, operation })
 }
@@ -230,7 +234,8 @@ pub fn delete(view: &View, namespace: &str, deletions: Vec<Deletion>, per_key: b
     }
     let found = Namespace::existing(view, namespace)?;
     let mut guards: Vec<Compare> = found.iter().map(Namespace::guard).collect();
-    let (mut keys, mut operations) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut operations = Vec::new();
     for Deletion { key: name, condition } in deletions {
         let refused = match may_delete(view, found.as_ref(), (&name, condition), &mut guards) {
             Err(error @ (Error::InvalidArgument { .. } | Error::ConditionFailed(_))) if per_key => Some(error),

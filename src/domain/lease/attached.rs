@@ -84,7 +84,8 @@ impl Attachments {
     /// The guards and operations that update the leases' counters. Errors: `NotFound` for a lease; `Refused` if a lease would
     /// hold too much.
     fn noted(self, view: &View, writes: &[Operation]) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let (mut guards, mut operations) = (vec![], vec![]);
+        let mut guards = vec![];
+        let mut operations = vec![];
         for (lease, count) in self.0 {
             check_exists(view, lease)?;
             let room = if view.is_uncommitted() { None } else { room(view, lease, count, limits::LEASE_KEYS)? };
@@ -137,7 +138,8 @@ pub(super) fn room(view: &View, lease: u64, more: usize, limit: usize) -> Result
 
 /// Sets the counter to the number of keys that are attached once `writes` are applied. Keys that are attached already count once.
 fn recounted(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
-    let (reference, mut added) = (reference(lease), BTreeSet::new());
+    let reference = reference(lease);
+    let mut added = BTreeSet::new();
     for operation in writes {
         if let Operation::Put { key, put } = operation
             && put.references.contains(&reference)
@@ -168,7 +170,8 @@ fn counted_among(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<
              that were cleared or deleted"
         ));
     }
-    let (mut there, oversized) = (ever, weighed::oversized(view, &all)?);
+    let mut there = ever;
+    let oversized = weighed::oversized(view, &all)?;
     if there + more > limits::LEASE_KEYS {
         there = named_of(view, lease, all)?.len();
     }

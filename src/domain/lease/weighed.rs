@@ -32,7 +32,8 @@ fn weight(key: &Key, value: &[u8]) -> usize {
 /// The weight of the values that are too large for our own API to attach. That API adds it when it counts a lease anew, since it
 /// would otherwise count each of them as one key.
 pub(super) fn oversized(view: &View, keys: &[Key]) -> Result<usize> {
-    let (mut total, largest) = (0, limits::LEASED_VALUE_BYTES + limits::KEY_BYTES);
+    let mut total = 0;
+    let largest = limits::LEASED_VALUE_BYTES + limits::KEY_BYTES;
     for key in keys.iter().filter(|key| key.scope().keyspace == keyspace::VALUES) {
         let large = view.record(key)?.filter(|record| record.value.len() > largest);
         total += large.map_or(0, |record| weight(key, &record.value));
@@ -43,7 +44,8 @@ pub(super) fn oversized(view: &View, keys: &[Key]) -> Result<usize> {
 /// The guards and the operation that count what `writes` attach to a lease. Errors: `NotFound`; `Refused` if it would hold too much.
 pub(crate) fn weighed(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
     check_exists(view, lease)?;
-    let (reference, most) = (reference(lease), limits::ETCD_LEASE_KEYS);
+    let reference = reference(lease);
+    let most = limits::ETCD_LEASE_KEYS;
     let attached = writes.iter().filter_map(|operation| match operation {
         Operation::Put { key, put } if put.references.contains(&reference) => Some((key, weight(key, &put.value))),
         _ => None,

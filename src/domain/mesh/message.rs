@@ -236,7 +236,8 @@ mod tests {
 
     /// Reads all pages of a list, two items each, from one view.
     fn listed(pairs: &Pairs, filter: &MessageFilter) -> Vec<Message> {
-        let (mut messages, mut cursor) = (Vec::new(), String::new());
+        let mut messages = Vec::new();
+        let mut cursor = String::new();
         loop {
             let list = list(filter, &PageRequest { limit: 2, cursor }).unwrap();
             let page = list.read(&pairs.view(7)).unwrap();

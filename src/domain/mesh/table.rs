@@ -147,7 +147,8 @@ mod tests {
     #[test]
     fn every_table_checks_its_key_and_value() {
         let view = Pairs::default().view(1);
-        let (long_id, long_key) = ("i".repeat(limits::ID_BYTES + 1), "k".repeat(limits::KEY_BYTES + 1));
+        let long_id = "i".repeat(limits::ID_BYTES + 1);
+        let long_key = "k".repeat(limits::KEY_BYTES + 1);
         for key in ["", &long_key] {
             assert_eq!(field(state::put(key, Bytes::new())), "key");
             assert_eq!(field(state::get(&view, key)), "key");

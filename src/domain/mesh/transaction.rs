@@ -48,7 +48,8 @@ pub fn write(transaction: Transaction) -> Result<Write> {
     for (index, (extent, listed)) in unchanged.into_iter().enumerate() {
         compares.push(as_listed(&extent, listed).map_err(|error| within("unchanged", index, error))?);
     }
-    let (mut written, mut attached) = (BTreeSet::new(), Attachments::default());
+    let mut written = BTreeSet::new();
+    let mut attached = Attachments::default();
     let mut operations = Vec::with_capacity(changes.len());
     for (index, change) in changes.into_iter().enumerate() {
         let made = made_of(change).map_err(|error| within("changes", index, error))?;

@@ -65,7 +65,8 @@ pub fn put(view: &View, quota: &Quota) -> Result<Write> {
 /// Deletes a quota. Errors: `InvalidArgument`; `NotFound`.
 pub fn delete(of: &str) -> Result<Write> {
     check_to(of)?;
-    let (key, missing) = (quota_key(of), Error::NotFound { kind: kind::QUOTA, name: of.into() });
+    let key = quota_key(of);
+    let missing = Error::NotFound { kind: kind::QUOTA, name: of.into() };
     Ok(Write::if_exists(key.clone(), vec![Operation::Delete { key }], missing))
 }
 

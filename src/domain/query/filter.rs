@@ -294,7 +294,8 @@ mod tests {
             let document = Document { key: "k", value: Some(r#"{"a":1,"b":2}"#), attributes: None };
             Matcher::of(&Filter::parse(text).unwrap()).unwrap().matches(&document)
         };
-        let (yes, no) = (r#"{"field":"a","operator":"eq","value":1}"#, r#"{"field":"b","operator":"eq","value":1}"#);
+        let yes = r#"{"field":"a","operator":"eq","value":1}"#;
+        let no = r#"{"field":"b","operator":"eq","value":1}"#;
         let missing = r#"{"field":"c","operator":"eq","value":1}"#;
         assert!(at("[]") && at(yes) && !at(no));
         assert!(at(&format!("[{yes},{{\"not\":{no}}}]")) && !at(&format!("[{yes},{no}]")));

@@ -47,7 +47,8 @@ pub struct By {
 /// Encodes the sort fields of a document. With `most`, texts are cut after so many bytes and numbers after so many digits; also
 /// returns whether any was.
 pub fn key(document: &Document<'_>, by: &[By], most: Option<usize>) -> (Vec<u8>, bool) {
-    let (mut bytes, mut cut) = (Vec::with_capacity(by.len() * USUAL_BYTES), false);
+    let mut bytes = Vec::with_capacity(by.len() * USUAL_BYTES);
+    let mut cut = false;
     for By { field, descending } in by {
         cut |= append(field.of(document).as_ref(), *descending, most, &mut bytes);
     }
@@ -369,7 +370,8 @@ mod tests {
         fn no_encoding_is_the_beginning_of_another(a in "[\\x00-\\x02a]{0,4}", b in "[\\x00-\\x02a]{0,4}", m in -20i64..20, n in -20i64..20) {
             let text = |text: &str| serde_json::to_string(text).unwrap();
             for (left, right) in [(text(&a), text(&b)), (m.to_string(), n.to_string()), (format!("{m}e-1"), n.to_string())] {
-                let (one, other) = (encoded(&left, false, None), encoded(&right, false, None));
+                let one = encoded(&left, false, None);
+                let other = encoded(&right, false, None);
                 prop_assert_eq!(one.starts_with(&other), one == other);
             }
             prop_assert_eq!(encoded(&text(&a), false, None).cmp(&encoded(&text(&b), false, None)), a.cmp(&b));

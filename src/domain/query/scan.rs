@@ -46,7 +46,8 @@ impl<'a> Scan<'a> {
     }
 
     fn member(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Part>, usize)> {
-        let (mut at, mut found) = (self.past_space(begin + 1), None);
+        let mut at = self.past_space(begin + 1);
+        let mut found = None;
         if self.byte(at)? == b'}' {
             return Some((None, at + 1));
         }
@@ -78,7 +79,9 @@ impl<'a> Scan<'a> {
     }
 
     fn element(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Part>, usize)> {
-        let (mut at, mut found, mut number) = (self.past_space(begin + 1), None, 0);
+        let mut at = self.past_space(begin + 1);
+        let mut found = None;
+        let mut number = 0;
         if self.byte(at)? == b']' {
             return Some((None, at + 1));
         }
@@ -136,7 +139,8 @@ impl<'a> Scan<'a> {
         if self.byte(at)? != b'"' {
             return None;
         }
-        let (mut at, mut escaped) = (at + 1, false);
+        let mut at = at + 1;
+        let mut escaped = false;
         loop {
             at += quote_or_backslash(self.0.as_bytes().get(at..)?)?;
             if self.byte(at)? == b'"' {

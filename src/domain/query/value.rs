@@ -21,7 +21,8 @@ pub struct Segment {
 pub fn path(text: &str) -> Result<Vec<Segment>, &'static str> {
     const RULE: &str =
         "must be names separated by dots, none of them empty; in a name, write \\. for a dot and \\\\ for a backslash";
-    let (mut segments, mut name) = (Vec::new(), String::new());
+    let mut segments = Vec::new();
+    let mut name = String::new();
     let mut characters = text.chars();
     loop {
         match characters.next() {

@@ -99,7 +99,8 @@ fn deprecate(
     }
     contract::check_next(contract, ContractStatus::Deprecated)?;
     contract::become_status(contract, ContractStatus::Deprecated);
-    let (by, at_ms) = (stamp.by.clone(), stamp.now_ms);
+    let by = stamp.by.clone();
+    let at_ms = stamp.now_ms;
     contract.deprecation = Some(Deprecation { reason: reason.into(), replacement: replacement.into(), by, at_ms });
     Ok(())
 }

@@ -49,7 +49,8 @@ fn entry(contract: &Contract, schema: &Value, is_personal: bool) -> SchemaEntry 
 pub(super) fn enter(desk: &mut Desk<'_>, contract: &Contract, before: BTreeSet<String>) -> Result<u64> {
     let mut gone = before;
     let document = layout::today(&contract.document);
-    let (schemas, is_personal) = (list(&document, "schema"), personal::is_said(&document));
+    let schemas = list(&document, "schema");
+    let is_personal = personal::is_said(&document);
     for schema in schemas {
         let id = id(&contract.id, text(schema, "name"));
         gone.remove(&id);

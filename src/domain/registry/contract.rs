@@ -82,7 +82,8 @@ pub(super) fn give(contract: &Contract, name: &str, document: &mut Value) {
 /// Checks that a new version is allowed. Errors: `Refused` during a review, and for a retired contract.
 pub(super) fn check_gets_version(contract: &Contract) -> Result<()> {
     if matches!(contract.status, ContractStatus::PendingReview | ContractStatus::Retired) {
-        let (id, is) = (&contract.id, contract.status.name());
+        let id = &contract.id;
+        let is = contract.status.name();
         let rest = match contract.status {
             ContractStatus::PendingReview => review::way_out(contract),
             _ => "this status is final".into(),
@@ -103,7 +104,9 @@ pub(super) fn check_next(contract: &Contract, status: ContractStatus) -> Result<
         (_, true) => "this status is final".into(),
         (_, false) => format!("it may become {}", next.join(" or ")),
     };
-    let (id, is, wanted) = (&contract.id, contract.status.name(), status.name());
+    let id = &contract.id;
+    let is = contract.status.name();
+    let wanted = status.name();
     Err(Error::Refused(format!("the contract {id} is {is} and cannot become {wanted}: {rest}")))
 }
 
@@ -236,7 +239,8 @@ fn update(
     (mut contract, document): (Contract, &Value),
     how: &Push,
 ) -> Result<Pushed> {
-    let (id, before) = (contract.id.clone(), contract.version.clone());
+    let id = contract.id.clone();
+    let before = contract.version.clone();
     if let Some(wanted) = status(document) {
         check_next(&contract, wanted)?;
         review::check_may_become(stamp, &contract, wanted)?;

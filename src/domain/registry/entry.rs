@@ -241,7 +241,8 @@ fn move_issue(issue: &mut Issue, status: IssueStatus, stamp: &Stamp) -> Result<(
     }
     if !issue.status.next().contains(&status) {
         let next = serde_json::to_string(issue.status.next()).unwrap_or_default();
-        let (id, is) = (&issue.id, serde_json::to_string(&issue.status).unwrap_or_default());
+        let id = &issue.id;
+        let is = serde_json::to_string(&issue.status).unwrap_or_default();
         return Err(Error::Refused(format!("the issue {id} is {is}, and can only become one of {next}")));
     }
     match status {
@@ -356,7 +357,9 @@ impl Item for ApprovalRequest {
 
 impl Act<ApprovalRequest> for ApprovalAction {
     fn apply(&self, request: &mut ApprovalRequest, stamp: &Stamp) -> Result<()> {
-        let (id, by, now_ms) = (&request.id, &stamp.by, stamp.now_ms);
+        let id = &request.id;
+        let by = &stamp.by;
+        let now_ms = stamp.now_ms;
         if !request.approvers.contains(by) {
             let approvers = request.approvers.join(", ");
             let why = format!("{by} is not an approver of the request {id}; the approvers are: {approvers}");

@@ -98,10 +98,13 @@ fn of(digits: &str) -> Value {
 /// Replaces numbers that would be rounded by objects: those inside `within` or more brackets, and those in members that may
 /// contain any JSON.
 fn marked(text: &str, within: usize) -> String {
-    let (mut marked, mut rest) = (String::with_capacity(text.len()), text);
+    let mut marked = String::with_capacity(text.len());
+    let mut rest = text;
     // `open`: how many brackets are open. `from`: the depth from which on numbers keep their digits. `decided`: the depth of the
     // member that set `from`.
-    let (mut open, mut decided, mut from) = (0usize, 0, within);
+    let mut open = 0usize;
+    let mut decided = 0;
+    let mut from = within;
     while let Some(first) = rest.chars().next() {
         let (token, behind) = rest.split_at(length(first, rest));
         rest = behind;
@@ -141,7 +144,8 @@ fn unmarked(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let number = format!("{{\"{DIGITS}\":\"");
-    let (mut unmarked, mut rest) = (String::with_capacity(text.len()), text);
+    let mut unmarked = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         if let Some((digits, behind)) = rest.strip_prefix(&number).and_then(|rest| rest.split_once("\"}")) {
             unmarked.push_str(digits);

@@ -290,7 +290,8 @@ pub fn diff(view: &View, id: &str, (from, to): (&str, &str)) -> Result<Differenc
         let named = if named.is_empty() { &contract.version } else { named };
         item::<ContractVersion>(view, Repository::Versions, &version_id(id, named))
     };
-    let (from, to) = (version(from)?, version(to)?);
+    let from = version(from)?;
+    let to = version(to)?;
     let sides = ((from.version.as_str(), &from.document), (to.version.as_str(), &to.document));
     Ok(compare::difference(sides.0, sides.1, contract.compatibility))
 }
@@ -306,7 +307,8 @@ pub fn statistics(view: &View, contract: &str, (days, now_ms): (u32, u64)) -> Re
     let since = midnight.saturating_sub(u64::from(days) * DAY_MS);
     let filter = Where::default().is("contract_id", &Some(contract)).within("recorded_at_ms", (Some(since), None));
     let mut found = Statistics { contract_id: contract.into(), period_days: days, ..Statistics::default() };
-    let (mut timed, mut duration_ms) = (0u32, 0.0);
+    let mut timed = 0u32;
+    let mut duration_ms = 0.0;
     each(view, Repository::Validations, &filter.text(), |_, record: ValidationRecord| {
         found.total_runs += 1;
         found.passed_runs += u64::from(record.passed);

@@ -77,7 +77,8 @@ pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, (reviewers, message
     check::check_some("reviewers", reviewers.len(), REVIEWERS)?;
     check::check_length("message", message.len(), SAID_BYTES)?;
     if !matches!(contract.status, ContractStatus::Proposed | ContractStatus::Draft) {
-        let (id, is) = (&contract.id, contract.status.name());
+        let id = &contract.id;
+        let is = contract.status.name();
         let rest = match contract.status {
             ContractStatus::PendingReview => way_out(contract),
             _ => "only a draft can be reviewed".into(),
@@ -117,7 +118,8 @@ pub(super) fn decide(
     (approved, feedback): (bool, &str),
 ) -> Result<()> {
     check::check_length("feedback", feedback.len(), SAID_BYTES)?;
-    let (id, by) = (contract.id.clone(), &stamp.by);
+    let id = contract.id.clone();
+    let by = &stamp.by;
     let document = layout::today(&contract.document).into_owned();
     let members = document.get("team").map_or(&[][..], |team| list(team, "members"));
     let is_member = members.iter().any(|member| text(member, "username") == by);

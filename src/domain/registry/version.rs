@@ -29,7 +29,8 @@ pub(super) fn raised(version: &str, bump: Bump) -> String {
 
 /// Which number has increased between two versions; `None` if the second is not greater.
 fn growth(before: &str, after: &str) -> Option<Bump> {
-    let (before, after) = (numbers(before).unwrap_or_default(), numbers(after)?);
+    let before = numbers(before).unwrap_or_default();
+    let after = numbers(after)?;
     if after <= before {
         return None;
     }

@@ -163,7 +163,9 @@ impl Part {
         };
         self.compares.push(home.guard());
         let mut start = if behind.is_empty() { vec![] } else { successor(&behind) };
-        let (mut records, mut record_bytes, mut entry_bytes) = (0, 0, 0);
+        let mut records = 0;
+        let mut record_bytes = 0;
+        let mut entry_bytes = 0;
         let full = |operations: usize, records: usize, record_bytes: usize, entry_bytes: usize| {
             operations >= most || records >= RECORDS || record_bytes >= RECORD_BYTES || entry_bytes >= ENTRY_BYTES
         };

@@ -27,7 +27,8 @@ use super::{
 /// The number of records that match; `None` if no index is suited, and the records must be read. An index is suited if it has all
 /// fields of the filter, and narrows the search as much as any other. If the filter narrows the keys, these may be the better way.
 pub(crate) fn count<H: Home>(home: &H, view: &View, indexes: &[Usable], matcher: &Matcher) -> Result<Option<u64>> {
-    let (tests, fields) = (matcher.conjuncts(), matcher.fields());
+    let tests = matcher.conjuncts();
+    let fields = matcher.fields();
     if narrows_keys(&tests) {
         return Ok(None);
     }

@@ -193,7 +193,9 @@ impl Plan<'_> {
 
 impl<'a> Reach<'a> {
     pub(super) fn of(index: &'a Usable, tests: &[&Test], sort: Option<&[By]>) -> Self {
-        let (mut prefixes, mut narrows, mut fixed) = (vec![Vec::new()], 0, 0);
+        let mut prefixes = vec![Vec::new()];
+        let mut narrows = 0;
+        let mut fixed = 0;
         let mut spans = None;
         for by in &index.by {
             let of_field = || tests.iter().filter(|test| test.field == by.field).map(|test| &test.check);
@@ -380,7 +382,8 @@ fn keys(tests: &[&Test]) -> Span {
                 let text = |key: &Value<'_>| if let Value::Text(key) = key { Some(key.to_vec()) } else { None };
                 let keys: Vec<Vec<u8>> = keys.iter().filter_map(text).collect();
                 // If the list has no texts, the range is empty.
-                let (least, greatest) = (keys.iter().min().cloned(), keys.iter().max());
+                let least = keys.iter().min().cloned();
+                let greatest = keys.iter().max();
                 (least.unwrap_or_default(), Some(greatest.map_or_else(Vec::new, |key| successor(key))))
             }
             _ => continue,

@@ -120,7 +120,8 @@ impl<'r, H: Home> Run<'r, H> {
     fn place(&self, position: &Bytes) -> Result<(Vec<u8>, Bytes, Record)> {
         let wrong = || Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged");
         let at = position.len().checked_sub(SUM_BYTES).ok_or_else(wrong)?;
-        let (name, sum) = (position.slice(..at), position.slice(at..));
+        let name = position.slice(..at);
+        let sum = position.slice(at..);
         let key = self.home.records().key(&name);
         // Among committed records it exists at this revision, unless the cursor is forged.
         let committed = self.view.committed().record(&key)?.is_some();
@@ -191,7 +192,8 @@ impl<'r, H: Home> Run<'r, H> {
     ) -> Result<()> {
         match plan {
             Plan::Keys(Span { start, end }) => {
-                let (mut start, mut at_once) = (from.unwrap_or_default().max(start.clone()), READ);
+                let mut start = from.unwrap_or_default().max(start.clone());
+                let mut at_once = READ;
                 loop {
                     let page = self.view.records(self.home.records(), &start, end.as_deref(), at_once)?;
                     let last = page.len() < at_once;
@@ -271,7 +273,8 @@ impl<'r, H: Home> Run<'r, H> {
         self.explanation.sorted = true;
         let after = after.map(|(order, name, _)| (order, name));
         let most = self.terms.limit.saturating_add(self.terms.offset).saturating_add(1);
-        let (mut first, mut bytes) = (BinaryHeap::new(), 0usize);
+        let mut first = BinaryHeap::new();
+        let mut bytes = 0usize;
         let weight = |(order, key): &(Vec<u8>, Bytes)| order.len() + key.len() + OVERHEAD;
         self.each(plan, None, |run, key, record| {
             let Some(order) = run.order_if_wanted(&key, &record)? else { return Ok(true) };

@@ -73,7 +73,8 @@ pub fn progress(view: &View, selector: &Selector) -> Result<Vec<Applied>> {
 
 fn one(view: &View, node: Node) -> Result<Applied> {
     let key = key(&node.id);
-    let (node_id, node_name) = (node.id, node.name);
+    let node_id = node.id;
+    let node_name = node.name;
     let Some(record) = view.record(&key)? else {
         return Ok(Applied { node_id, node_name, revision: 0, reported_at_ms: 0 });
     };

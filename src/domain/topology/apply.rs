@@ -104,7 +104,8 @@ fn put_routes(
             let node = nodes.get(name).map(|node| node.id.clone());
             node.ok_or_else(|| Error::invalid(field, name, "must be the name of a node of this mesh"))
         };
-        let (from, to) = (end("source", &source).map_err(place)?, end("target", &target).map_err(place)?);
+        let from = end("source", &source).map_err(place)?;
+        let to = end("target", &target).map_err(place)?;
         if from == to {
             return Err(place(Error::invalid("target", target, "must be another node than the source")));
         }

@@ -28,7 +28,8 @@ const HELD: usize = 16;
 
 /// The operations that store the history entries of a change.
 pub(super) fn entries(note: &Note, cause: &Cause, edits: Vec<Edit>) -> Vec<Operation> {
-    let (mut parts, mut bytes) = (vec![Vec::new()], 0);
+    let mut parts = vec![Vec::new()];
+    let mut bytes = 0;
     for edit in edits {
         bytes += codec::payload_len(&edit);
         if bytes > ENTRY_BYTES && parts.last().is_some_and(|part| !part.is_empty()) {
@@ -120,7 +121,8 @@ pub(crate) fn behind(view: &View, position: &[u8]) -> Result<Vec<(Bytes, History
 
 /// Calls `each` for the entries with `since < revision <= until`, in order.
 fn walk(view: &View, since: u64, until: u64, mut each: impl FnMut(HistoryEntry)) -> Result<()> {
-    let (mut start, end) = (after(since), after(until));
+    let mut start = after(since);
+    let end = after(until);
     loop {
         let records = view.records(SCOPE, &start, Some(&end), CHUNK)?;
         let count = records.len();
@@ -183,7 +185,8 @@ pub(super) struct Fate {
 
 /// The change at a revision, and the next one; `None` if there was none at that revision.
 pub(super) fn fate(view: &View, revision: u64) -> Result<Option<Fate>> {
-    let (mut change, mut next) = (None, None);
+    let mut change = None;
+    let mut next = None;
     walk(view, revision.saturating_sub(1), view.revision(), |entry| {
         if entry.revision == revision {
             change = Some(entry.change.cause);

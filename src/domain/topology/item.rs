@@ -106,7 +106,8 @@ pub(super) fn gone(view: &View, key: &Key) -> Error {
 
 /// The prefix of the index positions for a name. Entry keys begin with the escaped name, and the core escapes them once more.
 pub(super) fn under(name: &str) -> Vec<u8> {
-    let (mut prefix, mut start) = (Vec::new(), Vec::new());
+    let mut prefix = Vec::new();
+    let mut start = Vec::new();
     escape(&mut prefix, name.as_bytes());
     for byte in prefix {
         start.push(byte);
@@ -159,7 +160,8 @@ pub(super) fn put(item: &Item) -> Put {
             (entries, references)
         }
         Item::Route(route) => {
-            let (source, target) = (&route.source_node_id, &route.target_node_id);
+            let source = &route.source_node_id;
+            let target = &route.target_node_id;
             let entries = vec![
                 unique(UNIQUE_ROUTE_ENDS),
                 index(INDEX_ROUTE_SOURCE, source, target),

@@ -89,7 +89,8 @@ pub fn topology(view: &View, mesh_id: &str) -> Result<MeshTopology> {
     let mesh = draft.mesh(mesh_id)?;
     let mut nodes = draft.nodes_of(mesh_id)?;
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    let (mut routes, mut regions) = (Vec::new(), Vec::<Region>::new());
+    let mut routes = Vec::new();
+    let mut regions = Vec::<Region>::new();
     for node in &nodes {
         routes.extend(draft.routes_from(&node.id)?);
         if let Some(region_id) = &node.region_id

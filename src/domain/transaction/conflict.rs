@@ -153,7 +153,8 @@ impl Names {
 /// The first record of a range that was written after a revision.
 fn newer(view: &View, start: &Key, end: &[u8], since: u64) -> Result<Option<Key>> {
     const CHUNK: usize = 64;
-    let (scope, end) = (start.scope(), Key::from_bytes(bytes::Bytes::copy_from_slice(end)));
+    let scope = start.scope();
+    let end = Key::from_bytes(bytes::Bytes::copy_from_slice(end));
     let end = end.filter(|end| end.scope() == scope).map(|end| end.user_bytes());
     let mut from = start.user_bytes().to_vec();
     loop {

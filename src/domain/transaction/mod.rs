@@ -270,8 +270,10 @@ impl Transaction {
         self.check_count(then, &relied)?;
         let most = limits::TRANSACTION_BYTES - PROPOSAL_BYTES;
         let beside = self.reads.bytes() + self.relied.bytes + relied.bytes;
-        let (revision, room) = (self.laid_over, most.saturating_sub(beside));
-        let (reads, compares_before) = (&self.reads, self.reads.len() + self.relied.len() + relied.len());
+        let revision = self.laid_over;
+        let room = most.saturating_sub(beside);
+        let reads = &self.reads;
+        let compares_before = self.reads.len() + self.relied.len() + relied.len();
         let with = |gone: &[Key]| compares_before + depended(reads, gone).count() <= limits::COMPARES;
         let allowed = Allowed { bytes: room, with: &with };
         let taken = match self.of_all(ground, guards)? {

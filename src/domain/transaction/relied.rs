@@ -31,7 +31,8 @@ impl Relied {
     /// Checks that `others` can be added. Errors: a key for which the two expect different states.
     pub(super) fn check(&self, others: &Self) -> Result<(), Key> {
         let differs = |key: &&Key| {
-            let (records, exists) = (self.records.get(*key), self.exists.get(*key));
+            let records = self.records.get(*key);
+            let exists = self.exists.get(*key);
             records.zip(others.records.get(*key)).is_some_and(|(here, there)| here != there)
                 || exists.zip(others.exists.get(*key)).is_some_and(|(here, there)| here != there)
         };

@@ -87,7 +87,8 @@ impl Queue {
         if waiting.pending.is_empty() && waiting.closed {
             return None;
         }
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < limits::ENTRY_PROPOSALS
             && let Some(next) = waiting.pending.front()
             && (batch.is_empty() || bytes + next.bytes <= limits::ENTRY_BYTES)

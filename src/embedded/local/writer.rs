@@ -103,7 +103,8 @@ pub fn start(
 
 /// Writes batches until the queue is closed and empty.
 fn write_all(local: &Local, keeper: &mut impl Keeper) -> Result<(), Fault> {
-    let (mut building, mut wait) = (Building::default(), Duration::ZERO);
+    let mut building = Building::default();
+    let mut wait = Duration::ZERO;
     // While there is space to reclaim or an index to build, `wait` is zero: a part of that work alternates with a batch of
     // writes.
     while let Some(mut batch) = local.queue.take(wait) {

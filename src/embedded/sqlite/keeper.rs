@@ -122,7 +122,8 @@ impl Keeper for File {
         let revision = i64::try_from(meta.revision).map_err(|_| Fault::bug("more revisions than SQLite counts"))?;
         // The condition on the old revision also detects if another program has written to the file in spite of the lock.
         let update = "UPDATE state SET revision = ?1, meta = ?2 WHERE id = 0 AND revision = ?3";
-        let (before, meta) = (self.revision, meta.encode());
+        let before = self.revision;
+        let meta = meta.encode();
         let updated = self.with("write", |connection| {
             connection.prepare_cached(update)?.execute(params![revision, meta.as_ref(), before])
         })?;

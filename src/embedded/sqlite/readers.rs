@@ -75,7 +75,8 @@ impl Reader for Readers {
             select.query_row([], |row| row.get::<_, i64>(0))
         });
         let revision = begun.map_err(|error| self.place.fault("read", &error))?;
-        let (place, idle) = (Arc::clone(&self.place), Arc::clone(&self.idle));
+        let place = Arc::clone(&self.place);
+        let idle = Arc::clone(&self.idle);
         let transaction = ReadTransaction { connection: Mutex::new(Some(connection)), place, idle };
         Ok((u64::try_from(revision).unwrap_or_default(), Box::new(transaction)))
     }

@@ -206,7 +206,8 @@ impl Run<'_> {
     }
 
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse> {
-        let (mut answer, mut names) = (DeleteRangeResponse::default(), BTreeSet::new());
+        let mut answer = DeleteRangeResponse::default();
+        let mut names = BTreeSet::new();
         self.keys.visit(&Span::of(&delete.key, &delete.range_end), |found| {
             self.deleted += 1;
             if self.deleted > DELETES {

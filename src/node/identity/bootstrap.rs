@@ -171,7 +171,8 @@ impl Forming<'_> {
         answers.insert(self.node, own);
         let members = self.nodes.iter().filter_map(|(node, address)| {
             let directory = answers.get(node)?.directory;
-            let (peer_address, client_address) = (address.peer.clone(), address.client.clone());
+            let peer_address = address.peer.clone();
+            let client_address = address.client.clone();
             Some((*node, Member { peer_address, client_address, directory }))
         });
         let members: BTreeMap<_, _> = members.collect();
@@ -213,7 +214,8 @@ impl Forming<'_> {
 
     /// Asks all other nodes who they are. Returns their answers, and what is wrong with the rest.
     async fn round(&mut self) -> Result<(BTreeMap<NodeId, Answer>, Vec<String>), Fault> {
-        let (mut answers, mut silent) = (BTreeMap::new(), Vec::new());
+        let mut answers = BTreeMap::new();
+        let mut silent = Vec::new();
         for (node, answer) in identify_all(&self.clients).await {
             match answer {
                 Ok(answer) => {
@@ -381,7 +383,8 @@ pub(super) fn clients(
 ///
 /// Errors: the cluster knows another directory under this id.
 pub fn check_membership(directory: &Directory, answer: &IdentifyResponse) -> Result<(), Fault> {
-    let (node, own) = (directory.identity().node(), directory.identity().directory());
+    let node = directory.identity().node();
+    let own = directory.identity().directory();
     match answer.members.get(&node).and_then(|known| from_hex(known)) {
         Some(known) if known != own => Err(replaced(node, known, own)),
         _ => Ok(()),

@@ -85,7 +85,8 @@ enum Told {
 impl Joining<'_> {
     /// Asks each member, and whoever they refer to, once. Returns the cluster that this node now belongs to.
     async fn round(&self, waiting: &mut Waiting) -> Result<Option<u128>, Fault> {
-        let (mut problems, mut asked) = (Vec::new(), BTreeSet::new());
+        let mut problems = Vec::new();
+        let mut asked = BTreeSet::new();
         let mut open: Vec<String> = self.members.iter().rev().cloned().collect();
         while let Some(address) = open.pop() {
             if !asked.insert(address.clone()) {

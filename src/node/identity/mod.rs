@@ -296,7 +296,8 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<StoredIdentity, Fault> {
 
 /// Replaces the identity wholly or not at all.
 fn write(disk: &dyn Disk, path: &Path, stored: &StoredIdentity) -> Result<(), Fault> {
-    let (new, file) = (path.join(NEW_FILE), path.join(FILE));
+    let new = path.join(NEW_FILE);
+    let file = path.join(FILE);
     let failed = |error: io::Error| Fault::io("cannot write", &new, &error);
     {
         let handle = disk.open(&new, OpenMode::Create).map_err(failed)?;

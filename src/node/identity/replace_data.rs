@@ -175,7 +175,9 @@ pub(super) fn roll_forward(disk: &dyn Disk, path: &Path) -> Result<Option<PathBu
     }
     let switch = || {
         for part in PARTS {
-            let (new, place, old) = (made.join(part), path.join(part), before.join(part));
+            let new = made.join(part);
+            let place = path.join(part);
+            let old = before.join(part);
             if !disk.exists(&new)? {
                 continue;
             }

@@ -71,7 +71,8 @@ impl Node {
     pub(super) async fn enter(&self, entry: Entry) -> Result<Admitted> {
         let Entry { newcomer, request, by, invite } = entry;
         let cluster = self.shared.cluster().ok_or_else(no_cluster)?;
-        let (members, records) = (self.shared.consensus.members(), self.records()?);
+        let members = self.shared.consensus.members();
+        let records = self.records()?;
         let admitted = rules::admit(&newcomer, &members, &records)?;
         let Newcomer { node, member, learner, .. } = newcomer;
         if admitted == Admitted::Member {

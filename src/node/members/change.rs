@@ -87,7 +87,8 @@ impl Node {
             if let Some(done) = node.earlier(id, &asked, |wish| wish == Wish::Removed)? {
                 return done;
             }
-            let (members, records) = (node.settled()?, node.records()?);
+            let members = node.settled()?;
+            let records = node.records()?;
             let found = records.get(&id);
             rules::check_removal(id, &members, found.map(|found| &found.record))?;
             node.check_quorum(&members, &Step::Remove(id)).await?;
@@ -106,7 +107,8 @@ impl Node {
     /// Makes a learner that has caught up a voter. Does nothing if it votes already.
     pub async fn promote_member(&self, asked: Asked, id: NodeId) -> Result<()> {
         self.change(asked, move |node, asked| async move {
-            let (members, records) = (node.settled()?, node.records()?);
+            let members = node.settled()?;
+            let records = node.records()?;
             let member = members.all.get(&id).cloned().ok_or_else(|| rules::unknown(id))?;
             if members.voters.contains(&id) {
                 return Ok(());
@@ -136,7 +138,8 @@ impl Node {
         let peer = to.peer.map(|text| address("peer_address", &text)).transpose()?;
         let client = to.client.map(|text| address("client_address", &text)).transpose()?;
         self.change(asked, move |node, asked| async move {
-            let (members, records) = (node.settled()?, node.records()?);
+            let members = node.settled()?;
+            let records = node.records()?;
             let before = members.all.get(&id).cloned().ok_or_else(|| rules::unknown(id))?;
             let member = Member {
                 peer_address: peer.unwrap_or_else(|| before.peer_address.clone()),
@@ -203,7 +206,8 @@ impl Node {
     where
         F: Future<Output = Result<()>> + Send,
     {
-        let (node, deadline) = (self.clone(), asked.deadline);
+        let node = self.clone();
+        let deadline = asked.deadline;
         self.check_leads()?;
         let changing = self.begin_change(deadline).await?;
         // In the meantime it may have lost the lead, and the caller the permission.
@@ -283,7 +287,8 @@ impl Node {
 
     /// Hands the lead of this node to another voter, which then removes this one. Returns what the caller is told.
     pub(super) async fn hand_over_to_be_removed(&self, members: &Members) -> Error {
-        let (own, answering) = (self.id(), self.answering(members, None).await);
+        let own = self.id();
+        let answering = self.answering(members, None).await;
         let to = self.shared.consensus.voter_to_lead(|id| id != own && answering.contains(&id)).await;
         if let Some(to) = to {
             tracing::info!(to, "handing over the lead before being removed");

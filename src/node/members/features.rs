@@ -67,7 +67,8 @@ fn behind<'a>(
     level: u32,
     answers: impl Iterator<Item = (&'a NodeId, &'a Result<IdentifyResponse, String>)>,
 ) -> Result<Option<String>, String> {
-    let (mut older, mut silent) = (Vec::new(), Vec::new());
+    let mut older = Vec::new();
+    let mut silent = Vec::new();
     for (id, answer) in answers {
         match answer {
             Ok(answer) if known(answer) < level => {

@@ -70,14 +70,17 @@ impl Node {
     /// The members. Errors: `Unavailable` if this node does not lead.
     pub async fn list_members(&self) -> Result<Listed> {
         self.check_leads()?;
-        let (status, records, mut all) = (self.status(false), self.records()?, self.shared.consensus.members().all);
+        let status = self.status(false);
+        let records = self.records()?;
+        let mut all = self.shared.consensus.members().all;
         let wish = |id: &NodeId| records.get(id).map(|found| found.record.wish);
         let mut listed: Vec<MemberStatus> = status.members.clone();
         for (id, found) in
             records.iter().filter(|(id, found)| found.record.wish != Wish::Removed && !all.contains_key(id))
         {
             let member = &found.record.member;
-            let (client_address, peer_address) = (member.client_address.clone(), member.peer_address.clone());
+            let client_address = member.client_address.clone();
+            let peer_address = member.peer_address.clone();
             listed.push(MemberStatus { node_id: *id, client_address, peer_address, ..MemberStatus::default() });
         }
         listed.sort_by_key(|member| member.node_id);

@@ -216,7 +216,8 @@ fn check_answer(answer: &IdentifyResponse, id: NodeId, directory: u128) -> Resul
 /// Keeps up to date who is a member, where each is, and who was removed.
 pub(super) async fn follow(node: Node) {
     let shared = &node.shared;
-    let (mut progress, mut watch) = (shared.machine.progress(), shared.consensus.watch());
+    let mut progress = shared.machine.progress();
+    let mut watch = shared.consensus.watch();
     let mut seen = None;
     loop {
         progress.mark_unchanged();

@@ -56,7 +56,8 @@ impl Node {
             client_address: address("client_address", &member.client_address)?,
             directory: member.directory,
         };
-        let (leader, node) = (self.clone(), *node);
+        let leader = self.clone();
+        let node = *node;
         // In a task of its own, since whoever asked may be gone before it is done.
         let recording = tokio::spawn(async move { leader.record_move(node, moved).await });
         recording.await.map_err(|_| Error::Unknown("the node stopped before it answered".into()))??;
@@ -67,7 +68,8 @@ impl Node {
     async fn record_move(&self, node: NodeId, moved: Member) -> Result<()> {
         let _changing = self.begin_change(Instant::now() + OWN_DEADLINE).await?;
         self.check_leads()?;
-        let (members, records) = (self.settled()?, self.records()?);
+        let members = self.settled()?;
+        let records = self.records()?;
         let before = members.all.get(&node).cloned().ok_or_else(|| rules::unknown(node))?;
         if before == moved {
             return Ok(());
@@ -77,7 +79,8 @@ impl Node {
         // Another copy may have been recorded meanwhile.
         self.check_left(node, &before, &moved).await?;
         let others = self.others_answering(node, &members).await;
-        let (needed, votes) = (needed(&members), members.voters.contains(&node));
+        let needed = needed(&members);
+        let votes = members.voters.contains(&node);
         if votes && others < needed {
             let reason = format!(
                 "node {node} is no longer at its recorded address, and only {others} of the other voters answer, but \
@@ -143,7 +146,8 @@ impl Node {
     pub(super) async fn check_left(&self, node: NodeId, before: &Member, now: &Member) -> Result<()> {
         let net = &self.shared.environment.net;
         let at = |member: &Member| {
-            let (address, directory) = (member.peer_address.clone(), member.directory);
+            let address = member.peer_address.clone();
+            let directory = member.directory;
             async move { process_at(net, &address, node, directory).await }
         };
         let (Some(old), Some(new)) = join(at(before), at(now)).await else { return Ok(()) };

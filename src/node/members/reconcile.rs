@@ -35,7 +35,8 @@ async fn step(node: &Node) -> Result<()> {
     // Somebody else changes the membership now; this looks again afterwards.
     let Some(_changing) = node.try_change() else { return Ok(()) };
     node.record_moved().await?;
-    let (members, records) = (node.shared.consensus.members(), node.records()?);
+    let members = node.shared.consensus.members();
+    let records = node.records()?;
     let (matched, last) = node.matched();
     // A change that is not possible now (because voters are missing, say) does not hold up the others: adding a node may be
     // what helps.

@@ -71,7 +71,8 @@ pub(super) fn value(record: &Record) -> bytes::Bytes {
 
 /// Reads all records, including those of earlier clusters.
 pub(super) fn read_all(view: &View) -> Result<Records> {
-    let (mut records, mut start) = (Records::new(), Vec::new());
+    let mut records = Records::new();
+    let mut start = Vec::new();
     loop {
         let chunk = view.records(SCOPE, &start, None, CHUNK)?;
         let count = chunk.len();
@@ -81,7 +82,8 @@ pub(super) fn read_all(view: &View) -> Result<Records> {
                 |what: &str| view.fault(Fault::damage(format!("the record {key} of a member is broken: {what}")));
             let id = <[u8; 8]>::try_from(user_bytes.as_ref()).map_err(|_| broken("its key is not a node id"))?;
             let record = codec::decode(Kind::MemberRecord, &found.value).map_err(|error| broken(&error.to_string()))?;
-            let (revision, at_ms) = (found.mod_revision, found.updated_at_ms);
+            let revision = found.mod_revision;
+            let at_ms = found.updated_at_ms;
             records.insert(NodeId::from_be_bytes(id), Found { record, revision, at_ms });
             start = successor(&user_bytes);
         }

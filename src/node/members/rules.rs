@@ -21,7 +21,8 @@ pub(super) const CAUGHT_UP: u64 = 1_000;
 
 /// Checks that those voters that answer now are a quorum after a change. Errors: `Refused`.
 pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, answering: &BTreeSet<NodeId>) -> Result<()> {
-    let (alive, needed) = (after.intersection(answering).count(), after.len() / 2 + 1);
+    let alive = after.intersection(answering).count();
+    let needed = after.len() / 2 + 1;
     if alive >= needed {
         return Ok(());
     }
@@ -148,8 +149,10 @@ pub(super) fn next_steps(
         return vec![Step::Settle];
     }
     let step = |(node, found): (&NodeId, &super::record::Found)| {
-        let (node, record) = (*node, &found.record);
-        let (member, voter) = (members.all.get(&node), members.voters.contains(&node));
+        let node = *node;
+        let record = &found.record;
+        let member = members.all.get(&node);
+        let voter = members.voters.contains(&node);
         match record.wish {
             Wish::Learner | Wish::Voter if member.is_none() => Some(Step::Add(node, record.member.clone())),
             Wish::Voter if !voter => {

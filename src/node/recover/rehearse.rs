@@ -53,7 +53,9 @@ async fn restore(environment: &Environment, backup: Kept, storage: &Path) -> Res
 fn read(store: &Store, revision: u64, meta: &[u8]) -> Result<u64, Fault> {
     let gone = |error: storage::ViewError| Fault::new(error.to_string());
     let view = store.view(revision).map_err(gone)?;
-    let (audit, mut pairs, mut next) = (Accounts.begin(meta)?, 0, Vec::new());
+    let audit = Accounts.begin(meta)?;
+    let mut pairs = 0;
+    let mut next = Vec::new();
     loop {
         let found = view.range(&next, None, PAIRS).map_err(gone)?;
         let Some((last, _)) = found.last() else { break };

@@ -154,7 +154,8 @@ struct Making<'a> {
 impl<'a> Making<'a> {
     fn begin(environment: &'a Environment, config: &'a Config, held: &Held) -> Result<Self, Fault> {
         let place = held.begin(&*environment.disk)?;
-        let (cluster, directory) = (environment.clock.random(), environment.clock.random());
+        let cluster = environment.clock.random();
+        let directory = environment.clock.random();
         Ok(Self { environment, config, place, cluster, directory })
     }
 
@@ -170,7 +171,8 @@ impl<'a> Making<'a> {
     /// Makes storage and log of the new epoch, behind the last entry of the old one. Returns the first revision.
     async fn start(&self, old_log: Option<&Log>, last: Position) -> Result<u64, Fault> {
         let node = &self.config.node;
-        let (client_address, peer_address) = (node.client.to_string(), node.peer.to_string());
+        let client_address = node.client.to_string();
+        let peer_address = node.peer.to_string();
         let member = Member { peer_address, client_address, directory: self.directory };
         let members =
             StoredMembers { configs: vec![BTreeSet::from([node.id])], members: BTreeMap::from([(node.id, member)]) };

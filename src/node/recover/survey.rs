@@ -68,13 +68,16 @@ pub struct Survey {
 ///
 /// Errors: one is no data directory, or in use; they are of several clusters; two are copies of one.
 pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fault> {
-    let (mut survivors, mut directories, mut held) = (Vec::<Survivor>::new(), Vec::new(), Vec::new());
+    let mut survivors = Vec::<Survivor>::new();
+    let mut directories = Vec::new();
+    let mut held = Vec::new();
     for path in paths {
         let hold = Held::hold(environment, path)?;
         let survivor = look(environment, &hold);
         if let Some((_, directory, _)) = hold.identity() {
             if let Some(copy) = directories.iter().position(|known| *known == directory) {
-                let (path, copy) = (path.display(), paths.get(copy).cloned().unwrap_or_default());
+                let path = path.display();
+                let copy = paths.get(copy).cloned().unwrap_or_default();
                 return Err(Fault::new(format!("{path} and {} are copies of one data directory", copy.display())));
             }
             directories.push(directory);
@@ -82,7 +85,8 @@ pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fa
         if let Some(other) = survivors.iter().find(|other| other.cluster.is_some() && other.cluster != survivor.cluster)
             && let (Some(cluster), Some(known)) = (survivor.cluster, other.cluster)
         {
-            let (path, other) = (path.display(), other.path.display());
+            let path = path.display();
+            let other = other.path.display();
             let text = format!("{path} belongs to cluster {}, {other} to cluster {}", hex(cluster), hex(known));
             return Err(Fault::new(text));
         }

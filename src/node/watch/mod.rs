@@ -357,7 +357,8 @@ mod tests {
     async fn only_who_follows_a_scope_is_woken_by_it() {
         let hub = Hub::new(1 << 20, None);
         let running = tokio::spawn(Arc::clone(&hub).run());
-        let (mut one, mut other) = (hub.watcher().unwrap(), hub.watcher().unwrap());
+        let mut one = hub.watcher().unwrap();
+        let mut other = hub.watcher().unwrap();
         one.follow(vec![SCOPE]);
         other.follow(vec![OTHER]);
         hub.applied(1, commit(1, SCOPE));

@@ -55,7 +55,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_crowd_rests_and_misses_nothing_while_others_are_woken_at_once() {
-        let (crowd, few, mut rests) = (ScopeId::new(1, 1), ScopeId::new(1, 2), Rests::default());
+        let crowd = ScopeId::new(1, 1);
+        let few = ScopeId::new(1, 2);
+        let mut rests = Rests::default();
         let woken = |rests: &mut Rests, changed: &[ScopeId]| {
             let mut woken = Vec::new();
             rests.wake(changed.iter().copied().collect(), |scope| {

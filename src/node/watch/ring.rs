@@ -67,7 +67,8 @@ pub struct Group {
 impl Group {
     /// The part of these commits that is kept; `None` if there is none.
     pub(super) fn of(mut commits: Vec<Commit>) -> Option<Self> {
-        let (mut scopes, mut bytes) = (BTreeSet::new(), GROUP_BYTES);
+        let mut scopes = BTreeSet::new();
+        let mut bytes = GROUP_BYTES;
         commits.retain_mut(|commit| {
             commit.changes.retain_mut(|change| {
                 let (scope, size) = match change {
@@ -275,7 +276,8 @@ mod tests {
     }
 
     fn commit(revision: u64, scope: ScopeId, bytes: usize) -> Commit {
-        let (key, new) = (scope.key(b"k"), Some(record(revision, bytes)));
+        let key = scope.key(b"k");
+        let new = Some(record(revision, bytes));
         Commit { revision, changes: vec![Change::Record { key, old: None, new }] }
     }
 

@@ -101,7 +101,8 @@ impl Shared {
     /// Keeps the message of one revision, if others want it, too.
     pub(super) fn put(&mut self, wanted: &Arc<str>, message: Piece) {
         let Some(number) = self.number(wanted) else { return };
-        let (key, message) = ((number, message.until), Message { alone: message, joined: None });
+        let key = (number, message.until);
+        let message = Message { alone: message, joined: None };
         if message.bytes() <= KEPT_BYTES && !self.messages.contains_key(&key) {
             self.bytes += message.bytes();
             self.messages.insert(key, message);
@@ -126,7 +127,8 @@ impl Shared {
         {
             return Some(joined.clone());
         }
-        let (key, piece) = ((number, first.alone.until), self.join(number, &first.alone));
+        let key = (number, first.alone.until);
+        let piece = self.join(number, &first.alone);
         if piece.until > key.1
             && let Some(first) = self.messages.get_mut(&key)
         {
@@ -146,7 +148,8 @@ impl Shared {
 
     /// A message with those that follow it without a gap, up to the size of a piece.
     fn join(&self, number: u64, first: &Piece) -> Piece {
-        let (mut piece, mut bytes) = (first.clone(), BytesMut::new());
+        let mut piece = first.clone();
+        let mut bytes = BytesMut::new();
         for (_, Message { alone: next, .. }) in self.messages.range((number, first.until + 1)..=(number, u64::MAX)) {
             if next.after > piece.until || bytes.len().max(first.bytes.len()) >= PIECE_BYTES {
                 break;
@@ -175,7 +178,8 @@ mod tests {
 
     /// What two watchers share, and its name.
     fn shared() -> (Shared, Arc<str>) {
-        let (mut shared, name) = (Shared::default(), Arc::from("values"));
+        let mut shared = Shared::default();
+        let name = Arc::from("values");
         shared.enter(&name);
         shared.enter(&name);
         (shared, name)

@@ -28,7 +28,8 @@ pub(super) struct ConsoleTable {
 /// Errors: a host that is no host name.
 pub(super) fn read(source: &Source<'_>, table: &ConsoleTable) -> Result<Console, Invalid> {
     let host = |given: &Spanned<String>| {
-        let (name, rule) = (given.get_ref(), "must be a name like \"mesh.example.com\", without scheme, port or *");
+        let name = given.get_ref();
+        let rule = "must be a name like \"mesh.example.com\", without scheme, port or *";
         is_host_name(name).then(|| name.to_ascii_lowercase()).ok_or_else(|| {
             source.invalid(&given.span(), format!("the host {name:?} {rule}; IP addresses need not be listed"))
         })

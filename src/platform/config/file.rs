@@ -264,7 +264,8 @@ fn nodes(source: &Source<'_>, tables: &[Spanned<NodeTable>]) -> Result<(Vec<Node
     if tables.is_empty() {
         return Err(Invalid::at(source.path, None, "there is no [[node]]; a cluster needs at least one"));
     }
-    let (mut ids, mut directories) = (Unique::new("node id"), Unique::new("data_dir"));
+    let mut ids = Unique::new("node id");
+    let mut directories = Unique::new("data_dir");
     let mut addresses = Unique::new("address");
     let mut nodes = Vec::new();
     for table in tables.iter().map(Spanned::get_ref) {
@@ -278,7 +279,9 @@ fn nodes(source: &Source<'_>, tables: &[Spanned<NodeTable>]) -> Result<(Vec<Node
             addresses.insert(source, address.clone(), text.span())?;
             Ok(address)
         };
-        let (client, peer, http) = (address(&table.client)?, address(&table.peer)?, address(&table.http)?);
+        let client = address(&table.client)?;
+        let peer = address(&table.peer)?;
+        let http = address(&table.http)?;
         let mut data_dir = None;
         if let Some(given) = &table.data_dir {
             if given.get_ref().is_empty() {

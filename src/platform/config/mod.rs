@@ -331,7 +331,9 @@ fn chosen(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Invalid> {
         }
     };
     let [peer, client, http] = named.map(address);
-    let (peer, client, http) = (peer?, client?, http?);
+    let peer = peer?;
+    let client = client?;
+    let http = http?;
     if id == 0 {
         return Err(Invalid::flags("--node 0: a node id must be at least 1"));
     }

@@ -69,7 +69,9 @@ pub(super) fn read(
             )),
         };
     };
-    let (ca, cert, key) = (path("ca", &tls.ca)?, path("cert", &tls.cert)?, path("key", &tls.key)?);
+    let ca = path("ca", &tls.ca)?;
+    let cert = path("cert", &tls.cert)?;
+    let key = path("key", &tls.key)?;
     for (name, text) in [("cert", &tls.cert), ("key", &tls.key)] {
         if nodes > 1 && !text.get_ref().contains(NODE) && Path::new(text.get_ref()).is_relative() {
             // An absolute path may be another file on each machine.

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn who_is_known_may_ask_and_only_nodes_speak_as_nodes() {
-        let (service, person) = (Principal::Service("billing".into()), Principal::Person("ada".into()));
+        let service = Principal::Service("billing".into());
+        let person = Principal::Person("ada".into());
         for access in [Access::Known, Access::Of(Permission::Admin, Surface::Cluster), Access::Peer] {
             assert!(decide(&Principal::Anonymous, access).is_err());
             assert_eq!(decide(&Principal::Node(1), access), Ok(()));

@@ -192,7 +192,8 @@ impl Security {
 
     /// Reads the files again, and replaces what has changed and is valid.
     pub fn reload(&self) -> Vec<Reloaded> {
-        let (new, mut done) = (Seen::read(&self.files), Vec::new());
+        let new = Seen::read(&self.files);
+        let mut done = Vec::new();
         // No code panics while it holds this lock, and a partial change would only cause the files to be read again.
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if new.pem != seen.pem {
@@ -220,7 +221,8 @@ impl Security {
     /// Reads the files again when they have changed, and on SIGHUP. Never returns.
     pub async fn watch(self: Arc<Self>) {
         let mut hangup = signal(SignalKind::hangup()).ok();
-        let (mut warned, day) = (None::<Instant>, Duration::from_millis(DAY_MS));
+        let mut warned = None::<Instant>;
+        let day = Duration::from_millis(DAY_MS);
         loop {
             if warned.is_none_or(|warned| warned.elapsed() >= day) {
                 self.warn_of_the_end();

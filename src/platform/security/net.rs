@@ -76,7 +76,8 @@ impl Net for TlsNet {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let inner = self.inner.listen(address).await?;
-            let (security, callers) = (Arc::clone(&self.security), self.callers);
+            let security = Arc::clone(&self.security);
+            let callers = self.callers;
             Ok(Box::new(TlsListener { inner, security, callers, handshakes: JoinSet::new(), told: None }) as _)
         })
     }
@@ -89,7 +90,8 @@ impl Net for TlsNet {
             let name = ServerName::try_from(host.to_owned())
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, format!("{host}: {error}")))?;
             let io = self.inner.connect(address).await?;
-            let (local, remote) = (io.local_address(), io.remote_address());
+            let local = io.local_address();
+            let remote = io.remote_address();
             let connector = TlsConnector::from(Arc::clone(&self.security.credentials().dial));
             let stream = connector.connect(name, io).await.map_err(|error| explained(&error, address))?;
             let proof = proof(stream.get_ref().1.peer_certificates());
@@ -200,7 +202,8 @@ async fn handshake(mut io: Io, security: &Security, callers: Callers) -> io::Res
         Callers::Peers => &credentials.peers,
         Callers::Watchers => &credentials.http,
     };
-    let (local, remote) = (io.local_address(), io.remote_address());
+    let local = io.local_address();
+    let remote = io.remote_address();
     let first = io.read_u8().await?;
     if first == PREFACE && callers == Callers::Clients {
         return Ok(Io::new(Rejoined { first: Some(first), io }, local, remote));

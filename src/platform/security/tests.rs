@@ -166,15 +166,18 @@ fn name(proof: &Proof) -> &str {
 #[tokio::test]
 async fn nodes_of_one_authority_know_each_other() {
     let place = Place::new();
-    let (one, two) = (place.open(1), place.open(2));
+    let one = place.open(1);
+    let two = place.open(2);
     let (of_called, of_caller) = meet(&one, &two).await.unwrap();
     assert_eq!((name(&of_called), name(&of_caller)), ("node/2", "node/1"));
 }
 
 #[tokio::test]
 async fn what_is_not_of_the_authority_or_has_expired_is_refused() {
-    let (place, other) = (Place::new(), Place::new());
-    let (one, stranger) = (place.open(1), other.open(2));
+    let place = Place::new();
+    let other = Place::new();
+    let one = place.open(1);
+    let stranger = other.open(2);
     let error = meet(&one, &stranger).await.unwrap_err().to_string();
     assert!(error.contains("is not signed by a certificate of ca"), "{error}");
     assert!(meet(&stranger, &one).await.is_err());
@@ -190,7 +193,8 @@ async fn what_is_not_of_the_authority_or_has_expired_is_refused() {
 
 #[tokio::test]
 async fn a_client_of_another_authority_is_told_so_and_is_nobody() {
-    let (place, other) = (Place::new(), Place::new());
+    let place = Place::new();
+    let other = Place::new();
     let one = place.open(1);
     for (caller, expected) in [(&place, "node/2"), (&other, "")] {
         let (mut listener, address) = listener(&one, Callers::Clients).await;
@@ -241,7 +245,8 @@ async fn plain_text_is_told_what_is_spoken_here() {
 #[tokio::test]
 async fn a_slow_handshake_keeps_nobody_waiting() {
     let place = Place::new();
-    let (one, two) = (place.open(1), place.open(2));
+    let one = place.open(1);
+    let two = place.open(2);
     let (mut listener, address) = listener(&two, Callers::Peers).await;
     let _silent = RealNet.connect(&address).await.unwrap();
     let dial = net(&one, Callers::Peers);
@@ -278,7 +283,8 @@ fn files_that_do_not_fit_are_named() {
 #[tokio::test]
 async fn what_changes_is_taken_over_and_what_is_broken_is_not() {
     let place = Place::new();
-    let (one, two) = (place.open(1), place.open(2));
+    let one = place.open(1);
+    let two = place.open(2);
     assert_eq!(two.reload(), [], "nothing has changed");
 
     // The new certificate has arrived, but not its key. They do not match, so the old pair stays in use.

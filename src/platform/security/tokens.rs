@@ -90,7 +90,8 @@ impl Tokens {
                 milliseconds(text.get_ref())
                     .ok_or_else(|| at(text.span(), "a date must be like 2027-01-31T12:00:00Z, and after 1970"))
             };
-            let (created_ms, expires_ms) = (moment(&table.created)?, table.expires.as_ref().map(moment).transpose()?);
+            let created_ms = moment(&table.created)?;
+            let expires_ms = table.expires.as_ref().map(moment).transpose()?;
             let id = table.id.get_ref().clone();
             if id.is_empty() || id.len() > 64 || tokens.0.values().any(|token| token.id == id) {
                 return Err(at(table.id.span(), "an id must have 1 to 64 bytes, and be used only once"));
@@ -129,7 +130,8 @@ impl Tokens {
         let text = format!("{PREFIX}{id}_{}", BASE64_URL_SAFE_NO_PAD.encode(secret));
         let hash = hash_of(&text);
         // Dates in the file have a precision of one second.
-        let (created_ms, expires_ms) = (now_ms / 1_000 * 1_000, expires_ms.map(|ms| ms / 1_000 * 1_000));
+        let created_ms = now_ms / 1_000 * 1_000;
+        let expires_ms = expires_ms.map(|ms| ms / 1_000 * 1_000);
         self.0.insert(hash, Token { id, principal, created_ms, expires_ms, hash });
         Ok(text)
     }

@@ -134,7 +134,8 @@ impl Index {
     /// least one). Returns how many bytes are left, too. Errors: the index of an entry that is missing.
     pub(super) fn runs(&self, range: Range<u64>, max_bytes: usize) -> Result<(Vec<Run>, usize), u64> {
         let mut runs: Vec<Run> = Vec::new();
-        let (mut at, mut left) = (range.start, max_bytes);
+        let mut at = range.start;
+        let mut left = max_bytes;
         while at < range.end && (left > 0 || runs.is_empty()) {
             let (run, cut) = self.run(at..range.end, left).ok_or(at)?;
             at = run.end();
@@ -170,7 +171,8 @@ impl Run {
 
     /// The bytes from its first entry to its last.
     pub(super) fn span(&self) -> usize {
-        let (first, last) = (self.offsets.first(), self.offsets.last());
+        let first = self.offsets.first();
+        let last = self.offsets.last();
         first.zip(last).map_or(0, |(first, last)| (last - first) as usize)
     }
 

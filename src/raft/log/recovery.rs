@@ -263,7 +263,8 @@ impl Replay {
 
     fn purge(&mut self, upto: Position) -> Result<(), String> {
         self.checkpoint.purge(upto);
-        let (purged, last) = (index_of(self.checkpoint.purged), index_of(self.checkpoint.last));
+        let purged = index_of(self.checkpoint.purged);
+        let last = index_of(self.checkpoint.last);
         if purged < last && !self.is_there(purged.map_or(0, |purged| purged.saturating_add(1))) {
             return Err(format!("it purges up to {upto}, but the next entry is missing"));
         }

@@ -117,7 +117,8 @@ impl State {
         }
         self.checkpoint = after;
         for mut entry in entries {
-            let (at, sealed) = (position(&entry), entry.sealed());
+            let at = position(&entry);
+            let sealed = entry.sealed();
             self.terms.push(at);
             self.tail.push(entry, sealed.len());
             self.queue.push_back(Operation::Entry(at, sealed));
@@ -163,7 +164,8 @@ impl State {
     pub(super) fn purge_allowed(&mut self) -> bool {
         let (Some(wanted), Some(floor)) = (self.wanted, self.floor) else { return false };
         let upto = if floor.index < wanted.index { floor } else { wanted };
-        let (purged, last) = (index_of(self.checkpoint.purged), index_of(self.checkpoint.last));
+        let purged = index_of(self.checkpoint.purged);
+        let last = index_of(self.checkpoint.last);
         // A floor beyond the log's end does not purge that far: only an explicit purge (for a snapshot) does.
         if Some(upto.index) <= purged || (Some(upto.index) > last && upto != wanted) {
             return false;

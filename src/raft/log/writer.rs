@@ -140,7 +140,8 @@ impl Writer {
         if (queued == 0 && !self.is_markable()) || self.current.end.saturating_add(needed) <= self.current.bytes {
             return Ok(());
         }
-        let (disk, least) = (&*self.environment.disk, (HEADER_BYTES + needed).next_multiple_of(4096));
+        let disk = &*self.environment.disk;
+        let least = (HEADER_BYTES + needed).next_multiple_of(4096);
         let mut spare = match self.spare.take() {
             Some(spare) if spare.bytes() >= least => spare,
             _ => Spare::begin(disk, &self.directory, self.shared.options.segment_bytes.max(least))?,
@@ -239,7 +240,8 @@ impl Writer {
 
     fn begin_segment(&mut self, needed: u64, checkpoint: Checkpoint) -> Result<(), Fault> {
         let bytes = self.shared.options.segment_bytes.max(needed);
-        let (disk, directory) = (&*self.environment.disk, &self.directory);
+        let disk = &*self.environment.disk;
+        let directory = &self.directory;
         let spare = match self.spare.take() {
             Some(spare) if spare.bytes() >= needed => spare,
             _ => Spare::begin(disk, directory, bytes)?,
@@ -332,7 +334,8 @@ impl Writer {
     fn prepare(&mut self) -> Result<(), Fault> {
         let bytes = self.shared.options.segment_bytes;
         let upto = (self.current.end.saturating_mul(4) / 3).saturating_mul(bytes) / self.current.bytes.max(1);
-        let (disk, directory) = (&*self.environment.disk, &self.directory);
+        let disk = &*self.environment.disk;
+        let directory = &self.directory;
         let spare = match &mut self.spare {
             Some(spare) => spare,
             None => match Spare::begin(disk, directory, bytes) {

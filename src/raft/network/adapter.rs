@@ -343,7 +343,8 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
         // openraft's limit is meant for the whole transfer, this one for the time without progress.
         let timeout = self.timeout(RPCTypes::InstallSnapshot, option.hard_ttl().min(SILENCE));
         let outgoing = Outgoing { vote, transfer: self.transfer, meta: snapshot.meta, timeout };
-        let (executor, attempts) = (self.executor.as_ref(), &self.peers.snapshots);
+        let executor = self.executor.as_ref();
+        let attempts = &self.peers.snapshots;
         let sent = outgoing.send(client, snapshot.snapshot, executor, cancel, attempts).await;
         match &sent {
             Ok(_) => self.install = Some(install),

@@ -74,7 +74,9 @@ impl Follows {
 
     /// Takes the stream to a member. If there is none, one is opened for later questions.
     fn take(self: &Arc<Self>, node: NodeId) -> Option<Line> {
-        let (members, runtime, mut lines) = (self.peers.members(), Handle::current().id(), self.lines());
+        let members = self.peers.members();
+        let runtime = Handle::current().id();
+        let mut lines = self.lines();
         lines.idle.retain(|line| members.all.get(&line.node) == Some(&line.member));
         if let Some(at) = lines.idle.iter().position(|line| (line.node, line.runtime) == (node, runtime)) {
             return Some(lines.idle.swap_remove(at));
@@ -91,7 +93,8 @@ impl Follows {
         let (questions, mut asked) = mpsc::channel(1);
         let opening = client.keeps_following(stream::poll_fn(move |cx| asked.poll_recv(cx)));
         if let Ok(Ok(answers)) = tokio::time::timeout(PATIENCE, opening).await {
-            let (runtime, answers) = (Handle::current().id(), answers.into_inner());
+            let runtime = Handle::current().id();
+            let answers = answers.into_inner();
             self.lines().idle.push(Line { node, member, runtime, questions, answers });
         }
     }

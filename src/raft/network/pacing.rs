@@ -50,7 +50,8 @@ impl Pacing {
         if self.quick < BURST {
             return;
         }
-        let (sent, until) = (self.sent, self.sent_at + HOLD);
+        let sent = self.sent;
+        let until = self.sent_at + HOLD;
         // Entries that are there already never wait, so a follower catches up at full speed.
         let has_saved = if is_needed || *self.appended.borrow() > sent {
             tokio::time::timeout_at(until, self.appended.wait_for(|last| *last > sent)).await.is_ok()

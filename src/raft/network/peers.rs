@@ -94,7 +94,9 @@ impl Drop for Install {
 impl Peers {
     /// No connections yet.
     pub fn new(net: Arc<dyn Net>, identity: Identity, freshness: Arc<Freshness>, space: Arc<Space>) -> Arc<Self> {
-        let (channels, book, refusals) = (Mutex::default(), ArcSwap::default(), Mutex::default());
+        let channels = Mutex::default();
+        let book = ArcSwap::default();
+        let refusals = Mutex::default();
         let (snapshots, calls, installs, places) = Default::default();
         let followers = Arc::new(Followers::new(Arc::clone(freshness.clock())));
         Arc::new(Self {
@@ -231,7 +233,8 @@ impl Peers {
     pub async fn write(&self, leader: NodeId, member: &Member, what: &Transaction, timeout: Duration) -> Result<()> {
         let unanswered = |why: &dyn fmt::Display| Error::Unknown(format!("the leader, node {leader}: {why}"));
         let mut client = self.client(leader, member, Lane::Forward).map_err(|error| unanswered(&error))?;
-        let (envelope, call) = (wire::write(what.clone()), self.next_call());
+        let envelope = wire::write(what.clone());
+        let call = self.next_call();
         let answer = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
         let Frame { envelope, call: answered } =
             answer.map_err(|_| unanswered(&format_args!("no answer within {timeout:?}")))??.into_inner();

@@ -83,7 +83,8 @@ impl Outgoing {
         cancel: impl Future<Output = ReplicationClosed> + Send,
         attempts: &Attempts,
     ) -> Result<Installed, StreamingError<TypeConfig>> {
-        let (target, transfer) = (self.timeout.target, self.transfer);
+        let target = self.timeout.target;
+        let transfer = self.transfer;
         let reader = source.reader().map_err(|fault| storage_error(&fault))?;
         if attempts.begin(target) {
             tracing::info!(target, transfer, meta = %self.meta, "sending a snapshot");
@@ -123,7 +124,8 @@ async fn race(
     cancel: impl Future<Output = ReplicationClosed>,
     timeout: &Timeout<TypeConfig>,
 ) -> Result<Installed, StreamingError<TypeConfig>> {
-    let (mut call, mut cancel) = (std::pin::pin!(call), std::pin::pin!(cancel));
+    let mut call = std::pin::pin!(call);
+    let mut cancel = std::pin::pin!(cancel);
     loop {
         let limit = silence(timeout.timeout, *progressed.borrow_and_update());
         tokio::select! {

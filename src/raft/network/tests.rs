@@ -78,7 +78,8 @@ fn option() -> RPCOption {
 
 fn peers(identity: Identity) -> Arc<Peers> {
     let clock = Arc::new(RealClock);
-    let (freshness, space) = (Freshness::new(clock.clone()), Space::new(clock, "data".as_ref()));
+    let freshness = Freshness::new(clock.clone());
+    let space = Space::new(clock, "data".as_ref());
     Peers::new(Arc::new(RealNet), identity, Arc::new(freshness), Arc::new(space))
 }
 

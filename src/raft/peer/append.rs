@@ -47,7 +47,9 @@ impl<C: Consensus> PeerParts<C> {
         if !full {
             return Ok(());
         }
-        let (node, path, room) = (identity.node(), space.path().display(), space.own().unwrap_or_default());
+        let node = identity.node();
+        let path = space.path().display();
+        let room = space.own().unwrap_or_default();
         Err(Status::unavailable(format!("the disk of node {node} is full ({path}: {room}): it accepts no entries")))
     }
 
@@ -58,7 +60,8 @@ impl<C: Consensus> PeerParts<C> {
             self.freshness.heard(echo, lead);
         }
         let disk = self.space.own().map(Into::into);
-        let (envelope, pulse) = (wire::appended(answer), Some(self.freshness.pulse()));
+        let envelope = wire::appended(answer);
+        let pulse = Some(self.freshness.pulse());
         let answer = AppendResponse { envelope, pulse, disk, call, sum: 0 };
         AppendResponse { sum: wire::appended_sum(&answer), ..answer }
     }
@@ -74,7 +77,8 @@ impl<C: Consensus> PeerParts<C> {
     pub(super) fn admitted<T: 'static>(&self, request: Request<Streaming<T>>) -> BoxStream<'static, Result<T, Status>> {
         let caller: Option<Caller> = request.extensions().get().copied();
         let process: Process = request.extensions().get().copied().unwrap_or_default();
-        let (standing, mut closed) = (Arc::clone(&self.standing), self.closed.clone());
+        let standing = Arc::clone(&self.standing);
+        let mut closed = self.closed.clone();
         let end = async move {
             // Fails if the sender is gone, and with it the node.
             let _ = closed.wait_for(|closed| *closed).await;

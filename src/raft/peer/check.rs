@@ -266,7 +266,8 @@ where
         if FOR_EVERY_PROCESS.contains(&request.uri().path()) || standing.is_process_of(caller, process) {
             return Either::Left(self.inner.call(request));
         }
-        let (standing, next) = (Arc::clone(standing), self.inner.clone());
+        let standing = Arc::clone(standing);
+        let next = self.inner.clone();
         // The call has to go to the instance that `poll_ready` was called on.
         let mut inner = std::mem::replace(&mut self.inner, next);
         Either::Right(Box::pin(async move {

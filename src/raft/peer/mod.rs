@@ -251,7 +251,8 @@ impl<C: Consensus> Peer for PeerService<C> {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         let consensus = &self.parts.consensus;
-        let (receiver, executor) = (consensus.receiver(), self.executor.as_ref());
+        let receiver = consensus.receiver();
+        let executor = self.executor.as_ref();
         let (head, data) = receive::receive(request, receiver, executor, place, &self.received).await?;
         let answer = consensus.install(head.vote, head.meta, data).await.map_err(|fatal| self.parts.stopped(&fatal))?;
         Ok(Response::new(Frame { envelope: wire::installed(&answer), call: head.transfer }))

@@ -91,9 +91,12 @@ impl Archives {
         id: (u64, u128),
         documents: BTreeMap<String, Vec<String>>,
     ) -> Result<Vec<(String, String)>, Fault> {
-        let (place, id, mut written) = (self.open()?, Ulid::from_parts(id.0, id.1), Vec::new());
+        let place = self.open()?;
+        let id = Ulid::from_parts(id.0, id.1);
+        let mut written = Vec::new();
         for (collection, lines) in documents {
-            let (name, recipients) = (format!("{id}-{}", lines.len()), self.recipients.clone());
+            let name = format!("{id}-{}", lines.len());
+            let recipients = self.recipients.clone();
             let put = async {
                 let sealed = tokio::task::spawn_blocking(move || sealed(&lines, &recipients)).await;
                 let sealed = sealed.map_err(|error| Fault::new(format!("compressing panicked: {error}")))??;
@@ -144,7 +147,8 @@ impl Archives {
     /// Removes archives of which no document was deleted. If one cannot be removed it only takes space.
     pub(super) async fn remove(&self, cluster: &str, written: &[(String, String)]) {
         for (collection, name) in written {
-            let (of, file) = (Of { cluster, collection }, format!("{name}{ENDING}"));
+            let of = Of { cluster, collection };
+            let file = format!("{name}{ENDING}");
             if let Err(fault) = async { self.open()?.remove_below(&of.path(&file)).await }.await {
                 tracing::debug!(%fault, "cannot remove an archive whose documents were not deleted");
             }
@@ -183,7 +187,8 @@ pub fn documents(name: &str, file: Bytes, key: Option<&Key>) -> Result<String, F
     let length = usize::try_from(opened.len().map_err(|error| damaged(&error))?).unwrap_or(usize::MAX);
     let mut compressed = vec![0; length];
     opened.read_at(&mut compressed, 0).map_err(|error| damaged(&error))?;
-    let (mut text, decoder) = (String::new(), zstd::stream::Decoder::new(compressed.as_slice()));
+    let mut text = String::new();
+    let decoder = zstd::stream::Decoder::new(compressed.as_slice());
     let decoder = decoder.map_err(|error| damaged(&error))?;
     decoder.take(DOCUMENTS_BYTES).read_to_string(&mut text).map_err(|error| damaged(&error))?;
     Ok(text)

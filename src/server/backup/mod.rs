@@ -112,7 +112,9 @@ impl Named {
         let Self::Stored(place, name, description) = self else { return Ok(()) };
         let path = PathBuf::from(self.title());
         let file = remote::ReadOnlyFile(remote::Watched { file: place.read(disk, name, description.bytes)?, told });
-        let (mut hash, mut at, mut buffer) = (Xxh3::new(), 0, vec![0; READ_BYTES]);
+        let mut hash = Xxh3::new();
+        let mut at = 0;
+        let mut buffer = vec![0; READ_BYTES];
         loop {
             let read = file.read_at(&mut buffer, at).map_err(|error| Fault::io("reading", &path, &error))?;
             let Some(part) = buffer.get(..read).filter(|part| !part.is_empty()) else { break };

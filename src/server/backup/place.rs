@@ -136,7 +136,8 @@ impl Place {
             names.sort();
             names
         };
-        let (described, files) = (names(TEXT), names(DATA));
+        let described = names(TEXT);
+        let files = names(DATA);
         let is_described = |name: &Name| described.binary_search(name).is_ok();
         Ok(files.into_iter().partition(is_described))
     }

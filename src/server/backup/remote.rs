@@ -60,7 +60,9 @@ impl Remote {
     fn begin(&self, offset: u64) -> Coming {
         let (sender, pieces) = mpsc::channel();
         let places = Arc::new(Semaphore::new(AHEAD));
-        let (room, fetch, length) = (Arc::clone(&places), Arc::clone(&self.fetch), self.length);
+        let room = Arc::clone(&places);
+        let fetch = Arc::clone(&self.fetch);
+        let length = self.length;
         let fetching = self.runtime.spawn(async move {
             let mut at = offset;
             while at < length {

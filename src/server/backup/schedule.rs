@@ -123,7 +123,8 @@ impl Schedule {
         let recipients = Recipients::parse(&backup.recipients)?;
         let key =
             backup.identity.as_deref().map(|path| Key::read(&environment.disk, path).map(Arc::new)).transpose()?;
-        let (environment, data_dir) = (environment.clone(), config.data_dir.clone());
+        let environment = environment.clone();
+        let data_dir = config.data_dir.clone();
         Ok(Some(Self { environment, config: backup, recipients, key, data_dir, known }))
     }
 
@@ -166,7 +167,8 @@ impl Schedule {
     }
 
     async fn look(&self, node: &Node) -> Result<()> {
-        let (view, now_ms) = (node.view_at_hand()?, node.wall_ms());
+        let view = node.view_at_hand()?;
+        let now_ms = node.wall_ms();
         let ledger = Ledger { every_ms: self.every_ms(), ..Ledger::read(&view)?.unwrap_or_else(|| self.nothing(node)) };
         let Some(due) = ledger.due(now_ms, self.config.trial_every) else { return Ok(()) };
         node.require(features::BACKUPS, Instant::now() + PROPOSAL).await?;
@@ -187,7 +189,8 @@ impl Schedule {
 
     /// Makes a backup, and returns the new ledger.
     async fn back_up(&self, node: &Node, mut ledger: Ledger) -> Ledger {
-        let (at_ms, begun) = (node.wall_ms(), Instant::now());
+        let at_ms = node.wall_ms();
+        let begun = Instant::now();
         let times = ledger.failed.take().map_or(0, |failed| failed.times);
         let failed = |times, fault: Fault| {
             tracing::warn!(%fault, "a scheduled backup failed");
@@ -281,14 +284,17 @@ impl Schedule {
 
     async fn restore(&self, node: &Node, named: Named) -> Result<(), Fault> {
         let status = node.status(false);
-        let (disk, records) = (status.disk.unwrap_or_default(), status.keyspaces.iter().map(|(_, _, bytes)| bytes));
+        let disk = status.disk.unwrap_or_default();
+        let records = status.keyspaces.iter().map(|(_, _, bytes)| bytes);
         let wanted = disk.needed.saturating_add(records.sum::<u64>().saturating_mul(TRIAL_ROOM));
         if disk.free < wanted {
-            let (free, wanted) = (disk.free >> 20, wanted >> 20);
+            let free = disk.free >> 20;
+            let wanted = wanted >> 20;
             let text = format!("node {} has no room to try: {free} MiB are free, {wanted} MiB are wanted", node.id());
             return Err(Fault::new(text));
         }
-        let (environment, key) = (self.environment.clone(), self.key.clone());
+        let environment = self.environment.clone();
+        let key = self.key.clone();
         let directory = self.data_dir.join(format!("{TRIAL}{:016x}", environment.clock.random() >> 64));
         apart(move || {
             let kept = named.open(&environment.disk, key.as_deref(), Arc::new(|_, _| {}))?;

@@ -115,7 +115,8 @@ impl Console {
     }
 
     async fn route(&self, request: Request, connection: Connection, members: &[(u64, String)]) -> Result<Response> {
-        let (path, headers) = (request.uri().path(), request.headers());
+        let path = request.uri().path();
+        let headers = request.headers();
         match *request.method() {
             Method::OPTIONS => return Ok(sites::preflight(headers)),
             Method::GET | Method::HEAD if path == "/console/node" => return Ok(self.described(headers, members)),

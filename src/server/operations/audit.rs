@@ -175,11 +175,14 @@ impl Gathered {
             self.refusals.extract_if(.., |_, refused| over(refused)).map(|(_, one)| one).collect();
         for Refused { left_out, last, .. } in counted.into_iter().filter(|refused| refused.left_out > 0) {
             let Entry { service, principal, outcome, .. } = last;
-            let (operation, count) = (LEFT_OUT.into(), left_out);
+            let operation = LEFT_OUT.into();
+            let count = left_out;
             self.push(Entry { at_ms, service, principal, operation, count, outcome, ..Entry::default() });
         }
         if self.lost > 0 && self.entries.len() < WAITING {
-            let (principal, operation, count) = (format!("node/{node}"), LEFT_OUT.into(), mem::take(&mut self.lost));
+            let principal = format!("node/{node}");
+            let operation = LEFT_OUT.into();
+            let count = mem::take(&mut self.lost);
             self.push(Entry { at_ms, principal, operation, count, ..Entry::default() });
         }
     }

@@ -186,7 +186,8 @@ mod tests {
         who: &'static str,
         served: &Arc<Mutex<Vec<&'static str>>>,
     ) -> tokio::task::JoinHandle<()> {
-        let (turns, served) = (turns.clone(), Arc::clone(served));
+        let turns = turns.clone();
+        let served = Arc::clone(served);
         let waits = tokio::spawn(async move {
             let turn = turns.turn(who, soon()).await;
             served.lock().unwrap().push(if turn.is_some() { who } else { "late" });
@@ -197,7 +198,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn principals_are_served_in_turn_however_many_one_of_them_asks_for() {
-        let (turns, served) = (Turns::new(1, 1), Arc::default());
+        let turns = Turns::new(1, 1);
+        let served = Arc::default();
         let first = turns.turn("ada", soon()).await.unwrap();
         let mut all = Vec::new();
         for who in ["ada", "ada", "ada", "ada", "bob", "eve", "bob"] {

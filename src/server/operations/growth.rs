@@ -29,7 +29,8 @@ pub async fn keep(node: Node) {
 }
 
 async fn look(node: &Node) -> Result<()> {
-    let (view, now_ms) = (node.view_at_hand()?, node.wall_ms());
+    let view = node.view_at_hand()?;
+    let now_ms = node.wall_ms();
     if !growth::is_due(&view, now_ms)? {
         return Ok(());
     }

@@ -299,13 +299,15 @@ pub(crate) async fn change_depending<C: Core, T>(
             true => core.read(ReadMode::Linearizable, None, deadline).await?.0,
             false => core.at_hand_until(deadline)?,
         };
-        let (present, decision) = (view.revision(), caller.decide(&view, &decide));
+        let present = view.revision();
+        let decision = caller.decide(&view, &decide);
         drop(view);
         let (found, outcome, meaning) = match decision {
             Ok(Decision { write: Some(write), found }) => {
                 let Write { transaction, guards: compares, meaning, .. } = write;
                 let guards = Guards { compares, ..Guards::default() };
-                let (principal, permit) = (principal.clone(), permissions::relied_on(caller.permit.as_ref()));
+                let principal = principal.clone();
+                let permit = permissions::relied_on(caller.permit.as_ref());
                 let request = Request { principal, attempt, guards, transaction, permit };
                 match core.propose_in(term, request, deadline).await? {
                     Outcome::Raced => {

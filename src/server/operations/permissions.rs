@@ -323,8 +323,10 @@ mod tests {
 
     #[test]
     fn a_second_s_calls_may_come_together_and_no_more() {
-        let (mut paces, begun) = (Paces::default(), Instant::now());
-        let (billing, other) = (Principal::Service("billing".into()), Principal::Service("other".into()));
+        let mut paces = Paces::default();
+        let begun = Instant::now();
+        let billing = Principal::Service("billing".into());
+        let other = Principal::Service("other".into());
         let mut take = |who: &Principal, ms: u64| match paces.take(who, 10, begun + Duration::from_millis(ms)) {
             Ok(()) => 0,
             Err(Error::ResourceExhausted { retry_after_ms, .. }) => retry_after_ms,

@@ -125,7 +125,9 @@ async fn each<C: Core, T>(
     caller: &Caller,
     decide: impl Fn(&View, &str) -> Result<(Option<Write>, T)>,
 ) -> Result<(u64, Vec<T>)> {
-    let (mut all, mut last, mut revision) = (Vec::new(), String::new(), core.at_hand()?.revision());
+    let mut all = Vec::new();
+    let mut last = String::new();
+    let mut revision = core.at_hand()?.revision();
     loop {
         let ids = read::ids(&core.at_hand()?, &last)?;
         let Some(end) = ids.last() else { return Ok((revision, all)) };

@@ -76,9 +76,11 @@ impl Searches {
     ///
     /// Errors: `DeadlineExceeded`.
     pub async fn begin(&self, purpose: Purpose, principal: &str, deadline: Instant) -> Result<Search> {
-        let (begun, places) = (Instant::now(), if purpose == Purpose::Read { &self.reads } else { &self.changes });
+        let begun = Instant::now();
+        let places = if purpose == Purpose::Read { &self.reads } else { &self.changes };
         let Some(place) = places.turn(principal, deadline).await else { return Err(late(begun, deadline)) };
-        let (processors, wanted) = (self.processors.clone(), Arc::new(AtomicBool::new(true)));
+        let processors = self.processors.clone();
+        let wanted = Arc::new(AtomicBool::new(true));
         Ok(Search { _place: place, processors, principal: principal.into(), begun, deadline, wanted })
     }
 }
@@ -104,10 +106,12 @@ pub struct Search {
 impl Search {
     /// The same view, read in time slices. It must be dropped when the search is over, as it may hold a processor.
     pub fn view(&self, view: View) -> View {
-        let (processors, principal, wanted) =
-            (self.processors.clone(), Arc::clone(&self.principal), Arc::clone(&self.wanted));
+        let processors = self.processors.clone();
+        let principal = Arc::clone(&self.principal);
+        let wanted = Arc::clone(&self.wanted);
         let slice = Mutex::new(Slice { turn: None, since: Instant::now() });
-        let (begun, deadline) = (self.begun, self.deadline);
+        let begun = self.begun;
+        let deadline = self.deadline;
         View::new(view.revision(), Box::new(Sliced { view, processors, principal, begun, deadline, wanted, slice }))
     }
 
@@ -243,7 +247,9 @@ mod tests {
     #[tokio::test]
     async fn searches_that_do_not_end_let_others_go_on_in_between() {
         let searches = Searches::on(2);
-        let (stop, ada, bob) = (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
+        let stop = AtomicBool::new(false);
+        let ada = AtomicUsize::new(0);
+        let bob = AtomicUsize::new(0);
         let mut of_ada = Vec::new();
         for _ in 0..limits::QUERIES_PER_PRINCIPAL {
             of_ada.push(searches.begin(Purpose::Read, "ada", soon()).await.unwrap());
@@ -253,7 +259,9 @@ mod tests {
         let change = searches.begin(Purpose::Change, "ada", Instant::now() + Duration::from_millis(1)).await;
         assert!(change.is_ok(), "changes do not wait for what is read");
         let of_bob = searches.begin(Purpose::Read, "bob", soon()).await.unwrap();
-        let (stop, ada, bob) = (&stop, &ada, &bob);
+        let stop = &stop;
+        let ada = &ada;
+        let bob = &bob;
         std::thread::scope(|threads| {
             for search in &of_ada {
                 threads.spawn(move || read(search, stop, ada).unwrap());
@@ -279,7 +287,9 @@ mod tests {
     async fn a_search_ends_when_nobody_waits_for_it() {
         let searches = Searches::on(2);
         let search = searches.begin(Purpose::Read, "ada", soon()).await.unwrap();
-        let (waits, never, reads) = (search.waits(), AtomicBool::new(false), AtomicUsize::new(0));
+        let waits = search.waits();
+        let never = AtomicBool::new(false);
+        let reads = AtomicUsize::new(0);
         std::thread::scope(|threads| {
             let reading = threads.spawn(|| read(&search, &never, &reads));
             while reads.load(Relaxed) == 0 {

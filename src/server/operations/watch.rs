@@ -140,7 +140,8 @@ impl Watch {
     /// `NoLongerCovered`; `ResourceExhausted` if the node serves too many; those of a read.
     pub async fn open(node: &Node, actor: &Actor, request: WatchRequest, deadline: Instant) -> Result<Self> {
         let WatchRequest { target, start, mode, progress_ms, previous } = request;
-        let (mut lens, mut watcher) = (Lens::open(actor, target, previous)?, node.watches().watcher()?);
+        let mut lens = Lens::open(actor, target, previous)?;
+        let mut watcher = node.watches().watcher()?;
         let age_limit = AgeLimit::of(node, mode)?;
         let blind = node.blind();
         let (position, phase) = match start {
@@ -188,7 +189,8 @@ impl Watch {
             watcher.look(position)?;
         }
         let every = Duration::from_millis(progress_ms);
-        let (node, next_progress) = (node.clone(), Instant::now() + every);
+        let node = node.clone();
+        let next_progress = Instant::now() + every;
         Ok(Self {
             node,
             watcher,
@@ -279,7 +281,8 @@ impl Watch {
         match &mut self.phase {
             Phase::Content(view, from) => {
                 let Part { changes, next } = self.lens.part(view, from)?;
-                let (revision, last) = (view.revision(), next.is_none());
+                let revision = view.revision();
+                let last = next.is_none();
                 match next {
                     Some(next) => *from = next,
                     None => self.phase = Phase::Changes,
@@ -364,7 +367,8 @@ impl Watch {
             // A watcher who was told that more follows waits for it, even if the rest turns out to be empty.
             if !changes.is_empty() || goes_on {
                 self.watcher.told(changes.len());
-                let (after, until) = (self.quiet_since, self.position);
+                let after = self.quiet_since;
+                let until = self.position;
                 let is_whole = after < until && next.is_none() && !goes_on;
                 self.gift = is_whole.then(|| Piece { after, until, changes: changes.len(), bytes: Bytes::new() });
                 self.quiet_since = until;
@@ -377,7 +381,8 @@ impl Watch {
 
     /// As many of the remaining history entries as fit into a message.
     fn of_rest(&mut self) -> Told {
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         while let Some(change) = self.rest.pop_front() {
             bytes += change.bytes();
             changes.push(change);

@@ -191,7 +191,8 @@ fn outcome(status: &Status) -> Option<Outcome> {
 fn entry(extensions: &::http::Extensions, operation: &str, about: About) -> Entry {
     let principal = &principal_of(extensions);
     let About { service, mut collection, filter } = about;
-    let (mut allowed_by, mut acting) = ("", service.clone());
+    let mut allowed_by = "";
+    let mut acting = service.clone();
     // A caller who may not act as that service will be denied. The call is recorded as it was requested.
     if let Ok(actor) = Actor::new(principal, &service) {
         acting = actor.service().unwrap_or_default().into();
@@ -233,7 +234,9 @@ impl handlers::Audit for Audit {
         request: Request<v1::ListAuditRequest>,
     ) -> Result<Response<v1::ListAuditResponse>, Status> {
         let (call, mut request) = Call::open(request).await?;
-        let (options, page, back) = (request.read.take(), PageRequest::from(request.page.take()), request.last_first);
+        let options = request.read.take();
+        let page = PageRequest::from(request.page.take());
+        let back = request.last_first;
         let list = list::list(request.filter()?, (&page, back))?;
         let limit = page.limit;
         let place = call.place(&self.node).await?;

@@ -268,8 +268,10 @@ mod tests {
     #[test]
     fn what_nobody_vouched_for_or_nobody_listed_goes_nowhere() {
         let ask = |principal: &Principal, path: &str| access(principal, path).err().map(|status| status.code());
-        let (put, peer) = ("/meshstore.v1.Mesh/PutState", "/meshstore.v1.Peer/Append");
-        let (ada, nobody) = (Principal::Person("ada".into()), Principal::Anonymous);
+        let put = "/meshstore.v1.Mesh/PutState";
+        let peer = "/meshstore.v1.Peer/Append";
+        let ada = Principal::Person("ada".into());
+        let nobody = Principal::Anonymous;
         assert_eq!(ask(&nobody, put), Some(Code::PermissionDenied));
         assert_eq!(ask(&ada, put), None);
         assert_eq!(ask(&ada, peer), Some(Code::PermissionDenied));

@@ -27,7 +27,9 @@ const AUTHORITY: usize = 1;
 
 /// Wraps a client's connection so that its calls may name a list of servers.
 pub fn understood(connection: Io) -> Io {
-    let (local, remote, proof) = (connection.local_address(), connection.remote_address(), connection.proof().clone());
+    let local = connection.local_address();
+    let remote = connection.remote_address();
+    let proof = connection.proof().clone();
     Io::new(Understood { connection, frames: Some(Frames::default()) }, local, remote).with_proof(proof)
 }
 
@@ -119,7 +121,8 @@ impl Frames {
                     let length = u32::from_be_bytes([0, *a, *b, *c]) as usize;
                     self.at = match *kind {
                         HEADERS | CONTINUATION => {
-                            let (padded, priority) = (flags & PADDED != 0, flags & PRIORITY != 0);
+                            let padded = flags & PADDED != 0;
+                            let priority = flags & PRIORITY != 0;
                             let priority = if priority && *kind == HEADERS { 5 } else { 0 };
                             let padded = padded && *kind == HEADERS;
                             let last = flags & END_HEADERS != 0;
@@ -275,12 +278,14 @@ mod tests {
     /// index.
     fn fields(authority: &str) -> Vec<u8> {
         let written = |name: &str, value: &str| [vec![0x40], text(name), text(value)].concat();
-        let (path, note) = (written(":path", "/a,b:c"), written("x-note", "a,b:c"));
+        let path = written(":path", "/a,b:c");
+        let note = written("x-note", "a,b:c");
         [path, written(":authority", authority), vec![0x83, 0x86], note, vec![0x7F, 0x80, 0x01], text("a,b:c")].concat()
     }
 
     fn passed(bytes: &[u8]) -> (Vec<u8>, bool) {
-        let (mut frames, mut bytes) = (Frames::default(), bytes.to_vec());
+        let mut frames = Frames::default();
+        let mut bytes = bytes.to_vec();
         bytes.iter_mut().for_each(|byte| frames.pass(byte));
         (bytes, frames.is_fine)
     }
@@ -317,7 +322,8 @@ mod tests {
 
     #[test]
     fn fields_may_come_in_several_frames() {
-        let (list, name) = (fields("a:1,b:2"), fields("a:1,b.2"));
+        let list = fields("a:1,b:2");
+        let name = fields("a:1,b.2");
         let split = |fields: &[u8]| {
             let (first, rest) = fields.split_at(20);
             [PREFACE.to_vec(), frame(HEADERS, 0, first), frame(CONTINUATION, END_HEADERS, rest)].concat()

@@ -108,13 +108,15 @@ impl Calls {
         text.head("calls_total", "counter", "Calls of clients, by method and how they ended.");
         for (method, counters) in of() {
             for (code, counter) in counters.codes.iter().enumerate() {
-                let (count, code) = (counter.load(Relaxed), Code::from(i32::try_from(code).unwrap_or(i32::MAX)));
+                let count = counter.load(Relaxed);
+                let code = Code::from(i32::try_from(code).unwrap_or(i32::MAX));
                 if count > 0 {
                     text.value("calls_total", &format!("method=\"{method}\",code=\"{code:?}\""), count);
                 }
             }
         }
-        let (calls, unread) = (self.pressure.calls() as u64, self.pressure.unread_bytes() as u64);
+        let calls = self.pressure.calls() as u64;
+        let unread = self.pressure.unread_bytes() as u64;
         text.metric("calls_under_way", "gauge", "Calls of clients whose answers are not made or not read.", calls);
         text.metric("unread_bytes", "gauge", "Bytes of answers that are made and not read.", unread);
         let reserved = self.pressure.reserved_bytes() as u64;

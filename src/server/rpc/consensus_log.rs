@@ -47,20 +47,24 @@ impl handlers::ConsensusLog for ConsensusLog {
         request: Request<v1::AppendToRaftRequest>,
     ) -> Answer<v1::AppendToRaftResponse> {
         let (call, v1::AppendToRaftRequest { attempt, entry_json }) = Call::open(request).await?;
-        let (deadline, fence) = (call.deadline, call.own_fence());
+        let deadline = call.deadline;
+        let fence = call.own_fence();
         let (request, meaning) = call.request(attempt, application(entry_json)?)?;
         let session = request.attempt.map(|attempt| attempt.session);
         let (outcome, placed) = self.node.propose_placed(request, deadline).await?;
         check_fence(&self.node, fence, &outcome, deadline).await?;
         let revision = meaning.of(outcome, session)?.revision;
-        let (term, index) = (placed.position.term, placed.position.index);
-        let (leader_id, ordinal) = (self.node.id(), placed.ordinal);
+        let term = placed.position.term;
+        let index = placed.position.index;
+        let leader_id = self.node.id();
+        let ordinal = placed.ordinal;
         Ok(Response::new(v1::AppendToRaftResponse { revision, leader_id, term, index, ordinal }))
     }
 
     async fn read_raft(self: Arc<Self>, request: Request<v1::ReadRaftRequest>) -> Answer<v1::ReadRaftResponse> {
         let (call, v1::ReadRaftRequest { first_index: first, last_index: last, limit }) = Call::open(request).await?;
-        let (indexes, limit) = (Indexes { first, last }, page_limit(limit)?);
+        let indexes = Indexes { first, last };
+        let limit = page_limit(limit)?;
         let part = match self.node.read_log(indexes, limit).await {
             // The entry may have been acknowledged, and not be committed here yet.
             Err(Error::NotFound { .. }) => {

@@ -73,7 +73,8 @@ impl Service<http::Request<Body>> for Direct {
         {
             let (mut parts, _) = request.into_parts();
             let alone = parts.extensions.remove();
-            let (path, metadata) = (parts.uri, MetadataMap::from_headers(parts.headers));
+            let path = parts.uri;
+            let metadata = MetadataMap::from_headers(parts.headers);
             let answer = self.handlers.call(path.path(), Request::from_parts(metadata, parts.extensions, message));
             let answer = answer.map(|answer| {
                 let answer = answer.and_then(|answer| encoded(answer.into_inner().as_ref(), alone));

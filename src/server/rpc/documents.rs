@@ -121,8 +121,11 @@ impl handlers::Broker for Broker {
         request: Request<v1::RequestCollectionRequest>,
     ) -> Answer<v1::RequestCollectionResponse> {
         let (call, actor, mut request) = open(request).await?;
-        let (attempt, exactly, name) = (request.attempt.take(), request.exactly, request.collection.clone());
-        let (declaration, place) = (request.declaration(), (&actor, name.as_str()));
+        let attempt = request.attempt.take();
+        let exactly = request.exactly;
+        let name = request.collection.clone();
+        let declaration = request.declaration();
+        let place = (&actor, name.as_str());
         let (revision, declared) =
             service::declare(self.node.as_ref(), call.caller(attempt)?, place, (&declaration, exactly)).await?;
         let collection::Declared { name: collection_id, created, changed, added_indexes, dropped_indexes } = declared;
@@ -208,7 +211,8 @@ impl handlers::Broker for Broker {
         let v1::InsertRequest { attempt, collection, documents_json, each, .. } = request;
         let new = |json| NewDocument { json, id: self.new_id() };
         let documents: Vec<NewDocument> = documents_json.into_iter().map(new).collect();
-        let (place, of) = (call.place(&self.node).await?, (&actor, collection.as_str()));
+        let place = call.place(&self.node).await?;
+        let of = (&actor, collection.as_str());
         let (revision, results) = service::insert(&place, call.caller(attempt)?, of, (&documents, each)).await?;
         Ok(Response::new(v1::InsertResponse {
             revision,
@@ -235,7 +239,9 @@ impl handlers::Broker for Broker {
     async fn find(self: Arc<Self>, request: Request<v1::FindRequest>) -> Answer<v1::FindResponse> {
         let mut listening = self.queries.listen(&request, "find");
         let (call, actor, request) = open(request).await?;
-        let (options, explain, collection) = (request.read, request.explain, request.collection.clone());
+        let options = request.read;
+        let explain = request.explain;
+        let collection = request.collection.clone();
         let query = request.query();
         listening.asks(&query.filter, query.sort.clone());
         let search = read::search(&actor, &collection, &query)?;
@@ -245,7 +251,8 @@ impl handlers::Broker for Broker {
         let read = move |view: &View| search.read(view);
         let among = (listening.to(view), &self.searches);
         let found = call.search_page(&self.node, among, read, |found| &found.next_cursor).await?;
-        let (limit, header) = (query.limit.unwrap_or_default(), read_header(stamp, self.node.id()));
+        let limit = query.limit.unwrap_or_default();
+        let header = read_header(stamp, self.node.id());
         let header = page_header(header, (found.documents.len(), limit), &found.next_cursor);
         Ok(Response::new((header, found, explain).into()))
     }
@@ -298,9 +305,12 @@ impl handlers::Broker for Broker {
         let mut listening = self.queries.listen(&request, "update");
         let (call, actor, mut request) = open(request).await?;
         listening.asks(&request.filter_json, []);
-        let (attempt, collection) = (request.attempt.take(), request.collection.clone());
-        let (place, search) = (call.place(&self.node).await?, self.search(&call).await?);
-        let (of, modification) = ((&actor, collection.as_str()), request.modification(self.new_id()));
+        let attempt = request.attempt.take();
+        let collection = request.collection.clone();
+        let place = call.place(&self.node).await?;
+        let search = self.search(&call).await?;
+        let of = (&actor, collection.as_str());
+        let modification = request.modification(self.new_id());
         let core = listening.over(&place, &search, call.memory.clone());
         let (revision, modified) = service::update(&core, call.caller(attempt)?, of, &modification).await?;
         Ok(Response::new(v1::UpdateResponse {
@@ -319,10 +329,13 @@ impl handlers::Broker for Broker {
         let mut listening = self.queries.listen(&request, "find-and-update");
         let (call, actor, mut request) = open(request).await?;
         listening.asks(&request.filter_json, fields(request.sort.clone()));
-        let (attempt, collection) = (request.attempt.take(), request.collection.clone());
+        let attempt = request.attempt.take();
+        let collection = request.collection.clone();
         let v1::Projection { include, exclude } = request.projection.take().unwrap_or_default();
-        let (place, search) = (call.place(&self.node).await?, self.search(&call).await?);
-        let (of, wanted) = ((&actor, collection.as_str()), request.wanted(self.new_id()));
+        let place = call.place(&self.node).await?;
+        let search = self.search(&call).await?;
+        let of = (&actor, collection.as_str());
+        let wanted = request.wanted(self.new_id());
         let what = (&wanted, (include.as_slice(), exclude.as_slice()));
         let core = listening.over(&place, &search, call.memory.clone());
         let (revision, modified, document) = service::find_and_update(&core, call.caller(attempt)?, of, what).await?;
@@ -339,7 +352,8 @@ impl handlers::Broker for Broker {
         let (call, actor, request) = open(request).await?;
         let v1::ReplaceRequest { attempt, collection, id, document_json, upsert, if_revision, .. } = request;
         let what = (document_json.as_str(), if_revision, upsert);
-        let (place, of) = (call.place(&self.node).await?, (&actor, collection.as_str(), id.as_str()));
+        let place = call.place(&self.node).await?;
+        let of = (&actor, collection.as_str(), id.as_str());
         let revision = service::replace(&place, call.caller(attempt)?, of, what).await?;
         Ok(written(&self.node, revision))
     }
@@ -352,8 +366,10 @@ impl handlers::Broker for Broker {
         let (call, actor, request) = open(request).await?;
         let v1::DeleteDocumentsRequest { attempt, collection, filter_json, limit, if_revision, .. } = request;
         listening.asks(&filter_json, []);
-        let (place, search) = (call.place(&self.node).await?, self.search(&call).await?);
-        let (of, which) = ((&actor, collection.as_str()), (filter_json.as_str(), limit, if_revision));
+        let place = call.place(&self.node).await?;
+        let search = self.search(&call).await?;
+        let of = (&actor, collection.as_str());
+        let which = (filter_json.as_str(), limit, if_revision);
         let core = listening.over(&place, &search, call.memory.clone());
         let (revision, deleted) = service::delete(&core, call.caller(attempt)?, of, which).await?;
         Ok(Response::new(v1::DeleteDocumentsResponse { revision, leader_id: self.node.id(), deleted }))
@@ -363,7 +379,8 @@ impl handlers::Broker for Broker {
         let (call, actor, request) = open(request).await?;
         let v1::GrantAccessRequest { attempt, collection, target_service: service, reason, ttl_ms, .. } = request;
         let permission = permission(request.permission)?;
-        let (granted_by, granted_at_ms) = (String::new(), 0);
+        let granted_by = String::new();
+        let granted_at_ms = 0;
         let grant = Grant { collection, service, permission, reason, granted_by, granted_at_ms, ttl_ms };
         let decide = |view: &View| access::grant(view, &actor, &grant);
         call.change(&self.node, attempt, decide).await

@@ -195,7 +195,8 @@ impl Forward {
         seal_headers(parts.uri.path(), &mut parts.headers);
         let number = HeaderValue::from(self.peers.next_call());
         parts.headers.insert(CALL, number.clone());
-        let (sent, sum) = (Sent::default(), Checksum::of_call(parts.uri.path(), principal.as_bytes()));
+        let sent = Sent::default();
+        let sum = Checksum::of_call(parts.uri.path(), principal.as_bytes());
         let most = most_bytes(parts.uri.path());
         let body = Passed::new(body, most, sum, sent.clone());
         let request = Request::from_parts(parts, Body::new(body));
@@ -335,7 +336,8 @@ where
             Ok(forwarded) => {
                 let sum = Checksum::of_call(request.uri().path(), forwarded.principal.to_string().as_bytes());
                 request.extensions_mut().insert(forwarded);
-                let (most, streamed) = (most_bytes(request.uri().path()), request.uri().path() == LARGE);
+                let most = most_bytes(request.uri().path());
+                let streamed = request.uri().path() == LARGE;
                 let answer = self.0.call(request.map(|body| Checked::new(body, sum, most, streamed)));
                 Either::Right(Box::pin(answer.map_ok(move |response| sealed(response, number))))
             }

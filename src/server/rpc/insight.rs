@@ -100,7 +100,8 @@ impl handlers::Insight for Insight {
         request: Request<v1::ShowQueriesRequest>,
     ) -> Answer<v1::ShowQueriesResponse> {
         let (_, actor, request) = open(request).await?;
-        let (view, owner) = (self.node.view_at_hand()?, request.owner);
+        let view = self.node.view_at_hand()?;
+        let owner = request.owner;
         let is_of = |collection: &str| owner.is_empty() || collection.split('.').next() == Some(owner.as_str());
         let may = |collection: &str| is_of(collection) && access::may(&view, &actor, collection, Permission::Admin);
         let told = self.kept.queries.told(may);
@@ -110,7 +111,8 @@ impl handlers::Insight for Insight {
     async fn list_sizes(self: Arc<Self>, request: Request<v1::ListSizesRequest>) -> Answer<v1::ListSizesResponse> {
         let (call, actor, request) = open(request).await?;
         let wanted = PageRequest::from(request.page);
-        let (list, now_ms) = (collection::list(&actor, &request.owner, &wanted)?, self.node.wall_ms());
+        let list = collection::list(&actor, &request.owner, &wanted)?;
+        let now_ms = self.node.wall_ms();
         let place = call.place(&self.node).await?;
         let (view, stamp) = call.view((&place, &self.node), request.read, list.revision()).await?;
         let read = move |view: &View| list.read(view);
@@ -176,7 +178,8 @@ impl handlers::Insight for Insight {
         let (_, actor, request) = open(request).await?;
         let (view, header) = self.at_hand()?;
         let (cluster, collection) = self.archived(&view, &actor, (&request.collection, &request.cluster))?;
-        let (of, name) = (Of { cluster: &cluster, collection: &collection }, &request.name);
+        let of = Of { cluster: &cluster, collection: &collection };
+        let name = &request.name;
         let part = self.archives()?.read(of, name, (request.offset, PART_BYTES)).await?;
         let missing = || Error::NotFound { kind: kind::ARCHIVE, name: format!("{name} of {collection}") };
         let (data, length) = part.ok_or_else(missing)?;

@@ -93,7 +93,8 @@ mod tests {
         let lengths = [9, 1_024, 40_000, 1, KEPT_BYTES - 1, 1, KEPT_BYTES, KEPT_BYTES + 1, 7];
         let parts: Vec<Vec<u8>> = lengths.map(|length| (0..length).map(|at| (at % 251) as u8).collect()).into();
         for room in [1, 100, 1_033, KEPT_BYTES, 1 << 20] {
-            let ((near, mut far), mut arrived) = (duplex(room), Vec::new());
+            let (near, mut far) = duplex(room);
+            let mut arrived = Vec::new();
             let write = async {
                 let mut joined = JoinedWrites::new(near);
                 for part in &parts {

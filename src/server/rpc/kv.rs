@@ -111,8 +111,11 @@ impl handlers::Storage for Storage {
         request: Request<v1::StorageDeleteManyRequest>,
     ) -> Answer<v1::StorageDeleteManyResponse> {
         let (call, request) = Call::open(request).await?;
-        let (attempt, namespace, per_key) = (request.attempt, request.namespace.clone(), request.per_key);
-        let (place, what) = (call.place(&self.node).await?, (request.deletions()?, per_key));
+        let attempt = request.attempt;
+        let namespace = request.namespace.clone();
+        let per_key = request.per_key;
+        let place = call.place(&self.node).await?;
+        let what = (request.deletions()?, per_key);
         let (revision, results) = operations::delete(&place, call.caller(attempt)?, &namespace, what).await?;
         let results = results.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::StorageDeleteManyResponse { revision, leader_id: self.node.id(), results }))
@@ -120,14 +123,17 @@ impl handlers::Storage for Storage {
 
     async fn list(self: Arc<Self>, request: Request<v1::StorageListRequest>) -> Answer<v1::StorageListResponse> {
         let (call, request) = Call::open(request).await?;
-        let (options, namespace, limit) = (request.read, request.namespace.clone(), request.limit.unwrap_or_default());
+        let options = request.read;
+        let namespace = request.namespace.clone();
+        let limit = request.limit.unwrap_or_default();
         let list = read::list(&namespace, &KeyFilter::from(request))?;
         call.list(&self.node, options, (list.revision(), limit), |view| list.read(view)).await
     }
 
     async fn count(self: Arc<Self>, request: Request<v1::StorageCountRequest>) -> Answer<v1::StorageCountResponse> {
         let (call, v1::StorageCountRequest { read, namespace, filter: sent }) = Call::open(request).await?;
-        let (filter, place) = (filter(sent)?, call.place(&self.node).await?);
+        let filter = filter(sent)?;
+        let place = call.place(&self.node).await?;
         // The totals do not include what a transaction has written, so in one the values are counted one by one.
         let (count, stamp) = if filter.is_empty() && place.accounts_are_shown() {
             let counted = operations::count(&place, &namespace, freshness(&call, read)).await?;
@@ -143,7 +149,9 @@ impl handlers::Storage for Storage {
 
     async fn query(self: Arc<Self>, request: Request<v1::StorageQueryRequest>) -> Answer<v1::StorageQueryResponse> {
         let (call, request) = Call::open(request).await?;
-        let (read, namespace, explain) = (request.read, request.namespace.clone(), request.explain);
+        let read = request.read;
+        let namespace = request.namespace.clone();
+        let explain = request.explain;
         let limit = request.limit.unwrap_or_default();
         let search = query::search(&namespace, &request.open()?)?;
         let place = call.place(&self.node).await?;
@@ -157,13 +165,15 @@ impl handlers::Storage for Storage {
 
     async fn create_index(self: Arc<Self>, request: Request<v1::CreateIndexRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::CreateIndexRequest { attempt, namespace, name, fields: of }) = Call::open(request).await?;
-        let (caller, place) = (call.caller(attempt)?, (namespace.as_str(), name.as_str()));
+        let caller = call.caller(attempt)?;
+        let place = (namespace.as_str(), name.as_str());
         Ok(written(&self.node, operations::create_index(self.node.as_ref(), caller, place, fields(of)).await?))
     }
 
     async fn drop_index(self: Arc<Self>, request: Request<v1::DropIndexRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::DropIndexRequest { attempt, namespace, name }) = Call::open(request).await?;
-        let (caller, place) = (call.caller(attempt)?, (namespace.as_str(), name.as_str()));
+        let caller = call.caller(attempt)?;
+        let place = (namespace.as_str(), name.as_str());
         Ok(written(&self.node, operations::drop_index(self.node.as_ref(), caller, place).await?))
     }
 
@@ -278,7 +288,8 @@ impl handlers::Storage for Storage {
         let (call, request) = Call::open(request).await?;
         let place = call.place(&self.node).await?;
         let v1::SetMetadataRequest { attempt, namespace, key, metadata_json, merge, if_attributes_revision } = request;
-        let (caller, how) = (call.caller(attempt)?, (merge.unwrap_or(true), if_attributes_revision));
+        let caller = call.caller(attempt)?;
+        let how = (merge.unwrap_or(true), if_attributes_revision);
         let value = (namespace.as_str(), key.as_str());
         Ok(written(&self.node, operations::set_attributes(&place, caller, value, &metadata_json, how).await?))
     }
@@ -295,7 +306,8 @@ impl handlers::Storage for Storage {
         let (call, request) = Call::open(request).await?;
         let place = call.place(&self.node).await?;
         let v1::StorageRestoreRequest { attempt, namespace, key, as_of_revision, condition: only_if } = request;
-        let (caller, what) = (call.caller(attempt)?, (as_of_revision, condition(only_if)?));
+        let caller = call.caller(attempt)?;
+        let what = (as_of_revision, condition(only_if)?);
         let (revision, version) = operations::restore(&place, caller, (&namespace, &key), what).await?;
         Ok(Response::new(v1::StorageSetResponse { revision, leader_id: self.node.id(), version }))
     }
@@ -331,7 +343,8 @@ impl handlers::Storage for Storage {
     async fn commit(self: Arc<Self>, request: Request<v1::CommitTransactionRequest>) -> Answer<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::CommitTransactionRequest { attempt, transaction, despite_refusals } = request;
-        let (caller, which) = (call.caller(attempt)?, (transaction.as_str(), despite_refusals));
+        let caller = call.caller(attempt)?;
+        let which = (transaction.as_str(), despite_refusals);
         Ok(written(&self.node, self.transactions.commit(self.node.as_ref(), caller, which).await?))
     }
 

@@ -229,7 +229,9 @@ struct Upload(Parts);
 impl Upload {
     async fn begin(node: &Arc<Node>, call: &Call, announced: &Announced) -> Result<Self> {
         let (_, chance) = node.id_parts();
-        let (node, principal, deadline) = (Arc::clone(node), call.principal.clone(), call.deadline);
+        let node = Arc::clone(node);
+        let principal = call.principal.clone();
+        let deadline = call.deadline;
         let permit = relied_on(call.permit.as_ref());
         // Created before the proposal, so that an upload is also abandoned if its beginning has an unknown outcome.
         let upload = Self(Parts { node, principal, permit, deadline, id: UploadId(chance) });

@@ -32,7 +32,8 @@ impl handlers::Lock for Lock {
         let (call, v1::AcquireLockRequest { name, lease, value, only_if_free }) = Call::open(request).await?;
         let claim = Claim { name, lease, value, only_if_free };
         let (revision, token) = operations::lock::acquire(&self.node, call.caller(None)?, &claim).await?;
-        let (node_id, token) = (self.node.id(), token.unwrap_or_default());
+        let node_id = self.node.id();
+        let token = token.unwrap_or_default();
         Ok(Response::new(v1::AcquireLockResponse { revision, node_id, token }))
     }
 

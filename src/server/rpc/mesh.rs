@@ -56,7 +56,8 @@ impl handlers::Mesh for Mesh {
         request: Request<v1::ListMessagesRequest>,
     ) -> Answer<v1::ListMessagesResponse> {
         let (call, request) = Call::open(request).await?;
-        let (filter, page) = (MessageFilter::from(&request), PageRequest::from(request.page));
+        let filter = MessageFilter::from(&request);
+        let page = PageRequest::from(request.page);
         let list = message::list(&filter, &page)?;
         call.list(&self.node, request.read, (list.revision(), page.limit), |view| list.read(view)).await
     }

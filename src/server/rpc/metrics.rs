@@ -9,7 +9,9 @@ use crate::{backup::Backups, operations::apart};
 
 /// The text of `/metrics`.
 pub(super) fn text(node: &Node, Shown { calls, backups }: &Shown) -> String {
-    let (status, counts, mut text) = (apart(|| node.status(false)), node.counts(), Text::default());
+    let status = apart(|| node.status(false));
+    let counts = node.counts();
+    let mut text = Text::default();
     of_node(node, &status, &mut text);
     of_storage(node, &status, &counts, &mut text);
     of_log(node, &status, &counts, &mut text);

@@ -65,7 +65,8 @@ impl handlers::Migrations for Migrations {
         request: Request<v1::SteerMigrationRequest>,
     ) -> Answer<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
-        let (actor, steer) = (actor.within(&request.service)?, request.wanted()?);
+        let actor = actor.within(&request.service)?;
+        let steer = request.wanted()?;
         call.change(&self.0, request.attempt, |view: &View| migration::steer(view, &actor, steer)).await
     }
 

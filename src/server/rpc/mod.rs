@@ -158,8 +158,10 @@ impl Call {
 
     /// Opens a request. Errors: `PermissionDenied` if the caller may not make it.
     async fn open<T: Needs>(request: Request<T>) -> Result<(Self, T)> {
-        let (principal, deadline) = (principal_of(request.extensions()), deadline(&request)?);
-        let (entered, slip) = (request.extensions().get().cloned(), request.extensions().get().cloned());
+        let principal = principal_of(request.extensions());
+        let deadline = deadline(&request)?;
+        let entered = request.extensions().get().cloned();
+        let slip = request.extensions().get().cloned();
         let fence = fence(request.metadata())?;
         let permit = match request.extensions().get::<Asked>().cloned() {
             Some(Asked { access, authority, is_upkeep }) => {
@@ -183,7 +185,8 @@ impl Call {
 
     /// The caller in the form that `operations` needs for changes that depend on what is stored.
     fn caller(self, attempt: Option<v1::Attempt>) -> Result<Caller> {
-        let (fence, attempt) = (self.own_fence(), self.attempt(attempt)?);
+        let fence = self.own_fence();
+        let attempt = self.attempt(attempt)?;
         let Self { principal, deadline, slip, permit, .. } = self;
         Ok(Caller { principal, attempt, deadline, fence, slip, permit })
     }
@@ -245,7 +248,8 @@ impl Call {
             let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
             return Ok(Box::pin(operations::change(&place, self.caller(attempt)?, decide)).await?.decided());
         }
-        let (deadline, fence) = (self.deadline, self.own_fence());
+        let deadline = self.deadline;
+        let fence = self.own_fence();
         let (request, meaning) = self.request(attempt, write)?;
         let session = request.attempt.map(|attempt| attempt.session);
         let outcome = place.propose(request, deadline).await?;
@@ -258,7 +262,8 @@ impl Call {
         let attempt = self.attempt(attempt)?;
         let Write { transaction, guards: mut compares, meaning, .. } = write;
         compares.extend(self.own_fence().as_ref().map(layers::lock::guard));
-        let (guards, permit) = (Guards { compares, ..Guards::default() }, relied_on(self.permit.as_ref()));
+        let guards = Guards { compares, ..Guards::default() };
+        let permit = relied_on(self.permit.as_ref());
         Ok((node::Request { principal: self.principal, attempt, guards, transaction, permit }, meaning))
     }
 

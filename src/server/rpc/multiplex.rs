@@ -260,7 +260,8 @@ impl Exchange {
     }
 
     fn answers(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
-        let (mut answers, mut bytes) = (Vec::new(), 0);
+        let mut answers = Vec::new();
+        let mut bytes = 0;
         while bytes < ANSWERS_BYTES
             && let Poll::Ready(Some(answer)) = self.under_way.poll_next_unpin(cx)
         {
@@ -344,7 +345,8 @@ pub(super) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> 
     if let Some(status) = Status::from_header_map(&head.headers) {
         return Err(status);
     }
-    let (mut message, mut status) = (Bytes::new(), None);
+    let mut message = Bytes::new();
+    let mut status = None;
     while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         match frame?.into_data() {
             Ok(data) if message.is_empty() => message = data,

@@ -37,7 +37,8 @@ impl Policy {
     /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
     async fn change(&self, caller: Caller, decide: impl Fn(&View) -> Decided) -> Answer<v1::WriteResponse> {
         self.node.require(features::POLICY, caller.deadline).await?;
-        let (permit, deadline) = (caller.permit.clone(), caller.deadline);
+        let permit = caller.permit.clone();
+        let deadline = caller.deadline;
         let _turn = match &permit {
             Some(permit) => Some(permit.turn(deadline).await?),
             None => None,
@@ -99,7 +100,8 @@ impl handlers::Policy for Policy {
 
     async fn grant(self: Arc<Self>, request: Request<v1::GrantPolicyRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::GrantPolicyRequest { attempt, to, granted, reason, ttl_ms }) = Call::open(request).await?;
-        let (granted, granted_by) = (parsed("granted", &granted)?, call.principal.clone());
+        let granted = parsed("granted", &granted)?;
+        let granted_by = call.principal.clone();
         let grant = PolicyGrant { to, granted, reason, granted_by, granted_at_ms: 0, ttl_ms };
         self.change(call.caller(attempt)?, |view| policy::grant(view, &grant)).await
     }
@@ -138,7 +140,8 @@ impl handlers::Policy for Policy {
 
     async fn explain(self: Arc<Self>, request: Request<v1::ExplainPolicyRequest>) -> Answer<v1::ExplainPolicyResponse> {
         let (call, v1::ExplainPolicyRequest { read, principal, needed }) = Call::open(request).await?;
-        let (principal, needed): (Principal, _) = (parsed("principal", &principal)?, parsed("needed", &needed)?);
+        let principal: Principal = parsed("principal", &principal)?;
+        let needed = parsed("needed", &needed)?;
         call.read(&self.node, read, None, |view| operations::permissions::explain(view, &principal, &needed)).await
     }
 }

@@ -193,15 +193,17 @@ impl Drop for Listening {
         let Some((collection, how)) = self.heard.lock().take() else { return };
         let took = self.began.elapsed();
         let Asked { filter, sort } = &self.asked;
-        let (operation, filter_shape, sort_shape) =
-            (self.operation, query_shape::of_filter(filter), query_shape::of_sort(sort));
+        let operation = self.operation;
+        let filter_shape = query_shape::of_filter(filter);
+        let sort_shape = query_shape::of_sort(sort);
         if took >= self.remembered.0.slow {
             let index = match &how.access {
                 Access::Scan => "all documents".into(),
                 Access::Keys => "a range of ids".into(),
                 Access::Index { name, .. } => format!("the index {name}"),
             };
-            let (examined, returned) = (how.values_examined, how.returned);
+            let examined = how.values_examined;
+            let returned = how.returned;
             let query = format!(
                 "{operation} {collection} {filter_shape} sort={sort_shape}: {examined} examined for {returned}, by {index}"
             );

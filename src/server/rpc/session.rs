@@ -71,7 +71,8 @@ impl handlers::Session for Session {
 }
 
 fn checked_ttl(ttl_ms: u64) -> Result<u64> {
-    let (least, most) = (limits::SESSION_TTL_MIN_MS, limits::SESSION_TTL_MAX_MS);
+    let least = limits::SESSION_TTL_MIN_MS;
+    let most = limits::SESSION_TTL_MAX_MS;
     match ttl_ms {
         0 => Ok(TTL_DEFAULT_MS),
         ttl_ms if (least..=most).contains(&ttl_ms) => Ok(ttl_ms),

@@ -73,7 +73,8 @@ impl handlers::Watch for Watch {
 impl Watch {
     async fn begin(&self, request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
         let place = Place::take(&request)?;
-        let (principal, credentials) = (principal_of(request.extensions()), request.extensions().get().cloned());
+        let principal = principal_of(request.extensions());
+        let credentials = request.extensions().get().cloned();
         let (mut call, request) = Call::open(request).await?;
         let actor = match &request.what {
             Some(What::Documents(of)) => {

@@ -74,7 +74,8 @@ impl Chunks {
     pub fn range(self: &Arc<Self>, start: &[u8], end: Option<&[u8]>, back: bool) -> Range {
         let first = self.before(start).saturating_sub(1);
         let chunks = first..end.map_or(self.count(), |end| self.before(end)).max(first);
-        let (start, end) = (Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice));
+        let start = Bytes::copy_from_slice(start);
+        let end = end.map(Bytes::copy_from_slice);
         Range { file: Arc::clone(self), chunks, start, end, back, chunk: Arc::default(), pairs: 0..0 }
     }
 
@@ -110,7 +111,8 @@ impl Chunks {
         let damaged = |what| Fault::damaged(&self.path, entry.offset, what);
         let sealed = read_envelope(&*self.file, &self.path, entry.offset, self.length)?;
         let pairs = open_chunk(&sealed).map_err(|error| error.at(&self.path, entry.offset))?;
-        let (mut chunk, mut start) = (Chunk { number, pairs, starts: Vec::new() }, 0);
+        let mut chunk = Chunk { number, pairs, starts: Vec::new() };
+        let mut start = 0;
         while start < chunk.pairs.len() {
             chunk.starts.push(start);
             start += chunk.at(start).ok_or_else(|| damaged("a pair is cut short"))?.bytes;

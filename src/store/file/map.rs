@@ -121,7 +121,8 @@ fn bits(hash: u64, filter_bytes: usize) -> impl Iterator<Item = (usize, u8)> {
 impl Fingerprint {
     fn of(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
         let file = disk.open(path, OpenMode::Read)?;
-        let (bytes, mut end) = (file.len()?, [0; END_BYTES]);
+        let bytes = file.len()?;
+        let mut end = [0; END_BYTES];
         file.read_at(&mut end, bytes.saturating_sub(END_BYTES as u64))?;
         Ok(Self { bytes, end })
     }

@@ -121,7 +121,8 @@ impl Reader {
             }
         }
         let first = RawPair::first_of(&self.chunk).ok_or_else(|| self.damaged("a pair is cut short"))?;
-        let (pair, bytes) = (first.share(&self.chunk), first.bytes);
+        let pair = first.share(&self.chunk);
+        let bytes = first.bytes;
         if self.last_key.as_ref().is_some_and(|last| *last >= pair.0) {
             return Err(self.damaged("keys are out of order"));
         }

@@ -13,7 +13,8 @@ pub(super) fn stuffed(key: &[u8]) -> Cow<'_, [u8]> {
     if !key.windows(RUN.len()).any(|run| run == RUN) {
         return Cow::Borrowed(key);
     }
-    let (mut stored, mut run) = (Vec::with_capacity(key.len() + key.len() / RUN.len()), 0);
+    let mut stored = Vec::with_capacity(key.len() + key.len() / RUN.len());
+    let mut run = 0;
     for byte in key {
         stored.push(*byte);
         run = if *byte == 0xFF { run + 1 } else { 0 };
@@ -30,7 +31,8 @@ pub(super) fn unstuffed(stored: &[u8]) -> Option<Bytes> {
     if !stored.contains(&0xFF) {
         return Some(Bytes::copy_from_slice(stored));
     }
-    let (mut key, mut rest) = (BytesMut::with_capacity(stored.len()), stored);
+    let mut key = BytesMut::with_capacity(stored.len());
+    let mut rest = stored;
     while let Some(at) = rest.windows(RUN.len()).position(|run| run == RUN) {
         let (before, behind) = rest.split_at(at + RUN.len());
         key.extend_from_slice(before);

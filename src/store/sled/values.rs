@@ -103,7 +103,8 @@ impl Ahead {
 
     fn entry(&self, place: Place) -> Option<&[u8]> {
         let begin = place.offset.checked_sub(self.offset).filter(|_| self.file == place.file)?;
-        let (begin, bytes) = (usize::try_from(begin).ok()?, usize::try_from(place.bytes).ok()?);
+        let begin = usize::try_from(begin).ok()?;
+        let bytes = usize::try_from(place.bytes).ok()?;
         self.read.get(begin..)?.get(..bytes)
     }
 }
@@ -213,7 +214,8 @@ impl Values {
         &self,
         pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
     ) -> Result<Vec<Place>, Fault> {
-        let (mut places, mut piece) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut piece = Vec::new();
         let mut pairs = pairs.into_iter().peekable();
         while pairs.peek().is_some() {
             let (number, file, begin) = self.last()?;
@@ -319,7 +321,8 @@ impl Values {
             .stored
             .iter()
             .flat_map(|(number, stored)| {
-                let (number, dead) = (number.to_le_bytes(), stored.dead.to_le_bytes());
+                let number = number.to_le_bytes();
+                let dead = stored.dead.to_le_bytes();
                 number.into_iter().chain(dead)
             })
             .collect()
@@ -390,7 +393,8 @@ mod tests {
         let lengths = [3 * PIECE_BYTES, 0, 700, PIECE_BYTES, 1, 2 * PIECE_BYTES];
         let pairs = lengths.map(|length| (length.to_string(), vec![7; length]));
         let places = values.append(pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_slice()))).unwrap();
-        let (mut offset, mut ahead) = (0, Ahead::of(pairs.len()));
+        let mut offset = 0;
+        let mut ahead = Ahead::of(pairs.len());
         for ((key, value), place) in pairs.iter().zip(places) {
             assert_eq!(values.get(key.as_bytes(), place, &mut ahead).unwrap().as_deref(), Some(value.as_slice()));
             let entries = values.read(0, offset).unwrap();
@@ -413,7 +417,9 @@ mod tests {
         let hole = vec![0; usize::try_from(places[6].offset - places[1].offset).unwrap() + 20];
         file.write_all_at(&hole, (places[1].offset - 10).into()).unwrap();
         file.set_len((places[9].end() - 1).into()).unwrap();
-        let (values, mut offset, mut found) = (Values::open(path, &[]).unwrap(), 0, Vec::new());
+        let values = Values::open(path, &[]).unwrap();
+        let mut offset = 0;
+        let mut found = Vec::new();
         loop {
             let entries = values.read(0, offset).unwrap();
             let Some(last) = entries.last() else { break };

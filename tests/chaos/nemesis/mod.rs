@@ -148,7 +148,8 @@ pub struct World {
 
 impl World {
     pub fn new(cluster: Cluster, rng: StdRng, other_binary: Option<PathBuf>) -> Self {
-        let (broken, leaving) = (BTreeSet::new(), BTreeSet::new());
+        let broken = BTreeSet::new();
+        let leaving = BTreeSet::new();
         Self {
             cluster,
             rng,

@@ -57,7 +57,8 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             format!("clients do not reach node {leader}")
         }
         Nemesis::Delay => {
-            let (delay, jitter) = (Duration::from_millis(20), Duration::from_millis(60));
+            let delay = Duration::from_millis(20);
+            let jitter = Duration::from_millis(60);
             network.set_all(Link { delay, jitter, ..whole });
             "delay of 20 to 80 ms".into()
         }

@@ -29,7 +29,8 @@ pub async fn inject(nemesis: Nemesis, world: &mut World) -> String {
             kill(world, &ids)
         }
         Nemesis::KillAtSync => {
-            let (id, when) = (world.leader().await, world.rng.random_range(1..60));
+            let id = world.leader().await;
+            let when = world.rng.random_range(1..60);
             let node = world.cluster.node(id);
             node.may_end = true;
             node.inject("fdatasync", &format!("signal=SIGKILL:when={when}"));

@@ -113,7 +113,8 @@ async fn forward(
     shared: Arc<Mutex<Shared>>,
     late: mpsc::UnboundedSender<Late>,
 ) {
-    let (mut buffer, mut number) = (vec![0; 65_536], from as u64);
+    let mut buffer = vec![0; 65_536];
+    let mut number = from as u64;
     loop {
         let Ok(length) = ports[from].recv(&mut buffer).await else {
             // The device is down while its namespace is created or removed.

@@ -34,7 +34,8 @@ fn line(Audited { entry, .. }: &Audited) -> String {
 }
 
 pub async fn every_operation_is_written_down(client: &Client) {
-    let (owner, other) = (service(), service());
+    let owner = service();
+    let other = service();
     let broker = client.broker(&owner);
     let events = broker.collection("events");
     events.declare(Declaration::new()).await.unwrap();
@@ -110,7 +111,9 @@ pub async fn a_trail_is_selected_from_in_pages_and_verified(client: &Client) {
     let all = trail(client, &service, 6).await;
     let audit = client.audit();
     let inserts = AuditFilter { service, operation: "insert".into(), ..AuditFilter::default() };
-    let (mut pages, mut cursor, mut revision) = (Vec::new(), String::new(), None);
+    let mut pages = Vec::new();
+    let mut cursor = String::new();
+    let mut revision = None;
     loop {
         let page = audit.list(&inserts, PageRequest { limit: 2, cursor }).await.unwrap();
         assert_eq!(*revision.get_or_insert(page.revision), page.revision);
@@ -122,7 +125,8 @@ pub async fn a_trail_is_selected_from_in_pages_and_verified(client: &Client) {
         events.insert(&json!({})).await.unwrap();
     }
     assert_eq!(pages, all[1..], "in order of their revisions, and nothing that came later");
-    let (first, last) = (all[0].entry.at_ms, all[5].entry.at_ms);
+    let first = all[0].entry.at_ms;
+    let last = all[5].entry.at_ms;
     let until = AuditFilter { since_ms: Some(first), until_ms: Some(last + 1), ..inserts.clone() };
     assert!(audit.list_all(&until).await.unwrap().len() >= 5);
     let denied = AuditFilter { outcome: Some(AuditOutcome::Denied), ..inserts.clone() };

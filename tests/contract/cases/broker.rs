@@ -230,7 +230,8 @@ pub async fn documents_are_updated_and_deleted_by_a_filter(client: &Client) {
 pub async fn pages_with_skip_end_with_an_empty_one(client: &Client) {
     let (_, events) = collection(client, Declaration::new()).await;
     events.insert_many((0..25).map(|n| json!({"at": n}))).await.unwrap();
-    let (mut all, mut skip) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut skip = 0;
     loop {
         let page = events.find(&json!({})).unwrap().limit(10).skip(skip).sort_by("at").page().await.unwrap().items;
         if page.is_empty() {
@@ -248,7 +249,9 @@ pub async fn a_cursor_shows_one_revision_while_others_write(client: &Client) {
     for sorted in [false, true] {
         let query = events.find(&json!({"at": {"$gte": 0}})).unwrap().limit(7);
         let query = if sorted { query.sort_by_descending("at") } else { query };
-        let (mut seen, mut cursor, mut round) = (BTreeSet::new(), String::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut cursor = String::new();
+        let mut round = 0;
         loop {
             let page = query.clone().cursor(cursor).page().await.unwrap();
             seen.extend(page.items.into_iter().map(|event| event.id));

@@ -114,7 +114,8 @@ pub async fn what_is_there_is_shown_in_parts_however_little_a_filter_lets_throug
     let Event::Content { records, .. } = event(&mut watch).await else { panic!("no content") };
     assert_eq!(sides(&records).len(), 1);
     assert!(matches!(event(&mut watch).await, Event::Current { .. }));
-    let (mut all, mut told) = (begun(events.watch(&json!({})).unwrap().current()).await, 0);
+    let mut all = begun(events.watch(&json!({})).unwrap().current()).await;
+    let mut told = 0;
     while let Event::Content { records, .. } = event(&mut all).await {
         told += records.len();
     }

@@ -98,7 +98,8 @@ pub async fn a_document_is_changed_and_shown_in_a_transaction(client: &Client) {
     let open = client.begin_held(Isolation::Serializable).await.unwrap();
     let (users, _) = accounts.inside(&open);
     let wanted = |filter: Json, before: bool, upsert: bool| {
-        let (filter, update) = (filter.to_string(), json!({"$inc": {"n": 1}}).to_string());
+        let filter = filter.to_string();
+        let update = json!({"$inc": {"n": 1}}).to_string();
         FindAndUpdate {
             modification: Modification { filter, update, upsert, ..Default::default() },
             before,
@@ -154,7 +155,8 @@ pub async fn a_rollback_leaves_no_document(client: &Client) {
 /// A transaction is aborted if others changed a document that it read or that its filter matches. The error names the document.
 pub async fn what_others_changed_of_documents_aborts(client: &Client) {
     let accounts = Accounts::new(client).await;
-    let (users, service) = (&accounts.users, &accounts.service);
+    let users = &accounts.users;
+    let service = &accounts.service;
     for id in ["a", "b", "c"] {
         users.insert(&json!({"_id": id, "email": id, "n": 0})).await.unwrap();
     }
@@ -206,7 +208,8 @@ async fn service_of_another(accounts: &Accounts) -> String {
 /// Unique fields and references are checked against what the transaction sees, and again at the commit.
 pub async fn constraints_hold_across_collections(client: &Client) {
     let accounts = Accounts::new(client).await;
-    let (users, profiles) = (&accounts.users, &accounts.profiles);
+    let users = &accounts.users;
+    let profiles = &accounts.profiles;
     let open = client.begin_held(Isolation::Serializable).await.unwrap();
     let (inside, of_inside) = accounts.inside(&open);
     let missing = of_inside.insert(&json!({"user": "a"})).await;

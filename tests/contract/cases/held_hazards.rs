@@ -58,10 +58,8 @@ pub async fn an_index_that_is_dropped_meanwhile_harms_nobody(client: &Client) {
     let kv = client.kv(&name);
     kv.set_many(vec![job("a", "new"), job("b", "new")]).await.unwrap();
     indexed(client, &name).await;
-    let (before, after) = (
-        client.begin_held(Isolation::Serializable).await.unwrap(),
-        client.begin_held(Isolation::Serializable).await.unwrap(),
-    );
+    let before = client.begin_held(Isolation::Serializable).await.unwrap();
+    let after = client.begin_held(Isolation::Serializable).await.unwrap();
     before.kv(&name).delete("a").await.unwrap();
     kv.drop_index("status").await.unwrap();
     after.kv(&name).delete("a").await.unwrap();
@@ -90,7 +88,8 @@ pub async fn a_namespace_that_others_change_ends_what_stands_on_it(client: &Clie
     assert!(why.contains(&format!("namespace {name} was changed by others")), "{why}");
     aborted(open.commit().await);
     // Two transactions that create a namespace are given the same internal number for it; only one can be committed.
-    let (mine, other) = (unique("hazard"), unique("hazard"));
+    let mine = unique("hazard");
+    let other = unique("hazard");
     let open = client.begin_held(Isolation::ReadCommitted).await.unwrap();
     open.kv(&mine).set(set("x", 1)).await.unwrap();
     client.kv(&other).set_many(vec![set("y", 1), set("z", 1)]).await.unwrap();
@@ -109,7 +108,8 @@ pub async fn pages_go_on_behind_what_was_changed(client: &Client) {
         for deletes in [true, false] {
             let open = client.begin_held(isolation).await.unwrap();
             let kv = open.kv(&name);
-            let (mut seen, mut cursor) = (Vec::new(), String::new());
+            let mut seen = Vec::new();
+            let mut cursor = String::new();
             loop {
                 let page = kv.query(with_status("new")).limit(10).cursor(&cursor).page().await.unwrap();
                 for entry in page.items {
@@ -147,7 +147,8 @@ pub async fn pages_go_on_behind_what_was_changed(client: &Client) {
 pub async fn a_late_attempt_overwrites_nothing(client: &Client) {
     let name = unique("hazard");
     let wire = leader(client).await;
-    let (session, mut storage) = (session(&wire).await, StorageClient::new(wire));
+    let session = session(&wire).await;
+    let mut storage = StorageClient::new(wire);
     let open = client.begin_held(Isolation::Serializable).await.unwrap();
     let mut send = async |sequence, answered_below, attempt, number| {
         let attempt = Some(Attempt { session, sequence, answered_below, attempt });
@@ -194,7 +195,8 @@ pub async fn what_is_not_committed_was_at_no_revision(client: &Client) {
     client.namespaces().create(&name, "{}", settings).await.unwrap();
     client.kv(&name).set(set("x", 1)).await.unwrap();
     let open = client.begin_held(Isolation::Serializable).await.unwrap();
-    let (kv, began) = (open.kv(&name), open.revision());
+    let kv = open.kv(&name);
+    let began = open.revision();
     kv.set(set("x", 2)).await.unwrap();
     assert_eq!(kv.get_at("x", began).await.unwrap().value, Value::Json("1".into()));
     kv.delete("x").await.unwrap();
@@ -207,10 +209,12 @@ pub async fn what_is_not_committed_was_at_no_revision(client: &Client) {
 /// Fences are checked against the current locks, not against the revision that the transaction reads.
 pub async fn fences_are_looked_at_when_the_call_is_made(client: &Client) {
     for isolation in LEVELS {
-        let (lock, key) = (unique("lock"), unique("hazard"));
+        let lock = unique("lock");
+        let key = unique("hazard");
         client.kv(&key).set(set("x", 0)).await.unwrap();
         let begin = async || client.begin_held(isolation).await.unwrap();
-        let (first, second) = (begin().await, begin().await);
+        let first = begin().await;
+        let second = begin().await;
         let held = client.lock(&lock).acquire(Duration::from_secs(60)).await.unwrap();
         let fence = held.fence();
         for (open, name) in [(&first, &key), (&second, &unique("hazard"))] {
@@ -240,10 +244,8 @@ pub async fn a_long_list_counts_as_its_namespace(client: &Client) {
     for part in 0..3 {
         kv.set_many((0..500).map(|n| set(&format!("{part}/{n:03}"), 0)).collect()).await.unwrap();
     }
-    let (whole, part) = (
-        client.begin_held(Isolation::Serializable).await.unwrap(),
-        client.begin_held(Isolation::Serializable).await.unwrap(),
-    );
+    let whole = client.begin_held(Isolation::Serializable).await.unwrap();
+    let part = client.begin_held(Isolation::Serializable).await.unwrap();
     assert_eq!(whole.kv(&name).count().await.unwrap(), 1_500);
     assert_eq!(part.kv(&name).list_all("1/*").await.unwrap().len(), 500);
     for open in [&whole, &part] {

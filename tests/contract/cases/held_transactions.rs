@@ -68,7 +68,8 @@ pub async fn its_own_writes_are_read_and_committed_at_one_revision(client: &Clie
     for isolation in LEVELS {
         let name = unique("held");
         let open = client.begin_held(isolation).await.unwrap();
-        let (kv, outside) = (open.kv(&name), client.kv(&name));
+        let kv = open.kv(&name);
+        let outside = client.kv(&name);
         assert_eq!(kv.set(set("b", 2).attributes("{\"by\":1}")).await.unwrap().version, 0);
         kv.set_many(vec![set("a", 1), set("c", 3)]).await.unwrap();
         open.state().put(&name, "state").await.unwrap();
@@ -190,7 +191,8 @@ pub async fn namespaces_are_created_in_a_transaction(client: &Client) {
     assert_eq!(number(&client.kv(&other), "x").await, 1);
 
     // Concurrent transactions that each create a namespace conflict, since both would use the next internal number.
-    let (left, right) = (begin(client).await, begin(client).await);
+    let left = begin(client).await;
+    let right = begin(client).await;
     left.kv(unique("held")).set(set("x", 1)).await.unwrap();
     right.kv(unique("held")).set(set("x", 1)).await.unwrap();
     left.commit().await.unwrap();
@@ -251,7 +253,8 @@ pub async fn what_others_changed_aborts_by_name(client: &Client) {
     assert!(aborted(open.commit().await).contains(&in_namespace("x")), "a lost update");
     assert_eq!(number(&kv, "x").await, 7);
 
-    let (left, right) = (begin(client).await, begin(client).await);
+    let left = begin(client).await;
+    let right = begin(client).await;
     for open in [&left, &right] {
         number(&open.kv(&name), "x").await;
         number(&open.kv(&name), "y").await;
@@ -341,7 +344,8 @@ pub async fn read_committed_checks_what_writes_were_decided_on(client: &Client) 
         let name = unique("held");
         let kv = client.kv(&name);
         kv.set_many(vec![set("x", 1), set("y", 1)]).await.unwrap();
-        let (left, right) = (client.begin_held(isolation).await.unwrap(), client.begin_held(isolation).await.unwrap());
+        let left = client.begin_held(isolation).await.unwrap();
+        let right = client.begin_held(isolation).await.unwrap();
         left.kv(&name).set(set("x", 5)).await.unwrap();
         assert_eq!(number(&right.kv(&name), "x").await, 1, "what is not committed is not seen");
         left.commit().await.unwrap();
@@ -356,7 +360,8 @@ pub async fn read_committed_checks_what_writes_were_decided_on(client: &Client) 
         right.commit().await.unwrap();
         assert_eq!(number(&kv, "x").await, 6, "an update was lost, as this isolation allows");
 
-        let (left, right) = (client.begin_held(isolation).await.unwrap(), client.begin_held(isolation).await.unwrap());
+        let left = client.begin_held(isolation).await.unwrap();
+        let right = client.begin_held(isolation).await.unwrap();
         for (open, key) in [(&left, "x"), (&right, "y")] {
             number(&open.kv(&name), "x").await;
             number(&open.kv(&name), "y").await;
@@ -394,7 +399,8 @@ pub async fn a_rollback_leaves_nothing(client: &Client) {
     let open = begin(client).await;
     open.kv(&name).set(set("x", 1)).await.unwrap();
     open.state().put(&name, "x").await.unwrap();
-    let (id, kv) = (open.id().to_owned(), open.kv(&name));
+    let id = open.id().to_owned();
+    let kv = open.kv(&name);
     open.rollback().await.unwrap();
     client.rollback_held(&id).await.expect("asked twice it is as rolled back");
     assert!(no_transaction(kv.set(set("x", 1)).await).contains("it has been rolled back"));
@@ -411,7 +417,8 @@ pub async fn a_rollback_leaves_nothing(client: &Client) {
 pub async fn names_that_mean_nothing_are_refused(client: &Client) {
     let name = unique("held");
     let open = begin(client).await;
-    let (id, kv) = (open.id().to_owned(), open.kv(&name));
+    let id = open.id().to_owned();
+    let kv = open.kv(&name);
     kv.set(set("x", 1)).await.unwrap();
     let revision = open.commit().await.unwrap().revision;
     let committed = format!("Invalid transaction id: it has been committed, at revision {revision}");
@@ -550,7 +557,8 @@ pub async fn what_a_transaction_holds_is_bounded(client: &Client) {
 pub async fn a_repeated_commit_answers_as_the_first(client: &Client) {
     let name = unique("held");
     let wire = leader(client).await;
-    let (session, mut storage) = (session(&wire).await, StorageClient::new(wire));
+    let session = session(&wire).await;
+    let mut storage = StorageClient::new(wire);
     let mut commit = async |sequence, attempt, transaction: &str| {
         let attempt = Some(Attempt { session, sequence, answered_below: 1, attempt });
         let request = CommitTransactionRequest { attempt, transaction: transaction.into(), despite_refusals: false };
@@ -580,7 +588,8 @@ pub async fn a_repeated_commit_answers_as_the_first(client: &Client) {
     let why = aborted(client.inside(&of_another).unwrap().state().get("x").await);
     assert!(why.contains("lost with its leader"), "{why}");
 
-    let (racing, reading) = (begin(client).await, begin(client).await);
+    let racing = begin(client).await;
+    let reading = begin(client).await;
     let before = number(&racing.kv(&name), "x").await;
     racing.kv(&name).set(set("x", before + 1)).await.unwrap();
     number(&reading.kv(&name), "x").await;
@@ -596,7 +605,8 @@ pub async fn a_repeated_commit_answers_as_the_first(client: &Client) {
 pub async fn a_repeated_call_in_a_transaction_is_done_once(client: &Client) {
     let name = unique("held");
     let wire = leader(client).await;
-    let (session, mut storage) = (session(&wire).await, StorageClient::new(wire));
+    let session = session(&wire).await;
+    let mut storage = StorageClient::new(wire);
     let open = begin(client).await;
     let mut create = async |sequence, attempt| {
         let attempt = Some(Attempt { session, sequence, answered_below: 1, attempt });
@@ -666,9 +676,11 @@ pub async fn many_transfers_at_once_keep_the_sum(client: &Client) {
     };
     let sum = &sum;
     let transfers = (0..12).map(|n| {
-        let (name, account) = (&name, &account);
+        let name = &name;
+        let account = &account;
         client.transact_held(Isolation::Serializable, move |open| async move {
-            let (kv, amount) = (open.kv(name), 1 + n as i64);
+            let kv = open.kv(name);
+            let amount = 1 + n as i64;
             let from = kv.get(&account(n)).await?.value.parse::<i64>()?;
             let to = kv.get(&account(n + 1)).await?.value.parse::<i64>()?;
             kv.set(set(&account(n), from - amount)).await?;
@@ -733,11 +745,14 @@ pub async fn queries_see_what_waits_and_are_checked(client: &Client) {
 
 /// A commit with a fencing token is refused after the lock was lost, even if the transaction is empty.
 pub async fn a_commit_heeds_its_fence(client: &Client) {
-    let (lock, key) = (unique("lock"), unique("held"));
+    let lock = unique("lock");
+    let key = unique("held");
     let held = client.lock(&lock).acquire(Duration::from_secs(60)).await.unwrap();
     let fence = held.fence();
     let begun = || client.begin_held_id(Isolation::Serializable, Duration::from_secs(30));
-    let (kept, late, empty) = (begun().await.unwrap().id, begun().await.unwrap().id, begun().await.unwrap().id);
+    let kept = begun().await.unwrap().id;
+    let late = begun().await.unwrap().id;
+    let empty = begun().await.unwrap().id;
     client.inside(&kept).unwrap().state().put(&key, "1").await.unwrap();
     client.with_fence(fence.clone()).commit_held(&kept).await.unwrap();
     client.inside(&late).unwrap().state().put(&key, "2").await.unwrap();

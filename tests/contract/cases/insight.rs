@@ -128,11 +128,9 @@ pub async fn documents_that_others_hold_stay(client: &Client) {
     };
     let refers = |on_delete: &str| json!({"fields": {"order": {"references": "orders", "onDelete": on_delete}}});
     let orders = declared("orders", json!({})).await;
-    let (items, invoices, notes) = (
-        declared("items", refers("cascade")).await,
-        declared("invoices", refers("restrict")).await,
-        declared("notes", refers("setNull")).await,
-    );
+    let items = declared("items", refers("cascade")).await;
+    let invoices = declared("invoices", refers("restrict")).await;
+    let notes = declared("notes", refers("setNull")).await;
     orders.insert_many(["a", "b", "c"].map(|id| json!({"_id": id, "at": "2020-05-01"}))).await.unwrap();
     items.insert_many(["a", "a", "b"].map(|order| json!({ "order": order }))).await.unwrap();
     notes.insert(&json!({"_id": "n", "order": "a"})).await.unwrap();
@@ -174,7 +172,8 @@ pub async fn what_cannot_be_kept_is_refused(client: &Client) {
     let (owner, events) = collection(client, Declaration::new()).await;
     events.insert(&json!({"_id": "old", "at": "2020-05-01"})).await.unwrap();
     let set = |after_ms, field: &str| {
-        let (events, field) = (events.clone(), field.to_owned());
+        let events = events.clone();
+        let field = field.to_owned();
         async move { events.set_retention(DocumentRetention { after_ms, field, archive: false }).await }
     };
     assert_eq!(invalid_field(set(0, "at").await), "after_ms");

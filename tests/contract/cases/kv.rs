@@ -147,7 +147,8 @@ pub async fn a_count_is_of_the_revision_that_is_asked_for(client: &Client) {
 }
 
 pub async fn namespaces_are_found_by_a_pattern(client: &Client) {
-    let (name, namespaces) = (unique("pattern"), client.namespaces());
+    let name = unique("pattern");
+    let namespaces = client.namespaces();
     for part in ["a", "b/x", "b/y", "c"] {
         client.kv(format!("{name}-{part}").replace('/', "-")).set(Set::new("first", json("1"))).await.unwrap();
     }

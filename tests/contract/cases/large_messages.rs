@@ -102,7 +102,8 @@ pub async fn what_is_stored_in_chunks_is_read_back(client: &Client) {
 }
 
 pub async fn the_largest_message_is_taken_and_goes_again(client: &Client) {
-    let (messages, before) = (client.messages(), held(client).await);
+    let messages = client.messages();
+    let before = held(client).await;
     let sent = large(&unique("largest"), limits::LARGE_MESSAGE_BYTES);
     messages.store_large(sent.clone()).await.unwrap();
     let mut reading = messages.read_large(&sent.id).await.unwrap();
@@ -119,7 +120,8 @@ pub async fn the_largest_message_is_taken_and_goes_again(client: &Client) {
 }
 
 pub async fn chunks_may_come_in_any_order_to_any_node(client: &Client) {
-    let (messages, before) = (client.messages(), held(client).await);
+    let messages = client.messages();
+    let before = held(client).await;
     for node in nodes(client).await {
         let id = unique("order");
         let parts = [content(MIB), content(1), content(MIB - 7), content(300)];
@@ -209,7 +211,8 @@ pub async fn each_mistake_has_its_own_error_and_changes_nothing(client: &Client)
 }
 
 pub async fn what_is_overwritten_or_deleted_leaves_no_chunks(client: &Client) {
-    let (messages, [uploads, open, chunks]) = (client.messages(), held(client).await);
+    let messages = client.messages();
+    let [uploads, open, chunks] = held(client).await;
     let id = unique("overwrite");
     messages.store(message(&id, "a", "b", 1)).await.unwrap();
     messages.store_large(large(&id, 2 * MIB)).await.unwrap();
@@ -230,7 +233,8 @@ pub async fn what_is_overwritten_or_deleted_leaves_no_chunks(client: &Client) {
 }
 
 pub async fn a_message_that_goes_while_it_is_read_is_never_a_mix(client: &Client) {
-    let (messages, before) = (client.messages(), held(client).await);
+    let messages = client.messages();
+    let before = held(client).await;
     let sent = large(&unique("reading"), 32 * MIB);
     messages.store_large(sent.clone()).await.unwrap();
     let mut reading = messages.read_large(&sent.id).await.unwrap();

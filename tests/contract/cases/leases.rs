@@ -77,7 +77,8 @@ async fn there(client: &Client, name: &str) -> usize {
 }
 
 pub async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
-    let (leases, name) = (client.leases(), unique("attached"));
+    let leases = client.leases();
+    let name = unique("attached");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
     let keys = attach_all(client, id, &name).await;
     let other = unique("other");
@@ -97,7 +98,8 @@ pub async fn a_lease_takes_along_what_is_attached_to_it(client: &Client) {
 }
 
 pub async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client) {
-    let (leases, name) = (client.leases(), unique("expired"));
+    let leases = client.leases();
+    let name = unique("expired");
     let id = leases.grant_only(SECOND, None).await.unwrap();
     attach_all(client, id, &name).await;
     until_gone(client, id).await;
@@ -108,7 +110,8 @@ pub async fn a_lease_that_nobody_keeps_expires_with_all_its_keys(client: &Client
 }
 
 pub async fn a_lease_that_is_kept_outlives_its_time(client: &Client) {
-    let (leases, name) = (client.leases(), unique("kept"));
+    let leases = client.leases();
+    let name = unique("kept");
     // If the machine is too busy to renew the lease for a second, it expires as it should; hence several attempts.
     let mut attempts = 0..5;
     let kept = loop {
@@ -187,9 +190,10 @@ pub async fn leases_are_listed_in_pages(client: &Client) {
 }
 
 pub async fn what_is_overwritten_without_a_lease_stays(client: &Client) {
-    let (leases, name) = (client.leases(), unique("detached"));
-    let (first, second) =
-        (leases.grant_only(MINUTE, None).await.unwrap(), leases.grant_only(MINUTE, None).await.unwrap());
+    let leases = client.leases();
+    let name = unique("detached");
+    let first = leases.grant_only(MINUTE, None).await.unwrap();
+    let second = leases.grant_only(MINUTE, None).await.unwrap();
     let keys = attach_all(client, first, &name).await;
     // Moves keys to the other lease.
     client.with_lease(second).state().put(&name, "1").await.unwrap();
@@ -209,7 +213,8 @@ pub async fn what_is_overwritten_without_a_lease_stays(client: &Client) {
 }
 
 pub async fn a_lease_holds_so_many_keys_and_no_more(client: &Client) {
-    let (leases, namespace) = (client.leases(), unique("many"));
+    let leases = client.leases();
+    let namespace = unique("many");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
     let kv = client.kv(&namespace);
     let set = |n: usize| Set::new(format!("{n:04}"), json("1")).attributes("{}").attached_to(id);
@@ -237,7 +242,8 @@ pub async fn a_lease_holds_so_many_keys_and_no_more(client: &Client) {
 
 /// A lease with the maximum number of keys and bytes is deleted at one revision, with all its keys.
 pub async fn the_heaviest_lease_goes_at_once(client: &Client) {
-    let (leases, namespace) = (client.leases(), unique("heavy"));
+    let leases = client.leases();
+    let namespace = unique("heavy");
     client.namespaces().create(&namespace, "{}", NamespaceSettings::default()).await.unwrap();
     let kv = client.kv(&namespace);
     let id = leases.grant_only(MINUTE, None).await.unwrap();
@@ -256,7 +262,8 @@ pub async fn the_heaviest_lease_goes_at_once(client: &Client) {
 }
 
 pub async fn keys_of_a_cleared_namespace_are_no_longer_held(client: &Client) {
-    let (leases, namespace) = (client.leases(), unique("cleared"));
+    let leases = client.leases();
+    let namespace = unique("cleared");
     let id = leases.grant_only(MINUTE, None).await.unwrap();
     let kv = client.kv(&namespace);
     let fill = || kv.set_many((0..300).map(|n| Set::new(n.to_string(), json("1")).attached_to(id)).collect());
@@ -270,7 +277,8 @@ pub async fn keys_of_a_cleared_namespace_are_no_longer_held(client: &Client) {
 }
 
 pub async fn what_is_wrong_with_a_lease_is_named(client: &Client) {
-    let (leases, name) = (client.leases(), unique("wrong"));
+    let leases = client.leases();
+    let name = unique("wrong");
     for ttl in [Duration::ZERO, Duration::from_millis(999), Duration::from_millis(limits::LEASE_TTL_MAX_MS + 1)] {
         assert_eq!(invalid_field(leases.grant_only(ttl, None).await), "ttl_ms");
     }

@@ -63,7 +63,8 @@ fn fenced<T: std::fmt::Debug>(answer: Result<T>, fence: &Fence, newest: u64) {
 }
 
 pub async fn a_lock_is_given_on_in_turn(client: &Client) {
-    let (name, lock) = (unique("turn"), client.lock(unique("unused")));
+    let name = unique("turn");
+    let lock = client.lock(unique("unused"));
     assert_eq!(lock.show().await.unwrap(), (None, 0));
     let lock = client.lock(&name);
     let held = lock.acquire(MINUTE).await.unwrap();
@@ -95,7 +96,8 @@ pub async fn trying_takes_a_lock_or_leaves_nothing(client: &Client) {
     assert!(lock.try_acquire().await.unwrap().is_none());
     assert_eq!(lock.show().await.unwrap().1, 0);
     // The lock is given to the longest waiting caller.
-    let (first, second) = (lease(client).await, lease(client).await);
+    let first = lease(client).await;
+    let second = lease(client).await;
     let queued = ask(client, &name, first, false);
     let released = async {
         waiting(client, &name, 1).await;
@@ -134,7 +136,8 @@ pub async fn who_gives_up_leaves_nothing_behind(client: &Client) {
 
 pub async fn a_lock_is_let_go_by_its_own_lease_only(client: &Client) {
     let name = unique("own");
-    let (own, other) = (lease(client).await, lease(client).await);
+    let own = lease(client).await;
+    let other = lease(client).await;
     hold(client, &name, own).await;
     let lock = client.lock(&name);
     let nothing = format!("{name}, held or waited for by lease {other}");
@@ -176,8 +179,10 @@ async fn write_all(client: &Client, name: &str) -> Vec<Result<()>> {
 }
 
 pub async fn a_write_with_a_token_needs_the_lock(client: &Client) {
-    let (name, lock_name) = (unique("fenced"), unique("fence"));
-    let (first, second) = (lease(client).await, lease(client).await);
+    let name = unique("fenced");
+    let lock_name = unique("fence");
+    let first = lease(client).await;
+    let second = lease(client).await;
     let old = Fence { lock: lock_name.clone(), token: hold(client, &lock_name, first).await };
     let with_old = client.with_fence(old.clone());
     for answer in write_all(&with_old, &name).await {
@@ -252,7 +257,8 @@ pub async fn a_holder_that_vanishes_is_followed_by_the_next(client: &Client) {
     // The first caller in the queue disappears, too.
     let waits = client.leases().grant_only(SECOND, None).await.unwrap();
     let queued = {
-        let (client, name) = (client.clone(), name.clone());
+        let client = client.clone();
+        let name = name.clone();
         tokio::spawn(async move { ask(&client, &name, waits, false).await })
     };
     waiting(client, &name, 1).await;
@@ -280,7 +286,8 @@ pub async fn a_holder_is_told_that_its_lock_is_lost(client: &Client) {
 
 /// After a change of the leader, locks are still held, and waiting callers keep their places in the queue.
 pub async fn locks_and_queues_outlive_a_change_of_the_leader(client: &Client) {
-    let (name, cluster) = (unique("led"), client.cluster());
+    let name = unique("led");
+    let cluster = client.cluster();
     let lock = client.lock(&name);
     let held = lock.acquire(MINUTE).await.unwrap();
     let mut contenders = JoinSet::new();
@@ -314,7 +321,8 @@ pub async fn what_is_done_under_a_lock_is_done_one_after_the_other(client: &Clie
     client.state().put(&name, "0").await.unwrap();
     let mut contenders = JoinSet::new();
     for _ in 0..CONTENDERS {
-        let (client, name) = (client.clone(), name.clone());
+        let client = client.clone();
+        let name = name.clone();
         contenders.spawn(async move {
             let mut tokens = Vec::new();
             for _ in 0..TIMES {
@@ -390,7 +398,8 @@ pub async fn waiting_can_be_given_up_and_has_no_end(client: &Client) {
 
 /// Lease and lock calls check the fence of the client, too, including those that are safe to repeat.
 pub async fn leases_and_locks_of_a_fenced_client_heed_the_fence(client: &Client) {
-    let (outer, inner) = (unique("outer"), unique("inner"));
+    let outer = unique("outer");
+    let inner = unique("inner");
     let held = client.lock(&outer).acquire(MINUTE).await.unwrap();
     let kept = lease(client).await;
     let nested = held.client().lock(&inner).acquire(MINUTE).await.unwrap();

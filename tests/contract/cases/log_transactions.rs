@@ -102,13 +102,15 @@ pub async fn what_others_append_to_what_was_listed_is_a_conflict(client: &Client
         open.put_state(&group, "decided").unwrap();
         open
     };
-    let (low, high) = (open(Indexes { first: 0, last: 5 }).await, open(Indexes { first: 6, last: 0 }).await);
+    let low = open(Indexes { first: 0, last: 5 }).await;
+    let high = open(Indexes { first: 6, last: 0 }).await;
     log.append(1, 3, "3").await.unwrap();
     assert!(matches!(low.commit().await, Err(Error::Conflict(_))));
     high.commit().await.unwrap();
     // Of two transactions that append at the same position, one commits. The other has a conflict, and finds the entry when it is
     // run again.
-    let (left, right) = (client.begin(), client.begin());
+    let left = client.begin();
+    let right = client.begin();
     left.append_entry(&group, 1, 4, "\"left\"").await.unwrap();
     right.append_entry(&group, 1, 4, "\"right\"").await.unwrap();
     left.commit().await.unwrap();

@@ -26,7 +26,8 @@ async fn pending(client: &Client, owner: &str, denied: bool) -> Vec<AccessReques
 }
 
 pub async fn a_manifest_declares_collections_and_asks_for_access(client: &Client) {
-    let (owner, asker) = (service(), service());
+    let owner = service();
+    let asker = service();
     let orders = client.broker(&owner).collection("orders");
     let collections = json!([
         {"name": "events", "schemaHint": {"at": "datetime"}, "indexes": [{"fields": ["at"], "type": "descending"}]},
@@ -94,7 +95,8 @@ pub async fn what_a_manifest_cannot_have_is_told_and_the_rest_is_done(client: &C
 }
 
 pub async fn a_data_client_does_what_services_know_it_for(client: &Client) {
-    let (one, other) = (service(), service());
+    let one = service();
+    let other = service();
     let data = DataClient::new(client.clone(), &one);
     let missing = data.insert("bookings", &json!({"a": 1})).await;
     assert_eq!(missing, Err(DataClientError::CollectionNotFound("bookings".into())));

@@ -60,7 +60,8 @@ pub async fn a_list_is_in_order_of_time_then_id(client: &Client) {
 
 pub async fn sender_receiver_and_pair_select(client: &Client) {
     let p = unique("select");
-    let (x, y) = (format!("{p}x"), format!("{p}y"));
+    let x = format!("{p}x");
+    let y = format!("{p}y");
     let numbered = |n: usize, from: &str, to: &str| message(&format!("{p}{n}"), from, to, n as i64);
     let messages = [numbered(1, &x, &y), numbered(2, &y, &x), numbered(3, &x, &x), numbered(4, &x, &y)];
     store_each(client, &messages).await;
@@ -127,7 +128,8 @@ pub async fn a_delete_takes_the_message_off_every_list(client: &Client) {
 
 pub async fn an_overwrite_moves_the_message_between_lists(client: &Client) {
     let p = unique("move");
-    let (x, y) = (format!("{p}x"), format!("{p}y"));
+    let x = format!("{p}x");
+    let y = format!("{p}y");
     let id = format!("{p}1");
     store_each(client, &[message(&id, &x, &x, 1), message(&id, &y, &y, 2)]).await;
     for gone in [from(&x), to(&x), pair(&x, &x), pair(&x, &y), MessageFilter { until: Some(2), ..from(&y) }] {

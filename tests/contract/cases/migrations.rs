@@ -29,7 +29,8 @@ async fn filled(client: &Client, owner: &str, count: usize) -> Documents {
 
 pub async fn all_documents_change_at_one_revision(client: &Client) {
     let owner = service();
-    let (users, migrations) = (filled(client, &owner, 600).await, client.migrations(owner.as_str()));
+    let users = filled(client, &owner, 600).await;
+    let migrations = client.migrations(owner.as_str());
     let up = json!([
         {"changeField": {"collection": "users", "field": "n", "rules": {"type": "integer"}}},
         {"addIndex": {"collection": "users", "fields": ["n"], "name": "number", "unique": true}},
@@ -40,9 +41,11 @@ pub async fn all_documents_change_at_one_revision(client: &Client) {
     assert!(migrations.all().await.unwrap().is_empty(), "it was only asked for");
     migrations.begin(new(1, &up, &down), false).await.unwrap();
     // During the migration, readers see either all old or all new documents, never a mixture.
-    let (texts, numbers) = (json!({"n": {"$gte": ""}}), json!({"n": {"$gte": 0}}));
+    let texts = json!({"n": {"$gte": ""}});
+    let numbers = json!({"n": {"$gte": 0}});
     loop {
-        let (texts, numbers) = (users.count(&texts).await.unwrap(), users.count(&numbers).await.unwrap());
+        let texts = users.count(&texts).await.unwrap();
+        let numbers = users.count(&numbers).await.unwrap();
         assert!([0, 600].contains(&texts) && [0, 600].contains(&numbers), "{texts} {numbers}");
         if numbers == 600 {
             break;
@@ -66,7 +69,8 @@ pub async fn all_documents_change_at_one_revision(client: &Client) {
 
 pub async fn who_watches_begins_anew_when_a_migration_takes_effect(client: &Client) {
     let owner = service();
-    let (users, migrations) = (filled(client, &owner, 3).await, client.migrations(owner.as_str()));
+    let users = filled(client, &owner, 3).await;
+    let migrations = client.migrations(owner.as_str());
     let mut watch = users.watch(&json!({})).unwrap().current().start().await.unwrap();
     while !matches!(event(&mut watch).await, Event::Current { .. }) {}
     let up = json!([{"renameField": {"collection": "users", "from": "n", "to": "number"}}]);
@@ -93,7 +97,8 @@ async fn idle(migrations: &Migrations) {
 
 pub async fn references_are_those_of_the_new_values(client: &Client) {
     let owner = service();
-    let (users, migrations) = (filled(client, &owner, 3).await, client.migrations(owner.as_str()));
+    let users = filled(client, &owner, 3).await;
+    let migrations = client.migrations(owner.as_str());
     let notes = client.broker(owner.as_str()).collection("notes");
     let schema = json!({"fields": {"user": {"references": "users", "onDelete": "cascade"}}});
     notes.declare(Declaration::new().schema(&schema)).await.unwrap();
@@ -110,7 +115,8 @@ pub async fn references_are_those_of_the_new_values(client: &Client) {
 
 pub async fn references_come_and_go(client: &Client) {
     let owner = service();
-    let (users, migrations) = (filled(client, &owner, 3).await, client.migrations(owner.as_str()));
+    let users = filled(client, &owner, 3).await;
+    let migrations = client.migrations(owner.as_str());
     let notes = client.broker(owner.as_str()).collection("notes");
     notes.declare(Declaration::new()).await.unwrap();
     for (id, user) in [("a", "u0001"), ("b", "u0001"), ("c", "nobody")] {
@@ -138,7 +144,8 @@ pub async fn references_come_and_go(client: &Client) {
 
 pub async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
     let owner = service();
-    let (users, migrations) = (filled(client, &owner, 2).await, client.migrations(owner.as_str()));
+    let users = filled(client, &owner, 2).await;
+    let migrations = client.migrations(owner.as_str());
     let rename = json!([{"renameField": {"collection": "users", "from": "n", "to": "m"}}]);
     let text = |text: &str| NewMigration { text: text.into(), ..new(1, &rename, &json!([])) };
     for (new, said) in [
@@ -172,7 +179,8 @@ pub async fn what_cannot_be_is_said_and_changes_nothing(client: &Client) {
 
 pub async fn collections_are_created_and_dropped(client: &Client) {
     let owner = service();
-    let (broker, migrations) = (client.broker(owner.as_str()), client.migrations(owner.as_str()));
+    let broker = client.broker(owner.as_str());
+    let migrations = client.migrations(owner.as_str());
     let up = json!([
         {"createCollection": {"name": "teams", "schema": {"fields": {"name": {"type": "string", "unique": true}}}}},
         {"createCollection": {"name": "people", "schema": {"fields": {"team": {"references": "teams"}}}, "indexes": [{"fields": ["-born"]}]}},

@@ -35,7 +35,8 @@ pub async fn the_first_read_decides_what_it_sees(client: &Client) {
 
 /// A transaction reads its own writes, others do not see them before the commit, and all appear at one revision.
 pub async fn a_transaction_reads_its_own_writes(client: &Client) {
-    let (name, gone) = (unique("own"), unique("gone"));
+    let name = unique("own");
+    let gone = unique("gone");
     client.state().put(&gone, "x").await.unwrap();
     let open = client.begin();
     open.put_state(&name, "1").unwrap();
@@ -97,10 +98,13 @@ pub async fn lists_show_what_was_written(client: &Client) {
 
 /// All reads show one revision, whatever others write meanwhile.
 pub async fn reads_show_one_revision(client: &Client) {
-    let (a, b, never) = (unique("a"), unique("b"), unique("never"));
+    let a = unique("a");
+    let b = unique("b");
+    let never = unique("never");
     client.state().put(&a, "1").await.unwrap();
     client.state().put(&b, "1").await.unwrap();
-    let (found, missed) = (client.begin(), client.begin());
+    let found = client.begin();
+    let missed = client.begin();
     assert_eq!(found.get_state(&a).await.unwrap().unwrap(), "1");
     assert_eq!(missed.get_state(&never).await.unwrap(), None, "of this revision, too");
     client.state().put(&a, "2").await.unwrap();
@@ -119,7 +123,8 @@ pub async fn reads_show_one_revision(client: &Client) {
 /// A transaction has a conflict if others changed what it read: no lost updates, write skew or phantoms.
 pub async fn what_others_changed_is_a_conflict(client: &Client) {
     let name = unique("race");
-    let (x, y) = (format!("{name}/x"), format!("{name}/y"));
+    let x = format!("{name}/x");
+    let y = format!("{name}/y");
     let messages = MessageFilter { to: Some(name.clone()), ..MessageFilter::default() };
     client.state().put(&x, "0").await.unwrap();
     client.state().put(&y, "0").await.unwrap();
@@ -134,7 +139,8 @@ pub async fn what_others_changed_is_a_conflict(client: &Client) {
     client.state().put(&x, "1").await.unwrap();
     assert!(is_conflict(open.commit().await), "a lost update");
 
-    let (left, right) = (client.begin(), client.begin());
+    let left = client.begin();
+    let right = client.begin();
     for open in [&left, &right] {
         open.get_state(&x).await.unwrap();
         open.get_state(&y).await.unwrap();
@@ -207,7 +213,8 @@ pub async fn a_lost_race_is_run_again(client: &Client) {
     let runs = AtomicU32::new(0);
     let increments = (0..8).map(|_| {
         client.transact(|open| {
-            let (key, runs) = (&key, &runs);
+            let key = &key;
+            let runs = &runs;
             async move {
                 runs.fetch_add(1, Ordering::Relaxed);
                 let value = match open.get_config(key).await? {

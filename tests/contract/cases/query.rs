@@ -90,7 +90,8 @@ pub async fn values_are_found_by_what_is_in_them(client: &Client) {
         let found = found(&kv, &condition(field, operator, value)).await;
         assert_eq!(found.join(" "), expected, "{field} {operator} {value}");
     }
-    let (a, b) = (condition("age", "gt", "40"), condition("name", "startsWith", "\"A\""));
+    let a = condition("age", "gt", "40");
+    let b = condition("name", "startsWith", "\"A\"");
     assert_eq!(found(&kv, &format!("[{a},{b}]")).await, ["alan"]);
     assert_eq!(found(&kv, &format!("{{\"or\":[{a},{b}]}}")).await, ["ada", "alan", "grace", "édith"]);
     assert_eq!(found(&kv, &format!("[{a},{{\"not\":{b}}}]")).await, ["grace", "édith"]);
@@ -172,7 +173,8 @@ pub async fn pages_of_a_query_show_one_revision_while_others_write(client: &Clie
         assert_eq!(all.len(), 18);
         let mut pages = query.clone().limit(5).offset(1).pages();
         let first = pages.next().await.unwrap().unwrap();
-        let (revision, mut seen) = (first.revision, first.items);
+        let revision = first.revision;
+        let mut seen = first.items;
         write(3, 7).await;
         write(50, 1).await;
         kv.delete("k11").await.unwrap();
@@ -239,7 +241,8 @@ async fn both(kv: &Kv) -> (BTreeSet<String>, BTreeSet<String>) {
 }
 
 pub async fn every_write_keeps_the_indexes(client: &Client) {
-    let (name, by_n) = (unique("kept"), || vec![SortField::ascending("n")]);
+    let name = unique("kept");
+    let by_n = || vec![SortField::ascending("n")];
     client
         .namespaces()
         .create(&name, "{}", NamespaceSettings { history: 5, ..NamespaceSettings::default() })

@@ -29,7 +29,8 @@ async fn kept(client: &Client, mailbox: &str, expected: usize) -> Vec<i64> {
 
 pub async fn a_rule_is_kept_listed_and_deleted(client: &Client) {
     let rules = client.retention();
-    let (a, b) = (unique("rule-a"), unique("rule-b"));
+    let a = unique("rule-a");
+    let b = unique("rule-b");
     let set = rules.set(Some(&a), AGE).await.unwrap();
     rules.set(Some(&b), count(5)).await.unwrap();
     let stored = rules.get(Some(&a)).await.unwrap();
@@ -48,7 +49,8 @@ pub async fn a_rule_is_kept_listed_and_deleted(client: &Client) {
 }
 
 pub async fn rules_are_checked(client: &Client) {
-    let (rules, name) = (client.retention(), unique("unruled"));
+    let rules = client.retention();
+    let name = unique("unruled");
     for (wrong, field) in [
         (Retention::default(), "retention"),
         (Retention { max_age_ms: Some(999), max_count: None }, "retention.max_age_ms"),
@@ -61,7 +63,8 @@ pub async fn rules_are_checked(client: &Client) {
 }
 
 pub async fn of_too_many_messages_the_oldest_go(client: &Client) {
-    let (messages, mailbox) = (client.messages(), unique("count"));
+    let messages = client.messages();
+    let mailbox = unique("count");
     let other = format!("{mailbox}x");
     for n in 0..12 {
         messages.store(message(&unique("m"), "a", &mailbox, 100 - n)).await.unwrap();
@@ -83,7 +86,8 @@ pub async fn of_too_many_messages_the_oldest_go(client: &Client) {
 }
 
 pub async fn messages_that_are_too_old_go(client: &Client) {
-    let (messages, mailbox) = (client.messages(), unique("age"));
+    let messages = client.messages();
+    let mailbox = unique("age");
     client.retention().set(Some(&mailbox), AGE).await.unwrap();
     for n in 0..3 {
         messages.store(message(&unique("m"), "a", &mailbox, i64::MAX - n)).await.unwrap();

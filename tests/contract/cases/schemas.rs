@@ -126,7 +126,8 @@ pub async fn null_is_nothing(client: &Client) {
 pub async fn documents_that_expire_take_with_them_what_refers_to_them(client: &Client) {
     let refers = |on_delete: &str| json!({"fields": {"of": {"references": "things", "onDelete": on_delete}}});
     let things = client.broker(service()).collection("things");
-    let (minute, declaration) = (Duration::from_secs(60), |how| Declaration::new().schema(&refers(how)));
+    let minute = Duration::from_secs(60);
+    let declaration = |how| Declaration::new().schema(&refers(how));
     assert_eq!(field(things.declare(declaration("setNull").ttl(minute)).await), "settings.ttl_ms");
     things.declare(declaration("setNull")).await.unwrap();
     assert_eq!(field(things.declare(Declaration::new().ttl(minute)).await), "settings.ttl_ms");
@@ -201,7 +202,8 @@ pub async fn relations_are_followed_both_ways(client: &Client) {
     let red = teams.find(&json!({"_id": "red"})).unwrap().with_related(["people.team"]).page().await.unwrap().items;
     assert_eq!(red[0].parse::<Json>().unwrap()["_related"]["people.team"][0]["_id"], "ada");
     // Read access to a collection does not include the collections that refer to it.
-    let (guest, owner) = (service(), teams.show().await.unwrap().owner);
+    let guest = service();
+    let owner = teams.show().await.unwrap().owner;
     teams.grant(&guest, Permission::Read, ("", None)).await.unwrap();
     let seen = client.broker(&guest).collection(format!("{owner}.teams"));
     let led = seen.find(&json!({})).unwrap().with_related(["people.team"]).page().await;
@@ -220,7 +222,8 @@ pub async fn relations_are_followed_both_ways(client: &Client) {
 }
 
 pub async fn who_does_not_administer_sees_his_own_rows(client: &Client) {
-    let (owner, guest) = (service(), service());
+    let owner = service();
+    let guest = service();
     let notes = declared(client, &owner, "notes", json!({"ownerField": "by"})).await;
     notes.grant(&guest, Permission::Write, ("", None)).await.unwrap();
     notes.insert(&json!({"_id": "theirs", "by": "somebody"})).await.unwrap();
@@ -287,7 +290,8 @@ pub async fn of_many_at_once_none_breaks_a_constraint(client: &Client) {
     people.delete(&json!({})).await.unwrap();
     let mut writers = tokio::task::JoinSet::new();
     for at in 0..16 {
-        let (teams, people) = (teams.clone(), people.clone());
+        let teams = teams.clone();
+        let people = people.clone();
         writers.spawn(async move {
             match at % 4 {
                 0 => drop(teams.delete(&json!({"_id": "red"})).await),

@@ -62,7 +62,8 @@ fn place(session: u64, sequence: u64, attempt: u32) -> Option<Attempt> {
 }
 
 pub async fn a_repeated_attempt_is_executed_once(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("repeat"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("repeat");
     let session = wire.open().await;
     let first = wire.put(place(session, 1, 1), &key, "v").await.unwrap();
     for attempt in 2..5 {
@@ -77,7 +78,8 @@ pub async fn a_repeated_attempt_is_executed_once(client: &Client) {
 }
 
 pub async fn a_repeated_sequence_with_another_request_changes_nothing(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("other"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("other");
     loop {
         let session = wire.open().await;
         let first = wire.put(place(session, 1, 1), &key, "v").await.unwrap();
@@ -100,7 +102,8 @@ pub async fn a_repeated_sequence_with_another_request_changes_nothing(client: &C
 }
 
 pub async fn a_repeated_delete_answers_as_the_first(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("delete"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("delete");
     let session = wire.open().await;
     wire.put(place(session, 1, 1), &key, "v").await.unwrap();
     let deleted = wire.delete(place(session, 2, 1), &key).await.unwrap();
@@ -112,7 +115,8 @@ pub async fn a_repeated_delete_answers_as_the_first(client: &Client) {
 }
 
 pub async fn a_repeated_refusal_answers_as_the_first(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("refusal"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("refusal");
     let session = wire.open().await;
     assert_missing(wire.delete(place(session, 1, 1), &key).await, "state", &key);
     wire.put(place(session, 2, 1), &key, "v").await.unwrap();
@@ -121,7 +125,8 @@ pub async fn a_repeated_refusal_answers_as_the_first(client: &Client) {
 }
 
 pub async fn an_answered_sequence_is_not_executed_again(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("answered"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("answered");
     let session = wire.open().await;
     wire.put(place(session, 1, 1), &key, "one").await.unwrap();
     let later = Some(Attempt { session, sequence: 2, answered_below: 2, attempt: 1 });
@@ -132,7 +137,8 @@ pub async fn an_answered_sequence_is_not_executed_again(client: &Client) {
 }
 
 pub async fn an_unknown_session_is_refused(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("unknown"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("unknown");
     let expired = Error::SessionExpired { session: u64::MAX };
     assert_eq!(wire.put(place(u64::MAX, 1, 1), &key, "v").await, Err(expired.clone()));
     assert_missing(wire.get(&key).await, "state", &key);
@@ -141,7 +147,8 @@ pub async fn an_unknown_session_is_refused(client: &Client) {
 }
 
 pub async fn a_closed_session_is_refused(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("closed"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("closed");
     let session = wire.open().await;
     wire.put(place(session, 1, 1), &key, "v").await.unwrap();
     opened(wire.sessions.close_session(CloseSessionRequest { session }).await).unwrap();
@@ -155,7 +162,8 @@ pub async fn a_closed_session_is_refused(client: &Client) {
 }
 
 pub async fn an_attempt_is_checked(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("checked"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("checked");
     let right = Attempt { session: wire.open().await, sequence: 1, answered_below: 1, attempt: 1 };
     for (wrong, field) in [
         (Attempt { session: 0, ..right }, "attempt.session"),
@@ -189,7 +197,8 @@ pub async fn a_session_is_kept_and_its_life_is_bounded(client: &Client) {
 }
 
 pub async fn without_a_session_every_call_is_executed(client: &Client) {
-    let (mut wire, key) = (Wire::to_leader(client).await, unique("at-least-once"));
+    let mut wire = Wire::to_leader(client).await;
+    let key = unique("at-least-once");
     let first = wire.put(None, &key, "v").await.unwrap();
     let second = wire.put(None, &key, "v").await.unwrap();
     assert!(second > first);
@@ -203,7 +212,8 @@ pub async fn writers_at_once_are_executed_one_after_the_other(client: &Client) {
     let key = unique("writers");
     let mut writers = JoinSet::new();
     for number in 0..WRITERS {
-        let (state, key) = (client.state(), key.clone());
+        let state = client.state();
+        let key = key.clone();
         writers.spawn(async move { (number, state.put(&key, number.to_string()).await.unwrap().revision) });
     }
     let written = writers.join_all().await;
@@ -221,7 +231,8 @@ pub async fn of_many_deletes_one_succeeds(client: &Client) {
     client.state().put(&key, "v").await.unwrap();
     let mut deletes = JoinSet::new();
     for _ in 0..16 {
-        let (state, key) = (client.state(), key.clone());
+        let state = client.state();
+        let key = key.clone();
         deletes.spawn(async move { state.delete(&key).await });
     }
     let (done, missed): (Vec<_>, Vec<_>) = deletes.join_all().await.into_iter().partition(Result::is_ok);

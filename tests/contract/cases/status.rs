@@ -42,7 +42,8 @@ pub async fn keyspaces_count_their_records(client: &Client) {
     client.state().put(&key, vec![0; 2_000]).await.unwrap();
     client.config().save_json(&key, "1").await.unwrap();
     let after = client.cluster().status(false).await.unwrap();
-    let ((records, bytes), (more_records, more_bytes)) = (of(&before, "mesh_state"), of(&after, "mesh_state"));
+    let (records, bytes) = of(&before, "mesh_state");
+    let (more_records, more_bytes) = of(&after, "mesh_state");
     assert_eq!(more_records, records + 1);
     assert!(more_bytes >= bytes + 2_000, "{bytes} then {more_bytes} bytes");
     assert_eq!(of(&after, "mesh_runtime_config").0, of(&before, "mesh_runtime_config").0 + 1);

@@ -11,9 +11,12 @@ use serde_json::{Value as Json, json};
 use super::{broker::service, invalid_field, watch::event};
 
 pub async fn two_collections_change_places_at_one_revision(client: &Client) {
-    let (owner, guest) = (service(), service());
-    let (broker, other) = (client.broker(&owner), client.broker(&guest));
-    let (orders, before) = (broker.collection("orders"), broker.collection("before"));
+    let owner = service();
+    let guest = service();
+    let broker = client.broker(&owner);
+    let other = client.broker(&guest);
+    let orders = broker.collection("orders");
+    let before = broker.collection("before");
     orders.declare(Declaration::new().index(IndexSpec::ascending("n").unique())).await.unwrap();
     before.declare(Declaration::new().schema(&json!({"fields": {"n": {"type": "integer"}}}))).await.unwrap();
     orders.grant(&guest, Permission::Read, ("", None)).await.unwrap();
@@ -24,7 +27,8 @@ pub async fn two_collections_change_places_at_one_revision(client: &Client) {
     while !matches!(event(&mut watch).await, Event::Current { .. }) {}
 
     orders.swap("before").await.unwrap();
-    let (mut reset, mut shown) = (false, BTreeMap::new());
+    let mut reset = false;
+    let mut shown = BTreeMap::new();
     while shown.len() < 3 {
         match event(&mut watch).await {
             Event::Reset { .. } => reset = true,
@@ -51,7 +55,8 @@ pub async fn two_collections_change_places_at_one_revision(client: &Client) {
 }
 
 pub async fn what_cannot_change_places_is_said_and_stays(client: &Client) {
-    let (owner, guest) = (service(), service());
+    let owner = service();
+    let guest = service();
     let broker = client.broker(&owner);
     let [teams, people, spare] = ["teams", "people", "spare"].map(|name| broker.collection(name));
     teams.declare(Declaration::new()).await.unwrap();

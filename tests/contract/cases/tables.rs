@@ -131,7 +131,8 @@ impl Table for Config {
 
 /// Reads all pages, with `limit` keys each, and returns the keys that begin with `prefix`.
 async fn all_keys<T: Table>(client: &Client, prefix: &str, limit: u32) -> Vec<String> {
-    let (mut all, mut cursor) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = T::list(client, prefix, PageRequest { limit, cursor }).await.unwrap();
         assert!(page.items.len() <= limit as usize);

@@ -63,7 +63,8 @@ fn is_id(id: &str, prefix: &str) -> bool {
 
 pub async fn a_seeded_mesh_has_the_defaults_of_the_tables(client: &Client) {
     let topology = client.topology();
-    let (mesh_name, node_name) = (unique("mesh"), unique("node"));
+    let mesh_name = unique("mesh");
+    let node_name = unique("node");
     let (mesh_id, node_id) = topology.seed_mesh(&mesh_name, open(), node(&node_name)).await.unwrap();
     assert!(is_id(&mesh_id, "mesh_") && is_id(&node_id, "node_"), "{mesh_id} {node_id}");
     let mesh = topology.mesh(&mesh_id).await.unwrap();
@@ -81,7 +82,8 @@ pub async fn a_seeded_mesh_has_the_defaults_of_the_tables(client: &Client) {
 
 pub async fn names_are_unique_and_nothing_changes_if_one_is_taken(client: &Client) {
     let topology = client.topology();
-    let (name, taken) = (unique("mesh"), unique("node"));
+    let name = unique("mesh");
+    let taken = unique("node");
     let (mesh_id, _) = topology.seed_mesh(&name, open(), node(&taken)).await.unwrap();
     let before = revision(client).await;
     let why = refusal(topology.seed_mesh(&name, open(), node(&unique("node"))).await);
@@ -121,7 +123,8 @@ pub async fn who_may_join_is_the_mesh_s_to_say(client: &Client) {
 pub async fn routes_connect_nodes_of_one_mesh_once(client: &Client) {
     let topology = client.topology();
     let (mesh_id, nodes) = mesh(&topology, 3).await;
-    let (a, b) = (nodes[0].as_str(), nodes[1].as_str());
+    let a = nodes[0].as_str();
+    let b = nodes[1].as_str();
     let given = RouteChange { latency: Some(1.5), cost: Some(7), ..RouteChange::default() };
     let id = topology.add_route(&mesh_id, a, b, given).await.unwrap();
     assert!(is_id(&id, "route_"), "{id}");
@@ -254,7 +257,8 @@ async fn shown(topology: &Topology, mesh: &str) -> MeshTopology {
 
 pub async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
     let topology = client.topology();
-    let (mesh, mut members) = (unique("mesh"), names(12));
+    let mesh = unique("mesh");
+    let mut members = names(12);
     let before = revision(client).await;
     let plan = topology.plan(ring(&mesh, &members), None).await.unwrap();
     assert_eq!(plan.len(), 1 + 1 + 12 + 12);
@@ -299,7 +303,8 @@ pub async fn a_whole_mesh_is_applied_as_one_change(client: &Client) {
 
 pub async fn what_is_wrong_in_a_specification_is_named_with_its_place(client: &Client) {
     let topology = client.topology();
-    let (mesh, members) = (unique("mesh"), names(3));
+    let mesh = unique("mesh");
+    let members = names(3);
     let before = revision(client).await;
     let wrong = async |change: &(dyn Fn(&mut Spec) + Sync)| {
         let mut spec = ring(&mesh, &members);
@@ -325,15 +330,19 @@ pub async fn what_is_wrong_in_a_specification_is_named_with_its_place(client: &C
 
 pub async fn a_rollback_restores_exactly(client: &Client) {
     let topology = client.topology();
-    let (mesh, mut members) = (unique("mesh"), names(4));
+    let mesh = unique("mesh");
+    let mut members = names(4);
     topology.apply(ring(&mesh, &members), None).await.unwrap();
-    let (then, at) = (shown(&topology, &mesh).await, revision(client).await);
+    let then = shown(&topology, &mesh).await;
+    let at = revision(client).await;
     // Makes many kinds of changes: removes nodes, swaps names, adds and modifies nodes.
     members.remove(0);
     topology.apply(ring(&mesh, &members), None).await.unwrap();
-    let (id, nodes) = (then.mesh.id.clone(), shown(&topology, &mesh).await.nodes);
+    let id = then.mesh.id.clone();
+    let nodes = shown(&topology, &mesh).await.nodes;
     let rename = |to: &str| NodeChange { name: Some(to.into()), ..NodeChange::default() };
-    let (first, second) = (&nodes[0], &nodes[1]);
+    let first = &nodes[0];
+    let second = &nodes[1];
     topology.modify_node(&id, &first.id, rename(&unique("aside"))).await.unwrap();
     topology.modify_node(&id, &second.id, rename(&first.name)).await.unwrap();
     topology.modify_node(&id, &first.id, rename(&second.name)).await.unwrap();
@@ -361,7 +370,8 @@ pub async fn a_rollback_restores_exactly(client: &Client) {
 
 pub async fn an_unconfirmed_change_is_rolled_back(client: &Client) {
     let topology = client.topology();
-    let (mesh, mut members) = (unique("mesh"), names(3));
+    let mesh = unique("mesh");
+    let mut members = names(3);
     topology.apply(ring(&mesh, &members), None).await.unwrap();
     let then = shown(&topology, &mesh).await;
     members.push(unique("node"));
@@ -437,7 +447,8 @@ pub async fn while_a_change_waits_others_are_refused(client: &Client) {
     let topology = client.topology();
     let why = refusal(topology.confirm(0).await);
     assert!(why.contains("no change of the topology is waiting"), "{why}");
-    let (mesh, members) = (unique("mesh"), names(3));
+    let mesh = unique("mesh");
+    let members = names(3);
     let applied = topology.apply_to_confirm(ring(&mesh, &members), None, Duration::from_secs(3_600)).await.unwrap();
     let why = refusal(topology.seed_mesh(&unique("mesh"), open(), node(&unique("node"))).await);
     assert!(why.contains(&format!("at revision {} is waiting to be confirmed", applied.revision)), "{why}");
@@ -472,7 +483,8 @@ pub async fn while_a_change_waits_others_are_refused(client: &Client) {
 /// Fields that a specification omits are kept, including the region.
 pub async fn a_node_stays_in_its_region_unless_told_otherwise(client: &Client) {
     let topology = client.topology();
-    let (mesh, members) = (unique("mesh"), names(2));
+    let mesh = unique("mesh");
+    let members = names(2);
     let spec = ring(&mesh, &members);
     topology.apply(spec.clone(), None).await.unwrap();
     let before = shown(&topology, &mesh).await;
@@ -504,7 +516,8 @@ pub async fn who_has_applied_a_revision_is_known(client: &Client) {
         behind.nodes.iter().filter(|node| node.revision < target).map(|node| node.node_id.as_str()).collect();
     assert_eq!((behind.converged, late), (false, vec![nodes[0].as_str()]));
     let waiting = tokio::spawn({
-        let (topology, all) = (topology.clone(), all.clone());
+        let topology = topology.clone();
+        let all = all.clone();
         async move { topology.wait_until_applied(all, target, Duration::from_secs(60)).await }
     });
     assert_eq!(invalid_field(topology.report_applied(&nodes[0], u64::MAX).await), "revision");
@@ -533,7 +546,8 @@ pub async fn a_storage_node_knows_whom_it_serves(client: &Client) {
 pub async fn a_repeated_attempt_founds_one_mesh(client: &Client) {
     let wire = leader(client).await;
     let session = session(&wire).await;
-    let (mesh_name, node_name) = (unique("mesh"), unique("node"));
+    let mesh_name = unique("mesh");
+    let node_name = unique("node");
     let request = |attempt: u32, mesh_name: &str| SeedMeshRequest {
         attempt: Some(Attempt { session, sequence: 1, answered_below: 1, attempt }),
         note: None,
@@ -607,11 +621,14 @@ pub async fn conflicting_changes_leave_no_dangling_route(client: &Client) {
     let (mesh_id, nodes) = mesh(&topology, 6).await;
     let mut tasks = JoinSet::new();
     for seed in 0..6u64 {
-        let (topology, mesh_id, nodes) = (topology.clone(), mesh_id.clone(), nodes.clone());
+        let topology = topology.clone();
+        let mesh_id = mesh_id.clone();
+        let nodes = nodes.clone();
         tasks.spawn(async move {
             let mut rng = StdRng::seed_from_u64(seed);
             for _ in 0..12 {
-                let (a, b) = (nodes.choose(&mut rng).unwrap(), nodes.choose(&mut rng).unwrap());
+                let a = nodes.choose(&mut rng).unwrap();
+                let b = nodes.choose(&mut rng).unwrap();
                 let answer = match rng.random_range(0..10) {
                     0 => topology.leave_mesh(&mesh_id, a).await.map(drop),
                     1..3 => topology.delete_route(&mesh_id, a, b).await.map(drop),

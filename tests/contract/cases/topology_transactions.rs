@@ -81,7 +81,8 @@ pub async fn changes_of_the_topology_go_with_other_records(client: &Client) {
 
 /// Each change in a transaction is based on the earlier ones, although none is committed yet.
 pub async fn changes_follow_each_other_in_a_transaction(client: &Client) {
-    let (outside, name) = (client.topology(), unique("node"));
+    let outside = client.topology();
+    let name = unique("node");
     let (mesh_id, first) = seeded(&outside).await;
     let second = outside.join_mesh(&mesh_id, None, node(&name)).await.unwrap();
     outside.add_route(&mesh_id, &first, &second, RouteChange::default()).await.unwrap();

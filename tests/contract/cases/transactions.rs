@@ -55,7 +55,8 @@ pub async fn a_transaction_changes_all_kinds_at_one_revision(client: &Client) {
 
 /// If a condition fails, the transaction changes nothing, and the answer says so.
 pub async fn a_precondition_that_does_not_hold_changes_nothing(client: &Client) {
-    let (a, b) = (unique("a"), unique("b"));
+    let a = unique("a");
+    let b = unique("b");
     let first = client.state().put(&a, "1").await.unwrap();
     let second = client.state().put(&a, "2").await.unwrap();
     for (record, condition, holds) in [

@@ -118,7 +118,8 @@ pub async fn changes_come_in_order_with_what_was_before(client: &Client) {
 }
 
 pub async fn only_what_is_watched_is_told(client: &Client) {
-    let (name, other) = (unique("watched"), unique("other"));
+    let name = unique("watched");
+    let other = unique("other");
     let kv = client.kv(&name);
     set(&kv, "a", "0").await;
     let mut one = watch(client, values(&name, Keys::One("a/1".into()))).await;
@@ -157,7 +158,8 @@ pub async fn what_there_is_comes_first_without_gap_or_double(client: &Client) {
         }
     });
     let mut watch = often(client.watch(values(&name, Keys::All)).current()).start().await.unwrap();
-    let (mut shown, mut revisions) = (std::collections::BTreeMap::new(), Vec::new());
+    let mut shown = std::collections::BTreeMap::new();
+    let mut revisions = Vec::new();
     let at = loop {
         match event(&mut watch).await {
             Event::Content { revision, records } => {
@@ -196,7 +198,8 @@ pub async fn what_there_is_may_be_nothing(client: &Client) {
 }
 
 pub async fn a_transaction_stays_together(client: &Client) {
-    let (name, key) = (unique("watched"), unique("state"));
+    let name = unique("watched");
+    let key = unique("state");
     let kv = client.kv(&name);
     set(&kv, "first", "0").await;
     let mut watched = watch(client, values(&name, Keys::All)).await;
@@ -224,13 +227,15 @@ pub async fn a_transaction_stays_together(client: &Client) {
     let transaction =
         Transaction::default().put_state(format!("{key}a"), "1").put_state(format!("{key}b"), "2").change(config);
     assert!(client.commit(transaction).await.unwrap().succeeded);
-    let ((at, told), (config_at, config)) = (changes(&mut states).await, changes(&mut configs).await);
+    let (at, told) = changes(&mut states).await;
+    let (config_at, config) = changes(&mut configs).await;
     assert_eq!((told.len(), config.len(), at), (2, 1, config_at));
 }
 
 pub async fn a_namespace_is_watched_by_its_name(client: &Client) {
     let name = unique("watched");
-    let (kv, namespaces) = (client.kv(&name), client.namespaces());
+    let kv = client.kv(&name);
+    let namespaces = client.namespaces();
     let mut all = watch(client, values(&name, Keys::All)).await;
     let mut some = watch(client, values(&name, Keys::Prefix("b".into()))).await;
     namespaces.create(&name, "", NamespaceSettings::default()).await.unwrap();
@@ -288,7 +293,8 @@ pub async fn attributes_are_told_if_they_are_asked_for(client: &Client) {
     };
     assert_eq!(attributes(&told[0]), (None, None));
     assert_eq!(attributes(&told[1]), (Some("{\"x\":2}".into()), Some("{\"x\":0}".into())));
-    let (now, before) = (Some("{\"x\":3}".into()), Some("{\"x\":2}".into()));
+    let now = Some("{\"x\":3}".into());
+    let before = Some("{\"x\":2}".into());
     assert_eq!(told[2], Watched::Attributes { key: "a".into(), now, before, revision: written });
     assert_eq!(attributes(&told[3]), (None, Some("{\"x\":3}".into())));
     let texts: Vec<_> = until(&mut without, last).await.into_iter().flat_map(|(_, texts)| texts).collect();
@@ -385,7 +391,8 @@ pub async fn what_cannot_be_watched_is_refused(client: &Client) {
     let name = unique("watched");
     set(&client.kv(&name), "a", "1").await;
     let field = async |watching: Watching| invalid_field(watching.start().await.map(|_| ()));
-    let (long_key, long_id) = ("k".repeat(limits::KEY_BYTES + 1), "i".repeat(limits::ID_BYTES + 1));
+    let long_key = "k".repeat(limits::KEY_BYTES + 1);
+    let long_id = "i".repeat(limits::ID_BYTES + 1);
     for (target, named) in [
         (values("a/b", Keys::All), "namespace"),
         (values(&name, Keys::One(String::new())), "key"),

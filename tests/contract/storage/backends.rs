@@ -95,7 +95,9 @@ async fn a_list_in_memory_shows_one_revision_under_writes() {
     let storage = Memory::new().unwrap();
     let sets = |text: &'static str| (0..1_000).map(move |n| SetEntry::new(format!("{n:04}"), json(text))).collect();
     storage.set_many(sets("0"), "n".into()).await.unwrap();
-    let (mut keys, mut cursor, mut revision) = (Vec::new(), String::new(), 0);
+    let mut keys = Vec::new();
+    let mut cursor = String::new();
+    let mut revision = 0;
     loop {
         let options = ListOptions { limit: Some(100), cursor, ..ListOptions::from("n") };
         let page = storage.list(options).await.unwrap();

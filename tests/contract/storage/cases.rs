@@ -81,7 +81,8 @@ pub async fn a_value_is_kept_exactly_with_what_is_known_of_it(storage: &Through)
 }
 
 pub async fn the_default_namespace_always_exists(storage: &Through) {
-    let (unnamed, named) = (storage.kv(""), storage.kv("default"));
+    let unnamed = storage.kv("");
+    let named = storage.kv("default");
     let key = unique("key");
     assert_missing(unnamed.get(&key).await, "value", &in_namespace(&key, "default"));
     assert!(!named.has(&key).await.unwrap() && !named.delete(&key).await.unwrap());
@@ -120,7 +121,8 @@ pub async fn a_write_creates_its_namespace_and_nothing_else_does(storage: &Throu
 }
 
 pub async fn one_key_is_another_value_in_each_namespace(storage: &Through) {
-    let ((_, one), (_, other)) = (namespace(storage).await, namespace(storage).await);
+    let (_, one) = namespace(storage).await;
+    let (_, other) = namespace(storage).await;
     one.set(Set::new("k", json("1"))).await.unwrap();
     assert!(!other.has("k").await.unwrap());
     other.set(Set::new("k", json("2"))).await.unwrap();
@@ -364,7 +366,8 @@ pub async fn values_are_counted(storage: &Through) {
 }
 
 pub async fn a_namespace_is_created_shown_listed_and_modified(storage: &Through) {
-    let (namespaces, name) = (storage.namespaces(), unique("namespace"));
+    let namespaces = storage.namespaces();
+    let name = unique("namespace");
     let settings = NamespaceSettings { history: 3, max_entries: 10, max_bytes: 10_000 };
     let written = namespaces.create(&name, r#"{"owner": "billing"}"#, settings).await.unwrap();
     let shown = namespaces.show(&name).await.unwrap();
@@ -434,7 +437,8 @@ pub async fn a_namespace_that_holds_values_goes_only_with_them(storage: &Through
 }
 
 pub async fn a_full_namespace_takes_no_more(storage: &Through) {
-    let (namespaces, name) = (storage.namespaces(), unique("namespace"));
+    let namespaces = storage.namespaces();
+    let name = unique("namespace");
     let kv = storage.kv(&name);
     let settings = NamespaceSettings { max_entries: 3, ..NamespaceSettings::default() };
     namespaces.create(&name, "", settings).await.unwrap();
@@ -454,7 +458,8 @@ pub async fn a_full_namespace_takes_no_more(storage: &Through) {
 }
 
 pub async fn older_versions_are_kept_as_many_as_asked(storage: &Through) {
-    let (namespaces, name) = (storage.namespaces(), unique("namespace"));
+    let namespaces = storage.namespaces();
+    let name = unique("namespace");
     let kv = storage.kv(&name);
     namespaces.create(&name, "", NamespaceSettings { history: 2, ..Default::default() }).await.unwrap();
     let mut revisions = Vec::new();
@@ -511,7 +516,8 @@ pub async fn a_namespace_without_history_keeps_none(storage: &Through) {
 }
 
 pub async fn clearing_leaves_the_namespace(storage: &Through) {
-    let (name, namespaces) = (unique("namespace"), storage.namespaces());
+    let name = unique("namespace");
+    let namespaces = storage.namespaces();
     let settings = NamespaceSettings { history: 1, max_entries: 7, ..NamespaceSettings::default() };
     namespaces.create(&name, r#"{"a":1}"#, settings).await.unwrap();
     let kv = storage.kv(&name);
@@ -579,9 +585,12 @@ pub async fn of_many_increments_none_is_lost(storage: &Through) {
 }
 
 pub async fn namespaces_that_are_created_at_once_keep_apart(storage: &Through) {
-    let (shared, mut writers) = (unique("shared"), JoinSet::new());
+    let shared = unique("shared");
+    let mut writers = JoinSet::new();
     for writer in 0..8 {
-        let (storage, shared, own) = (storage.clone(), shared.clone(), unique("own"));
+        let storage = storage.clone();
+        let shared = shared.clone();
+        let own = unique("own");
         writers.spawn(async move {
             let key = format!("k{writer}");
             storage.kv(&own).set(Set::new("k", Value::json(&writer).unwrap())).await.unwrap();

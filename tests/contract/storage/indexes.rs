@@ -91,7 +91,8 @@ pub async fn an_index_that_is_built_while_others_write_misses_nothing(Through(st
     numbers(&**storage, &name, 800).await;
     let mut writers = JoinSet::new();
     for writer in 0..4 {
-        let (storage, name) = (storage.clone(), name.clone());
+        let storage = storage.clone();
+        let name = name.clone();
         writers.spawn(async move {
             for n in 0..40 {
                 let old = format!("k{:04}", n * 4 + writer);
@@ -109,7 +110,8 @@ pub async fn an_index_that_is_built_while_others_write_misses_nothing(Through(st
     let options = QueryOptions { limit: Some(1_000), ..name.as_str().into() };
     let scanned = storage.query(Filter::default(), options).await.unwrap().items;
     let keys = |entries: Vec<_>| entries.into_iter().map(|entry: meshstore::contract::Entry| entry.key).collect();
-    let (found, scanned): (BTreeSet<_>, BTreeSet<_>) = (keys(found.entries), keys(scanned));
+    let found: BTreeSet<_> = keys(found.entries);
+    let scanned: BTreeSet<_> = keys(scanned);
     assert_eq!(found, scanned);
     assert_eq!(found.len(), 800 - 40 + 160);
 }

@@ -104,7 +104,8 @@ impl Storage for Package {
     }
 
     async fn set(&self, key: &str, value: Value, options: SetOptions) -> Result<Saved> {
-        let (metadata, condition) = (options.metadata.as_deref().map(json_text), options.condition.map(from_condition));
+        let metadata = options.metadata.as_deref().map(json_text);
+        let condition = options.condition.map(from_condition);
         let given = json!({ "metadata": metadata, "overwrite": options.overwrite, "condition": condition });
         Ok(saved(&self.call(at!(options), "set", json!([key, from_value(&value), given])).await?))
     }
@@ -237,7 +238,8 @@ impl Storage for Package {
     async fn get_status(&self) -> Result<StorageStatus> {
         let status = self.call(namespaces(None), "status", json!([])).await?;
         let [entries, bytes, namespaces] = ["size", "bytes", "namespaces"].map(|name| number(&status[name]));
-        let (healthy, capacity) = (status["healthy"] == true, status["capacity"].as_u64());
+        let healthy = status["healthy"] == true;
+        let capacity = status["capacity"].as_u64();
         Ok(StorageStatus { healthy, entries, bytes, namespaces, capacity })
     }
 

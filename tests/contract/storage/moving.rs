@@ -67,7 +67,8 @@ fn told(answer: Result<Imported, Failure>) -> String {
 
 pub async fn an_export_is_imported_exactly(Through(storage): &Through) {
     let storage = storage.as_ref();
-    let (from, to) = (fill(storage).await, unique("moved"));
+    let from = fill(storage).await;
+    let to = unique("moved");
     let (Exported { revision, values }, text) = exported(storage, &from).await;
     let head = format!("{{\"meshstore_export\":1,\"namespace\":\"{from}\",\"revision\":{revision}}}\n");
     assert!(text.starts_with(&head) && text.ends_with("{\"end\":true,\"values\":5}\n"), "{text}");
@@ -98,8 +99,10 @@ pub async fn an_export_is_of_one_revision(Through(storage): &Through) {
         let large = Value::Bytes(vec![7; limits::VALUE_BYTES].into());
         storage.set(&format!("large/{n}"), large, namespace.as_str().into()).await.unwrap();
     }
-    let (mut file, mut parts) = (Vec::new(), 0);
-    let (others, place) = (Arc::clone(storage), namespace.clone());
+    let mut file = Vec::new();
+    let mut parts = 0;
+    let others = Arc::clone(storage);
+    let place = namespace.clone();
     let mut meanwhile = |_| {
         parts += 1;
         tokio::task::block_in_place(|| {
@@ -147,7 +150,8 @@ pub async fn what_is_there_is_overwritten_skipped_or_stops_the_import(Through(st
 
 pub async fn a_file_that_is_not_whole_changes_nothing(Through(storage): &Through) {
     let storage = storage.as_ref();
-    let (from, to) = (fill(storage).await, unique("moved"));
+    let from = fill(storage).await;
+    let to = unique("moved");
     let (_, text) = exported(storage, &from).await;
     let lines: Vec<&str> = text.lines().collect();
     let cut = lines[..6].join("\n");
@@ -182,7 +186,8 @@ pub async fn a_file_that_is_not_whole_changes_nothing(Through(storage): &Through
 
 pub async fn a_file_says_the_same_however_it_is_saved(Through(storage): &Through) {
     let storage = storage.as_ref();
-    let (one, two) = ("{\"key\":\"a\",\"value\":{\"x\": 1.50}}", "{\"key\":\"b\",\"value\":2}");
+    let one = "{\"key\":\"a\",\"value\":{\"x\": 1.50}}";
+    let two = "{\"key\":\"b\",\"value\":2}";
     let marked = format!("\u{feff}{one}\r\n\r\n{two}\r\n\r\n");
     let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let indented = "{\n  \"key\": \"a\",\n  \"value\": {\"x\": 1.50}\n}\n";
@@ -221,7 +226,8 @@ pub async fn what_the_store_refuses_is_told_with_its_line(Through(storage): &Thr
 
 pub async fn a_namespace_moves_from_one_backend_to_another(Through(storage): &Through) {
     let storage = storage.as_ref();
-    let (from, to) = (fill(storage).await, unique("moved"));
+    let from = fill(storage).await;
+    let to = unique("moved");
     let large = || Value::Bytes(vec![7; limits::VALUE_BYTES].into());
     for n in 0..4 {
         storage.set(&format!("large/{n}"), large(), from.as_str().into()).await.unwrap();

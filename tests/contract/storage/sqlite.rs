@@ -138,7 +138,8 @@ async fn a_view_shows_one_revision_under_writes() {
     let storage = Sqlite::open(&home.path().join("store.db")).unwrap();
     let sets = |text: &'static str| (0..300).map(move |n| SetEntry::new(format!("{n:04}"), json(text))).collect();
     storage.set_many(sets("0"), "n".into()).await.unwrap();
-    let (mut keys, mut cursor) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = storage.list(ListOptions { limit: Some(50), cursor, ..ListOptions::from("n") }).await.unwrap();
         keys.extend(page.items);
@@ -200,7 +201,8 @@ async fn a_kill_loses_nothing_that_was_acknowledged() {
                 assert_eq!(value, json(&number.to_string()));
             }
         }
-        let (n, m) = (storage.count("n".into()).await.unwrap(), storage.count("m".into()).await.unwrap());
+        let n = storage.count("n".into()).await.unwrap();
+        let m = storage.count("m".into()).await.unwrap();
         assert!(
             n > last && (m == n || m + 1 == n),
             "{n} and {m}: what was not acknowledged is there in its order, or not"

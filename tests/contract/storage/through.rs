@@ -108,7 +108,8 @@ impl Kv {
     }
 
     pub async fn list_all(&self, pattern: &str) -> Result<Vec<String>> {
-        let (mut keys, mut cursor) = (Vec::new(), String::new());
+        let mut keys = Vec::new();
+        let mut cursor = String::new();
         loop {
             let mut page = self.list(KeyFilter { pattern: pattern.into(), cursor, ..KeyFilter::default() }).await?;
             keys.append(&mut page.items);
@@ -187,7 +188,8 @@ impl Namespaces {
     }
 
     pub async fn list_all(&self) -> Result<Vec<Namespace>> {
-        let (mut all, mut cursor) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut cursor = String::new();
         loop {
             let mut page = self.list(PageRequest { limit: 0, cursor }).await?;
             all.append(&mut page.items);

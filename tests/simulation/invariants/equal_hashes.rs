@@ -4,7 +4,8 @@ use super::Report;
 use crate::ledger::Event;
 
 pub fn check(report: &Report) -> Result<(), String> {
-    let (mut ends, mut members) = (Vec::new(), Vec::new());
+    let mut ends = Vec::new();
+    let mut members = Vec::new();
     for (_, event) in report.ledger.events() {
         if let Event::Members { nodes } = &event {
             members.clone_from(nodes);

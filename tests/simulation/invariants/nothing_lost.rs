@@ -5,7 +5,8 @@ use crate::ledger::Event;
 
 pub fn check(report: &Report) -> Result<(), String> {
     let events = report.ledger.events();
-    let (mut index, mut revision) = (0, 0);
+    let mut index = 0;
+    let mut revision = 0;
     for (_, event) in &events {
         if let Event::Applied { position, commits, .. } = event {
             index = index.max(position.index);

@@ -46,7 +46,9 @@ fn random_histories() {
 }
 
 fn run(rounds: &[Round]) {
-    let (mut naive, mut state, mut pairs) = (Naive::default(), State::default(), Pairs::default());
+    let mut naive = Naive::default();
+    let mut state = State::default();
+    let mut pairs = Pairs::default();
     let mut log = Vec::new();
     for round in rounds {
         if round.restart {
@@ -74,7 +76,8 @@ fn run(rounds: &[Round]) {
         check(&naive, &mut state, &pairs);
         log.push(batch);
     }
-    let (mut again, mut again_pairs) = (State::default(), Pairs::default());
+    let mut again = State::default();
+    let mut again_pairs = Pairs::default();
     for batch in &log {
         again.apply(&mut again_pairs, &logged(batch)).unwrap();
     }

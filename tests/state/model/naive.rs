@@ -573,7 +573,8 @@ impl Attempt {
             }
         }
         for (scope, (_, settings)) in &self.now.scopes {
-            let ((keys_before, bytes_before), (keys, bytes)) = (self.before.size(*scope), self.now.size(*scope));
+            let (keys_before, bytes_before) = self.before.size(*scope);
+            let (keys, bytes) = self.now.size(*scope);
             let over = |before, now, max| now > before && max > 0 && now > max;
             if over(keys_before, keys, settings.max_keys) || over(bytes_before, bytes, settings.max_bytes) {
                 return Err(Refusal::ScopeFull(*scope));

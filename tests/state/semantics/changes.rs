@@ -10,9 +10,12 @@ use crate::store::*;
 #[test]
 fn a_commit_tells_old_and_new_in_key_order() {
     let mut store = Store::new();
-    let (a, b, c) = (key("a"), key("b"), key("c"));
+    let a = key("a");
+    let b = key("b");
+    let c = key("c");
     store.done(vec![put(&b, "old"), put(&c, "old")]);
-    let (old_b, old_c) = (store.record(&b), store.record(&c));
+    let old_b = store.record(&b);
+    let old_c = store.record(&c);
     store.done(vec![put(&c, "new"), delete(&b), put(&a, "new"), get(&a)]);
     let changes = vec![
         Change::Record { key: a.clone(), old: None, new: store.record(&a) },

@@ -14,7 +14,9 @@ use crate::store::*;
 #[test]
 fn a_lease_takes_along_what_is_attached_to_it() {
     let mut store = Store::new();
-    let (lease, a, b) = (key("lease"), key("a"), key("b"));
+    let lease = key("lease");
+    let a = key("a");
+    let b = key("b");
     store.done(vec![
         put_ttl(&lease, 1_000, vec![]),
         put_references(&a, vec![cascade(&lease)]),
@@ -80,7 +82,8 @@ fn a_due_record_is_there_until_the_revision_that_deletes_it() {
 #[test]
 fn overwriting_sets_the_expiry_anew() {
     let mut store = Store::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     store.done(vec![put_ttl(&a, 10, vec![]), put_ttl(&b, 10, vec![])]);
     store.now_ms = 5;
     store.done(vec![put_ttl(&a, 10, vec![]), put(&b, "for good")]);
@@ -137,7 +140,9 @@ fn every_proposal_of_a_batch_lets_the_next_1024_go() {
 #[test]
 fn what_restrict_holds_is_put_off_by_a_minute_without_an_event() {
     let mut store = Store::new();
-    let (lease, attached, holder) = (key("lease"), key("attached"), key("holder"));
+    let lease = key("lease");
+    let attached = key("attached");
+    let holder = key("holder");
     store.done(vec![
         put_ttl(&lease, 10, vec![]),
         put_references(&attached, vec![cascade(&lease)]),
@@ -158,7 +163,9 @@ fn what_restrict_holds_is_put_off_by_a_minute_without_an_event() {
 #[test]
 fn what_is_put_off_is_due_before_what_was_next() {
     let mut store = Store::new();
-    let (held, holder, later) = (key("held"), key("holder"), key("later"));
+    let held = key("held");
+    let holder = key("holder");
+    let later = key("later");
     store.done(vec![
         put_ttl(&held, 10, vec![]),
         put_references(&holder, vec![restrict(&held)]),
@@ -173,7 +180,9 @@ fn what_is_put_off_is_due_before_what_was_next() {
 #[test]
 fn what_is_held_alone_goes_with_a_later_one_that_takes_its_holder() {
     let mut store = Store::new();
-    let (lease, held, holder) = (key("lease"), key("held"), key("holder"));
+    let lease = key("lease");
+    let held = key("held");
+    let holder = key("holder");
     store.done(vec![
         put_ttl(&lease, 20, vec![]),
         put_ttl(&held, 10, vec![cascade(&lease)]),
@@ -204,7 +213,8 @@ fn a_lease_with_more_than_4096_referrers_goes_in_parts() {
 #[test]
 fn a_large_lease_waits_for_a_transaction_of_its_own() {
     let mut store = Store::new();
-    let (small, lease) = (key("small"), key("the lease"));
+    let small = key("small");
+    let lease = key("the lease");
     store.done(vec![put_ttl(&small, 10, vec![]), put_ttl(&lease, 11, vec![]), put_ttl(&key("far"), 9_999, vec![])]);
     let children: Vec<Key> = (0..4_500).map(|n| key(&format!("child {n:04}"))).collect();
     store.done(children.iter().map(|child| put_references(child, vec![cascade(&lease)])).collect());
@@ -249,7 +259,8 @@ fn a_chain_longer_than_one_transaction_ends_too() {
 #[test]
 fn a_large_lease_that_cannot_begin_is_put_off() {
     let mut store = Store::new();
-    let (lease, holder) = (key("lease"), key("~holder"));
+    let lease = key("lease");
+    let holder = key("~holder");
     let children: Vec<Key> = (0..4_200).map(|n| key(&format!("{n:04}"))).collect();
     store.done(vec![put_ttl(&lease, 10, vec![])]);
     store.done(children.iter().map(|child| put_references(child, vec![cascade(&lease)])).collect());

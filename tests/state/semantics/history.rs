@@ -90,7 +90,8 @@ fn deletions_count_for_nothing() {
 fn cascades_and_expiries_keep_history_too() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(1));
-    let (lease, a) = (scope.key(b"lease"), scope.key(b"a"));
+    let lease = scope.key(b"lease");
+    let a = scope.key(b"a");
     store.done(vec![put_ttl(&lease, 10, vec![]), put_references(&a, vec![cascade(&lease)])]);
     store.pass(10);
     assert_eq!(versions(&store, &a), of(&[(2, "referrer"), (3, DELETED)]));
@@ -101,7 +102,8 @@ fn cascades_and_expiries_keep_history_too() {
 fn what_no_reader_sees_is_no_version() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(3));
-    let (a, holder) = (scope.key(b"a"), scope.key(b"holder"));
+    let a = scope.key(b"a");
+    let holder = scope.key(b"holder");
     store.done(vec![put_ttl(&a, 10, vec![]), put_references(&holder, vec![restrict(&a)])]);
     store.done(vec![Operation::Reindex { key: a.clone(), entries: vec![entry(1, "e", "")] }]);
     store.pass(10);
@@ -113,7 +115,8 @@ fn what_no_reader_sees_is_no_version() {
 fn a_lower_bound_trims_at_the_next_write_and_0_clears() {
     let mut store = Store::new();
     let scope = store.new_scope(keep(3));
-    let (a, b) = (scope.key(b"a"), scope.key(b"b"));
+    let a = scope.key(b"a");
+    let b = scope.key(b"b");
     for value in ["2", "3", "4"] {
         store.done(vec![put(&a, value), put(&b, value)]);
     }
@@ -142,7 +145,8 @@ fn at_most_64_are_kept() {
 #[test]
 fn keyspaces_with_one_scope_number_keep_apart() {
     let mut store = Store::new();
-    let (one, other) = (STATE.key(b"a"), ScopeId::new(0x14, 0).key(b"a"));
+    let one = STATE.key(b"a");
+    let other = ScopeId::new(0x14, 0).key(b"a");
     store.done(vec![set_scope(STATE, keep(1)), set_scope(other.scope(), keep(1))]);
     store.done(vec![put(&one, "one"), put(&other, "other")]);
     store.done(vec![put(&one, ""), put(&other, "")]);

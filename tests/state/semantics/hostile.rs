@@ -229,7 +229,8 @@ fn twenty_thousand_operations_are_not_quadratic() {
 #[test]
 fn many_entries_and_references_are_not_quadratic() {
     let mut store = Store::new();
-    let (owner, target) = (key("owner"), key("target"));
+    let owner = key("owner");
+    let target = key("target");
     let names: Vec<Key> = (0..5_000).map(|n| key(&format!("{n:05}"))).collect();
     let slots: Vec<Entry> = (0..5_000).map(|n| unique(1, &n.to_string())).collect();
     store.done(vec![put_entries(&owner, slots.clone()), put(&target, &"v".repeat(1 << 20))]);
@@ -246,7 +247,8 @@ fn many_entries_and_references_are_not_quadratic() {
 #[test]
 fn a_delete_of_a_heavily_referenced_record_is_not_quadratic() {
     let mut store = Store::new();
-    let (target, lease) = (key("target"), key("lease"));
+    let target = key("target");
+    let lease = key("lease");
     let names: Vec<Key> = (0..4_000).map(|n| key(&format!("{n:05}"))).collect();
     store.done(vec![put(&target, ""), put_ttl(&lease, 10, vec![])]);
     store.done(names.iter().map(|name| put_references(name, vec![cascade(&lease), restrict(&target)])).collect());

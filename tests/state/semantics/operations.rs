@@ -36,7 +36,8 @@ fn put_creates_and_overwrites() {
 #[test]
 fn an_overwrite_replaces_entries_references_and_expiry() {
     let mut store = Store::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     let full = Put {
         value: Bytes::from("full"),
         entries: vec![entry(1, "e", "payload"), unique(2, "u")],
@@ -63,7 +64,8 @@ fn put_stamped_numbers_by_revision_and_ordinal() {
     let mut store = Store::new();
     store.done(vec![put(&key("x"), "")]);
     let stamped = |prefix: &Key| Operation::PutStamped { prefix: prefix.clone(), put: Put::value("") };
-    let (log, mail) = (key("log"), key("mail"));
+    let log = key("log");
+    let mail = key("mail");
     let results = store.done(vec![stamped(&log), put(&key("y"), ""), stamped(&log), stamped(&mail)]);
     let expected = |prefix: &[u8], ordinal: u8| {
         let key = STATE.key(&[prefix, &[0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, ordinal]].concat());
@@ -77,7 +79,8 @@ fn put_stamped_numbers_by_revision_and_ordinal() {
 #[test]
 fn add_counts_from_nothing_and_keeps_what_stands_beside_the_number() {
     let mut store = Store::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     assert_eq!(store.done_one(add(&b, -5)), OperationResult::Sum(-5));
     assert_eq!(store.record(&b).unwrap().value, Bytes::copy_from_slice(&(-5i64).to_be_bytes()));
     let full = Put {
@@ -137,7 +140,9 @@ fn delete_range_takes_start_up_to_end() {
 #[test]
 fn delete_range_sees_the_transaction_and_counts_cascades_once() {
     let mut store = Store::new();
-    let (a, b, z) = (key("a"), key("b"), key("z"));
+    let a = key("a");
+    let b = key("b");
+    let z = key("z");
     store.done(vec![put(&a, ""), put_references(&b, vec![cascade(&a)]), put_references(&z, vec![cascade(&b)])]);
     assert_eq!(store.done_one(delete_range(STATE, "a", "c")), OperationResult::Deleted(3));
     assert_eq!(store.refused(vec![put(&a, ""), delete_range(STATE, "a", "c")]), Refusal::KeyWrittenTwice(a));
@@ -167,7 +172,9 @@ fn reindex_changes_entries_and_nothing_else() {
 #[test]
 fn reads_see_the_operations_before_them() {
     let mut store = Store::new();
-    let (a, b, c) = (key("a"), key("b"), key("c"));
+    let a = key("a");
+    let b = key("b");
+    let c = key("c");
     store.done(vec![put(&a, "a"), put(&c, "c")]);
     let results = store.done(vec![
         get(&b),
@@ -285,7 +292,8 @@ fn referrers_come_in_key_order_up_to_the_limit() {
 #[test]
 fn the_other_branch_is_taken_if_a_compare_fails() {
     let mut store = Store::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     let exists = |key: &Key| Compare::Exists { key: key.clone(), exists: true };
     store.done(vec![put(&a, "")]);
     let transaction = Transaction {

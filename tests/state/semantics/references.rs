@@ -7,7 +7,8 @@ use crate::store::*;
 #[test]
 fn a_referenced_record_must_exist() {
     let mut store = Store::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     let missing = Refusal::MissingReference { referrer: a.clone(), missing: b.clone() };
     assert_eq!(store.refused(vec![put_references(&a, vec![cascade(&b)])]), missing);
     assert_eq!(store.refused(vec![put_references(&a, vec![restrict(&b)])]), missing);
@@ -16,7 +17,8 @@ fn a_referenced_record_must_exist() {
 #[test]
 fn the_referrer_may_be_put_before_its_target() {
     let mut store = Store::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     store.done(vec![put_references(&a, vec![restrict(&b)]), put(&b, "")]);
     assert_eq!(store.done_one(referrers(&b, 10)), OperationResult::Keys(vec![a]));
 }
@@ -24,7 +26,9 @@ fn the_referrer_may_be_put_before_its_target() {
 #[test]
 fn a_target_deleted_in_the_same_transaction_is_missing() {
     let mut store = Store::new();
-    let (a, b, c) = (key("a"), key("b"), key("c"));
+    let a = key("a");
+    let b = key("b");
+    let c = key("c");
     store.done(vec![put(&b, "")]);
     let missing = |referrer: &_| Refusal::MissingReference { referrer: Clone::clone(referrer), missing: b.clone() };
     assert_eq!(store.refused(vec![delete(&b), put_references(&a, vec![restrict(&b)])]), missing(&a));
@@ -34,7 +38,10 @@ fn a_target_deleted_in_the_same_transaction_is_missing() {
 #[test]
 fn a_cascade_takes_all_that_hangs_on_the_record() {
     let mut store = Store::new();
-    let (root, child, grandchild, other) = (key("root"), key("child"), key("grandchild"), key("other"));
+    let root = key("root");
+    let child = key("child");
+    let grandchild = key("grandchild");
+    let other = key("other");
     store.done(vec![
         put(&root, ""),
         put(&other, ""),
@@ -50,7 +57,9 @@ fn a_cascade_takes_all_that_hangs_on_the_record() {
 #[test]
 fn cycles_go_as_a_whole() {
     let mut store = Store::new();
-    let (a, b, c) = (key("a"), key("b"), key("c"));
+    let a = key("a");
+    let b = key("b");
+    let c = key("c");
     store.done(vec![
         put_references(&a, vec![cascade(&c), cascade(&a)]),
         put_references(&b, vec![cascade(&a)]),
@@ -63,7 +72,8 @@ fn cycles_go_as_a_whole() {
 #[test]
 fn restrict_refuses_while_a_referrer_is_left() {
     let mut store = Store::new();
-    let (target, referrer) = (key("target"), key("referrer"));
+    let target = key("target");
+    let referrer = key("referrer");
     store.done(vec![put(&target, ""), put_references(&referrer, vec![restrict(&target)])]);
     let held = Refusal::Restricted { key: target.clone(), referrer: referrer.clone() };
     assert_eq!(store.refused(vec![delete(&target)]), held);
@@ -75,7 +85,9 @@ fn restrict_refuses_while_a_referrer_is_left() {
 #[test]
 fn restrict_counts_only_from_outside_the_closure() {
     let mut store = Store::new();
-    let (root, child, holder) = (key("root"), key("child"), key("holder"));
+    let root = key("root");
+    let child = key("child");
+    let holder = key("holder");
     store.done(vec![
         put(&root, ""),
         put_references(&child, vec![cascade(&root)]),
@@ -99,7 +111,8 @@ fn a_record_may_hold_itself() {
 #[test]
 fn set_null_is_a_rewrite_of_the_referrer_beside_the_delete() {
     let mut store = Store::new();
-    let (target, referrer) = (key("target"), key("referrer"));
+    let target = key("target");
+    let referrer = key("referrer");
     for nulled_first in [true, false] {
         store.done(vec![put(&target, ""), put_references(&referrer, vec![restrict(&target)])]);
         let mut operations = vec![put(&referrer, "null"), delete(&target)];
@@ -153,7 +166,8 @@ fn referrers_of_a_dropped_scope_are_none() {
 #[test]
 fn two_references_to_one_record_are_one_the_later_wins() {
     let mut store = Store::new();
-    let (target, referrer) = (key("target"), key("referrer"));
+    let target = key("target");
+    let referrer = key("referrer");
     store.done(vec![put(&target, ""), put_references(&referrer, vec![restrict(&target), cascade(&target)])]);
     assert_eq!(store.done_one(referrers(&target, 9)), OperationResult::Keys(vec![referrer]));
     assert_eq!(store.done_one(delete(&target)), OperationResult::Deleted(2));

@@ -169,8 +169,11 @@ fn a_scope_created_and_dropped_at_once_uses_up_its_number() {
 #[test]
 fn a_scope_that_others_reference_is_not_dropped() {
     let mut store = Store::new();
-    let (parents, children) = (store.new_scope(NONE), store.new_scope(NONE));
-    let (parent, child, other) = (parents.key(b"p"), children.key(b"c"), children.key(b"d"));
+    let parents = store.new_scope(NONE);
+    let children = store.new_scope(NONE);
+    let parent = parents.key(b"p");
+    let child = children.key(b"c");
+    let other = children.key(b"d");
     store.done(vec![
         put(&parent, ""),
         put_references(&child, vec![cascade(&parent)]),
@@ -189,8 +192,10 @@ fn a_scope_that_others_reference_is_not_dropped() {
 #[test]
 fn a_scope_may_reference_itself_and_go_together_with_its_referrers() {
     let mut store = Store::new();
-    let (parents, children) = (store.new_scope(NONE), store.new_scope(NONE));
-    let (parent, child) = (parents.key(b"p"), children.key(b"c"));
+    let parents = store.new_scope(NONE);
+    let children = store.new_scope(NONE);
+    let parent = parents.key(b"p");
+    let child = children.key(b"c");
     store.done(vec![put(&parent, ""), put_references(&parents.key(b"q"), vec![restrict(&parent)])]);
     store.done(vec![put_references(&child, vec![restrict(&parent)])]);
     store.done(vec![drop_scope(parents), drop_scope(children)]);
@@ -200,7 +205,8 @@ fn a_scope_may_reference_itself_and_go_together_with_its_referrers() {
 #[test]
 fn dropping_the_referrers_frees_the_referenced() {
     let mut store = Store::new();
-    let (parents, children) = (store.new_scope(NONE), store.new_scope(NONE));
+    let parents = store.new_scope(NONE);
+    let children = store.new_scope(NONE);
     let parent = parents.key(b"p");
     store.done(vec![put(&parent, ""), put_references(&children.key(b"c"), vec![restrict(&parent)])]);
     store.done(vec![drop_scope(children)]);

@@ -47,7 +47,8 @@ fn wall_time_is_stamped_as_it_comes() {
 #[test]
 fn the_end_of_time_is_no_overflow() {
     let mut store = Store::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     store.done(vec![put_ttl(&a, u64::MAX, vec![])]);
     store.done(vec![put_references(&b, vec![restrict(&a)])]);
     store.pass(u64::MAX - 1);

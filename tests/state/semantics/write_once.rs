@@ -58,7 +58,8 @@ fn deleting_what_is_already_deleted_or_never_was_is_no_write() {
 #[test]
 fn a_cascade_that_hits_a_written_key_is_refused() {
     let mut store = Store::new();
-    let (target, referrer) = (key("target"), key("referrer"));
+    let target = key("target");
+    let referrer = key("referrer");
     store.done(vec![put(&target, ""), put_references(&referrer, vec![cascade(&target)])]);
     let rewritten = put_references(&referrer, vec![cascade(&target)]);
     assert_eq!(store.refused(vec![rewritten, delete(&target)]), Refusal::KeyWrittenTwice(referrer.clone()));

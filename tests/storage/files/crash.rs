@@ -55,7 +55,8 @@ fn check(disk: &SimDisk, promise: &Promise, what: &str) {
     assert_eq!(latest(&bench.store), promise.model.at(checkpoint.revision), "{what}");
     if checkpoint.revision > 0 {
         let Model { writes, dropped, .. } = promise.model.clone();
-        let (revision, index) = (checkpoint.revision, checkpoint.position.index);
+        let revision = checkpoint.revision;
+        let index = checkpoint.position.index;
         assert_eq!(Model { revision, index, writes, dropped }.checkpoint(), checkpoint, "{what}");
     }
 }
@@ -130,7 +131,8 @@ fn a_failed_sync_is_named_and_never_tried_again() {
             bench.put(round, "x".repeat(100));
             fault = fault.or(bench.flush().err());
         }
-        let (fault, struck) = (fault.unwrap().to_string(), disk.struck().unwrap());
+        let fault = fault.unwrap().to_string();
+        let struck = disk.struck().unwrap();
         assert!(fault.contains(struck.with_extension("").to_str().unwrap()), "{ends}: {fault}");
         // A node would stop at the first fault. Here the workers continue, and must not report success later.
         if ends == "manifest.tmp" {
@@ -182,7 +184,8 @@ fn a_kill_at_any_moment_of_an_install() {
             bench.flush()?;
         }
         bench.put(9, "only in memory");
-        let (before, model) = (disk.operations(), bench.model.clone());
+        let before = disk.operations();
+        let model = bench.model.clone();
         let received = receive(&bench.store, &bytes).map_err(|error| Fault::new(error.to_string()))?;
         bench.store.install(bench.store.build(received)?);
         assert!(disk.operations() > before);

@@ -136,7 +136,8 @@ fn however_many_count_it_nothing_is_left_out() {
     // So many that several threads share the verification.
     bench.write((0..50_000).map(|number| (key(number), Some(value("some")))));
     bench.flush().unwrap();
-    let (mut model, mut before) = (bench.close().unwrap(), place.index());
+    let mut model = bench.close().unwrap();
+    let mut before = place.index();
     for missing in [None, Some(0), Some(16_383), Some(16_384), Some(30_000), Some(49_999)] {
         if let Some(missing) = missing {
             place.tamper(|pairs| assert!(pairs.remove(key(missing)).unwrap().is_some()));
@@ -206,7 +207,8 @@ fn although_it_is_whole_damaged_files_are_found() {
             let Err(fault) = Bench::open(Arc::new(RealDisk), place.options.clone(), model.clone()) else {
                 panic!("{} was not noticed", path.display())
             };
-            let (text, name) = (fault.to_string(), path.file_name().unwrap().to_str().unwrap().to_owned());
+            let text = fault.to_string();
+            let name = path.file_name().unwrap().to_str().unwrap().to_owned();
             assert!(text.contains(&name) && text.contains("is damaged at offset"), "{text}");
             fs::write(&path, whole).unwrap();
         }

@@ -88,7 +88,8 @@ impl Run {
         let Some(view) = self.views.get(view) else { return };
         let content = self.bench.model.at(view.revision());
         assert_eq!(view.get(&key(from)).unwrap(), content.get(&key(from)).cloned(), "revision {}", view.revision());
-        let (start, end) = (key(from), key(to));
+        let start = key(from);
+        let end = key(to);
         let expected: Vec<_> = content
             .iter()
             .filter(|(key, _)| **key >= start && **key < end)

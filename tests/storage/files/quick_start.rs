@@ -54,14 +54,17 @@ fn finish(bench: &mut Bench) {
 #[test]
 fn every_step_of_the_verification_shows_the_same_data() {
     let (place, model) = killed();
-    let (index, mut bench, mut percents) = (place.index(), place.open(model), Vec::new());
+    let index = place.index();
+    let mut bench = place.open(model);
+    let mut percents = Vec::new();
     let all: Vec<_> = bench.model.at(bench.model.revision).into_iter().collect();
     let view = bench.store.view(bench.model.revision).unwrap();
     while verified(&bench) < 99 {
         percents.push(verified(&bench));
         bench.check_latest();
         assert_eq!(view.get(&key(2_003)).unwrap(), None);
-        let (start, end) = (&all[1_500].0, Some(&all[3_000].0[..]));
+        let start = &all[1_500].0;
+        let end = Some(&all[3_000].0[..]);
         assert!(view.range(start, end, usize::MAX).unwrap() == all[1_500..3_000]);
         assert!(view.range_back(start, end, usize::MAX).unwrap().iter().rev().eq(&all[1_500..3_000]));
         bench.step(MERGER).unwrap();
@@ -87,8 +90,10 @@ fn a_file_with_more_chunks_than_are_cached_shows_the_same_data() {
 #[test]
 fn writes_that_never_pause_neither_get_lost_nor_hold_up_the_index() {
     let (place, model) = killed();
-    let (index, mut bench) = (place.index(), place.open(model));
-    let (old, view) = (latest(&bench.store), bench.store.view(bench.model.revision).unwrap());
+    let index = place.index();
+    let mut bench = place.open(model);
+    let old = latest(&bench.store);
+    let view = bench.store.view(bench.model.revision).unwrap();
     for round in 0..60 {
         if bench.store.status().frozen_tables < 2 {
             write(&mut bench, round * 100..round * 100 + 600);
@@ -108,7 +113,8 @@ fn writes_that_never_pause_neither_get_lost_nor_hold_up_the_index() {
 #[test]
 fn a_view_keeps_a_scope_that_is_dropped_meanwhile() {
     let (place, model) = killed();
-    let (mut bench, key) = (place.open(model), key_of(2, 1));
+    let mut bench = place.open(model);
+    let key = key_of(2, 1);
     bench.write([(key.clone(), Some(value("kept")))]);
     flush_only(&mut bench);
     let view = bench.store.view(bench.model.revision).unwrap();
@@ -169,7 +175,8 @@ fn damage_that_is_found_later_fails_the_next_start() {
         damage(path);
         let mut bench = place.open(model);
         let found = if by_reader { bench.store.range_latest(b"", None, usize::MAX).map(drop) } else { bench.settle() };
-        let (fault, named) = (found.unwrap_err(), format!("{} is damaged at offset", path.display()));
+        let fault = found.unwrap_err();
+        let named = format!("{} is damaged at offset", path.display());
         assert!(fault.asks_for_rebuild() && fault.to_string().starts_with(&named), "{fault}");
         let fault = Bench::open(Arc::new(RealDisk), place.options.clone(), kill(bench)).err().unwrap();
         assert!(fault.is_damage() && !fault.asks_for_rebuild() && fault.to_string().starts_with(&named), "{fault}");
@@ -198,7 +205,8 @@ fn a_map_that_is_missing_damaged_or_foreign_is_made_again() {
 fn a_snapshot_ends_the_verification_and_leaves_nothing_behind() {
     let (mut place, model) = killed();
     place.options.compact_runs = 2;
-    let (index, mut bench) = (place.index(), place.open(model));
+    let index = place.index();
+    let mut bench = place.open(model);
     bench.step(MERGER).unwrap();
     let received = receive(&bench.store, &bytes_of(&bench.store.snapshot().unwrap())).unwrap();
     drop(bench.store.install(bench.store.build(received).unwrap()));

@@ -56,7 +56,8 @@ fn check(store: &Store, revision: u64) -> Result<(), ViewError> {
 
 fn race(options: Options, revisions: u64) {
     let Bench { store, workers, model, .. } = Bench::open(Arc::new(RealDisk), options, Model::default()).unwrap();
-    let (written, reads) = (AtomicU64::new(0), AtomicU64::new(0));
+    let written = AtomicU64::new(0);
+    let reads = AtomicU64::new(0);
     thread::scope(|scope| {
         for (_, mut worker, _) in workers {
             let written = &written;

@@ -53,7 +53,8 @@ fn a_kill_at_any_moment_of_a_replacement() {
     let whole = SimDisk::new(2);
     let old = filled(&whole, 0..20).close().unwrap();
     whole.crash();
-    let (mut done, mut at) = (false, 0);
+    let mut done = false;
+    let mut at = 0;
     while !done {
         at += 1;
         for (loss, seed) in

@@ -98,7 +98,8 @@ fn the_files_are_read_themselves_until_there_is_room() {
     let mut bench = open(model);
     assert!(indexes(&store).is_empty());
     bench.check_latest();
-    let (before, view) = (bench.model.revision, bench.store.view(bench.model.revision).unwrap());
+    let before = bench.model.revision;
+    let view = bench.store.view(bench.model.revision).unwrap();
     (4..8).for_each(|round| fill(&mut bench, round));
     assert_eq!(bench.store.status().frozen_tables, 0, "they are merged as ever");
     let content: Content = view.range(b"", None, usize::MAX).unwrap().into_iter().collect();

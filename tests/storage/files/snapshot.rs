@@ -114,7 +114,8 @@ fn installing_replaces_everything() {
     }
     bench.flush().unwrap();
     bench.put(20_000, "only in memory");
-    let (flushed_view, view) = (bench.store.view(50).unwrap(), bench.store.view(51).unwrap());
+    let flushed_view = bench.store.view(50).unwrap();
+    let view = bench.store.view(51).unwrap();
     let received = receive(&bench.store, &bytes).unwrap();
     assert_eq!(view.get(&key(20_000)).unwrap(), Some(value("only in memory")));
     let (checkpoint, _) = bench.store.install(bench.store.build(received).unwrap());

@@ -333,7 +333,8 @@ impl Run {
             assert_eq!((&position.term, index), (&**entry.log_id_parts().0, entry.log_id_parts().1));
         }
         assert_eq!(log.log.position_at(model.next()), None);
-        let (from, to) = (first + 1, model.next().saturating_sub(1).max(first + 1));
+        let from = first + 1;
+        let to = model.next().saturating_sub(1).max(first + 1);
         let expected: Vec<_> =
             model.entries.iter().filter(|entry| (from..to).contains(&entry.log_id_parts().1)).cloned().collect();
         assert_eq!(log.log.entries(from..to, usize::MAX).unwrap(), expected);

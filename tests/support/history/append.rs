@@ -57,7 +57,8 @@ fn translate(history: &[Operation<Call, Reply>]) -> History {
             Outcome::Failed => (OpType::Fail, operation.end.order),
             Outcome::Unknown => (OpType::Info, u64::MAX),
         };
-        let (asked, told) = (actions(operation, false, &mut interner), actions(operation, true, &mut interner));
+        let asked = actions(operation, false, &mut interner);
+        let told = actions(operation, true, &mut interner);
         events.push((operation.start.order, number, OpType::Invoke, asked, operation.start.ns));
         events.push((end, number, kind, told, operation.end.ns));
     }

@@ -55,7 +55,8 @@ pub fn check(history: &[Op], begin: &BTreeMap<u64, i64>) -> Verdict {
 
 /// The lowest and highest balance that `read` may show for the account.
 fn bounds(history: &[Op], read: &Op, account: u64, begin: i64) -> (i64, i64) {
-    let (mut least, mut most) = (begin, begin);
+    let mut least = begin;
+    let mut most = begin;
     for operation in history {
         let Call::Transfer { from, to, amount } = operation.call else { continue };
         let refused = matches!(operation.reply(), Some(Reply::Refused));

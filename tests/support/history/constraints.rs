@@ -66,7 +66,8 @@ impl Removals<'_> {
 
 pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
-    let (mut removals, mut joins) = (BTreeMap::<u64, Vec<&Op>>::new(), BTreeMap::new());
+    let mut removals = BTreeMap::<u64, Vec<&Op>>::new();
+    let mut joins = BTreeMap::new();
     let effective = |operation: &&Op| operation.may_have_applied() && operation.reply() != Some(&Reply::Refused);
     for operation in history.iter().filter(effective) {
         match &operation.call {

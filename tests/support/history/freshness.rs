@@ -25,7 +25,8 @@ pub fn check(history: &[Op]) -> Verdict {
     let mut problems = Problems::default();
     let newest = Newest::of(history);
     for read in history.iter().filter(|operation| operation.is_ok()) {
-        let (shown, mode) = (revision(read), read.call);
+        let shown = revision(read);
+        let mode = read.call;
         let earlier = match mode {
             Call::Write => continue,
             Call::Linearizable => newest.among(|earlier| earlier.end < read.start),

@@ -51,7 +51,8 @@ pub fn check(history: &[Operation<Call, Reply>]) -> Verdict {
     for operation in history {
         keys.entry(operation.call.key).or_default().push(operation);
     }
-    let (mut problems, mut undecided) = (Problems::default(), Vec::new());
+    let mut problems = Problems::default();
+    let mut undecided = Vec::new();
     for (key, operations) in keys {
         match check_key(&operations) {
             Verdict::Valid => {}
@@ -210,7 +211,8 @@ impl<'a> Search<'a> {
     /// Makes the node for the current state. Candidates start before the first end among the operations not yet placed; definite
     /// operations come first, then those that end first.
     fn point(&mut self, taken: Option<usize>, value: Value) -> Point {
-        let (mut candidates, mut first_end) = (Vec::new(), u64::MAX);
+        let mut candidates = Vec::new();
+        let mut first_end = u64::MAX;
         for (number, step) in self.steps.iter().enumerate() {
             if self.taken[number / 64] & (1 << (number % 64)) != 0 {
                 continue;

@@ -151,7 +151,8 @@ fn check_order(history: &[Op], problems: &mut Problems) {
             let is_store = matches!(operation.call, Call::Store(_));
             if revision < seen || (is_store && revision == seen) {
                 problems.add(|| {
-                    let (after, before) = (place(operation), place(before));
+                    let after = place(operation);
+                    let before = place(before);
                     format!("stale: {after} was shown revision {revision}, after {before} had been shown {seen}")
                 });
             }
@@ -218,7 +219,9 @@ impl List<'_> {
         for (id, (revision, message)) in stored_at {
             if *revision <= self.revision && self.filter.admits(message) && !listed.contains_key(id) {
                 problems.add(|| {
-                    let (filter, at, place) = (self.filter, self.revision, place(self.operation));
+                    let filter = self.filter;
+                    let at = self.revision;
+                    let place = place(self.operation);
                     format!("lost: message {id} of revision {revision} is not in {filter:?} at revision {at}, {place}")
                 });
             }

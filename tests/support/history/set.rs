@@ -90,7 +90,8 @@ fn check_line(reads: &[Read<'_>], adds: &BTreeMap<u64, &Op>, problems: &mut Prob
             && let Some(gone) = before.elements.difference(&read.elements).next()
         {
             problems.add(|| {
-                let (read, before) = (place(read.operation), place(before.operation));
+                let read = place(read.operation);
+                let before = place(before.operation);
                 format!("vanished: {gone} was read by {before}, but not in the larger answer to {read}")
             });
         }

@@ -135,7 +135,8 @@ impl Watcher {
 }
 
 pub fn check(history: &[Op]) -> Verdict {
-    let (mut problems, mut watchers) = (Problems::default(), BTreeMap::<u64, Watcher>::new());
+    let mut problems = Problems::default();
+    let mut watchers = BTreeMap::<u64, Watcher>::new();
     for operation in history {
         if let (Call::Watch(number), Some(Reply::Told(event))) = (&operation.call, operation.reply()) {
             watchers.entry(*number).or_default().take(event, operation, &mut problems);

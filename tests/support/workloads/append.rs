@@ -81,7 +81,8 @@ fn held_name(key: u64) -> String {
 }
 
 async fn get_held(open: &HeldTransaction, key: u64) -> Result<Vec<u64>> {
-    let (name, values) = (held_name(key), open.kv(NAMESPACE));
+    let name = held_name(key);
+    let values = open.kv(NAMESPACE);
     match key % LIVE {
         0 if (key / LIVE).is_multiple_of(2) => {
             let listed = values.list(KeyFilter { pattern: name.clone(), ..KeyFilter::default() }).await?;
@@ -103,7 +104,8 @@ async fn put_held(open: &HeldTransaction, key: u64, list: &[u64]) -> Result<()> 
 }
 
 async fn get(open: &OpenTransaction, key: u64) -> Result<Vec<u64>> {
-    let (name, written) = (name(key), "a list that was written");
+    let name = name(key);
+    let written = "a list that was written";
     let list = match key % LIVE {
         0 if (key / LIVE).is_multiple_of(2) => {
             let listed = open.list_state(&name).await?;

@@ -38,7 +38,8 @@ async fn read(client: &Client) -> Result<BTreeMap<u64, (i64, u64)>> {
 
 async fn transfer(client: &Client, from: u64, to: u64, amount: i64) -> Result<Option<Reply>> {
     let balances = read(client).await?;
-    let ((source, source_at), (target, target_at)) = (balances[&from], balances[&to]);
+    let (source, source_at) = balances[&from];
+    let (target, target_at) = balances[&to];
     if source < amount {
         return Ok(Some(Reply::Refused));
     }

@@ -52,7 +52,8 @@ fn number(id: &Json) -> Option<u64> {
 /// Decodes a person, and finds the teams it refers to that do not exist.
 fn person(document: &Document) -> Result<(Person, BTreeSet<u64>)> {
     let json: Json = document.parse()?;
-    let (team, guest_of) = (number(&json["team"]).expect("a team is required"), number(&json["guest_of"]));
+    let team = number(&json["team"]).expect("a team is required");
+    let guest_of = number(&json["guest_of"]);
     let is_missing = |field: &str, team: u64| number(&json["_related"][field]["_id"]) != Some(team);
     let mut missing = BTreeSet::from_iter(Some(team).filter(|team| is_missing("team", *team)));
     missing.extend(guest_of.filter(|team| is_missing("guest_of", *team)));
@@ -71,7 +72,8 @@ fn done<T>(answer: Result<T>) -> Result<Option<Reply>> {
 
 impl Constraints {
     async fn step(&self, seat: &mut Seat) {
-        let (client, team) = (seat.client.clone(), seat.rng.random_range(0..TEAMS));
+        let client = seat.client.clone();
+        let team = seat.rng.random_range(0..TEAMS);
         let (call, answer): (Call, BoxFuture<'_, Result<Option<Reply>>>) = match seat.rng.random_range(0..100) {
             0..20 => {
                 let found = async move { done(teams(&client).insert(&json!({"_id": id(team)})).await) };
@@ -99,7 +101,8 @@ impl Constraints {
             let all = people(&seat.client).find(&json!({}))?.with_related(["team", "guest_of"]).limit(1_000);
             let page = all.page().await?;
             assert!(page.next_cursor.is_empty(), "there are {SEATS} seats");
-            let (mut people, mut missing) = (Vec::new(), BTreeSet::new());
+            let mut people = Vec::new();
+            let mut missing = BTreeSet::new();
             for document in &page.items {
                 let (person, without) = person(document)?;
                 people.push(person);

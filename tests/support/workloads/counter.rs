@@ -58,7 +58,8 @@ impl Workload for Counter {
                     self.read(&seat).await;
                     continue;
                 }
-                let (client, amount) = (seat.client.clone(), seat.rng.random_range(1..5));
+                let client = seat.client.clone();
+                let amount = seat.rng.random_range(1..5);
                 seat.record(&self.recorder, Call::Add(amount), add(&client, amount)).await;
             }
         })

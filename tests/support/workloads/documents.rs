@@ -64,7 +64,8 @@ fn indexes() -> [IndexSpec; 3] {
 fn row(document: Document) -> Result<Row> {
     let json: Json = document.parse()?;
     let number = json["number"].as_array().map_or(&json["number"], |list| &list[0]);
-    let (group, number) = (json["group"].as_u64().unwrap(), number.as_u64().unwrap());
+    let group = json["group"].as_u64().unwrap();
+    let number = number.as_u64().unwrap();
     Ok(Row { key: document.id, written: document.revision, group, number })
 }
 
@@ -79,7 +80,8 @@ impl Documents {
     async fn step(&self, seat: &mut Seat) {
         let things = things(&seat.client);
         let id = format!("thing-{}", seat.rng.random_range(0..IDS));
-        let (group, number) = (seat.rng.random_range(0..GROUPS), seat.rng.random_range(0..NUMBERS));
+        let group = seat.rng.random_range(0..GROUPS);
+        let number = seat.rng.random_range(0..NUMBERS);
         let written = if seat.rng.random_bool(0.5) { json!(number) } else { json!([number]) };
         match seat.rng.random_range(0..1_000) {
             0..300 => drop(self.query(seat).await),
@@ -94,7 +96,8 @@ impl Documents {
                 self.change(seat, "upsert", async { changed(things.modify(upsert).await) }).await;
             }
             550..600 => {
-                let (filter, update) = (json!({"group": group, "number": {"$lt": number}}), json!({"number": number}));
+                let filter = json!({"group": group, "number": {"$lt": number}});
+                let update = json!({"number": number});
                 self.change(seat, "update", async { changed(things.update(&filter, &update).await) }).await;
             }
             600..650 => self.change(seat, "delete", async { changed(things.delete(&json!({"_id": id})).await) }).await,
@@ -115,7 +118,8 @@ impl Documents {
     }
 
     async fn query(&self, seat: &mut Seat) -> Option<Reply> {
-        let (group, least) = (seat.rng.random_range(0..GROUPS), seat.rng.random_range(0..NUMBERS));
+        let group = seat.rng.random_range(0..GROUPS);
+        let least = seat.rng.random_range(0..NUMBERS);
         let things = things(&seat.client);
         let query = async {
             let filter = json!({"group": group, "number": {"$gte": least}});
@@ -131,7 +135,8 @@ impl Documents {
     }
 
     async fn add(&self, seat: &mut Seat) {
-        let (queue, next) = (queue(&seat.client), self.next.fetch_add(1, Ordering::SeqCst));
+        let queue = queue(&seat.client);
+        let next = self.next.fetch_add(1, Ordering::SeqCst);
         let number = (next / 2).saturating_sub(seat.rng.random_range(0..3));
         let add = async {
             match queue.insert(&json!({"number": number, "state": "new"})).await {
@@ -144,7 +149,8 @@ impl Documents {
     }
 
     async fn take(&self, seat: &Seat) {
-        let (queue, taker) = (queue(&seat.client), self.takers.fetch_add(1, Ordering::SeqCst));
+        let queue = queue(&seat.client);
+        let taker = self.takers.fetch_add(1, Ordering::SeqCst);
         let modification = Modification {
             filter: json!({"state": "new"}).to_string(),
             update: json!({"state": "taken", "by": taker}).to_string(),
@@ -162,7 +168,8 @@ impl Documents {
     /// Verifies the audit trail, and compares it with the queue. No job is deleted, and each write changes one job. So the trail
     /// must have as many writes as the versions of all jobs add up to, and contain the last write of each job.
     async fn audit(&self, client: &Client) -> Result<()> {
-        let (mut jobs, mut cursor) = (Vec::new(), String::new());
+        let mut jobs = Vec::new();
+        let mut cursor = String::new();
         let revision = loop {
             let page = queue(client).find(&json!({}))?.limit(1_000).cursor(cursor).page().await?;
             jobs.extend(page.items);
@@ -184,7 +191,8 @@ impl Documents {
             .filter(|job| !written.contains_key(&job.revision))
             .map(|job| format!("not written down: job {} at revision {}", job.id, job.revision))
             .collect();
-        let (writes, audited) = (jobs.iter().map(|job| job.version).sum::<u64>(), written.values().sum::<u64>());
+        let writes = jobs.iter().map(|job| job.version).sum::<u64>();
+        let audited = written.values().sum::<u64>();
         if writes != audited {
             flaws.push(format!("{writes} writes of jobs, and {audited} in the audit trail"));
         }

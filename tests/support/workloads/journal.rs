@@ -47,8 +47,10 @@ async fn append(client: &Client, value: u64) -> Result<Option<Reply>> {
     let (last, log) = log(&open).await?;
     let next = last + 1;
     open.append_entry(NAME, TERM, next, &value.to_string()).await?;
-    let (from, content) = (NAME.into(), value.to_string().into());
-    let (to, timestamp) = (NAME.into(), i64::try_from(next).unwrap());
+    let from = NAME.into();
+    let content = value.to_string().into();
+    let to = NAME.into();
+    let timestamp = i64::try_from(next).unwrap();
     open.store_message(Message { id: id(next), from, to, content, timestamp, large: None })?;
     open.put_state(NAME, next.to_string())?;
     if log.len() >= MOST {

@@ -53,7 +53,8 @@ async fn read(client: &Client, lock: u64) -> Result<Option<Reply>> {
         Ok(stored) => {
             let text = std::str::from_utf8(&stored.value).expect("it was written as text");
             let (token, number) = text.split_once(' ').expect("two numbers were written");
-            let (token, number) = (token.parse().expect("a number"), number.parse().expect("a number"));
+            let token = token.parse().expect("a number");
+            let number = number.parse().expect("a number");
             Ok(Some(Reply::Found { token, number, revision: stored.mod_revision }))
         }
         Err(Error::NotFound { .. }) => Ok(Some(Reply::Nothing)),

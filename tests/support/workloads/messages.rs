@@ -113,7 +113,8 @@ impl Messages {
         let name = |node: Option<u64>| node.map(|node| format!("n{node}"));
         let of = MessageFilter { from: name(filter.from), to: name(filter.to), ..MessageFilter::default() };
         let list = async {
-            let (mut all, mut page) = (Vec::new(), PageRequest { limit: 1_000, cursor: String::new() });
+            let mut all = Vec::new();
+            let mut page = PageRequest { limit: 1_000, cursor: String::new() };
             loop {
                 let next = messages.list(of.clone(), page).await?;
                 // The journal workload stores messages, too.

@@ -75,7 +75,8 @@ impl Stage {
         pause: Duration,
         calls: u64,
     ) -> Arc<Self> {
-        let (begun, closed) = (Mutex::default(), AtomicBool::new(false));
+        let begun = Mutex::default();
+        let closed = AtomicBool::new(false);
         Arc::new(Self { now_ns, endpoints, channel, pause, calls, begun, closed })
     }
 

@@ -81,7 +81,8 @@ impl Queries {
             600..850 => {
                 // Makes each value unique, so that the checker cannot confuse it with an earlier one.
                 let unique = self.written.fetch_add(1, Ordering::SeqCst);
-                let (group, number) = (seat.rng.random_range(0..GROUPS), seat.rng.random_range(0..NUMBERS));
+                let group = seat.rng.random_range(0..GROUPS);
+                let number = seat.rng.random_range(0..NUMBERS);
                 let form = if unique.is_multiple_of(2) { "" } else { "e0" };
                 let text = format!(r#"{{"group":{group},"number":{number}{form},"unique":{unique}}}"#);
                 self.change(seat, "set", async { changed(kv.set(Set::new(key, Value::Json(text))).await) }).await;
@@ -111,7 +112,8 @@ impl Queries {
     }
 
     async fn query(&self, seat: &mut Seat) -> Option<Reply> {
-        let (group, least) = (seat.rng.random_range(0..GROUPS), seat.rng.random_range(0..NUMBERS));
+        let group = seat.rng.random_range(0..GROUPS);
+        let least = seat.rng.random_range(0..NUMBERS);
         let kv = kv(&seat.client);
         let query = async {
             let filter = Filter::of("group", Operator::Eq, &group)?.and(Filter::of("number", Operator::Gte, &least)?);

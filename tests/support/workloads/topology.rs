@@ -62,9 +62,11 @@ impl Topology {
         let reason = format!("{}-{}", seat.process, seat.rng.random::<u32>());
         let by = topology.by(seat.process.to_string(), reason.clone());
         let mut node = || nodes.choose(&mut seat.rng).map(|node| node.value.id.clone()).unwrap_or_default();
-        let (a, b) = (node(), node());
+        let a = node();
+        let b = node();
         let choice = seat.rng.random_range(0..100);
-        let (tag, count) = (seat.rng.random(), seat.rng.random_range(1..6));
+        let tag = seat.rng.random();
+        let count = seat.rng.random_range(1..6);
         let confirms = seat.rng.random_bool(0.5);
         let change = async || -> Result<Option<Reply>> {
             let revision = match choice {

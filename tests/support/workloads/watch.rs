@@ -117,7 +117,8 @@ impl Place {
     async fn watch(&self, seat: &mut Seat) {
         while seat.next().await {
             let Ok(mut watch) = self.watching(seat).current().start().await else { continue };
-            let (mut until, mut whole) = (0, false);
+            let mut until = 0;
+            let mut whole = false;
             while !seat.stage.closed.load(std::sync::atomic::Ordering::SeqCst) {
                 match tokio::time::timeout(LOOK, watch.next()).await {
                     // There are many progress events; recording the last is enough.
@@ -256,7 +257,8 @@ impl Workload for Watch {
         Box::pin(async move {
             let [state, namespace] = &self.places;
             if seat.process % WATCHERS == 1 {
-                let (client, stage) = (seat.client.clone(), seat.stage.clone());
+                let client = seat.client.clone();
+                let stage = seat.stage.clone();
                 let mut other = Seat { client, stage, rng: StdRng::seed_from_u64(seat.rng.random()), ..seat };
                 join(state.watch(&mut seat), namespace.watch(&mut other)).await;
                 return;

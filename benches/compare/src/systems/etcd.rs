@@ -31,7 +31,8 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Etcd)> {
     let members: Vec<String> =
         ports.iter().enumerate().map(|(n, (_, peer))| format!("n{n}=http://127.0.0.1:{peer}")).collect();
     for (n, (client, peer)) in ports.iter().enumerate() {
-        let (client, peer) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+        let client = format!("http://127.0.0.1:{client}");
+        let peer = format!("http://127.0.0.1:{peer}");
         let mut command = Command::new(binary);
         command.args(["--name", &format!("n{n}"), "--data-dir"]).arg(home.join(format!("etcd-{n}")));
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);

@@ -47,7 +47,8 @@ pub async fn start(binary: &Path, home: &Path, setup: &Setup) -> Result<(Nodes, 
     if setup.lease_reads {
         config += "[raft]\nlease_reads = true\n";
     }
-    let (mut endpoints, mut http) = (Vec::new(), Vec::new());
+    let mut endpoints = Vec::new();
+    let mut http = Vec::new();
     for id in 1..=setup.nodes {
         let [client, peer, page] = [free_port().await?, free_port().await?, free_port().await?];
         config += &format!(

@@ -26,13 +26,15 @@ pub struct Nats {
 
 pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
     let mut nodes = Nodes::new(home);
-    let (mut ports, mut routes) = (Vec::new(), Vec::new());
+    let mut ports = Vec::new();
+    let mut routes = Vec::new();
     for _ in 0..3 {
         ports.push(free_port().await?.to_string());
         routes.push(format!("nats://127.0.0.1:{}", free_port().await?));
     }
     for (port, route) in ports.iter().zip(&routes) {
-        let (name, mut command) = (format!("nats-{port}"), Command::new(binary));
+        let name = format!("nats-{port}");
+        let mut command = Command::new(binary);
         // The name of a server is its port, so the name of the leader tells where it listens.
         command.args(["--server_name", port, "--addr", "127.0.0.1", "--port", port]);
         command.args(["--cluster_name", "bench", "--cluster", route, "--routes", &routes.join(",")]);
@@ -40,7 +42,8 @@ pub async fn start(binary: &Path, home: &Path) -> Result<(Nodes, Nats)> {
         nodes.spawn(&name, command)?;
     }
     nodes.ready(|| async { leader(&ports[0]).await.is_ok() }).await?;
-    let (leader, mut buckets) = (leader(&ports[0]).await?, Vec::new());
+    let leader = leader(&ports[0]).await?;
+    let mut buckets = Vec::new();
     for _ in 0..CONNECTIONS {
         buckets.push(connect(&leader).await?.get_key_value(BUCKET).await?);
     }
@@ -78,7 +81,8 @@ impl Nats {
         for part in parts(keys, value.len()) {
             let mut puts = JoinSet::new();
             for number in part {
-                let (Session(bucket), value) = (self.client(0)?, value.clone());
+                let Session(bucket) = self.client(0)?;
+                let value = value.clone();
                 puts.spawn(async move { bucket.put(key(number), value).await });
             }
             puts.join_all().await.into_iter().try_for_each(|put| put.map(drop))?;

@@ -145,7 +145,8 @@ impl Client for Session {
     async fn call(&self, op: Op, turn: &mut Turn) -> Result<()> {
         match op {
             Op::Message => {
-                let (from, to) = (format!("node-{}", turn.client % 100), format!("node-{}", turn.calls % 100));
+                let from = format!("node-{}", turn.client % 100);
+                let to = format!("node-{}", turn.calls % 100);
                 let content: &[u8] = &turn.value;
                 let time = turn.calls as i64;
                 self.client.execute(&self.store, &[&turn.new_key(), &from, &to, &content, &time]).await?;

@@ -95,7 +95,8 @@ pub(super) fn metadata(json: &Json) -> Metadata {
     let info = &json["info"];
     let Stored { value: attributes, created_at_ms, updated_at_ms, create_revision, mod_revision, version } =
         stored(json["metadata"].get("$json").map(text), info);
-    let (principal, attributes_revision) = (text(&info["principal"]), number(&info["metadataRevision"]));
+    let principal = text(&info["principal"]);
+    let attributes_revision = number(&info["metadataRevision"]);
     Metadata {
         created_at_ms,
         updated_at_ms,
@@ -125,12 +126,14 @@ pub(super) fn namespace(json: &Json) -> Namespace {
     let [history, max_entries, max_bytes, entries, bytes] =
         ["history", "maxEntries", "maxBytes", "entries", "bytes"].map(|name| number(&json[name]));
     let settings = NamespaceSettings { history: history.try_into().unwrap(), max_entries, max_bytes };
-    let (metadata, indexes) = (stored(text(&json["metadata"]["$json"]), &json["info"]), list(&json["indexes"], index));
+    let metadata = stored(text(&json["metadata"]["$json"]), &json["info"]);
+    let indexes = list(&json["indexes"], index);
     Namespace { name: text(&json["name"]), settings, metadata, entries, bytes, indexes }
 }
 
 pub(super) fn found(json: &Json) -> Found {
-    let (plan, entries) = (&json["explanation"], list(&json["items"], entry));
+    let plan = &json["explanation"];
+    let entries = list(&json["items"], entry);
     let access = match plan.get("index") {
         Some(index) => {
             let [fields, ranges] = ["fields", "ranges"].map(|name| number(&index[name]).try_into().unwrap());
@@ -140,7 +143,9 @@ pub(super) fn found(json: &Json) -> Found {
         None => Access::Scan,
     };
     let [keys_examined, values_examined] = ["keysExamined", "valuesExamined"].map(|name| number(&plan[name]));
-    let (sorted, returned, building) = (plan["sorted"] == true, entries.len() as u64, list(&plan["building"], text));
+    let sorted = plan["sorted"] == true;
+    let returned = entries.len() as u64;
+    let building = list(&plan["building"], text);
     let explanation = Explanation { access, sorted, keys_examined, values_examined, returned, building };
     Found { entries, next_cursor: text(&json["nextCursor"]), explanation }
 }

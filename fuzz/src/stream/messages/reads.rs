@@ -97,7 +97,8 @@ impl Case {
         let mut expected: Vec<Message> = self.messages.values().map(|kept| self.shown(kept)).collect();
         expected.retain(|message| filter.selects(message));
         expected.sort_by(|a, b| (a.timestamp, &a.id).cmp(&(b.timestamp, &b.id)));
-        let (mut found, mut page) = (Vec::new(), PageRequest { limit, cursor: String::new() });
+        let mut found = Vec::new();
+        let mut page = PageRequest { limit, cursor: String::new() };
         loop {
             let listed = message::list(filter, &page).and_then(|list| list.read(&view)).expect("a page");
             found.extend(listed.items.into_iter().map(|stored| stored.value));

@@ -34,7 +34,8 @@ impl Case {
 
     pub(super) fn rules_are_so(&self) {
         let view = self.replica.view();
-        let (mut found, mut page) = (Vec::new(), PageRequest { limit: 2, cursor: String::new() });
+        let mut found = Vec::new();
+        let mut page = PageRequest { limit: 2, cursor: String::new() };
         loop {
             let listed = retention::list(&page).and_then(|list| list.read(&view)).expect("a page");
             let header = read_header(ReadStamp { revision: listed.revision, age_ms: 2 }, 3);
@@ -59,7 +60,8 @@ impl Case {
 
     /// The next step of one of the two.
     pub(super) fn next(&mut self, reclaim: bool) -> Step {
-        let (replica, meta) = (&self.replica, self.replica.meta());
+        let replica = &self.replica;
+        let meta = self.replica.meta();
         let account = |id| meta.scopes.get(&id).map(|scope| scope.account).unwrap_or_default();
         let sight = Sight { view: &|| Ok(replica.view()), wall_ms: replica.wall_ms, account: &account };
         let step = if reclaim { self.reclaim.step(&sight) } else { self.trim.step(&sight) };

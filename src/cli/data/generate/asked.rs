@@ -61,7 +61,8 @@ pub(super) fn renamed(
     options: &[String],
     (said, may_ask): (&mut Said, bool),
 ) -> Result<Vec<String>, Failure> {
-    let (pairs, mut open) = (pairs(there, wanted), Vec::new());
+    let pairs = pairs(there, wanted);
+    let mut open = Vec::new();
     for text in options {
         let (name, from, to) = parted(&pairs, text, "--rename")?;
         let pair = pairs.iter().find(|(there, _)| short(there) == name);
@@ -79,7 +80,8 @@ pub(super) fn renamed(
     }
     let may_ask = may_ask && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
     for (there, wanted) in pairs {
-        let (name, (gone, come)) = (short(there), gone_and_come(there, wanted));
+        let name = short(there);
+        let (gone, come) = gone_and_come(there, wanted);
         for (from, before) in gone {
             for (to, after) in &come {
                 let is_said = said.renamed.iter().any(|(old, new)| {
@@ -111,7 +113,8 @@ pub(super) async fn held(
     said: &mut Said,
 ) -> Result<(), Failure> {
     for (there, wanted) in pairs(there, wanted).into_iter().filter(|(there, _)| there.documents > 0) {
-        let (name, (_, come)) = (short(there), gone_and_come(there, wanted));
+        let name = short(there);
+        let (_, come) = gone_and_come(there, wanted);
         for (field, _) in come.into_iter().filter(|(field, _)| !said.renamed.values().any(|new| is_within(field, new)))
         {
             let filter = json!({ &field: { "$exists": true } });
@@ -130,14 +133,16 @@ pub(super) async fn filled(
     options: &[String],
     said: &mut Said,
 ) -> Result<(), Failure> {
-    let (pairs, mut lacking) = (pairs(there, wanted), Vec::new());
+    let pairs = pairs(there, wanted);
+    let mut lacking = Vec::new();
     for text in options {
         let (name, field, value) = parted(&pairs, text, "--fill")?;
         let value = serde_json::from_str(&said.digits.held(value)).unwrap_or_else(|_| Value::from(value));
         said.filled.insert(format!("{name}.{field}"), value);
     }
     for (there, wanted) in pairs {
-        let (name, before) = (short(there), schema(there).fields);
+        let name = short(there);
+        let before = schema(there).fields;
         for (field, rules) in schema(wanted).fields.into_iter().filter(|(_, rules)| rules.required) {
             let place = format!("{name}.{field}");
             let old = said.renamed.iter().find(|(old, new)| **new == field && old.starts_with(&format!("{name}.")));

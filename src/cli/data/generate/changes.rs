@@ -127,7 +127,9 @@ impl Changes {
     /// The migrations that turn the existing collections into the wanted ones, in order.
     pub(super) fn between(there: &[Collection], wanted: &[Collection], said: &Said) -> Vec<Self> {
         let is_in = |one: &Collection, all: &[Collection]| all.iter().any(|other| other.name == one.name);
-        let (mut come, mut changed, mut gone) = (Self::default(), Self::default(), Self::default());
+        let mut come = Self::default();
+        let mut changed = Self::default();
+        let mut gone = Self::default();
         for one in in_order(wanted.iter().filter(|one| !is_in(one, there)).collect()) {
             come.add(created(one), Change::DropCollection(short(one)));
         }
@@ -182,7 +184,8 @@ impl<'c> Changing<'c> {
         // What comes goes on the way back.
         let comes = self.wanted.fields.keys().filter(|name| !self.now.fields.contains_key(*name));
         let touched: Vec<String> = goes.chain(comes).cloned().collect();
-        let (indexes, checks) = (self.without_indexes(&touched), self.without_checks(&touched));
+        let indexes = self.without_indexes(&touched);
+        let checks = self.without_checks(&touched);
         for (from, to) in &renamed {
             self.rename(from, to);
         }
@@ -215,7 +218,8 @@ impl<'c> Changing<'c> {
 
     /// The same of checks.
     fn without_checks(&mut self, goes: &[String]) -> Vec<Rule> {
-        let (before, after) = (self.now.checks.clone(), self.wanted.checks.clone());
+        let before = self.now.checks.clone();
+        let after = self.wanted.checks.clone();
         let stays = |check: &&Rule| before.contains(check) && after.contains(check) && !check_speaks(check, goes);
         for check in before.iter().filter(|check| !stays(check)) {
             let up = Change::DropCheck { collection: self.collection(), name: check.name.clone() };
@@ -231,7 +235,8 @@ impl<'c> Changing<'c> {
             from: from.into(),
             to: to.into(),
         };
-        let (up, down) = (change(from, to), change(to, from));
+        let up = change(from, to);
+        let down = change(to, from);
         self.changes.add(up, down);
         let renamed = |name: &str| match is_within(name, from) {
             true => format!("{to}{}", name.get(from.len()..).unwrap_or_default()),
@@ -256,14 +261,16 @@ impl<'c> Changing<'c> {
         let next = CollectionSchema { fields, checks: self.now.checks.clone(), ..self.wanted.clone() };
         if next != self.now {
             let set = |schema| Change::SetSchema { collection: self.name.clone(), schema };
-            let (up, down) = (set(next.clone()), set(self.now.clone()));
+            let up = set(next.clone());
+            let down = set(self.now.clone());
             self.changes.add(up, down);
             self.now = next;
         }
     }
 
     fn fields(&mut self) {
-        let (before, after) = (self.now.fields.clone(), self.wanted.fields.clone());
+        let before = self.now.fields.clone();
+        let after = self.wanted.fields.clone();
         for (field, rules) in before.iter().filter(|(field, _)| !after.contains_key(*field)) {
             let up = Change::DropField { collection: self.collection(), field: field.clone() };
             // Its values are gone, so that it can only be required again if it has a default.
@@ -289,14 +296,16 @@ impl<'c> Changing<'c> {
             rules: Some(rules.clone()),
             using: None,
         };
-        let (up, down) = (change(after), change(before));
+        let up = change(after);
+        let down = change(before);
         // What was not required may be missing in some documents.
         let filled = |one: &FieldRules, other: &FieldRules, value: Option<&Value>| {
             let value = value.or(other.default.as_ref()).filter(|_| other.required && !one.required)?;
             Some(fill(&self.name, field, value))
         };
         let said = self.said.filled.get(&format!("{}.{field}", self.name));
-        let (first, last) = (filled(before, after, said), filled(after, before, None));
+        let first = filled(before, after, said);
+        let last = filled(after, before, None);
         self.changes.up.extend(first);
         self.changes.add(up, down);
         self.changes.down.splice(0..0, last);
@@ -326,9 +335,11 @@ type Fields = Vec<(String, FieldRules)>;
 
 /// The fields that are removed from a collection, and those that are added.
 pub(super) fn gone_and_come(there: &Collection, wanted: &Collection) -> (Fields, Fields) {
-    let (before, after) = (schema(there).fields, schema(wanted).fields);
+    let before = schema(there).fields;
+    let after = schema(wanted).fields;
     let names = |fields: &BTreeMap<String, FieldRules>| fields.keys().cloned().collect::<BTreeSet<_>>();
-    let (old, new) = (names(&before), names(&after));
+    let old = names(&before);
+    let new = names(&after);
     let only = |fields: BTreeMap<String, FieldRules>, other: &BTreeSet<String>| {
         fields.into_iter().filter(|(name, _)| !other.contains(name)).collect()
     };
@@ -425,8 +436,8 @@ mod tests {
 
     #[test]
     fn what_documents_had_before_stays_on_the_way_back() {
-        let (there, wanted) =
-            ([collection("a", json!({}), &[])], [collection("a", json!({"fields": {"x": {"type": "integer"}}}), &[])]);
+        let there = [collection("a", json!({}), &[])];
+        let wanted = [collection("a", json!({"fields": {"x": {"type": "integer"}}}), &[])];
         let said = Said { held: ["a.x".into()].into(), ..Said::default() };
         let parts = Changes::between(&there, &wanted, &said);
         assert_eq!(told(&parts[0].up), ["setSchema", "changeField x"]);

@@ -34,7 +34,8 @@ fn structure(code: &mut Code, name: &str, fields: &Fields, of: Option<&Described
     documented(of.map_or("", |of| &of.description), "", &mut text);
     let _ = writeln!(text, "#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]\npub struct {name} {{");
     for (field, below) in &fields.inner {
-        let (own, place) = (field_name(field), format!("{name}{}", type_name(field)));
+        let own = field_name(field);
+        let place = format!("{name}{}", type_name(field));
         let kind = match below.inner.is_empty() {
             true => kind(code, &place, &below.rules),
             false => structure(code, &place, below, None),

@@ -87,7 +87,9 @@ pub async fn compare_parts<T: PartialEq>(
     mut one: impl AsyncFnMut() -> Result<Option<Vec<(String, T)>>>,
     mut other: impl AsyncFnMut() -> Result<Option<Vec<(String, T)>>>,
 ) -> Result<Difference> {
-    let (mut old, mut new, mut difference) = (Side::new(), Side::new(), Difference::default());
+    let mut old = Side::new();
+    let mut new = Side::new();
+    let mut difference = Difference::default();
     loop {
         old.fill(&mut one).await?;
         new.fill(&mut other).await?;

@@ -94,7 +94,8 @@ pub async fn copy(
 ) -> Result<Imported, Failure> {
     let mut walk = Walk::begin(from, source, ("", true)).await?;
     let values = from.count(CountOptions::from(source)).await?;
-    let (mut writer, mut number) = (Writer::new(to, namespace, if_exists, values), 0);
+    let mut writer = Writer::new(to, namespace, if_exists, values);
+    let mut number = 0;
     while let Some(entries) = walk.next().await? {
         for Entry { key, value, metadata } in entries {
             number += 1;
@@ -113,11 +114,16 @@ fn values_of<R: BufRead>(source: &mut R) -> Values<BufReader<Utf8<&mut R>>> {
 /// Checks a whole file, and returns how many values it contains. Errors: the first mistake, with its line.
 fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
     let wrong = |number, what: &str| Failure::Line { number, what: what.into() };
-    let (mut read, mut values, mut is_first, mut last) = (values_of(source), 0, true, 0);
-    let (mut is_export, mut ended) = (false, false);
+    let mut read = values_of(source);
+    let mut values = 0;
+    let mut is_first = true;
+    let mut last = 0;
+    let mut is_export = false;
+    let mut ended = false;
     // The keys of an export are sorted, so comparing with the previous key finds duplicates. Other files may be in any order,
     // so all their keys are remembered.
-    let (mut before, mut seen) = (None, HashMap::new());
+    let mut before = None;
+    let mut seen = HashMap::new();
     while let Some((number, text)) = read.next_value()? {
         last = number;
         if ended {

@@ -94,7 +94,8 @@ struct Changes {
 
 impl<'v> Declaring<'v> {
     pub(crate) fn new(view: &'v View, actor: &'v Actor) -> Result<Self> {
-        let (scopes, declared) = (Scopes::read(view)?, BTreeMap::new());
+        let scopes = Scopes::read(view)?;
+        let declared = BTreeMap::new();
         let guards = vec![scopes.guard()];
         Ok(Self { view, actor, guards, scopes, operations: vec![], declared, dropped: vec![] })
     }
@@ -102,7 +103,8 @@ impl<'v> Declaring<'v> {
     /// Adds a collection. Errors: as of [`declare`]; then the transaction is as it was before.
     pub(crate) fn add(&mut self, name: &str, declaration: &Declaration, exactly: bool) -> Result<Declared> {
         check_declaration(declaration)?;
-        let (mut scopes, name) = (self.scopes.clone(), self.actor.full_name(name)?);
+        let mut scopes = self.scopes.clone();
+        let name = self.actor.full_name(name)?;
         let (mut collection, empty) = self.find(&mut scopes, &name)?;
         let mut declared = Declared { name, created: collection.record.is_none(), ..Declared::default() };
         let changes = self.one(&mut scopes, (&mut collection, empty), (declaration, exactly), &mut declared);
@@ -126,7 +128,8 @@ impl<'v> Declaring<'v> {
         let mut others = sources(self.view, found.name())?;
         others.retain(|other| !self.dropped.contains(other));
         if !others.is_empty() {
-            let (name, others) = (found.name(), others.join(", "));
+            let name = found.name();
+            let others = others.join(", ");
             return Err(Error::Refused(format!("documents of {others} refer to those of {name}; drop {others} first")));
         }
         self.guards.push(found.guard());
@@ -163,7 +166,8 @@ impl<'v> Declaring<'v> {
     ) -> Result<Changes> {
         let Self { view, actor, .. } = *self;
         let mut changes = Changes { guards: vec![collection.guard()], ..Changes::default() };
-        let (expired, made) = (collection.ttl_ms(), own_indexes(collection));
+        let expired = collection.ttl_ms();
+        let made = own_indexes(collection);
         let mut changed = collection.change(declaration);
         if collection.ttl_ms() != expired {
             // The migration rewrites documents without giving them an expiry.
@@ -262,7 +266,8 @@ impl<'v> Declaring<'v> {
         if name == source.name {
             return relation(source.stored.documents);
         }
-        let (there, declared) = (Collection::find(self.view, &name)?, self.declared.get(&name));
+        let there = Collection::find(self.view, &name)?;
+        let declared = self.declared.get(&name);
         if there.is_some() || declared.is_none() {
             // A reference can keep a document from being deleted, so it takes the right to write there.
             guards.extend(access::check_other(self.view, self.actor, &name, Permission::Write)?);

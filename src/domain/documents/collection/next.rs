@@ -137,7 +137,8 @@ impl Collection {
     /// Checks that it is not being migrated. Errors: `Refused`.
     pub(in super::super) fn check_still(&self) -> Result<()> {
         let Some(next) = &self.next else { return Ok(()) };
-        let (name, migration) = (&self.name, next.migration);
+        let name = &self.name;
+        let migration = next.migration;
         Err(Error::Refused(format!(
             "migration {migration} is changing {name}: wait until it ends, or cancel it (`meshstore data status`)"
         )))

@@ -351,7 +351,9 @@ fn pattern(text: &str, options: Option<&str>, place: &str) -> Result<Pattern> {
 
 /// Whether a pattern has a `$` for the end of the text. If it also has `\z`, which means the very end, that decides.
 fn has_end(pattern: &str) -> bool {
-    let (mut escaped, mut in_class, mut found) = (false, false, false);
+    let mut escaped = false;
+    let mut in_class = false;
+    let mut found = false;
     for character in pattern.chars() {
         match character {
             'z' if escaped => return false,

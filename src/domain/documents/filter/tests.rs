@@ -161,7 +161,8 @@ fn a_filter_that_repeats_another_implies_it() {
 fn moments_are_compared_by_when_they_are() {
     let moments = [path::segments("f", "at").unwrap()];
     let holds = |at: &str, filter: &str, moments: &[Vec<Segment>]| {
-        let (text, known) = (format!(r#"{{"at":"{at}"}}"#), Known { moments, ..Known::default() });
+        let text = format!(r#"{{"at":"{at}"}}"#);
+        let known = Known { moments, ..Known::default() };
         Matcher::parse(filter).unwrap().matches(&Document { id: "d1", text: &text, known })
     };
     for at in ["2025-11-22T00:00:00Z", "2025-11-21T20:00:00-04:00", "2025-11-22T00:00:00.000Z"] {

@@ -106,7 +106,8 @@ impl Unready for Collection {
             one.definition.failed |= one.progress_key() == progress;
             one
         });
-        let (collection, built) = (self.name().to_owned(), index.progress(view)?.built);
+        let collection = self.name().to_owned();
+        let built = index.progress(view)?.built;
         operations.extend([
             index.note(&Progress { collection, built, behind: None, failed }),
             self.with_indexes(indexes.collect()).put(),

@@ -51,7 +51,8 @@ impl Plan<'_> {
         wanted: Vec<IndexSpec>,
         exactly: bool,
     ) -> Result<(Vec<Index>, Vec<Operation>)> {
-        let (mut indexes, mut operations) = (Vec::new(), Vec::new());
+        let mut indexes = Vec::new();
+        let mut operations = Vec::new();
         for index in present {
             let spec = wanted.iter().find(|spec| spec.name == index.definition.name);
             let keep = match spec {

@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn moments_say_that_they_are_some() {
-        let (day, at) = ("2026-01-01", "2026-01-01T00:00:00Z");
+        let day = "2026-01-01";
+        let at = "2026-01-01T00:00:00Z";
         let date = json!({ "$date": at });
         let filter = json!({ "$or": [{ "at": at }, { "note": at }], "at": { "$lt": at, "$gte": day, "$not": { "$in": [at, null] }, "$startsWith": at } });
         let wanted = json!({ "$or": [{ "at": date }, { "note": at }], "at": { "$lt": date, "$gte": day, "$not": { "$in": [date, null] }, "$startsWith": at } });

@@ -182,7 +182,8 @@ impl Draft {
         let of = |kinds: &[FieldType]| -> Vec<&String> {
             fields.clone().filter(|(_, rules)| kinds.contains(&rules.kind)).map(|(name, _)| name).collect()
         };
-        let (dates, moments) = (of(&[FieldType::Date, FieldType::Datetime]), of(&[FieldType::Datetime]));
+        let dates = of(&[FieldType::Date, FieldType::Datetime]);
+        let moments = of(&[FieldType::Datetime]);
         let mut filter = filter.clone();
         if basis.rules == Rules::MongoDb {
             let matcher = Matcher::parse(&basis.digits.written(&filter)?)?;
@@ -208,7 +209,8 @@ impl Draft {
             speaks(&check.that) || check.filter.as_ref().is_some_and(|filter| speaks(&filter.to_string()))
         });
         if let Some(check) = checks.next() {
-            let (name, check) = (&self.name, &check.name);
+            let name = &self.name;
+            let check = &check.name;
             return Err(Error::Refused(format!(
                 "the check {check:?} of {name} uses {field}: drop the check before this change, and add it again afterwards"
             )));

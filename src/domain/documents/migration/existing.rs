@@ -82,7 +82,9 @@ impl Draft {
 }
 
 fn look(view: &View, there: &Collection, field: &str) -> Result<Found> {
-    let (names, mut looked_at, mut start) = (path::segments("field", field)?, 0, Vec::new());
+    let names = path::segments("field", field)?;
+    let mut looked_at = 0;
+    let mut start = Vec::new();
     loop {
         let records = view.records(there.documents(), &start, None, limits::PAGE_MAX)?;
         for (key, record) in &records {

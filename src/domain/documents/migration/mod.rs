@@ -150,7 +150,8 @@ impl Head {
     /// The versions that are in effect: the last one, and each that preceded it. A version that was undone is not among them,
     /// even if a later one is in effect.
     fn in_effect(&self, view: &View, service: &str) -> Result<BTreeSet<u64>> {
-        let (mut all, mut last) = (BTreeSet::new(), self.applied);
+        let mut all = BTreeSet::new();
+        let mut last = self.applied;
         while last > 0 && all.insert(last) {
             last = StoredMigration::find(view, service, last)?.0.after;
         }
@@ -262,7 +263,8 @@ pub fn begin(
     by: &str,
     rules: Rules,
 ) -> Result<(Option<Write>, Vec<Planned>)> {
-    let (service, (file, digits)) = (service_of(actor)?, read(&new.text)?);
+    let service = service_of(actor)?;
+    let (file, digits) = read(&new.text)?;
     let text = digits.written(&file)?;
     let NewMigration { version, after, .. } = *new;
     check::check_name("name", &new.name, limits::ID_BYTES)?;
@@ -301,7 +303,8 @@ pub fn begin(
     }
     let basis = Basis { digits, rules, is_undone: false };
     let plan = Plan::new(view, actor, &file.up, basis)?;
-    let (planned, name) = (plan.planned.clone(), new.name.clone());
+    let planned = plan.planned.clone();
+    let name = new.name.clone();
     let migration = StoredMigration { name, text, author: by.into(), after, back: false, failed: String::new() };
     let write = carry_out(view, actor, (&mut head, guard), (version, version, &migration), plan)?;
     Ok((Some(write), planned))
@@ -413,11 +416,14 @@ pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
 /// answers whether there are more.
 pub fn list(view: &View, actor: &Actor, version: u64) -> Result<(Vec<Migration>, bool)> {
     let service = service_of(actor)?;
-    let ((head, _), front) = (head(view, service)?, front(service));
+    let (head, _) = head(view, service)?;
+    let front = front(service);
     let in_effect = head.in_effect(view, service)?;
     let start = [front.as_slice(), &version.saturating_add(1).to_be_bytes()].concat();
     let records = view.records(SCOPE, &start, prefix_end(&front).as_deref(), limits::PAGE_MAX)?;
-    let (mut found, mut bytes, count) = (Vec::new(), 0, records.len());
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let count = records.len();
     for (key, record) in records {
         if bytes >= limits::PAGE_BYTES {
             return Ok((found, true));

@@ -124,7 +124,8 @@ impl Unready for Moving {
         for Link { reference, field, collection } in &links {
             if !record.references.contains(reference) && view.record(&reference.key)?.is_none() {
                 let missing = String::from_utf8_lossy(&reference.key.user_bytes()).into_owned();
-                let (id, name) = (&opened.id, &self.name);
+                let id = &opened.id;
+                let name = &self.name;
                 return unfit(format!(
                     "{field} refers to {missing}, which {collection} has not (in document {id} of {name})"
                 ));
@@ -198,7 +199,9 @@ fn end(
     becomes: impl Fn(&Collection, &mut Scopes, &Task) -> Result<(Collection, Vec<Operation>)>,
 ) -> Result<(Vec<Compare>, Vec<Operation>)> {
     let mut scopes = Scopes::read(view)?;
-    let (mut guards, mut operations, mut tasks) = (vec![scopes.guard()], vec![], vec![]);
+    let mut guards = vec![scopes.guard()];
+    let mut operations = vec![];
+    let mut tasks = vec![];
     for task in &work.tasks {
         let collection = Collection::existing(view, &task.collection)?;
         guards.push(collection.guard());

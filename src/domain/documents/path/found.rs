@@ -37,7 +37,8 @@ pub(in super::super) fn found<'a>(text: &'a str, path: &[Segment]) -> Vec<Found<
 
 /// The first list on the path, or at its end, and how many names lead there; `None`: there is none.
 pub(in super::super) fn first_list<'a>(text: &'a str, path: &[Segment]) -> Option<(usize, &'a str)> {
-    let (mut text, mut at) = (text, 0);
+    let mut text = text;
+    let mut at = 0;
     while text.trim_start().starts_with('{') {
         text = value::find(text, std::slice::from_ref(path.get(at)?))?;
         at += 1;

@@ -119,10 +119,12 @@ impl Documents<'_> {
         mut visit: impl FnMut(Key, Record) -> Result<bool>,
     ) -> Result<bool> {
         let Some(searched) = self.searched(view)? else { return Ok(false) };
-        let (terms, none) = (Terms::all(), searched.plan(&[], false));
+        let terms = Terms::all();
+        let none = searched.plan(&[], false);
         let mut run = Run::new(self, view, (&terms, searched.explanation(&none)));
         let mut visit_all = || -> Result<bool> {
-            let (mut after, mut goes_on) = (None, true);
+            let mut after = None;
+            let mut goes_on = true;
             while goes_on {
                 let part = Part { ranked: false, after: after.as_ref(), most: Some(VISITED) };
                 let scored = searched.ranked.part(view, part)?;

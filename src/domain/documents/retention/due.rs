@@ -213,8 +213,10 @@ pub fn look(
     // New documents expire after their time at the earliest, if that counts from their insertion. A date field can have any
     // value, and can change.
     let quiet_until_ms = if field.is_none() { now_ms.saturating_add(retention.after_ms) } else { 0 };
-    let (mut part, mut bytes) = (Part { quiet_until_ms, ..Part::default() }, 0);
-    let (mut start, end) = (if behind.is_empty() { vec![] } else { successor(behind) }, until.map(successor));
+    let mut part = Part { quiet_until_ms, ..Part::default() };
+    let mut bytes = 0;
+    let mut start = if behind.is_empty() { vec![] } else { successor(behind) };
+    let end = until.map(successor);
     loop {
         let page = view.records(collection.documents(), &start, end.as_deref(), READ)?;
         let ended = page.len() < READ;
@@ -280,7 +282,8 @@ pub fn delete(view: &View, policy: &Policy, due: &[Due], mut most: usize) -> Res
                 most = chosen.found.len() / 2;
             }
             Err(error @ (Error::Refused(_) | Error::InvalidArgument { .. })) => {
-                let (taken, held_by) = (chosen.taken, error.to_string());
+                let taken = chosen.taken;
+                let held_by = error.to_string();
                 return Ok(Some(Deletion { write: None, taken, deleted: 0, held_by }));
             }
             made => return made.map(Some),
@@ -297,7 +300,8 @@ struct Chosen {
 }
 
 fn choose(looking: &Looking<'_>, collection: &Collection, (due, most): (&[Due], usize)) -> Result<Chosen> {
-    let (mut chosen, mut bytes) = (Chosen { found: vec![], going: BTreeMap::new(), taken: 0 }, 0);
+    let mut chosen = Chosen { found: vec![], going: BTreeMap::new(), taken: 0 };
+    let mut bytes = 0;
     let revisions = |due: &Due| -> BTreeMap<Key, u64> {
         due.going.iter().map(|(key, going)| (key.clone(), going.revision)).collect()
     };
@@ -322,7 +326,8 @@ fn choose(looking: &Looking<'_>, collection: &Collection, (due, most): (&[Due], 
 
 impl Chosen {
     fn write(&self, view: &View, now: &Policy, of: &Collection, looking: &Looking<'_>) -> Result<Deletion> {
-        let (taken, deleted) = (self.taken, self.going.len() as u64);
+        let taken = self.taken;
+        let deleted = self.going.len() as u64;
         let Some(mut write) = write::expire(view, of.clone(), &self.found)? else {
             return Ok(Deletion { write: None, taken, deleted: 0, held_by: String::new() });
         };

@@ -91,7 +91,8 @@ pub(super) fn kept_ms(view: &View, collection: &str) -> Result<u64> {
 
 /// The policies of all collections.
 pub fn all(view: &View) -> Result<Vec<Policy>> {
-    let (mut found, mut start) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut start = Vec::new();
     loop {
         let page = view.records(SCOPE, &start, None, limits::PAGE_DEFAULT)?;
         let Some((last, _)) = page.last() else { return Ok(found) };
@@ -167,7 +168,8 @@ pub fn set(view: &View, actor: &Actor, name: &str, retention: &DocumentRetention
     let before = find(view, collection.name())?;
     let revision = before.as_ref().map_or(0, |policy| policy.revision);
     let (deleted, archived) = before.map_or((0, 0), |policy| (policy.retained.deleted, policy.retained.archived));
-    let (collection_name, retention) = (collection.name().into(), retention.clone());
+    let collection_name = collection.name().into();
+    let retention = retention.clone();
     let retained = Retained { collection: collection_name, retention, deleted, archived, ..Retained::default() };
     let policy = Policy { retained, revision };
     guards.push(policy.guard());

@@ -93,7 +93,8 @@ fn only_what_can_be_meant_is_taken() {
 
 #[test]
 fn a_date_is_understood_however_it_is_written() {
-    let (old, new) = (NOW_MS - 30 * DAY_MS, NOW_MS - 30 * DAY_MS + 1_000);
+    let old = NOW_MS - 30 * DAY_MS;
+    let new = NOW_MS - 30 * DAY_MS + 1_000;
     let mut pairs = store(&[
         ("day", json!({"at": "2026-11-20"})),
         ("day-new", json!({"at": "2026-11-21"})),
@@ -137,7 +138,8 @@ fn documents_go_with_what_is_counted_of_them() {
     assert_eq!((part.due.len(), part.behind), (599, None));
     let first = part.due[0].going.values().next().unwrap();
     assert_eq!((first.collection.as_str(), first.json.as_str()), ("shop.events", r#"{"_id":"e001","n":1}"#));
-    let (mut rest, mut transactions) = (part.due.as_slice(), 0);
+    let mut rest = part.due.as_slice();
+    let mut transactions = 0;
     while !rest.is_empty() {
         let deletion = due::delete(&pairs.view(9), &policy, rest, due::TOGETHER).unwrap().unwrap();
         rest = &rest[deletion.taken..];

@@ -95,7 +95,8 @@ impl Constraint {
     ///
     /// Errors: `InvalidArgument`.
     pub(super) fn new(at: usize, (rule, written): (&Rule, &str), fields: &Fields) -> Result<Self> {
-        let (Rule { name, that, filter }, place) = (rule, format!("schema.checks[{at}]"));
+        let Rule { name, that, filter } = rule;
+        let place = format!("schema.checks[{at}]");
         let (said, test) = match (that.as_str(), filter) {
             ("", Some(_)) => {
                 let matcher = Matcher::parse_plain(written).map_err(|error| within(&place, error))?;
@@ -190,7 +191,8 @@ impl Operand {
 /// Parses a comparison. Errors: `InvalidArgument` for a text that could not be stored by any version.
 fn relation(place: &str, that: &str, fields: &Fields) -> Result<Test> {
     if let Some((left, operator, right)) = parted(that) {
-        let (left, right) = (operand(place, left, fields)?, operand(place, right, fields)?);
+        let left = operand(place, left, fields)?;
+        let right = operand(place, right, fields)?;
         if !matches!((&left, &right), (Operand::Constant(_), Operand::Constant(_))) {
             return Ok(Test::Relates(left, operator, right));
         }
@@ -223,7 +225,8 @@ fn first_operand(text: &str) -> Option<(&str, &str)> {
 
 /// The text in quotes at the beginning of another, and where it ends. A quote within it is written twice.
 fn quoted(text: &str, quote: char) -> Option<(String, usize)> {
-    let (mut inner, mut characters) = (String::new(), text.char_indices().skip(1).peekable());
+    let mut inner = String::new();
+    let mut characters = text.char_indices().skip(1).peekable();
     while let Some((at, character)) = characters.next() {
         if character != quote {
             inner.push(character);

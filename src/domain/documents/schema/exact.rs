@@ -70,7 +70,8 @@ impl Bound {
 impl Exact {
     /// Collects the rules about numbers from the JSON text of a field's rules, or of a schema.
     pub(super) fn read(rules: &str) -> Self {
-        let (mut exact, members) = (Self::default(), Tree::members(rules).unwrap_or_default());
+        let mut exact = Self::default();
+        let members = Tree::members(rules).unwrap_or_default();
         let has = |name: &str| members.iter().any(|(known, _)| known == name);
         for (name, text) in &members {
             match name.as_str() {

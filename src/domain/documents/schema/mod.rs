@@ -114,7 +114,8 @@ impl Schema {
             let fields = declared.fields.iter().filter(|(_, rules)| rules.kind == kind);
             fields.map(|(name, _)| path::segments("schema.fields", name)).collect::<Result<_>>()
         };
-        let (moments, days) = (of(FieldType::Datetime)?, of(FieldType::Date)?);
+        let moments = of(FieldType::Datetime)?;
+        let days = of(FieldType::Date)?;
         Ok(Self { text: text.into(), fields, checks, moments, days, declared })
     }
 

@@ -64,7 +64,8 @@ pub(in super::super) fn links(source: &str, before: &[StoredRelation], after: &[
     let of = |relations: &[StoredRelation]| -> BTreeSet<String> {
         relations.iter().map(|relation| relation.collection.clone()).filter(|target| target != source).collect()
     };
-    let (before, after) = (of(before), of(after));
+    let before = of(before);
+    let after = of(after);
     let key = |target: &str| SCOPE.key(&[front(target).as_slice(), source.as_bytes()].concat());
     let gone = before.difference(&after).map(|target| Operation::Delete { key: key(target) });
     let new = after.difference(&before).map(|target| {
@@ -98,8 +99,8 @@ pub(in super::super) struct Changed {
 /// has references.
 pub(in super::super) fn around(view: &View, collection: &Collection) -> Result<BTreeMap<u32, Collection>> {
     let mut known: BTreeMap<u32, Collection> = BTreeMap::new();
-    let (mut open, mut seen): (VecDeque<String>, BTreeSet<String>) =
-        ([collection.name().to_owned()].into(), BTreeSet::new());
+    let mut open: VecDeque<String> = [collection.name().to_owned()].into();
+    let mut seen: BTreeSet<String> = BTreeSet::new();
     while let Some(name) = open.pop_front() {
         if seen.insert(name.clone()) {
             let of = Collection::existing(view, &name)?;
@@ -116,8 +117,10 @@ pub(in super::super) fn taken(
     around: &BTreeMap<u32, Collection>,
     key: &Key,
 ) -> Result<std::result::Result<BTreeSet<Key>, String>> {
-    let (mut gone, mut queue): (BTreeSet<Key>, VecDeque<Key>) = ([key.clone()].into(), [key.clone()].into());
-    let (mut holds, mut touched): (Vec<(Key, String)>, usize) = (Vec::new(), 0);
+    let mut gone: BTreeSet<Key> = [key.clone()].into();
+    let mut queue: VecDeque<Key> = [key.clone()].into();
+    let mut holds: Vec<(Key, String)> = Vec::new();
+    let mut touched: usize = 0;
     while let Some(target) = queue.pop_front() {
         for source in around.values() {
             for referrer in view.referrers_in(&target, source.documents(), None, TOUCHED + 1)? {
@@ -168,8 +171,8 @@ pub(in super::super) fn release(
     if known.is_empty() {
         return Ok(Released { gone, changed: vec![] });
     }
-    let (mut queue, mut nulled): (VecDeque<Key>, BTreeMap<Key, BTreeSet<Key>>) =
-        (going.iter().cloned().collect(), BTreeMap::new());
+    let mut queue: VecDeque<Key> = going.iter().cloned().collect();
+    let mut nulled: BTreeMap<Key, BTreeSet<Key>> = BTreeMap::new();
     while let Some(target) = queue.pop_front() {
         let mut referrers = Vec::new();
         for source in known.values() {
@@ -196,7 +199,8 @@ pub(in super::super) fn release(
         }
     }
     nulled.retain(|referrer, _| !gone.contains(referrer));
-    let (mut changed, mut bytes) = (Vec::new(), 0);
+    let mut changed = Vec::new();
+    let mut bytes = 0;
     for (key, targets) in nulled {
         let one = without(view, known, key, &targets)?;
         bytes += one.json.len();
@@ -233,7 +237,8 @@ fn without(view: &View, known: &BTreeMap<u32, Collection>, key: Key, targets: &B
     let collection = known.get(&key.scope().scope).ok_or_else(lost)?.clone();
     let record = view.record(&key)?.ok_or_else(lost)?;
     let text = collection.opened(view, &key, &record)?.text().to_owned();
-    let (document, mut tree) = (value_of(&text), Tree::text(text));
+    let document = value_of(&text);
+    let mut tree = Tree::text(text);
     for relation in collection.relations() {
         let gone: Vec<String> = targets
             .iter()

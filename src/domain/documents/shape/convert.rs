@@ -36,7 +36,8 @@ pub(super) enum Piece {
 
 fn pieces(template: &str) -> Result<Vec<Piece>> {
     let wrong = |rule| Error::invalid("using.template", template, rule);
-    let (mut pieces, mut text) = (Vec::new(), String::new());
+    let mut pieces = Vec::new();
+    let mut text = String::new();
     let mut characters = template.chars().peekable();
     while let Some(character) = characters.next() {
         match character {

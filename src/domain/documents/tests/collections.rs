@@ -141,7 +141,8 @@ fn what_is_stored_has_exactly_these_bytes() {
         ttl_ms: 1_000,
     };
     store.0.put(access::grant(&store.0.view(9), &shop(), &grant).unwrap());
-    let (scope, index) = (1_024, 1_025u32);
+    let scope = 1_024;
+    let index = 1_025u32;
     let stored = [
         value(&store, keyspace::COLLECTIONS, keyspace::NO_SCOPE, b"shop.things"),
         value(&store, keyspace::DOCUMENTS, scope, b"d"),

@@ -31,7 +31,8 @@ impl Source for Reporting {
 
 #[test]
 fn a_count_reads_only_what_the_index_finds_and_each_document_once() {
-    let (mut store, many) = (Store::new(&[IndexSpec::ascending("n")]), limits::INDEX_PICKED as u64 + 100);
+    let mut store = Store::new(&[IndexSpec::ascending("n")]);
+    let many = limits::INDEX_PICKED as u64 + 100;
     let document = |n: u64| NewDocument { json: json!({"n": n, "odd": n % 2}).to_string(), id: n.to_string() };
     for documents in (0..many + 1_000).map(document).collect::<Vec<_>>().chunks(500) {
         store.0.put(write::insert(&store.0.view(9), &shop(), COLLECTION, (documents, false)).unwrap().write.unwrap());

@@ -54,7 +54,8 @@ impl Store {
 
     /// Runs the smallest possible step of the job.
     fn step(&mut self) -> bool {
-        let (mut job, view) = (migration::Migrate::default(), || Ok(self.0.view(9)));
+        let mut job = migration::Migrate::default();
+        let view = || Ok(self.0.view(9));
         (0..4).for_each(|_| job.begin_anew());
         let account = |_| Account { last_revision: 5, ..Account::default() };
         match job.step(&Sight { view: &view, wall_ms: 0, account: &account }).unwrap() {
@@ -85,7 +86,8 @@ fn all_documents_change_at_once_or_none() {
         { "renameField": { "collection": COLLECTION, "from": "email", "to": "mail" } },
         { "changeField": { "collection": COLLECTION, "field": "n", "rules": { "type": "string" } } },
     ]);
-    let (before, first) = (store.all(), new(1, &up, &down));
+    let before = store.all();
+    let first = new(1, &up, &down);
     store.begin(&first).unwrap();
     let mut steps = 0;
     while store.last().state == MigrationState::Running {

@@ -88,7 +88,9 @@ impl Store {
     }
 
     fn pages(&self, query: &DocumentQuery) -> (Vec<String>, Explanation) {
-        let (mut query, mut ids, mut first) = (query.clone(), Vec::new(), None);
+        let mut query = query.clone();
+        let mut ids = Vec::new();
+        let mut first = None;
         loop {
             let found = search(&shop(), COLLECTION, &query).unwrap().read(&self.0.view(9)).unwrap();
             let most = query.limit.unwrap_or(100) as usize;

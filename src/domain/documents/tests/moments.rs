@@ -47,7 +47,8 @@ fn found(store: &Store, filter: serde_json::Value, sort: &[SortField]) -> String
 }
 
 fn check(store: &Store, ordered: bool) {
-    let (up, down) = ([SortField::ascending("at")], [SortField::descending("at")]);
+    let up = [SortField::ascending("at")];
+    let down = [SortField::descending("at")];
     assert_eq!((found(store, json!({}), &up), found(store, json!({}), &down)), ("fbeadc".into(), "cdaebf".into()));
     for (bounds, ids) in [
         (json!({ "$gte": "2025-11-22T00:00:00Z" }), "eadc"),
@@ -135,7 +136,8 @@ fn what_is_no_date_is_before_and_behind_none() {
                 json!({ name: { "$not": { "$gte": text } } }),
                 json!({ "$or": [{ "note": 1 }, { name: { "$gt": text } }] }),
             ] {
-                let (filter, place) = (filter.to_string(), format!("filter.{name}"));
+                let filter = filter.to_string();
+                let place = format!("filter.{name}");
                 let query = DocumentQuery { filter: filter.clone(), ..DocumentQuery::default() };
                 let modification = Modification {
                     filter: filter.clone(),

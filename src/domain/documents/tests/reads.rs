@@ -136,11 +136,13 @@ fn what_belongs_to_documents_counts_on_their_page() {
         store.insert(id, &json!({ "text": text, "next": "a" }));
     }
     let page = |store: &Store, related: &str, cursor: &str| -> Result<FoundDocuments, Error> {
-        let (related, cursor) = (vec![related.to_owned()], cursor.to_owned());
+        let related = vec![related.to_owned()];
+        let cursor = cursor.to_owned();
         let query = DocumentQuery { related, cursor, limit: Some(100), ..DocumentQuery::default() };
         read::search(&shop(), COLLECTION, &query)?.read(&store.0.view(9))
     };
-    let (mut pages, mut cursor) = (Vec::new(), String::new());
+    let mut pages = Vec::new();
+    let mut cursor = String::new();
     while pages.is_empty() || !cursor.is_empty() {
         let found = page(&store, "next", &cursor).unwrap();
         let bytes: usize = found.documents.iter().map(|document| document.json.len()).sum();

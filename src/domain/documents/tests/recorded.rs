@@ -57,10 +57,13 @@ fn check(wrong: &[String], count: usize) {
 #[test]
 fn filters_let_through_what_was_recorded() {
     let indexes = ["a", "a.b", "a.b.c", "a.0", "items.sku"].map(IndexSpec::ascending);
-    let (plain, indexed) = (store(&[]), store(&indexes));
-    let (mut wrong, mut count) = (Vec::new(), 0);
+    let plain = store(&[]);
+    let indexed = store(&indexes);
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for line in lines("filter") {
-        let (filter, finds) = (part(line, "filter").unwrap(), read::<String>(line, "finds"));
+        let filter = part(line, "filter").unwrap();
+        let finds = read::<String>(line, "finds");
         count += 1;
         for (how, store) in [("without an index", &plain), ("with indexes", &indexed)] {
             let query = DocumentQuery { filter: filter.to_string(), limit: Some(100), ..DocumentQuery::default() };
@@ -84,10 +87,13 @@ fn filters_let_through_what_was_recorded() {
 #[test]
 fn sorts_give_the_order_that_was_recorded() {
     let indexes = ["price", "sku", "tags"].map(IndexSpec::ascending);
-    let (plain, indexed) = (store(&[]), store(&indexes));
-    let (mut wrong, mut count) = (Vec::new(), 0);
+    let plain = store(&[]);
+    let indexed = store(&indexes);
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for line in lines("sort") {
-        let (sort, finds) = (read::<Vec<String>>(line, "sort"), read::<String>(line, "finds"));
+        let sort = read::<Vec<String>>(line, "sort");
+        let finds = read::<String>(line, "finds");
         count += 1;
         let by = |name: &String| match name.strip_prefix('-') {
             Some(name) => SortField::descending(name),
@@ -108,10 +114,13 @@ fn sorts_give_the_order_that_was_recorded() {
 #[test]
 fn projections_show_what_was_recorded() {
     let store = store(&[]);
-    let (mut wrong, mut count) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for line in lines("shows") {
-        let (include, exclude) = (read(line, "include"), read(line, "exclude"));
-        let (of, shows) = (read::<String>(line, "of"), read::<Json>(line, "shows"));
+        let include = read(line, "include");
+        let exclude = read(line, "exclude");
+        let of = read::<String>(line, "of");
+        let shows = read::<Json>(line, "shows");
         count += 1;
         let query =
             DocumentQuery { filter: json!({ "_id": of }).to_string(), include, exclude, ..DocumentQuery::default() };
@@ -126,15 +135,17 @@ fn projections_show_what_was_recorded() {
 
 #[test]
 fn updates_make_what_was_recorded() {
-    let (mut wrong, mut count) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for line in lines("update") {
-        let (of, becomes) = (read::<String>(line, "of"), read::<Option<Json>>(line, "becomes"));
+        let of = read::<String>(line, "of");
+        let becomes = read::<Option<Json>>(line, "becomes");
         count += 1;
         let mut store = Store::new(&[]);
         let before = documents().find(|(id, _)| *id == of).unwrap();
         insert(&mut store, before);
-        let (filter, update) =
-            (part(line, "where").unwrap_or("{}").to_owned(), part(line, "update").unwrap().to_owned());
+        let filter = part(line, "where").unwrap_or("{}").to_owned();
+        let update = part(line, "update").unwrap().to_owned();
         let modification = Modification { filter, update, ..Modification::default() };
         let after = write::update(&store.0.view(9), &shop(), COLLECTION, &modification).map(|(write, modified)| {
             assert_eq!(modified.matched, 1, "{line}");

@@ -77,7 +77,9 @@ fn found(texts: &[Vec<&str>], terms: &[Term]) -> bool {
 
 /// The score that each document would have by the formula of BM25; 0 for those without the words. `documents`: their words.
 fn scores(documents: &[Vec<&str>], terms: &[Term]) -> Vec<u64> {
-    let (mut stems, mut beginnings, mut exact) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut stems = BTreeSet::new();
+    let mut beginnings = BTreeSet::new();
+    let mut exact = BTreeSet::new();
     for term in terms {
         match term {
             Term::Word(word) => drop(stems.insert(stem(word))),
@@ -201,7 +203,8 @@ proptest! {
 
 /// The ids and scores on all pages of a query.
 fn scored_pages(view: &View, query: &DocumentQuery) -> Vec<(String, u64)> {
-    let (mut query, mut all) = (query.clone(), Vec::new());
+    let mut query = query.clone();
+    let mut all = Vec::new();
     loop {
         let found = search(&shop(), COLLECTION, &query).unwrap().read(view).unwrap();
         all.extend(found.documents.into_iter().map(|document| (document.id, document.score_millionths)));

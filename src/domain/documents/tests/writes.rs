@@ -156,7 +156,8 @@ fn an_update_leaves_a_document_one() {
     let mut store = Store::new(&[]);
     store.insert("d", &json!({"a": 1}));
     let update = |update: Json, upsert: bool, if_revision: Option<u64>| {
-        let (filter, update) = (r#"{"n":9}"#.to_owned(), update.to_string());
+        let filter = r#"{"n":9}"#.to_owned();
+        let update = update.to_string();
         let filter = if upsert { filter } else { "{}".into() };
         let modification =
             Modification { filter, update, upsert, if_revision, new_id: "new".into(), ..Modification::default() };
@@ -210,7 +211,8 @@ fn a_filter_that_was_forgotten_changes_nothing() {
     store.insert("d", &json!({"a": 1}));
     let view = store.0.view(9);
     let all = |filter: &str| {
-        let (filter, update) = (filter.to_owned(), r#"{"a":2}"#.to_owned());
+        let filter = filter.to_owned();
+        let update = r#"{"a":2}"#.to_owned();
         let modification =
             Modification { filter, update, upsert: true, new_id: "new".into(), ..Modification::default() };
         let deleted =

@@ -60,7 +60,8 @@ impl<'v> Entries<'v> {
     ) -> Self {
         let prefix = ScopeId::new(keyspace::ENTRIES, scope).prefix();
         let word = [prefix.as_slice(), &Span::exactly(word.as_bytes()).start].concat();
-        let (end, rest) = (prefix_end(&word), Some([word.as_slice(), from].concat()));
+        let end = prefix_end(&word);
+        let rest = Some([word.as_slice(), from].concat());
         // Whoever begins in the middle looks for a few documents.
         let at_once = if from.is_empty() { MOST } else { FEWEST };
         Self { view, examined, count, word, end, page: Vec::new().into_iter(), rest, at_once, head: None }

@@ -110,7 +110,8 @@ impl Text {
     }
 
     pub(super) fn stored(&self, scope: u32) -> StoredText {
-        let (language, weights) = (self.language.name().into(), self.weights.clone());
+        let language = self.language.name().into();
+        let weights = self.weights.clone();
         StoredText { scope, analysis: words::ANALYSIS, language, weights }
     }
 

@@ -171,7 +171,8 @@ impl Ranked {
         numbers.sort_unstable();
         let blank = |(_, score): &(Place, u64)| Scored { key: Bytes::new(), score_millionths: *score };
         let mut named: Vec<Scored> = places.iter().map(blank).collect();
-        let (mut walk, mut bytes): (Option<Walk<'_>>, _) = (None, 0);
+        let mut walk: Option<Walk<'_>> = None;
+        let mut bytes = 0;
         for (at, to) in numbers {
             let key = match self.matches.table.before(at) {
                 Some((kept, key)) if kept == at => key.clone(),
@@ -202,7 +203,8 @@ impl Ranked {
         if id(from) == last {
             return Ok((kept + 1, true));
         }
-        let (mut walk, mut is_candidate) = (self.walk(view, (kept, from)), false);
+        let mut walk = self.walk(view, (kept, from));
+        let mut is_candidate = false;
         while let Some(candidate) = walk.candidates.next(&mut walk.occurs)?
             && id(&candidate.key) <= last.as_ref()
         {
@@ -243,8 +245,10 @@ impl Matches {
         (wanted, seen): (&Wanted, Seen<'_>),
     ) -> Result<Self> {
         let terms = Terms::new((view, examined), (scope, language), (wanted, seen))?;
-        let (mut table, mut scale) = (Table::new(terms.count()), Scale::new(terms.count()));
-        let (mut candidates, mut occurs) = (terms.candidates((view, examined), &[]), Vec::new());
+        let mut table = Table::new(terms.count());
+        let mut scale = Scale::new(terms.count());
+        let mut candidates = terms.candidates((view, examined), &[]);
+        let mut occurs = Vec::new();
         while let Some(candidate) = candidates.next(&mut occurs)? {
             let key = &candidate.key;
             if let Some(seen) = seen
@@ -295,7 +299,8 @@ impl Scale {
         let length = 1.0 - LENGTH + LENGTH * f64::from(entries) / self.usual;
         let mut score = 0.0;
         for (term, occurs) in occurs {
-            let (rarity, occurs) = (self.rarities.get(term).copied().unwrap_or_default(), f64::from(occurs));
+            let rarity = self.rarities.get(term).copied().unwrap_or_default();
+            let occurs = f64::from(occurs);
             score += rarity * occurs * (SATURATION + 1.0) / (occurs + SATURATION * length);
         }
         score

@@ -85,7 +85,8 @@ impl Table {
 
     /// Calls `show` with the number of each candidate that the caller sees, its row, and its terms.
     pub(super) fn each(&self, mut show: impl FnMut(usize, Row, &mut dyn Iterator<Item = (usize, u32)>)) {
-        let (mut rest, terms) = (self.rows.as_slice(), (1u64 << self.term_bits) - 1);
+        let mut rest = self.rows.as_slice();
+        let terms = (1u64 << self.term_bits) - 1;
         for at in 0..self.count {
             let first = read(&mut rest);
             if first == UNSEEN {
@@ -124,7 +125,8 @@ fn write(into: &mut Vec<u8>, mut number: u64) {
 }
 
 fn read(from: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0, 0);
+    let mut number = 0;
+    let mut shift = 0;
     while let Some((byte, rest)) = from.split_first() {
         *from = rest;
         number |= u64::from(byte & 0x7F) << shift;

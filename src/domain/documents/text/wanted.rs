@@ -69,7 +69,8 @@ impl Wanted {
     }
 
     fn read(search: &str) -> Result<Self, &'static str> {
-        let (mut wanted, mut rest) = (Self::default(), search.trim_start());
+        let mut wanted = Self::default();
+        let mut rest = search.trim_start();
         while !rest.is_empty() {
             let without = rest.starts_with('-');
             rest = rest.strip_prefix('-').unwrap_or(rest);

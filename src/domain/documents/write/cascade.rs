@@ -61,15 +61,18 @@ impl<'a> Reach<'a> {
         (from, around): (&'a Collection, &'a BTreeMap<u32, Collection>),
     ) -> Result<Self> {
         let administers = actor.map_or(Ok(true), |actor| access::administers(view, actor, from.name()))?;
-        let (mut rights, mut guards) = (BTreeMap::new(), Vec::new());
+        let mut rights = BTreeMap::new();
+        let mut guards = Vec::new();
         if let Some(actor) = actor.filter(|_| !around.is_empty()) {
             for (scope, one) in around {
                 let may = |needed| match access::check_other(view, actor, one.name(), needed) {
                     Err(Error::PermissionDenied(_)) => Ok(None),
                     checked => checked.map(Some),
                 };
-                let (reads, writes) = (may(Permission::Read)?.is_some(), may(Permission::Write)?);
-                let (granted, writes) = (writes.clone().flatten(), writes.is_some());
+                let reads = may(Permission::Read)?.is_some();
+                let writes = may(Permission::Write)?;
+                let granted = writes.clone().flatten();
+                let writes = writes.is_some();
                 guards.extend(granted.filter(|_| !administers));
                 rights.insert(*scope, Rights { reads, writes, rows: row_access::of(view, actor, one)? });
             }
@@ -105,7 +108,9 @@ impl<'a> Reach<'a> {
         if !is_seen {
             return Err(held(target.as_deref(), None));
         }
-        let (who, what, source) = (actor.name(), document_id(referrer), source.name());
+        let who = actor.name();
+        let what = document_id(referrer);
+        let source = source.name();
         Err(Error::PermissionDenied(format!(
             "{who} may not delete {}: {what} of {source} refers to it and would be deleted or changed too, which \
              needs `write` on {source}",

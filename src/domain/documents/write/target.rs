@@ -58,19 +58,24 @@ impl Target {
         let (collection, granted) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Write)?;
         let mut guards = vec![collection.guard()];
         guards.extend(granted);
-        let (owner, rows, operations) = (actor.name().to_owned(), row_access::of(view, actor, &collection)?, vec![]);
+        let owner = actor.name().to_owned();
+        let rows = row_access::of(view, actor, &collection)?;
+        let operations = vec![];
         if rows.is_none() && collection.has_owners() {
             // That all rows are visible may be due to the cluster's rules.
             guards.push(policy::unchanged(view));
         }
-        let (written, unique) = (HashSet::new(), HashMap::new());
+        let written = HashSet::new();
+        let unique = HashMap::new();
         Ok(Self { collection, owner, rows, guards, operations, written, unique, bytes: 0 })
     }
 
     /// A target for documents that are rewritten because documents to which they refer are deleted. It needs no permission of
     /// the caller.
     pub(super) fn released(collection: Collection, owner: &str) -> Self {
-        let (guards, written, unique) = (vec![collection.guard()], HashSet::new(), HashMap::new());
+        let guards = vec![collection.guard()];
+        let written = HashSet::new();
+        let unique = HashMap::new();
         Self { collection, owner: owner.into(), rows: None, guards, operations: vec![], written, unique, bytes: 0 }
     }
 
@@ -168,7 +173,8 @@ impl Target {
     /// to a document that does not exist.
     pub(super) fn insert(&mut self, view: &View, id: (Option<&str>, &str), text: &str) -> Result<String> {
         let (id, text) = self.new_document(id, text)?;
-        let (id, text) = (id.as_str(), text.as_str());
+        let id = id.as_str();
+        let text = text.as_str();
         check_id(id)?;
         let key = self.collection.key(id);
         if self.written.contains(&key) || view.record(&key)?.is_some() {

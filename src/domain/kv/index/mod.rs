@@ -172,11 +172,13 @@ pub(super) fn all(view: &View, namespace: &Namespace) -> Result<Vec<Index>> {
 
 /// The complete indexes, and the names of the others.
 pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<Usable>, Vec<String>)> {
-    let (mut ready, mut building) = (Vec::new(), Vec::new());
+    let mut ready = Vec::new();
+    let mut building = Vec::new();
     for index in &namespace.indexes {
         match index.progress(view)?.0.behind {
             None => {
-                let (name, by) = (index.name.clone(), index.by());
+                let name = index.name.clone();
+                let by = index.by();
                 ready.push(Usable { name, scope: index.scope, by, several: false });
             }
             Some(_) => building.push(index.name.clone()),
@@ -196,7 +198,8 @@ fn check(name: &str, fields: Vec<SortField>) -> Result<Vec<IndexedField>> {
         return Err(Error::invalid("name", name, "must not be blank or contain control characters"));
     }
     check::check_some("fields", fields.len(), limits::INDEX_FIELDS)?;
-    let (mut checked, mut seen) = (Vec::new(), Vec::new());
+    let mut checked = Vec::new();
+    let mut seen = Vec::new();
     for (at, SortField { field, descending }) in fields.into_iter().enumerate() {
         let place = format!("fields[{at}]");
         let parsed = Field::parse(&place, &field)?;
@@ -233,7 +236,8 @@ pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) 
     let mut operations = if found.is_written() { vec![] } else { found.set_scopes().to_vec() };
     let empty = !found.is_written() || view.records(found.values(), &[], None, 1)?.is_empty();
     if empty && found.is_written() {
-        let (scope, field) = (found.values(), ScopeField::Count);
+        let scope = found.values();
+        let field = ScopeField::Count;
         guards.push(Compare::Scope { scope, field, relation: Relation::Equal, to: 0 });
     }
     let mut index = Definition { name: name.into(), scope: 0, fields };

@@ -71,7 +71,8 @@ impl List {
 
     /// Counts what is on all pages together.
     pub fn count(&self, view: &View) -> Result<u64> {
-        let (mut count, Range { mut start, end }) = (0, range(&self.glob));
+        let mut count = 0;
+        let Range { mut start, end } = range(&self.glob);
         loop {
             let found = records(view, &start, end.as_deref(), CHUNK)?;
             let ended = found.len() < CHUNK;
@@ -94,7 +95,8 @@ fn range(glob: &Glob) -> Range {
 
 /// Up to `limit` namespaces from `start` to before `end`. The default one has no record before it is first written.
 fn records(view: &View, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<Found>> {
-    let (name, default) = (DEFAULT_NAMESPACE.as_bytes(), SCOPE.key(DEFAULT_NAMESPACE.as_bytes()));
+    let name = DEFAULT_NAMESPACE.as_bytes();
+    let default = SCOPE.key(DEFAULT_NAMESPACE.as_bytes());
     let mut records: Vec<(Key, Option<Record>)> =
         view.records(SCOPE, start, end, limit)?.into_iter().map(|(key, record)| (key, Some(record))).collect();
     let behind = records.last().filter(|_| records.len() == limit).is_some_and(|(last, _)| *last < default);

@@ -125,7 +125,8 @@ pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
     let search = Search { namespace: String::new(), matcher, sort: vec![], terms: Terms::all(), attributes: false };
     let Some(namespace) = Namespace::existing(view, namespace)? else { return Ok(0) };
     let (indexes, _) = index::usable(view, &namespace)?;
-    let (values, mut count) = (Values::new(&search, &namespace), 0);
+    let values = Values::new(&search, &namespace);
+    let mut count = 0;
     if let Some(count) = search::count(&values, view, &indexes, &search.matcher)? {
         return Ok(count);
     }

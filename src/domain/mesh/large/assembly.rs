@@ -39,7 +39,8 @@ impl Assembly {
         if !message.content.is_empty() {
             return Err(Error::invalid(at("message.content"), "", "must be empty: the content comes in chunks"));
         }
-        let (most, largest) = (limits::LARGE_MESSAGE_BYTES as u64, limits::MESSAGE_CHUNK_BYTES as u64);
+        let most = limits::LARGE_MESSAGE_BYTES as u64;
+        let largest = limits::MESSAGE_CHUNK_BYTES as u64;
         if *size > most {
             let rule = format!("must be at most {most}: no message has more bytes of content");
             return Err(Error::invalid(at("size"), size.to_string(), rule));

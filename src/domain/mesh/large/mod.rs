@@ -193,7 +193,8 @@ pub fn get(view: &View, id: &str) -> Result<(Stored<Message>, Content)> {
         return Ok((stored, Content::Upload(UploadId(u128::from_be_bytes(large.upload)))));
     }
     let content = std::mem::take(&mut stored.value.content);
-    let (size, chunks) = (content.len() as u64, u32::from(!content.is_empty()));
+    let size = content.len() as u64;
+    let chunks = u32::from(!content.is_empty());
     stored.value.large = Some(LargeContent { size, chunks, crc32c: crc32c::crc32c(&content) });
     Ok((stored, Content::Whole(content)))
 }

@@ -83,8 +83,11 @@ fn is_garbage(view: &View, upload: UploadId) -> Result<bool> {
 /// Deletes the first chunks of an upload, and with the last ones its record.
 fn delete(view: &View, upload: UploadId) -> Result<Step> {
     let prefix = upload.bytes();
-    let (mut start, end) = (prefix.to_vec(), prefix_end(&prefix));
-    let (mut operations, mut bytes, mut all) = (Vec::new(), 0, false);
+    let mut start = prefix.to_vec();
+    let end = prefix_end(&prefix);
+    let mut operations = Vec::new();
+    let mut bytes = 0;
+    let mut all = false;
     while !all && operations.len() < CHUNKS_AT_ONCE && bytes < BYTES_AT_ONCE {
         let page = view.records(CHUNKS, &start, end.as_deref(), READ)?;
         all = page.len() < READ;

@@ -143,7 +143,8 @@ impl Sweep for Trim {
 
 impl Pass {
     fn begin(view: &View, earlier_queues: BTreeMap<String, Queue>) -> Result<Self> {
-        let (mut rules, mut start) = (BTreeMap::new(), Vec::new());
+        let mut rules = BTreeMap::new();
+        let mut start = Vec::new();
         loop {
             let page = view.records(TABLE.scope(), &start, None, RULES)?;
             let ended = page.len() < RULES;
@@ -218,7 +219,8 @@ impl Pass {
 impl Mailbox {
     /// Begins with a mailbox. `common`: it has no rule of its own, and the common one applies.
     fn open((name, (retention, set_at), common): (String, &Rule, bool), view: View, wall_ms: u64) -> Self {
-        let (own, all) = (TABLE.scope().key(name.as_bytes()), TABLE.scope().key(b""));
+        let own = TABLE.scope().key(name.as_bytes());
+        let all = TABLE.scope().key(b"");
         let guards = if common {
             vec![Compare::written_at(all, *set_at), Compare::Exists { key: own, exists: false }]
         } else {

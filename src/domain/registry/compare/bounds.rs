@@ -48,7 +48,8 @@ impl Bound<'_> {
 
 /// The limit of a field. Up to v3.0 `exclusiveMaximum` says whether `maximum` is excluded; since v3.1 it is a limit of its own.
 fn bound<'d>(field: &Field<'d>, plain: &'static str, exclusive: &'static str, is_lower: bool) -> Option<Bound<'d>> {
-    let (value, other) = (field.option(plain), field.option(exclusive));
+    let value = field.option(plain);
+    let other = field.option(exclusive);
     let included = (!value.is_null()).then(|| Bound { name: plain, value, excludes: other == &Value::Bool(true) });
     let excluded =
         (!other.is_null() && !other.is_boolean()).then_some(Bound { name: exclusive, value: other, excludes: true });
@@ -85,7 +86,8 @@ fn order(one: &Value, other: &Value) -> Option<Ordering> {
 /// multiples of 1.
 fn steps<'d>(before: &Field<'d>, after: &Field<'d>) -> Option<Moved<'d>> {
     let name = "multipleOf";
-    let (from, to) = (before.option(name), after.option(name));
+    let from = before.option(name);
+    let to = after.option(name);
     // If only the type has changed, that is reported as a change of the type.
     if from == to {
         return None;
@@ -109,7 +111,8 @@ pub(super) fn moved<'d>(before: &Field<'d>, after: &Field<'d>) -> Vec<Moved<'d>>
     let mut found = Vec::new();
     let ends = [("minimum", "exclusiveMinimum", true), ("maximum", "exclusiveMaximum", false)];
     for (plain, exclusive, is_lower) in ends {
-        let (old, new) = (bound(before, plain, exclusive, is_lower), bound(after, plain, exclusive, is_lower));
+        let old = bound(before, plain, exclusive, is_lower);
+        let new = bound(after, plain, exclusive, is_lower);
         found.extend(match (old, new) {
             (None, None) => None,
             (None, Some(new)) => Some(Moved { name: new.name, from: &Value::Null, to: new.value, is_tighter: true }),
@@ -130,7 +133,8 @@ pub(super) fn moved<'d>(before: &Field<'d>, after: &Field<'d>) -> Vec<Moved<'d>>
     }
     let counts = LEAST.map(|name| (name, Ordering::Greater)).into_iter().chain(MOST.map(|name| (name, Ordering::Less)));
     for (name, tighter) in counts {
-        let (from, to) = (before.option(name), after.option(name));
+        let from = before.option(name);
+        let to = after.option(name);
         // A minimum of 0 restricts nothing.
         let is_none = |value: &Value| value.is_null() || (tighter == Ordering::Greater && *value == 0);
         if from != to && !(is_none(from) && is_none(to)) {
@@ -140,7 +144,8 @@ pub(super) fn moved<'d>(before: &Field<'d>, after: &Field<'d>) -> Vec<Moved<'d>>
     }
     found.extend(steps(before, after));
     for name in OTHER {
-        let (from, to) = (before.option(name), after.option(name));
+        let from = before.option(name);
+        let to = after.option(name);
         if from != to {
             // Another pattern may refuse what the old one accepted.
             found.push(Moved { name, from, to, is_tighter: !to.is_null() });
@@ -162,7 +167,8 @@ mod tests {
             let options = exact::value(options).unwrap();
             exact::normal(&json!({"logicalType": kind, "logicalTypeOptions": options}))
         };
-        let (old, new) = (field(before), field(after));
+        let old = field(before);
+        let new = field(after);
         let field = |value| Field { place: String::new(), parent: String::new(), value, is_required: false };
         moved(&field(&old), &field(&new)).iter().map(|one| (one.name, one.is_tighter)).collect()
     }

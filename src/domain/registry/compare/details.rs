@@ -43,7 +43,8 @@ impl Looking<'_> {
     /// Compares the members of a schema or field.
     fn members(&mut self, place: &str, (before, after): (&Value, &Value)) {
         for name in names(before, after) {
-            let (old, new) = (member(before, name), member(after, name));
+            let old = member(before, name);
+            let new = member(after, name);
             match name {
                 name if PARTS.contains(&name) => {}
                 "logicalTypeOptions" => {

@@ -32,7 +32,8 @@ pub(super) fn changes(before: &Value, after: &Value, compatibility: Compatibilit
         let schemas = list(document, "schema").iter();
         schemas.map(|schema| (text(schema, "name").to_owned(), super::exact::normal(schema))).collect()
     };
-    let (old, new) = (named(&layout::today(before)), named(&layout::today(after)));
+    let old = named(&layout::today(before));
+    let new = named(&layout::today(after));
     for (name, schema) in &old {
         match new.get(name) {
             Some(now) => comparing.schema(name, (schema, now)),
@@ -53,7 +54,8 @@ pub(super) fn difference(
 ) -> Difference {
     let changes = changes(before, after, with);
     let normal = |document| super::exact::normal(&layout::today(document));
-    let (before, after) = (&normal(before), &normal(after));
+    let before = &normal(before);
+    let after = &normal(after);
     let details = details::details(before, after, &changes);
     let names = |document: &Value| document.as_object().map(|object| object.keys().cloned().collect::<Vec<_>>());
     let mut sections: Vec<String> = names(before).into_iter().chain(names(after)).flatten().collect();

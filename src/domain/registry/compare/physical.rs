@@ -34,7 +34,8 @@ pub(super) fn spelled(name: &str) -> String {
 
 /// Whether readers of one kind of schema can read the other as well.
 pub(super) fn reads_alike(one: &str, other: &str) -> bool {
-    let (one, other) = (one.to_lowercase(), other.to_lowercase());
+    let one = one.to_lowercase();
+    let other = other.to_lowercase();
     one == other || (READ_ALIKE.contains(&one.as_str()) && READ_ALIKE.contains(&other.as_str()))
 }
 

@@ -18,7 +18,8 @@ const ZONE: &str = "Etc/UTC";
 
 impl Comparing {
     pub(super) fn schema(&mut self, name: &str, (before, after): (&Value, &Value)) {
-        let (old, new) = (field::all(before, name), field::all(after, name));
+        let old = field::all(before, name);
+        let new = field::all(after, name);
         self.called(name, (before, after));
         let kinds = (text(before, "physicalType"), text(after, "physicalType"));
         if !kinds.0.is_empty() && !physical::reads_alike(kinds.0, kinds.1) {
@@ -26,7 +27,8 @@ impl Comparing {
             self.add_of(ChangeKind::TypeChanged, (name, "physicalType"), sides, READERS);
         }
         let has_key = old.values().any(|field| field.is("primaryKey"));
-        let (gone, come) = (only_in(&old, &new), only_in(&new, &old));
+        let gone = only_in(&old, &new);
+        let come = only_in(&new, &old);
         for (place, field) in &old {
             match new.get(place) {
                 Some(now) => {
@@ -44,7 +46,8 @@ impl Comparing {
                 let whom = (needed, false);
                 self.add_as(ChangeKind::FieldAdded, &field.place, (&Value::Null, &field.kind().into()), whom);
                 if has_key && field.is("primaryKey") {
-                    let (kind, of) = (ChangeKind::ConstraintTightened, (field.place.as_str(), "primaryKey"));
+                    let kind = ChangeKind::ConstraintTightened;
+                    let of = (field.place.as_str(), "primaryKey");
                     self.add_of(kind, of, (&false.into(), &true.into()), READERS);
                 }
             }
@@ -63,7 +66,8 @@ impl Comparing {
 
     /// Compares the names in the database. Without a physical name, it is the name in the contract.
     fn called(&mut self, place: &str, (before, after): (&Value, &Value)) {
-        let (old, new) = (text(before, "physicalName"), text(after, "physicalName"));
+        let old = text(before, "physicalName");
+        let new = text(after, "physicalName");
         let new = if new.is_empty() { text(after, "name") } else { new };
         if !old.is_empty() && old != new {
             let sides = (&old.into(), &new.into());
@@ -73,7 +77,8 @@ impl Comparing {
 
     fn field(&mut self, before: &Field<'_>, after: &Field<'_>) {
         let place = &after.place;
-        let (old, new) = (before.kind(), after.kind());
+        let old = before.kind();
+        let new = after.kind();
         if !old.is_empty() && old != new {
             let kind = match (old, new) {
                 ("integer", "number") => ChangeKind::TypeWidened,
@@ -97,16 +102,19 @@ impl Comparing {
     /// Compares types in the database, and how timestamps are read.
     fn physical(&mut self, place: &str, (before, after): (&Field<'_>, &Field<'_>)) {
         self.called(place, (before.value, after.value));
-        let (old, new) = (text(before.value, "physicalType"), text(after.value, "physicalType"));
+        let old = text(before.value, "physicalType");
+        let new = text(after.value, "physicalType");
         if !old.is_empty() && physical::spelled(old) != physical::spelled(new) {
             self.add_of(ChangeKind::TypeChanged, (place, "physicalType"), (&old.into(), &new.into()), READERS);
         }
-        let (old, new) = (before.option("timezone"), after.option("timezone"));
+        let old = before.option("timezone");
+        let new = after.option("timezone");
         if !old.is_null() && old != new {
             self.add_of(ChangeKind::TypeChanged, (place, "timezone"), (old, new), READERS);
         }
         let zone = |field: &Field<'_>| field.option("defaultTimezone").as_str().unwrap_or(ZONE).to_owned();
-        let (old, new) = (zone(before), zone(after));
+        let old = zone(before);
+        let new = zone(after);
         if old != new {
             self.add_of(ChangeKind::TypeChanged, (place, "defaultTimezone"), (&old.into(), &new.into()), READERS);
         }

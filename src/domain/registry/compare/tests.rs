@@ -10,7 +10,8 @@ use super::*;
 fn of(before: Value, after: Value) -> Vec<(ChangeKind, bool, bool)> {
     let document = |fields: Value| json!({"schema": [{"name": "t", "properties": fields}]});
     let found = |with| changes(&document(before.clone()), &document(after.clone()), with);
-    let (backward, forward) = (found(Compatibility::Backward), found(Compatibility::Forward));
+    let backward = found(Compatibility::Backward);
+    let forward = found(Compatibility::Forward);
     assert!(found(Compatibility::None).iter().all(|change| !change.breaking));
     backward.iter().zip(&forward).map(|(one, other)| (one.kind, one.breaking, other.breaking)).collect()
 }
@@ -113,7 +114,8 @@ fn who_reads_the_data_is_protected() {
 
 #[test]
 fn bounds_of_dates_and_numbers_are_told_apart() {
-    let (tighter, looser) = ("tighter", "");
+    let tighter = "tighter";
+    let looser = "";
     for (before, after, expected) in [
         (json!({"minimum": "2020-01-01"}), json!({"minimum": "2021-01-01"}), tighter),
         (json!({"minimum": "2021-01-01"}), json!({"minimum": "2020-01-01"}), looser),
@@ -143,7 +145,8 @@ fn what_is_new_asks_for_its_parts_only_where_it_is() {
     let needed = with(json!({"name": "address", "required": true, "properties": [street]}));
     assert_eq!(broken(without(), needed), ["t.address"]);
     // Here the containing field existed before.
-    let (old, new) = (json!({"name": "address"}), json!({"name": "address", "properties": [street]}));
+    let old = json!({"name": "address"});
+    let new = json!({"name": "address", "properties": [street]});
     assert_eq!(broken(with(old.clone()), with(new)), ["t.address.street"]);
     let said =
         json!({"name": "address", "logicalTypeOptions": {"required": ["street"]}, "properties": [{"name": "street"}]});

@@ -82,7 +82,8 @@ fn says_so(value: &Value) -> bool {
 /// Whether a schema, field or contract is itself marked as personal data.
 pub fn is_said(value: &Value) -> bool {
     let custom = |property: &Value| {
-        let (name, value) = (text(property, "property"), property.get("value").unwrap_or(&Value::Null));
+        let name = text(property, "property");
+        let value = property.get("value").unwrap_or(&Value::Null);
         (is_mark(name) && is_set(value)) || (CLASSES.contains(&bare(name).as_str()) && says_so(value))
     };
     list(value, "tags").iter().filter_map(Value::as_str).any(is_marked)

@@ -192,7 +192,8 @@ fn shown(value: &Value) -> String {
 
 /// Formats a place for people: `schema.orders.total.logicalType`.
 fn place(pointer: &str, document: &Value) -> String {
-    let (mut here, mut named) = (document, Vec::new());
+    let mut here = document;
+    let mut named = Vec::new();
     for part in pointer.split('/').skip(1) {
         let part = part.replace("~1", "/").replace("~0", "~");
         let at = match here {

@@ -127,7 +127,8 @@ async fn nothing_is_formed_before_every_node_has_answered() {
     // Node 3's machine is up, its process is not: it is seen to be asked twice, and does not answer.
     let mut silent = sites.listeners.remove(&3).unwrap();
     {
-        let (first, second) = (hosts[0].form(), hosts[1].form());
+        let first = hosts[0].form();
+        let second = hosts[1].form();
         let asked = async {
             for _ in 0..2 {
                 drop(silent.accept().await.unwrap());
@@ -195,7 +196,8 @@ async fn a_node_whose_log_is_gone_is_told_so() {
     assert!(host.refusal().await.contains("has lost its log"));
     // Its identity does not say so, but the other nodes do.
     let mut sites = Sites::new([1, 2]).await;
-    let (host, other) = (sites.start_with(1, |directory| directory.found(0xC).unwrap()), sites.start(2));
+    let host = sites.start_with(1, |directory| directory.found(0xC).unwrap());
+    let other = sites.start(2);
     other.runs(0xC, &[(1, host.id()), (2, other.id())]);
     let refusal = host.refusal().await;
     assert!(refusal.contains("the log there is empty: it was lost"), "{refusal}");
@@ -212,7 +214,8 @@ async fn no_second_cluster_is_founded_beside_one() {
     for (expected, other_is) in cases {
         // Node 3 is not there, and need not be.
         let mut sites = Sites::new([1, 2, 3]).await;
-        let (host, other) = (sites.start(1), sites.start(2));
+        let host = sites.start(1);
+        let other = sites.start(2);
         sites.listeners.clear();
         other_is(&other);
         let refusal = host.refusal().await;
@@ -224,7 +227,8 @@ async fn no_second_cluster_is_founded_beside_one() {
 #[tokio::test]
 async fn a_new_node_waits_to_be_added_to_a_cluster_that_exists() {
     let mut sites = Sites::new([1, 2]).await;
-    let (other, host) = (sites.start(1), sites.start(2));
+    let other = sites.start(1);
+    let host = sites.start(2);
     other.runs(0xC, &[(1, other.id())]);
     let other_node = other.directory.identity();
     let added = async {
@@ -296,7 +300,8 @@ async fn adopt(mut client: Client, cluster: u128) -> Result<(), Status> {
 #[tokio::test]
 async fn a_node_joins_one_cluster_once_and_only_while_it_is_empty() {
     let mut sites = Sites::new([2, 3]).await;
-    let (host, filled) = (sites.start(2), sites.start(3));
+    let host = sites.start(2);
+    let filled = sites.start(3);
     let founder = Identity::new(1, 0xD1, None);
     // The adoption names a directory that has been replaced.
     let status = adopt(adopter(&founder, &host, 0xDD), 0xC).await.unwrap_err();

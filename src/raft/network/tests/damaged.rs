@@ -29,7 +29,8 @@ impl Damaging {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (sent, length) = watch::channel(0);
-        let (to, mut connections) = (node.address.clone(), JoinSet::new());
+        let to = node.address.clone();
+        let mut connections = JoinSet::new();
         connections.spawn(async move {
             let mut carried = JoinSet::new();
             for number in 0.. {
@@ -73,7 +74,8 @@ async fn carry(mut near: TcpStream, mut far: TcpStream, damage: Option<(usize, w
 async fn a_connection_whose_tables_of_headers_were_damaged_is_let_go() {
     let node = FakeNode::second().await;
     node.standing.index.store(42, Ordering::SeqCst);
-    let (mut at, mut spoiled) = (0, 0);
+    let mut at = 0;
+    let mut spoiled = 0;
     loop {
         let damaging = Damaging::new(&node, at).await;
         let member = Member { peer_address: damaging.address.clone(), ..node.member() };

@@ -172,7 +172,8 @@ impl stream::Stream for Given {
 }
 
 fn given() -> (mpsc::UnboundedSender<Append>, Given, oneshot::Receiver<()>) {
-    let ((give, given), (until, dropped)) = (mpsc::unbounded_channel(), oneshot::channel());
+    let (give, given) = mpsc::unbounded_channel();
+    let (until, dropped) = oneshot::channel();
     (give, Given { given, closed: Arc::default(), asked_while_closed: Arc::default(), _until: until }, dropped)
 }
 
@@ -204,7 +205,8 @@ async fn no_append_is_made_before_openraft_has_looked_at_an_answer() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     let (give, input, _) = given();
-    let (closed, asked_while_closed) = (input.closed.clone(), input.asked_while_closed.clone());
+    let closed = input.closed.clone();
+    let asked_while_closed = input.asked_while_closed.clone();
     let mut answers = peer.stream_append(input, option()).await.unwrap();
     for index in 3..200 {
         give.send(append_at(index)).unwrap();
@@ -267,13 +269,15 @@ async fn who_is_removed_meanwhile_is_refused() {
 #[tokio::test]
 async fn a_late_heartbeat_is_repeated_only_to_a_node_that_says_it_follows() {
     for follows in [true, false] {
-        let (node, peers) = (FakeNode::second().await, peers(first()));
+        let node = FakeNode::second().await;
+        let peers = peers(first());
         node.raft.released.send_replace(0);
         node.standing.follows.store(follows, Ordering::SeqCst);
         peers.set_members(voters([(2, node.member())]));
         let mut network = PeerNetwork::<Scripted>::new(&Environment::real(), peers);
         let mut peer = network.new_heartbeat_client(2, &node.member()).await;
-        let (heartbeat, interval) = (append_of(vec![]), RPCOption::new(Duration::from_millis(30)));
+        let heartbeat = append_of(vec![]);
+        let interval = RPCOption::new(Duration::from_millis(30));
         let answers = peer.stream_append(stream::iter([heartbeat.clone()]), interval).await.unwrap();
         let answers: Vec<_> = answers.collect().await;
         assert!(matches!(answers[..], [Err(RPCError::Timeout(_))]), "answers to repetitions do not count: {answers:?}");

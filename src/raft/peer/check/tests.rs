@@ -120,7 +120,8 @@ async fn a_caller_that_names_no_node_is_refused() {
 #[tokio::test]
 async fn the_certificate_is_of_the_node_that_the_caller_says_it_is() {
     let of = |name: &str| Proof::Certified(Arc::new(Certified { name: name.into(), until_ms: 0 }));
-    let (identify, append) = ("/meshstore.v1.Peer/Identify", "/meshstore.v1.Peer/Append");
+    let identify = "/meshstore.v1.Peer/Identify";
+    let append = "/meshstore.v1.Peer/Append";
     assert!(call_over(of("node/1"), Some(CLUSTER_ID), append, right()).await.unwrap().is_some());
     assert!(call_over(of("node/3"), None, identify, HeaderMap::new()).await.is_ok());
     for (proof, path, expected) in [

@@ -116,7 +116,8 @@ impl Retirement {
                 tracing::debug!(collection, %error, "deleting expired documents failed; trying again later");
                 (FAILED, Stretches::default())
             });
-            let (rests_until, stretches) = (Instant::now() + passed.0, passed.1);
+            let rests_until = Instant::now() + passed.0;
+            let stretches = passed.1;
             known.insert(collection, Known { retention, declared, rests_until, stretches });
         }
         Ok(())
@@ -181,7 +182,8 @@ struct Pass<'p> {
 impl Pass<'_> {
     /// Deletes what is due, in all stretches that are not quiet.
     async fn through(&mut self, stretches: Stretches) -> Result<Stretches, Stopped> {
-        let (mut known, mut behind) = (Stretches::none(), Bytes::new());
+        let mut known = Stretches::none();
+        let mut behind = Bytes::new();
         for stretch in stretches.into_iter() {
             let until = stretch.until.clone();
             if stretch.quiet_until_ms > self.node.wall_ms() {
@@ -207,7 +209,9 @@ impl Pass<'_> {
 
     /// Examines the next documents.
     async fn part(&mut self, (behind, until): (Bytes, Option<Bytes>)) -> Result<Part> {
-        let (view, now_ms, policy) = (self.node.view_at_hand()?, self.node.wall_ms(), self.policy.clone());
+        let view = self.node.view_at_hand()?;
+        let now_ms = self.node.wall_ms();
+        let policy = self.policy.clone();
         let looking = move || {
             let began = Instant::now();
             (look(&view, &policy, (&behind, until.as_deref()), now_ms), began.elapsed())
@@ -260,7 +264,10 @@ impl Pass<'_> {
 
     /// Deletes documents that have not changed since they were read.
     async fn delete(&mut self, due: &[Due]) -> Result<(), Stopped> {
-        let (mut rest, mut most, mut races, before) = (due, TOGETHER, 0, self.found.deleted);
+        let mut rest = due;
+        let mut most = TOGETHER;
+        let mut races = 0;
+        let before = self.found.deleted;
         while !rest.is_empty() {
             let view = self.node.view_at_hand()?;
             let mut deletion = delete(&view, &self.policy, rest, most)?.ok_or_else(other)?;
@@ -291,7 +298,8 @@ impl Pass<'_> {
             }
             rest = rest.get(deletion.taken.max(1)..).unwrap_or_default();
         }
-        let (collection, deleted) = (&self.policy.retained.collection, self.found.deleted - before);
+        let collection = &self.policy.retained.collection;
+        let deleted = self.found.deleted - before;
         if deleted > 0 {
             tracing::info!(collection, deleted, "deleted expired documents");
         }

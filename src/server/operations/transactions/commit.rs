@@ -80,7 +80,8 @@ impl Transactions {
         let session = attempt.map(|attempt| attempt.session);
         for _ in 0..PROPOSED {
             let compares = Guards { compares: guards.clone(), ..Guards::default() };
-            let (principal, transaction) = (principal.clone(), transaction.clone());
+            let principal = principal.clone();
+            let transaction = transaction.clone();
             let request = Request {
                 principal,
                 attempt,

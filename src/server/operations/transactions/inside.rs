@@ -53,7 +53,8 @@ impl<'a, H: Home> Inside<'a, H> {
         fence: Option<Fence>,
         turn: OwnedMutexGuard<()>,
     ) -> Self {
-        let (noted, unreadable) = (std::sync::Mutex::default(), Arc::default());
+        let noted = std::sync::Mutex::default();
+        let unreadable = Arc::default();
         let counts_reads = AtomicBool::new(false);
         Self { home, transactions, slot, fence, noted, counts_reads, unreadable, _turn: turn }
     }
@@ -176,7 +177,8 @@ impl<'a, H: Home> Inside<'a, H> {
     }
 
     fn check_room(&self, wanted: &core::Transaction) -> Result<()> {
-        let (bytes, waiting) = (bytes_of(&wanted.then), self.waiting());
+        let bytes = bytes_of(&wanted.then);
+        let waiting = self.waiting();
         if waiting + bytes <= limits::OPEN_TRANSACTIONS_BYTES {
             return Ok(());
         }

@@ -203,7 +203,8 @@ impl Transactions {
         // opened.
         home.read(ReadMode::Linearizable, None, deadline).await?;
         let ground = home.at_hand()?;
-        let (revision, timeout) = (ground.revision(), Duration::from_millis(timeout_ms));
+        let revision = ground.revision();
+        let timeout = Duration::from_millis(timeout_ms);
         let id = Id { node: home.id(), term: home.leads().ok_or_else(not_leading)?, number: home.id_parts().1 };
         let slot = Slot {
             id,
@@ -225,7 +226,8 @@ impl Transactions {
         let mut kept = lock(&self.shared.kept);
         let of_principal = kept.open.values().filter(|slot| slot.principal == principal).count();
         if kept.open.len() >= limits::OPEN_TRANSACTIONS || of_principal >= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL {
-            let (all, one) = (limits::OPEN_TRANSACTIONS, limits::OPEN_TRANSACTIONS_PER_PRINCIPAL);
+            let all = limits::OPEN_TRANSACTIONS;
+            let one = limits::OPEN_TRANSACTIONS_PER_PRINCIPAL;
             return Err(full(format!(
                 "too many transactions are open: at most {one} transactions for each principal, and {all} in total"
             )));

@@ -86,8 +86,10 @@ struct One(Mutex<Store>);
 
 impl One {
     fn new() -> Self {
-        let (state, pairs) = (state::State::default(), Pairs::default());
-        let (fates, delayed) = (VecDeque::new(), vec![]);
+        let state = state::State::default();
+        let pairs = Pairs::default();
+        let fates = VecDeque::new();
+        let delayed = vec![];
         let one = Self(Mutex::new(Store { state, pairs, term: 1, numbers: 0, fates, delayed, behind: None }));
         let open = one.apply(proposal(None, Guards::default(), Action::OpenSession { ttl_ms: 60_000 }));
         assert!(matches!(open, Outcome::Applied { revision: 1, .. }));
@@ -225,7 +227,8 @@ fn without_session() -> Caller {
 
 async fn put(all: &Transactions, home: &One, id: &str, key: &str, value: &str) -> Result<Outcome> {
     let write = values::put(key, value.to_owned().into()).unwrap();
-    let (principal, guards) = ("ada".into(), Guards::default());
+    let principal = "ada".into();
+    let guards = Guards::default();
     let request = Request { principal, attempt: None, guards, transaction: write.transaction, permit: None };
     all.enter(home, id, ("ada", None, soon())).await?.propose(request, soon()).await
 }
@@ -247,7 +250,8 @@ fn aborted<T: std::fmt::Debug>(answer: Result<T>) -> String {
 #[tokio::test]
 async fn a_commit_whose_answer_was_lost_is_answered_when_it_is_repeated() {
     for leads_anew in [false, true] {
-        let (all, home) = (Transactions::default(), One::new());
+        let all = Transactions::default();
+        let home = One::new();
         let id = begun(&all, &home, "key").await;
         home.next(Fate::Unanswered);
         assert_eq!(all.commit(&home, caller(1, 1), (&id, false)).await, Err(unknown()));
@@ -265,7 +269,8 @@ async fn a_commit_whose_answer_was_lost_is_answered_when_it_is_repeated() {
 async fn a_commit_that_may_come_later_is_made_by_who_keeps_it_and_closed_by_another() {
     for leads_anew in [false, true] {
         for fate in [Fate::Delayed, Fate::Abandoned] {
-            let (all, home) = (Transactions::default(), One::new());
+            let all = Transactions::default();
+            let home = One::new();
             let id = begun(&all, &home, "key").await;
             home.next(fate);
             let first = tokio::time::timeout(Duration::ZERO, all.commit(&home, caller(1, 1), (&id, false))).await;
@@ -289,7 +294,8 @@ async fn a_commit_that_may_come_later_is_made_by_who_keeps_it_and_closed_by_anot
 
 #[tokio::test]
 async fn one_that_was_overtaken_after_an_attempt_in_doubt_never_comes_later() {
-    let (all, home) = (Transactions::default(), One::new());
+    let all = Transactions::default();
+    let home = One::new();
     home.put("key", "0");
     let id = all.begin(&home, "ada", Options::default(), soon()).await.unwrap().id;
     let inside = all.enter(&home, &id, ("ada", None, soon())).await.unwrap();
@@ -309,7 +315,8 @@ async fn one_that_was_overtaken_after_an_attempt_in_doubt_never_comes_later() {
 
 #[tokio::test]
 async fn without_a_session_nobody_claims_to_know() {
-    let (all, home) = (Transactions::default(), One::new());
+    let all = Transactions::default();
+    let home = One::new();
     let id = begun(&all, &home, "key").await;
     home.next(Fate::Unanswered);
     assert_eq!(all.commit(&home, without_session(), (&id, false)).await, Err(unknown()));
@@ -326,7 +333,8 @@ async fn without_a_session_nobody_claims_to_know() {
 
 #[tokio::test]
 async fn what_was_refused_for_sure_is_still_open() {
-    let (all, home) = (Transactions::default(), One::new());
+    let all = Transactions::default();
+    let home = One::new();
     let id = begun(&all, &home, "key").await;
     home.next(Fate::Refused);
     assert!(matches!(all.commit(&home, caller(1, 1), (&id, false)).await, Err(Error::Unavailable { .. })));
@@ -339,7 +347,8 @@ async fn what_was_refused_for_sure_is_still_open() {
 
 #[tokio::test(start_paused = true)]
 async fn those_whose_time_is_over_are_let_go_also_if_nobody_calls() {
-    let (all, home) = (Transactions::default(), One::new());
+    let all = Transactions::default();
+    let home = One::new();
     let id = begun(&all, &home, "key").await;
     let in_doubt = begun(&all, &home, "doubt").await;
     home.next(Fate::Unanswered);
@@ -360,7 +369,8 @@ async fn those_whose_time_is_over_are_let_go_also_if_nobody_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_was_never_sent_is_known_as_that_when_its_time_is_over() {
-    let (all, home) = (Transactions::default(), One::new());
+    let all = Transactions::default();
+    let home = One::new();
     let id = begun(&all, &home, "key").await;
     home.next(Fate::Delayed);
     assert_eq!(all.commit(&home, caller(1, 1), (&id, false)).await, Err(unknown()));
@@ -381,7 +391,8 @@ async fn a_commit_that_was_never_sent_is_known_as_that_when_its_time_is_over() {
 
 #[tokio::test]
 async fn a_call_waits_for_the_one_before_until_its_deadline() {
-    let (all, home) = (Transactions::default(), One::new());
+    let all = Transactions::default();
+    let home = One::new();
     let id = begun(&all, &home, "key").await;
     let first = all.enter(&home, &id, ("ada", None, soon())).await.unwrap();
     let second = all.enter(&home, &id, ("ada", None, Instant::now())).await;
@@ -394,7 +405,8 @@ async fn a_call_waits_for_the_one_before_until_its_deadline() {
 async fn a_new_leader_decides_nothing_before_it_has_what_was_acknowledged() {
     let one = One::new();
     one.put("a", "1");
-    let (revision, pairs) = (one.at_hand().unwrap().revision(), lock(&one.0).pairs.clone());
+    let revision = one.at_hand().unwrap().revision();
+    let pairs = lock(&one.0).pairs.clone();
     one.put("b", "1");
     lock(&one.0).behind = Some((revision, pairs));
     // The guards cover the records that were found, not those that were missing.

@@ -15,7 +15,8 @@ pub(super) fn told(ledger: Ledger, running: Option<RunningBackup>, now_ms: u64) 
     };
     let failure = |Failed { times, at_ms, node: node_id, why: reason }| BackupFailure { times, at_ms, node_id, reason };
     let trial = |trial: Trial| {
-        let (failed, hindered) = (trial.has_failed(), trial.was_hindered());
+        let failed = trial.has_failed();
+        let hindered = trial.was_hindered();
         let Trial { backup, at_ms, restored, problem, .. } = trial;
         BackupTrial { backup, at_ms, restored: restored && !failed, problem, hindered }
     };

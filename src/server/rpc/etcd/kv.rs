@@ -237,7 +237,8 @@ impl Etcd {
 
     async fn transact(&self, call: Call, txn: &TxnRequest) -> Result<TxnResponse> {
         txn::check(txn)?;
-        let (principal, is_small) = (call.principal.clone(), is_small(txn));
+        let principal = call.principal.clone();
+        let is_small = is_small(txn);
         if !is_small {
             call.reserve_answer(limits::MANY_BYTES).await?;
         }
@@ -267,7 +268,8 @@ impl Etcd {
         depends_on: DependsOn,
         decide: impl Fn(&View) -> Result<Decision<T>> + Sync,
     ) -> Result<Done<T>> {
-        let (node, deadline) = (self.node.as_ref(), caller.deadline);
+        let node = self.node.as_ref();
+        let deadline = caller.deadline;
         node.require(features::ETCD, deadline).await?;
         let crowded = || Error::Conflict("what the request reads".into());
         let decisions = AtomicUsize::new(0);

@@ -103,7 +103,8 @@ impl Etcd {
 
 /// The leases of a principal, or of everybody.
 fn all(view: &View, of: Option<&str>) -> Result<Vec<wire::LeaseStatus>> {
-    let (mut all, mut page) = (Vec::new(), PageRequest::default());
+    let mut all = Vec::new();
+    let mut page = PageRequest::default();
     loop {
         let read = lease::list(&page)?.read(view, 0, of)?;
         all.extend(read.items.iter().map(|lease| wire::LeaseStatus { id: lease.id.cast_signed() }));

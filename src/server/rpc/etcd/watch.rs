@@ -40,7 +40,8 @@ impl Etcd {
         self: Arc<Self>,
         request: Request<Streaming<WatchRequest>>,
     ) -> Answer<BoxStream<'static, Result<WatchResponse, Status>>> {
-        let (principal, credentials) = (principal_of(request.extensions()), request.extensions().get().cloned());
+        let principal = principal_of(request.extensions());
+        let credentials = request.extensions().get().cloned();
         let (call, requests) = Call::open(request).await?;
         let served = Served {
             watcher: self.node.watches().watcher()?,

@@ -402,7 +402,8 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
     of_no_time.insert(TIMEOUT, HeaderValue::from_static("2000}"));
     refused(PATH, &of_no_time);
     for name in [FORWARDED.as_str(), TRANSACTION, FENCE] {
-        let (mut lost, mut changed) = (sent.clone(), sent.clone());
+        let mut lost = sent.clone();
+        let mut changed = sent.clone();
         lost.remove(name);
         changed.insert(HeaderName::from_bytes(name.as_bytes()).unwrap(), HeaderValue::from_static("AQIE"));
         refused(PATH, &lost);
@@ -430,7 +431,8 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
     let unsummed = trailers.clone();
     let mut sum = Checksum::default();
     sum.add(b"\0\0\0");
-    let (mut of_another, mut of_an_older) = (trailers.clone(), trailers.clone());
+    let mut of_another = trailers.clone();
+    let mut of_an_older = trailers.clone();
     sum.put(&mut of_another, Some(HeaderValue::from(8)));
     sum.put(&mut of_an_older, None);
     sum.put(&mut trailers, Some(HeaderValue::from(7)));
@@ -463,7 +465,8 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
 
 #[test]
 fn a_refusal_of_another_call_is_not_taken_for_this_ones() {
-    let (mut refusal, this) = (HeaderMap::new(), HeaderValue::from(7));
+    let mut refusal = HeaderMap::new();
+    let this = HeaderValue::from(7);
     refusal.insert("grpc-status", HeaderValue::from_static("9"));
     let sealed = |call: Option<u64>| {
         let mut headers = refusal.clone();

@@ -77,7 +77,8 @@ async fn an_answer_is_handed_out_in_pieces_and_is_unread_until_the_next_is_wante
 #[tokio::test]
 async fn while_too_much_is_unread_nothing_is_taken() {
     let pressure = Arc::new(Pressure::with_memory(usize::MAX, 20 * BYTES));
-    let (mut bodies, mut refused) = (Vec::new(), false);
+    let mut bodies = Vec::new();
+    let mut refused = false;
     for _ in 0..12 {
         let response = service(&pressure).oneshot(request(PUT, "a")).await.unwrap();
         refused |= code(&response) == Code::ResourceExhausted;
@@ -134,7 +135,8 @@ impl Hoarder {
 
     /// Reads until the connection is closed. Returns the bytes of the answer, and the number of pings.
     async fn until_the_end(&mut self) -> (usize, usize) {
-        let (mut bytes, mut pings) = (0, 0);
+        let mut bytes = 0;
+        let mut pings = 0;
         loop {
             let mut head = [0; 9];
             if self.0.read_exact(&mut head).await.is_err() {

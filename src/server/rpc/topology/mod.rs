@@ -87,7 +87,8 @@ impl handlers::Topology for Topology {
         };
         let done = self.edit(&request, seed).await?;
         let edits = self.edits(&request, &done).await?;
-        let (mesh_id, node_id) = (created(&edits, ItemKind::Mesh)?, created(&edits, ItemKind::Node)?);
+        let mesh_id = created(&edits, ItemKind::Mesh)?;
+        let node_id = created(&edits, ItemKind::Node)?;
         let revision = done.revision;
         Ok(Response::new(v1::SeedMeshResponse { revision, leader_id: self.node.id(), mesh_id, node_id }))
     }

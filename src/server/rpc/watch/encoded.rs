@@ -86,7 +86,8 @@ impl Messages {
     /// The messages that are ready.
     fn ready(&mut self, cx: &mut Context<'_>) -> Bytes {
         // A single piece is sent as it is, since it is shared.
-        let (mut first, mut all) = (Bytes::new(), BytesMut::new());
+        let mut first = Bytes::new();
+        let mut all = BytesMut::new();
         while matches!(self.end, End::Open) && first.len().max(all.len()) < TOGETHER_BYTES {
             match self.messages.poll_next_unpin(cx) {
                 Poll::Ready(Some(Ok(bytes))) if first.is_empty() => first = bytes,

@@ -369,9 +369,11 @@ async fn a_transaction_of_several_messages_reaches_each_watcher_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_watcher_gets_nothing_that_others_share() {
     let alone = Alone::start().await;
-    let (operator, billing) = (alone.connect().await, Principal::Service("billing".into()));
+    let operator = alone.connect().await;
+    let billing = Principal::Service("billing".into());
     set(&operator, "shop", "a", "0").await;
-    let (to, granted) = (billing.to_string(), "read namespace:shop".to_owned());
+    let to = billing.to_string();
+    let granted = "read namespace:shop".to_owned();
     let grant =
         v1::GrantPolicyRequest { to: to.clone(), granted: granted.clone(), ..v1::GrantPolicyRequest::default() };
     PolicyClient::new(operator.clone()).grant(grant).await.unwrap();

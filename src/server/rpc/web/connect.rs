@@ -75,7 +75,8 @@ impl Connect {
             let unknown = format!("unknown method {path}; a path is like /meshstore.v1.Storage/Get");
             return Err(refusal(Some(StatusCode::NOT_FOUND), &Status::unimplemented(unknown)).into());
         };
-        let (given, known) = (content_type(request.headers()), if streams(&method) { STREAM } else { UNARY });
+        let given = content_type(request.headers());
+        let known = if streams(&method) { STREAM } else { UNARY };
         let Some((content_type, codec)) = known.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(given)) else {
             let [(json, _), (protobuf, _)] = known;
             let wrong = Error::invalid("Content-Type", given, format!("must be {json} or {protobuf} for this call"));

@@ -107,7 +107,8 @@ where
         if is_grpc(request.headers()) && !request.headers().contains_key(ORIGIN) {
             return Either::Left(self.inner.call(request));
         }
-        let (edge, inner) = (Arc::clone(&self.edge), self.inner.clone());
+        let edge = Arc::clone(&self.edge);
+        let inner = self.inner.clone();
         Either::Right(Box::pin(async move { edge.answer(request.map(read_to_end), inner).await }))
     }
 }

@@ -59,7 +59,8 @@ fn a_step_without_rules_makes_what_it_has_always_made() {
 #[test]
 fn a_step_is_stored_with_its_rules() {
     let stored = |rules| {
-        let (filter, update) = (json!({ "a": 1 }), json!({ "$set": { "b": 2 } }));
+        let filter = json!({ "a": 1 });
+        let update = json!({ "$set": { "b": 2 } });
         Steps::new(&[Step::Update { filter, update, rules }]).unwrap().text().to_owned()
     };
     assert_eq!(stored(Rules::Early), r#"[{"update":{"filter":{"a":1},"update":{"$set":{"b":2}}}}]"#);

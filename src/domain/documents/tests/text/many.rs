@@ -63,7 +63,8 @@ impl Source for Counted {
 
 /// How many records and how many pairs of ranges a page reads.
 fn reads(view: &View, query: &DocumentQuery) -> (usize, usize) {
-    let (records, pairs) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let records = Arc::new(AtomicUsize::new(0));
+    let pairs = Arc::new(AtomicUsize::new(0));
     let counted = Counted { store: view.clone(), records: Arc::clone(&records), pairs: Arc::clone(&pairs) };
     search(&shop(), COLLECTION, query).unwrap().read(&View::new(view.revision(), Box::new(counted))).unwrap();
     (records.load(Relaxed), pairs.load(Relaxed))
@@ -101,7 +102,8 @@ impl Many {
             words.extend(["cot", "milk"].iter().filter(|_| at % 1_000 == 500));
             words
         };
-        let (words, mut store): (Vec<_>, _) = ((0..MANY).map(words).collect(), Store::new(&[IndexSpec::text(["t"])]));
+        let words: Vec<_> = (0..MANY).map(words).collect();
+        let mut store = Store::new(&[IndexSpec::text(["t"])]);
         for first in (0..MANY).step_by(1_000) {
             let one = |at| NewDocument { id: id(at), json: json!({ "t": words[at].join(" "), "n": at }).to_string() };
             let all: Vec<_> = (first..first + 1_000).map(one).collect();
@@ -160,7 +162,8 @@ fn documents_that_a_caller_does_not_see_change_no_score() {
         let ranked = index::of_text(&collection).unwrap().search(&many.view, &wanted, Some(&seen)).unwrap();
         let part =
             |after: Option<&Bytes>| ranked.part(&many.view, Part { ranked: true, after, most: Some(100) }).unwrap();
-        let (mut all, mut next) = (Vec::new(), part(None));
+        let mut all = Vec::new();
+        let mut next = part(None);
         while let Some(last) = next.pop() {
             all.append(&mut next);
             next = part(Some(&last.key));

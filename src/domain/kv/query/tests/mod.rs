@@ -144,7 +144,9 @@ impl Kv {
     }
 
     fn pages(&self, query: &Query) -> (Vec<String>, Explanation) {
-        let (mut query, mut keys, mut first) = (query.clone(), Vec::new(), None);
+        let mut query = query.clone();
+        let mut keys = Vec::new();
+        let mut first = None;
         loop {
             let found = search(NAMESPACE, &query).unwrap().read(&self.0.view(9)).unwrap();
             let most = query.limit.unwrap_or(100) as usize;

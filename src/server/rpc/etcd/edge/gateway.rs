@@ -126,7 +126,8 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
 fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
     let failed = |status: Status| {
         let http = http_status(status.code());
-        let (code, reason) = (i32::from(status.code()), http.canonical_reason());
+        let code = i32::from(status.code());
+        let reason = http.canonical_reason();
         let error = json!({ "grpc_code": code, "http_code": http.as_u16(), "message": status.message(), "http_status": reason });
         format!("{}\n", json!({ "error": error })).into()
     };

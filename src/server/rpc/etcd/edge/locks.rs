@@ -197,7 +197,8 @@ async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Resul
     let RangeResponse { header, kvs, .. } = caller.ask(path::RANGE, all).await?;
     let events = kvs.into_iter().map(|kv| wire::Event { kv: Some(kv), ..wire::Event::default() }).collect();
     let present = stream::iter([Ok(WatchResponse { header, events, ..WatchResponse::default() })]);
-    let (mut known, mut told) = (BTreeMap::new(), None);
+    let mut known = BTreeMap::new();
+    let mut told = None;
     let memory = caller.memory.clone();
     let elected = move |message: WatchResponse| {
         for event in message.events {

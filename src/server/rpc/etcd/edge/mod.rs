@@ -105,7 +105,8 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Servi
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (path, headers) = (request.uri().path(), request.headers());
+        let path = request.uri().path();
+        let headers = request.headers();
         let is_etcd = wire::is_etcd(path);
         if headers.contains_key(ORIGIN) {
             Either::Left(self.inner.call(request))

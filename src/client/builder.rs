@@ -12,14 +12,18 @@ use tokio::{
 };
 use tonic::transport::{self, Channel};
 
-use super::{
+use crate::{
     Client, Shared,
-    backoff::Jitter,
-    clock::{self, Clock},
-    endpoints::{Connect, Endpoints},
-    lock,
-    session::Session,
-    tls::{self, Tls},
+    coordination::{
+        clock::{self, Clock},
+        lock,
+    },
+    transport::{
+        backoff::Jitter,
+        endpoints::{Connect, Endpoints},
+        session::Session,
+        tls::{self, Tls},
+    },
 };
 
 /// The settings of a [`Client`]; start with [`Client::builder`].
@@ -212,7 +216,7 @@ impl Builder {
 
 /// Asks all endpoints for their status, until one knows the leader or all have answered. Errors: if none answered;
 /// `Unavailable` if a later attempt may succeed.
-pub(super) async fn probe(client: &Client) -> Result<()> {
+pub(crate) async fn probe(client: &Client) -> Result<()> {
     let mut asked = JoinSet::new();
     for endpoint in client.shared.endpoints.all() {
         let client = client.clone();

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use meshstore_api::{Error, Result, model::ReadMode};
 
-use super::Builder;
+use crate::Builder;
 
 /// The prefix of a connection string.
 pub const SCHEME: &str = "meshstore://";

@@ -38,60 +38,23 @@
 //!
 //! The client depends on nothing of the server, so it also builds without the feature `server`.
 
+pub mod connection_string;
 pub mod repositories;
 pub mod storage;
+pub mod transaction;
 
-mod access;
-mod ask;
-mod audit;
-pub(crate) mod backoff;
-pub mod batches;
-mod broker;
+mod admin;
 mod builder;
-mod by_path;
-mod cached;
-mod call;
-mod clock;
-mod cluster;
-mod config;
-pub mod connection_string;
-pub mod consensus_log;
-mod data_client;
+mod coordination;
 mod documents;
-mod encoded;
-mod endpoints;
-mod find;
-pub(crate) mod held;
-mod indexes;
-mod insight;
 mod json;
 mod kv;
-mod large;
-mod lease;
-mod liveness;
-mod lock;
-mod matching;
-mod messages;
-mod migrations;
-mod multiplex;
-mod node_state;
+mod mesh;
 mod pages;
-mod policy;
-mod query;
-mod registry;
-mod retention;
-mod routes;
-mod rpc;
-mod session;
 mod shared;
-mod state;
 #[cfg(test)]
 mod tests;
-mod tls;
-pub mod topology;
-pub mod transaction;
-mod tried;
-mod typed;
+mod transport;
 mod watch;
 
 use std::{
@@ -100,7 +63,6 @@ use std::{
     time::Duration,
 };
 
-use endpoints::Endpoint;
 use meshstore_api::{Result, limits, proto::v1};
 pub use meshstore_api::{
     model::{
@@ -136,40 +98,52 @@ pub use meshstore_api::{
         ScheduledBackups, StatusResponse as Status,
     },
 };
-use shared::Shared;
 
 pub use self::{
-    audit::Audit,
-    batches::{Batched, InBatches, Unfinished},
-    broker::Broker,
+    admin::{
+        audit::Audit,
+        cluster::{Backup, Cluster},
+        policy::Policy,
+    },
     builder::Builder,
-    cached::Cached,
-    cluster::{Backup, Cluster},
-    config::Config,
-    consensus_log::{GroupLog, RaftLog},
-    data_client::{DataClient, DataClientError, DataQuery},
-    documents::Documents,
-    find::{Find, FindPages},
-    held::HeldTransaction,
-    insight::{KeptArchive, OfAll},
+    coordination::{
+        lease::{KeptLease, Leases},
+        lock::{Election, Lock, LockGuard, Observer},
+    },
+    documents::{
+        Documents,
+        batches::{self, Batched, InBatches, Unfinished},
+        broker::Broker,
+        cache::Cached,
+        data_client::{DataClient, DataClientError, DataQuery},
+        find::{Find, FindPages},
+        insight::{KeptArchive, OfAll},
+        migrations::Migrations,
+        typed::TypedDocuments,
+    },
     json::Json,
-    kv::{Kv, Namespaces},
-    large::{LargeMessage, Progress},
-    lease::{KeptLease, Leases},
-    lock::{Election, Lock, LockGuard, Observer},
-    messages::Messages,
-    migrations::Migrations,
-    node_state::NodeStates,
-    policy::Policy,
-    query::{KvQuery, QueryPages},
-    retention::Retentions,
-    routes::Routes,
-    state::State,
-    tls::Tls,
-    topology::Topology,
-    transaction::OpenTransaction,
-    typed::TypedDocuments,
+    kv::{
+        Kv, Namespaces,
+        query::{KvQuery, QueryPages},
+    },
+    mesh::{
+        config::Config,
+        consensus_log::{self, GroupLog, RaftLog},
+        large_messages::{LargeMessage, Progress},
+        messages::Messages,
+        node_state::NodeStates,
+        retention::Retentions,
+        routes::Routes,
+        state::State,
+        topology::{self, Topology},
+    },
+    transaction::{OpenTransaction, interactive::HeldTransaction},
+    transport::tls::Tls,
     watch::{Event, Watch, Watching},
+};
+use self::{
+    shared::Shared,
+    transport::endpoints::{Endpoint, Preference},
 };
 
 /// A handle on a cluster. Clones share connections and the session. The session is kept alive until the last clone is dropped.
@@ -420,7 +394,7 @@ impl Client {
             None => Ok(()),
             Some(session) => {
                 let request = meshstore_api::proto::v1::CloseSessionRequest { session };
-                self.outside().ask(endpoints::Preference::Leader, request).await.map(drop)
+                self.outside().ask(Preference::Leader, request).await.map(drop)
             }
         }
     }

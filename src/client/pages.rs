@@ -2,13 +2,13 @@
 
 use meshstore_api::{Error, Result, limits};
 
-use super::{Page, PageRequest};
+use crate::{Page, PageRequest};
 
 /// How often a list is started, if the revision that it shows can no longer be read before the last page.
-pub(super) const MOST_STARTS: u32 = 3;
+pub(crate) const MOST_STARTS: u32 = 3;
 
 /// Reads all items of a list, at one revision. `page` reads one page.
-pub(super) async fn all<T, F>(page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+pub(crate) async fn all<T, F>(page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
@@ -16,7 +16,7 @@ where
 }
 
 /// Reads the first items of a list, at most `wanted`, at one revision.
-pub(super) async fn first<T, F>(wanted: usize, page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+pub(crate) async fn first<T, F>(wanted: usize, page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
@@ -25,7 +25,7 @@ where
 
 /// Reads all items after a cursor. Such a list cannot be restarted at a newer revision, since the items before the cursor are
 /// not part of it.
-pub(super) async fn once<T, F>(page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+pub(crate) async fn once<T, F>(page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
@@ -33,7 +33,7 @@ where
 }
 
 /// Reads a page with as many items as were requested, if there are enough. A single answer may hold fewer if they are large.
-pub(super) async fn whole<T, F>(wanted: PageRequest, page: impl Fn(PageRequest) -> F) -> Result<Page<T>>
+pub(crate) async fn whole<T, F>(wanted: PageRequest, page: impl Fn(PageRequest) -> F) -> Result<Page<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {

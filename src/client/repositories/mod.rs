@@ -26,6 +26,7 @@
 //! # }
 //! ```
 
+mod calls;
 mod contracts;
 mod entries;
 

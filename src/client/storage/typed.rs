@@ -9,7 +9,7 @@ use super::{
     Condition, DeleteOptions, Entry, Filter, GetOptions, Metadata, QueryOptions, Saved, SetOptions, SortField, Storage,
     Value, walk::Walk,
 };
-use crate::backoff::Jitter;
+use crate::transport::backoff::Jitter;
 
 /// How often a read-modify-write is tried before it gives up because of conflicts.
 const ATTEMPTS: u32 = 32;

@@ -13,7 +13,7 @@ use meshstore_api::Error;
 use network::{Act, Network};
 use tokio::time::Instant;
 
-use super::{Client, ReadMode, large};
+use crate::{Client, ReadMode, mesh::large_messages};
 
 fn unavailable(leader: Option<&str>) -> Act {
     Act::Tell(Error::Unavailable { reason: "not the leader".into(), leader: leader.map(Into::into) })
@@ -197,7 +197,7 @@ async fn a_write_that_is_invalid_by_now_may_have_been_made() {
 /// The client computes the checksums itself, so a wrong one means damage on the way.
 #[test]
 fn a_large_message_with_a_damaged_chunk_is_sent_again() {
-    let invalid = |field: &str| large::damaged(Error::invalid(field, "1", "must be something else"));
+    let invalid = |field: &str| large_messages::damaged(Error::invalid(field, "1", "must be something else"));
     assert!(invalid("chunk.crc32c").is_retryable() && !invalid("chunk.crc32c").may_have_applied());
     assert!(!invalid("message.receiver").is_retryable(), "it is the caller's");
 }

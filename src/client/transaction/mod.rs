@@ -13,9 +13,10 @@
 //! does not record when its entries were written.
 
 mod failed_writes;
+pub(crate) mod interactive;
 mod log;
+mod preconditions;
 mod records;
-mod unmet;
 
 use std::{
     collections::BTreeMap,
@@ -31,9 +32,12 @@ use tokio::time::Instant;
 
 pub use self::{
     failed_writes::{FailedWrites, PendingWrite},
-    unmet::Unmet,
+    preconditions::Unmet,
 };
-use super::{Client, Json, Transaction, endpoints::Preference, rpc::Read};
+use crate::{
+    Client, Json, Transaction,
+    transport::{endpoints::Preference, rpc::Read},
+};
 
 /// A transaction that reads and writes; see [`Client::begin`]. Clones are handles on the same transaction.
 ///

@@ -9,9 +9,9 @@
 //! reports [`Event::Reset`], reads the current content, and reports how that differs from what it had shown, marked as
 //! `resynced`. To be able to do so it remembers the keys that it has shown ([`Watching::remember`]).
 
-mod open;
+mod resync;
 mod run;
-mod shown;
+mod stream;
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use meshstore_api::{
 };
 
 pub use self::run::Watch;
-use super::Client;
+use crate::Client;
 
 /// Default limit for the keys that a watch remembers, in bytes.
 const REMEMBERED: usize = 64 << 20;

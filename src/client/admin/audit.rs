@@ -1,0 +1,77 @@
+//! The audit trail: who did what with the collections of the data broker, and with what result.
+
+use meshstore_api::{
+    Result,
+    model::audit::{AuditFilter, Audited, Verified},
+    proto::v1,
+};
+
+use crate::{Client, Page, PageRequest, pages};
+
+/// The audit trail; see [`Client::audit`].
+///
+/// ```no_run
+/// use meshstore::client::{AuditFilter, Client, PageRequest};
+///
+/// # async fn example(client: Client) -> meshstore::Result<()> {
+/// let of_billing = AuditFilter { service: "billing".into(), ..AuditFilter::default() };
+/// for operation in client.audit().list(&of_billing, PageRequest::default()).await?.items {
+///     println!("{} {}: {}", operation.entry.operation, operation.entry.collection, operation.entry.count);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Audit(Client);
+
+impl Audit {
+    pub(crate) fn of(client: Client) -> Self {
+        Self(client)
+    }
+
+    /// A page of operations, in the order in which they were recorded. A page may hold fewer than requested, or none, without
+    /// being the last: only an empty `next_cursor` marks the end.
+    ///
+    /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if the revision of an earlier page can no longer be read.
+    pub async fn list(&self, filter: &AuditFilter, page: PageRequest) -> Result<Page<Audited>> {
+        self.0.read(v1::ListAuditRequest::of(filter.clone(), (page, false))).await?.try_into()
+    }
+
+    /// The latest operations, at most `most`, in the order in which they were recorded.
+    ///
+    /// Errors: as for [`list`](Self::list).
+    pub async fn last(&self, filter: &AuditFilter, most: usize) -> Result<Vec<Audited>> {
+        let page = |page| {
+            let request = v1::ListAuditRequest::of(filter.clone(), (page, true));
+            async move { self.0.read(request).await?.try_into() }
+        };
+        let mut last = if most == 0 { vec![] } else { pages::first(most, page).await? };
+        last.reverse();
+        Ok(last)
+    }
+
+    /// All operations, at one revision.
+    ///
+    /// Errors: as for [`list`](Self::list).
+    pub async fn list_all(&self, filter: &AuditFilter) -> Result<Vec<Audited>> {
+        pages::all(|page| self.list(filter, page)).await
+    }
+
+    /// Verifies the trail by its seals. `known_seal` is a seal that was noted elsewhere and must be part of the trail, or
+    /// empty. `progress` is called after each part with the result so far.
+    ///
+    /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if a part took too long.
+    pub async fn verify(&self, known_seal: &str, mut progress: impl FnMut(&Verified)) -> Result<Verified> {
+        let mut all = Verified::default();
+        loop {
+            let cursor = std::mem::take(&mut all.next_cursor);
+            let known_seal = known_seal.to_owned();
+            let part = self.0.read(v1::VerifyAuditRequest { read: None, cursor, known_seal }).await?;
+            all.join(part.try_into()?);
+            progress(&all);
+            if all.next_cursor.is_empty() {
+                return Ok(all);
+            }
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The cluster itself: its status, its members, and backups.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    proto::{
+        error_from_status,
+        v1::{self, backup_part::Part},
+    },
+};
+use tokio::task::JoinSet;
+use tonic::Streaming;
+
+use crate::{
+    Client, Members, Status, Written,
+    transport::{
+        endpoints::{Endpoint, Preference},
+        rpc::Rpc,
+    },
+};
+
+/// A backup that is being read; see [`Cluster::backup`].
+#[derive(Debug)]
+pub struct Backup {
+    head: v1::BackupHead,
+    parts: Streaming<v1::BackupPart>,
+}
+
+impl Backup {
+    /// The revision of the data in the backup.
+    pub fn revision(&self) -> u64 {
+        self.head.revision
+    }
+
+    /// The approximate size in bytes; the backup is not larger than that.
+    pub fn about_bytes(&self) -> u64 {
+        self.head.about_bytes
+    }
+
+    /// The next part of the file; `None` after the last.
+    ///
+    /// Errors: those of the node or the connection. What was read until then is not a usable backup.
+    pub async fn next(&mut self) -> Result<Option<Bytes>> {
+        match next_part(&mut self.parts).await? {
+            Some(Part::Data(bytes)) => Ok(Some(bytes)),
+            None => Ok(None),
+            Some(Part::Head(_)) => Err(Error::Unexpected("the backup has a second head".into())),
+        }
+    }
+}
+
+async fn next_part(parts: &mut Streaming<v1::BackupPart>) -> Result<Option<Part>> {
+    match parts.message().await.map_err(|status| error_from_status(&status))? {
+        Some(v1::BackupPart { part: Some(part) }) => Ok(Some(part)),
+        Some(_) => Err(Error::Unexpected("the backup has an empty part".into())),
+        None => Ok(None),
+    }
+}
+
+/// The cluster itself; see [`Client::cluster`].
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    client: Client,
+}
+
+impl Cluster {
+    pub(crate) fn of(client: Client) -> Self {
+        Self { client }
+    }
+
+    /// The status of the leader and the members, or that of another node if the leader does not answer. With `with_hash` it
+    /// includes the hash of the node's state.
+    ///
+    /// Errors: as for any call.
+    pub async fn status(&self, with_hash: bool) -> Result<Status> {
+        self.client.ask(Preference::Leader, v1::StatusRequest { with_hash }).await
+    }
+
+    /// The status of each endpoint, in order of their addresses. It asks the endpoints that the user named, and those of all
+    /// members. A node that does not answer in time is listed with the error.
+    pub async fn status_of_all(&self, with_hash: bool) -> Vec<(String, Result<Status>)> {
+        let mut answers: Vec<(String, Result<Status>)> = Vec::new();
+        // The answers name all members, so the second round asks those that the client did not know yet.
+        for _ in 0..2 {
+            let known = self.client.shared.endpoints.all();
+            let new = known.into_iter().filter(|known| !answers.iter().any(|(asked, _)| *asked == known.address));
+            let new: Vec<_> = new.collect();
+            if new.is_empty() {
+                break;
+            }
+            answers.extend(self.ask_each(new, with_hash).await);
+        }
+        answers.sort_by(|(a, _), (b, _)| a.cmp(b));
+        answers
+    }
+
+    /// The members, and what the leader knows about them: which of them lag, which are unreachable, and which were removed.
+    ///
+    /// Errors: as for any call.
+    pub async fn members(&self) -> Result<Members> {
+        self.client.ask(Preference::Leader, v1::ListMembersRequest {}).await
+    }
+
+    /// Adds the empty node that waits at a peer address. It becomes a voter once it has caught up; with `learner` only when it
+    /// is [promoted](Self::promote). (A node that is started with the order to join needs no such call.)
+    ///
+    /// ```no_run
+    /// # async fn example(client: meshstore::Client) -> meshstore::Result<()> {
+    /// client.cluster().add(4, "127.0.0.1:7504", false).await?;
+    /// while !client.cluster().status(false).await?.members.iter().any(|member| member.node_id == 4 && member.voter) {
+    ///     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    /// }
+    /// client.cluster().remove(1).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Errors, also of the following methods: `InvalidArgument`; `NotFound` if the node is not a member; `Refused`, with the
+    /// reason.
+    pub async fn add(&self, node_id: u64, peer_address: impl Into<String>, learner: bool) -> Result<Written> {
+        let peer_address = peer_address.into();
+        let request_id = self.request_id();
+        self.change(v1::AddMemberRequest { node_id, peer_address, learner, request_id }).await
+    }
+
+    /// Removes a member permanently: its id is never used again. A leader first hands over to another node.
+    pub async fn remove(&self, node_id: u64) -> Result<Written> {
+        self.change(v1::RemoveMemberRequest { node_id, request_id: self.request_id() }).await
+    }
+
+    /// Makes a learner a voter, once it has caught up.
+    pub async fn promote(&self, node_id: u64) -> Result<Written> {
+        self.change(v1::PromoteMemberRequest { node_id }).await
+    }
+
+    /// Changes the addresses of a member. The node must already be reachable at the new peer address.
+    pub async fn update(&self, node_id: u64, peer: Option<String>, client: Option<String>) -> Result<Written> {
+        let peer_address = peer.unwrap_or_default();
+        let client_address = client.unwrap_or_default();
+        self.change(v1::UpdateMemberRequest { node_id, peer_address, client_address }).await
+    }
+
+    /// Transfers leadership to another voter; 0 means the one that is most up to date.
+    pub async fn transfer_leadership(&self, node_id: u64) -> Result<Written> {
+        self.change(v1::TransferLeadershipRequest { node_id }).await
+    }
+
+    /// Raises the feature level to the highest one. The program from before an upgrade cannot run the cluster after that.
+    ///
+    /// Errors: `Refused` if a member still runs it.
+    pub async fn finish_upgrade(&self) -> Result<Written> {
+        self.change(v1::FinishUpgradeRequest {}).await
+    }
+
+    /// The clock, disk, limits and settings of the leader, or of the node to which this client is [pinned](Client::pin), and its
+    /// round trips to the other members.
+    ///
+    /// Errors: as for any call.
+    pub async fn examine(&self) -> Result<v1::ExamineResponse> {
+        self.client.ask(Preference::Leader, v1::ExamineRequest {}).await
+    }
+
+    /// Makes a backup: all data of the cluster at one revision, as one file. Any node can provide it, at least as fresh as this
+    /// client's read mode demands.
+    ///
+    /// Errors: as for any read; `Unavailable` if the node's disk is too slow.
+    pub async fn backup(&self) -> Result<Backup> {
+        let request = v1::BackupRequest { read: Some(self.client.mode.into()) };
+        let mut parts = self.client.ask(Preference::Any, request).await?;
+        match next_part(&mut parts).await? {
+            Some(Part::Head(head)) => Ok(Backup { head, parts }),
+            _ => Err(Error::Unexpected("the backup does not begin with its head".into())),
+        }
+    }
+
+    /// Sends a request to every node once, without retries. A node that is reachable at several addresses is asked once.
+    pub(crate) async fn ask_all<R: Rpc<Reply: 'static>>(&self, request: R) -> Vec<(Arc<Endpoint>, Result<R::Reply>)> {
+        let statuses = self.status_of_all(false).await;
+        let mut seen = BTreeSet::new();
+        let mut answers = Vec::new();
+        let mut asked = JoinSet::new();
+        for (address, status) in statuses {
+            let known = self.client.shared.endpoints.all().into_iter().find(|endpoint| endpoint.address == address);
+            let Some(endpoint) = known else { continue };
+            match status {
+                Ok(status) if !seen.insert(status.node_id) => {}
+                Ok(_) => {
+                    let client = self.client.clone();
+                    let request = request.clone();
+                    asked.spawn(async move { (endpoint.clone(), client.ask_once(endpoint, request).await) });
+                }
+                Err(error) => answers.push((endpoint, Err(error))),
+            }
+        }
+        answers.extend(asked.join_all().await);
+        answers.sort_by(|(one, _), (other, _)| one.address.cmp(&other.address));
+        answers
+    }
+
+    async fn change<R: Rpc<Reply = v1::MemberResponse>>(&self, request: R) -> Result<Written> {
+        let v1::MemberResponse { leader_id, revision } = self.client.ask(Preference::Leader, request).await?;
+        Ok(Written { revision, leader_id })
+    }
+
+    /// A unique id by which the cluster recognizes a repeated request.
+    fn request_id(&self) -> String {
+        let jitter = &self.client.shared.jitter;
+        format!("{:016x}{:016x}", jitter.next(), jitter.next())
+    }
+
+    async fn ask_each(&self, endpoints: Vec<Arc<Endpoint>>, with_hash: bool) -> Vec<(String, Result<Status>)> {
+        let mut asked = JoinSet::new();
+        for endpoint in endpoints {
+            let client = self.client.clone();
+            asked.spawn(async move {
+                let status = client.ask_once(endpoint.clone(), v1::StatusRequest { with_hash }).await;
+                if let Ok(status) = &status {
+                    client.shared.endpoints.learn(&endpoint, status);
+                }
+                (endpoint.address.clone(), status)
+            });
+        }
+        let mut answers = Vec::new();
+        while let Some(joined) = asked.join_next().await {
+            answers.push(joined.unwrap_or_else(|error| (String::new(), Err(Error::Unexpected(error.to_string())))));
+        }
+        answers
+    }
+}

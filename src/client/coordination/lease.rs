@@ -1,0 +1,250 @@
+//! Leases, and the tasks that keep them alive.
+//!
+//! A client treats a lease as lost as soon as it may have expired. It counts by its own clock, from *before* it sent the last
+//! request that was answered, and includes time in which the machine was suspended. The store counts from when that request
+//! reached the leader, so it never ends the lease earlier than the client thinks. The client therefore stops relying on the
+//! lease while it still exists.
+
+use std::{future::Future, sync::Arc, time::Duration};
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        kind,
+        lease::{AttachedKey, Kept, Lease},
+    },
+    proto::v1,
+};
+use tokio::{
+    sync::watch,
+    task::AbortHandle,
+    time::{Instant, sleep, sleep_until},
+};
+
+use super::clock::Moment;
+use crate::{Client, Page, PageRequest, ReadMode, Written, pages, transport::endpoints::Preference};
+
+/// The store counts leases in whole milliseconds.
+const GRAIN: Duration = Duration::from_millis(1);
+
+fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Leases: keys that are attached to a lease are deleted when it ends; see [`Client::leases`].
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// use meshstore::Client;
+///
+/// # async fn example(client: Client) -> meshstore::Result<()> {
+/// let lease = client.leases().grant(Duration::from_secs(10)).await?;
+/// // Gone ten seconds after this process is, or as soon as the lease is revoked.
+/// client.with_lease(lease.id()).state().put("services/billing/7", "10.0.0.7:443").await?;
+/// lease.lost().await;
+/// println!("the lease may have expired: whoever looks may not find this service any more");
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Leases {
+    client: Client,
+}
+
+impl Leases {
+    pub(crate) fn of(client: Client) -> Self {
+        Self { client }
+    }
+
+    /// Returns this handle with another read mode.
+    #[must_use]
+    pub fn with_read(self, mode: ReadMode) -> Self {
+        Self { client: self.client.with_read(mode) }
+    }
+
+    /// Creates a lease, and keeps it alive until the returned [`KeptLease`] is dropped.
+    ///
+    /// Errors: `InvalidArgument` if `ttl` is less than a second or more than 30 days.
+    pub async fn grant(&self, ttl: Duration) -> Result<KeptLease> {
+        let sent = Moment::now(&self.client.shared.clock);
+        let id = self.make(ttl, 0).await?;
+        Ok(KeptLease::keep(self.client.without_fence(), id, ttl, sent))
+    }
+
+    /// Creates a lease that is not kept alive automatically, and returns its id. `id` is the id to give to it; without it the
+    /// store chooses one.
+    ///
+    /// Errors: as for [`grant`](Self::grant); `AlreadyExists` if there is a lease with this id.
+    pub async fn grant_only(&self, ttl: Duration, id: Option<u64>) -> Result<u64> {
+        self.make(ttl, id.unwrap_or_default()).await
+    }
+
+    async fn make(&self, ttl: Duration, id: u64) -> Result<u64> {
+        Ok(self.client.execute(v1::GrantLeaseRequest { attempt: None, ttl_ms: ms(ttl), id }).await?.id)
+    }
+
+    /// Renews a lease for its full time to live, which is returned.
+    ///
+    /// Errors: `NotFound` if it has expired.
+    pub async fn keep_alive(&self, id: u64) -> Result<Duration> {
+        keep_alive(&self.client, id, Instant::now() + self.client.deadline).await
+    }
+
+    /// Renews up to 1,000 leases at one revision. Returns which of them were renewed, and which have expired.
+    ///
+    /// Errors: `NotFound` if all of them have expired.
+    pub async fn keep_all_alive(&self, ids: Vec<u64>) -> Result<Kept> {
+        Ok(self.client.ask(Preference::Leader, v1::KeepAliveRequest { ids }).await?.into())
+    }
+
+    /// Ends a lease now, and deletes all keys that are attached to it.
+    ///
+    /// Errors: `NotFound` if there is none.
+    pub async fn revoke(&self, id: u64) -> Result<Written> {
+        self.client.write(v1::RevokeLeaseRequest { attempt: None, id }).await
+    }
+
+    /// A lease, and the keys that are attached to it.
+    ///
+    /// Errors: `NotFound` if there is none.
+    pub async fn show(&self, id: u64) -> Result<(Lease, Vec<AttachedKey>)> {
+        self.client.read(v1::ShowLeaseRequest { read: None, id }).await?.try_into()
+    }
+
+    /// A page of leases, in order of their ids.
+    ///
+    /// Errors: `InvalidArgument` if the cursor is not from this list.
+    pub async fn list(&self, page: PageRequest) -> Result<Page<Lease>> {
+        self.client.read(v1::ListLeasesRequest { read: None, page: Some(page.into()) }).await?.try_into()
+    }
+
+    /// All leases.
+    ///
+    /// Errors: as for any read.
+    pub async fn list_all(&self) -> Result<Vec<Lease>> {
+        pages::all(move |page| self.list(page)).await
+    }
+}
+
+async fn keep_alive(client: &Client, id: u64, deadline: Instant) -> Result<Duration> {
+    let answer = client.ask_until(deadline, Preference::Leader, v1::KeepAliveRequest { ids: vec![id] }).await?;
+    let kept = answer.kept.first().ok_or_else(|| Error::NotFound { kind: kind::LEASE, name: id.to_string() })?;
+    Ok(Duration::from_millis(kept.ttl_ms))
+}
+
+/// A lease that is kept alive until this handle is dropped: it is renewed whenever a third of its time to live is over. After
+/// the drop it expires by itself. To end it at once, call [`revoke`](Self::revoke).
+#[derive(Debug)]
+pub struct KeptLease {
+    client: Client,
+    id: u64,
+    ttl: Duration,
+    until: watch::Receiver<Moment>,
+    lost: watch::Receiver<bool>,
+    _keeper: Arc<Keeper>,
+}
+
+/// The task that keeps a lease alive. It is aborted when the handle is dropped.
+#[derive(Debug)]
+struct Keeper(AbortHandle);
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl KeptLease {
+    /// Starts to keep a lease alive. `sent` is the moment before the request that created or renewed it.
+    pub(crate) fn keep(client: Client, id: u64, ttl: Duration, sent: Moment) -> Self {
+        // Rounded to milliseconds, as in the store.
+        let ttl = Duration::from_millis(ms(ttl));
+        let (until, seen_until) = watch::channel(end(sent, ttl));
+        let (lost, seen_lost) = watch::channel(false);
+        let task = tokio::spawn(keep(client.clone(), id, ttl, (until, lost)));
+        let keeper = Arc::new(Keeper(task.abort_handle()));
+        Self { client, id, ttl, until: seen_until, lost: seen_lost, _keeper: keeper }
+    }
+
+    /// The id of the lease.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// The time after which the lease expires if it is not renewed.
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// Whether the lease may have expired.
+    pub fn is_lost(&self) -> bool {
+        *self.lost.borrow() || self.until.borrow().has_passed(&self.client.shared.clock)
+    }
+
+    /// Waits until the lease may have expired, according to the store or to this client's clock. A lost lease does not come
+    /// back.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut lost = self.lost.clone();
+        async move {
+            // The channel also closes when the handle is dropped: then nobody keeps the lease alive any more.
+            let _ = lost.wait_for(|lost| *lost).await;
+        }
+    }
+
+    /// Ends the lease now, and deletes all keys that are attached to it. It is no error if the lease has already expired.
+    ///
+    /// Errors: as for any call; the lease then expires by itself.
+    pub async fn revoke(self) -> Result<()> {
+        revoke(&self.client, self.id).await
+    }
+}
+
+/// Ends a lease. It is no error if the lease has already expired.
+pub(crate) async fn revoke(client: &Client, id: u64) -> Result<()> {
+    match client.write(v1::RevokeLeaseRequest { attempt: None, id }).await {
+        Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn end(sent: Moment, ttl: Duration) -> Moment {
+    sent.after(ttl.saturating_sub(GRAIN))
+}
+
+async fn keep(client: Client, id: u64, ttl: Duration, (until, lost): (watch::Sender<Moment>, watch::Sender<bool>)) {
+    let clock = &client.shared.clock;
+    loop {
+        let ends = *until.borrow();
+        let kept = tokio::select! {
+            // The end of the lease is checked first: `lost` may already have been reported, and a later answer cannot take that
+            // back.
+            biased;
+            () = ends.passes(clock) => None,
+            sent = keep_once(&client, id, ttl, ends.timer) => sent,
+        };
+        match kept {
+            Some(sent) => until.send_replace(end(sent, ttl)),
+            None => break,
+        };
+    }
+    lost.send_replace(true);
+}
+
+/// Waits until a third of the time to live is over, and renews the lease. Returns when that request was sent; `None` if the
+/// lease has expired.
+async fn keep_once(client: &Client, id: u64, ttl: Duration, ends: Instant) -> Option<Moment> {
+    sleep_until(ends - (ttl - ttl / 3)).await;
+    loop {
+        let sent = Moment::now(&client.shared.clock);
+        match keep_alive(client, id, ends).await {
+            Ok(_) => return Some(sent),
+            Err(Error::NotFound { .. }) => return None,
+            // Retryable errors are already retried within the call, until the lease ends.
+            Err(error) => {
+                tracing::debug!(lease = id, %error, "the lease could not be kept alive");
+                sleep(ttl / 10).await;
+            }
+        }
+    }
+}

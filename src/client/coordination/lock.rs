@@ -1,0 +1,421 @@
+//! Locks with fencing tokens, and elections.
+//!
+//! Each acquired lock has a lease of its own, which is granted before the lock is taken and revoked with it. So releasing a
+//! lock is a single transaction, and whoever stops waiting, for whatever reason, leaves nothing behind: the lease is revoked
+//! when its [`Tenure`] is dropped, or otherwise expires.
+
+use std::{future::Future, time::Duration};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        kind,
+        lease::{Fence, Holder},
+    },
+    proto::{convert::expected, v1},
+};
+use tokio::time::{Instant, timeout_at};
+
+use super::lease::{self, KeptLease};
+use crate::{Client, ReadMode, Written, transport::endpoints::Preference};
+
+/// How many calls of a client may wait at the leader at once. They take seconds, and must leave room on the connection for the
+/// calls that keep leases alive.
+pub(crate) const WAITS: usize = 50;
+const _: () = assert!(WAITS < limits::STREAMS_PER_CONNECTION as usize);
+/// Upper limit for waiting, so that adding it to the current time cannot overflow.
+const FOREVER: Duration = Duration::from_secs(366 * 86_400);
+/// The default time to live of a lock's lease.
+const TTL: Duration = Duration::from_secs(10);
+
+/// A lock; see [`Client::lock`].
+///
+/// A lock alone does not guarantee mutual exclusion: if a holder is paused for longer than its lease lives, it continues while
+/// another already holds the lock. So make the writes that the lock protects through [`LockGuard::client`]: the store refuses
+/// them as soon as the lock is lost.
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// use meshstore::Client;
+///
+/// # async fn example(client: Client) -> meshstore::Result<()> {
+/// let held = client.lock("nightly-report").acquire(Duration::from_secs(30)).await?;
+/// held.client().state().put("report/last", "2026-01-01").await?;
+/// held.release().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Lock {
+    client: Client,
+    name: String,
+    ttl: Duration,
+    value: Bytes,
+}
+
+impl Lock {
+    pub(crate) fn of(client: Client, name: String) -> Self {
+        Self { client, name, ttl: TTL, value: Bytes::new() }
+    }
+
+    /// Returns this lock with another time to live for its leases, from a second to 30 days. If the holder vanishes, the lock
+    /// stays taken for up to this time. Default: 10 seconds.
+    #[must_use]
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        Self { ttl, ..self }
+    }
+
+    /// Waits for the lock and takes it. Those who wait are served in the order in which they came.
+    ///
+    /// Errors: `DeadlineExceeded` if the lock could not be taken `within` this time, which may be longer than the client's
+    /// deadline for a call; `InvalidArgument` if the name is empty or longer than 255 bytes. The place in the queue is given up
+    /// in these cases.
+    pub async fn acquire(&self, within: Duration) -> Result<LockGuard> {
+        match self.acquire_unless(within, std::future::pending()).await? {
+            Some(held) => Ok(held),
+            None => Err(Error::Unexpected("nobody gave up, and the lock was given up".into())),
+        }
+    }
+
+    /// Like [`acquire`](Self::acquire), but returns `None` as soon as `given_up` completes. The place in the queue is then
+    /// given up.
+    ///
+    /// Errors: as for [`acquire`](Self::acquire).
+    pub async fn acquire_unless(
+        &self,
+        within: Duration,
+        given_up: impl Future<Output = ()>,
+    ) -> Result<Option<LockGuard>> {
+        let until = Instant::now() + within.min(FOREVER);
+        let mut tenure = None;
+        let taken = tokio::select! {
+            taken = self.take(&mut tenure, (within, until)) => taken.map(Some),
+            // If a lease is still being granted, it expires by itself.
+            () = given_up => Ok(None),
+        };
+        match (taken, tenure) {
+            (Ok(Some(token)), Some(tenure)) => Ok(Some(self.held(tenure, token))),
+            (Ok(_), Some(tenure)) => tenure.end().await.map(|()| None),
+            (Ok(_), None) => Ok(None),
+            (Err(error), Some(tenure)) => Err(tenure.end_after(error).await),
+            (Err(error), None) => Err(error),
+        }
+    }
+
+    /// Waits for the lock, and returns its fencing token. `tenure` is the lease with which the lock is taken or waited for.
+    async fn take(&self, tenure: &mut Option<Tenure>, (within, until): (Duration, Instant)) -> Result<u64> {
+        let mut failures = 0;
+        loop {
+            let asked = match tenure.take_if(|tenure| tenure.is_lost()) {
+                // The store may still know this lease, but it is no longer kept alive. So wait with a new one, at the end of
+                // the queue.
+                Some(_) => Ok(None),
+                None => self.ask(tenure, until).await,
+            };
+            let failed = match asked {
+                Ok(Some(token)) if tenure.as_ref().is_some_and(|tenure| !tenure.is_lost()) => return Ok(token),
+                Ok(_) => None,
+                // The lease has expired, and with it the place in the queue.
+                Err(Error::NotFound { kind: kind::LEASE, .. }) => {
+                    *tenure = None;
+                    None
+                }
+                // The store may be unreachable for a while. The place in the queue is kept for as long as the lease lives.
+                Err(error) if is_passing(&error) => Some(error),
+                Err(error) => return Err(error),
+            };
+            if Instant::now() >= until {
+                let why = failed.map_or("which is held by others".into(), |error| error.to_string());
+                return Err(Error::DeadlineExceeded {
+                    deadline_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
+                    waiting_for: format!("the lock {}, {why}", self.name),
+                    may_have_applied: false,
+                });
+            }
+            failures = if failed.is_some() { failures + 1 } else { 0 };
+            if failures > 0 {
+                let pause = self.client.shared.jitter.backoff(failures);
+                tokio::time::sleep_until(until.min(Instant::now() + pause)).await;
+            }
+        }
+    }
+
+    /// Asks for the lock once, and first grants a lease if there is none yet.
+    async fn ask(&self, tenure: &mut Option<Tenure>, until: Instant) -> Result<Option<u64>> {
+        let tenure = match tenure {
+            Some(tenure) => tenure,
+            None => match timeout_at(patience(until), Tenure::begin(self)).await {
+                Ok(begun) => tenure.insert(begun?),
+                Err(_) => return Ok(None),
+            },
+        };
+        tenure.ask(self, until, false).await
+    }
+
+    /// Takes the lock if it is free and nobody waits for it; otherwise returns `None`.
+    ///
+    /// Errors: as for [`acquire`](Self::acquire).
+    pub async fn try_acquire(&self) -> Result<Option<LockGuard>> {
+        let tenure = Tenure::begin(self).await?;
+        match tenure.ask(self, Instant::now() + self.client.deadline, true).await {
+            Ok(Some(token)) if !tenure.is_lost() => Ok(Some(self.held(tenure, token))),
+            Ok(_) => tenure.end().await.map(|()| None),
+            Err(error) => Err(tenure.end_after(error).await),
+        }
+    }
+
+    fn held(&self, tenure: Tenure, token: u64) -> LockGuard {
+        let fence = Fence { lock: self.name.clone(), token };
+        LockGuard { client: self.client.with_fence(fence.clone()), fence, tenure }
+    }
+
+    /// The holder of the lock; `None` if it is free.
+    ///
+    /// Errors: as for any read.
+    pub async fn holder(&self) -> Result<Option<Holder>> {
+        self.show().await.map(|(holder, _)| holder)
+    }
+
+    /// The holder of the lock, and how many wait for it, counted up to 1,000.
+    ///
+    /// Errors: as for any read.
+    pub async fn show(&self) -> Result<(Option<Holder>, u64)> {
+        Ok(self.client.read(v1::ShowLockRequest { read: None, name: self.name.clone() }).await?.into())
+    }
+
+    /// Ends a lease that holds the lock or waits for it, and so takes the lock or the place in the queue away. A former holder
+    /// learns of this when it next renews its lease, at the latest after a third of the lease's time to live. Its fenced writes
+    /// are refused at once. The lease is ended, and not only released from the lock, so that a waiting candidate cannot come
+    /// back through a call that it has in progress.
+    ///
+    /// Errors: `NotFound` if the lease neither holds the lock nor waits for it.
+    pub async fn release_of(&self, lease: u64) -> Result<Written> {
+        let name = self.name.clone();
+        self.client.write(v1::ReleaseLockRequest { attempt: None, name, lease, end_lease: true }).await
+    }
+
+    /// Watches who holds the lock.
+    pub fn observe(&self) -> Observer {
+        Observer { client: self.client.clone(), name: self.name.clone(), known: None, revision: 0 }
+    }
+}
+
+/// The lease with which a lock is held or waited for. If this is dropped, the lease is revoked in the background.
+#[derive(Debug)]
+struct Tenure {
+    client: Client,
+    lease: Option<KeptLease>,
+    id: u64,
+}
+
+impl Tenure {
+    async fn begin(lock: &Lock) -> Result<Self> {
+        let lease = lock.client.leases().grant(lock.ttl).await?;
+        // Without the client's fence: a lock that was taken while holding another must also be released when the other is lost.
+        Ok(Self { client: lock.client.without_fence(), id: lease.id(), lease: Some(lease) })
+    }
+
+    /// Asks for the lock, and waits for a few seconds at the leader. Returns the token if the lock is held. The place in the
+    /// queue is kept between calls.
+    async fn ask(&self, lock: &Lock, until: Instant, only_if_free: bool) -> Result<Option<u64>> {
+        let name = lock.name.clone();
+        let value = lock.value.clone();
+        let request = v1::AcquireLockRequest { name, lease: self.id, value, only_if_free };
+        let Ok(_turn) = timeout_at(until, lock.client.shared.waits.acquire()).await else { return Ok(None) };
+        let deadline = patience(until).min(Instant::now() + lock.client.deadline);
+        let answer = lock.client.ask_until(deadline, Preference::Leader, request).await?;
+        lock.client.shared.seen(answer.revision);
+        Ok(Some(answer.token).filter(|token| *token > 0))
+    }
+
+    fn is_lost(&self) -> bool {
+        self.lease.as_ref().is_none_or(KeptLease::is_lost)
+    }
+
+    async fn end(mut self) -> Result<()> {
+        if self.lease.is_some() {
+            // If the call fails or is cancelled, dropping `self` revokes the lease in the background.
+            lease::revoke(&self.client, self.id).await?;
+            self.lease = None;
+        }
+        Ok(())
+    }
+
+    /// Ends the lease after an error, and returns that error. If the lease cannot be revoked, it expires.
+    async fn end_after(self, error: Error) -> Error {
+        let _ = self.end().await;
+        error
+    }
+}
+
+/// The deadline of a single request: it gets at least half a second, even if less is left.
+fn patience(until: Instant) -> Instant {
+    until.max(Instant::now() + Duration::from_millis(500))
+}
+
+/// Whether a later attempt may succeed.
+fn is_passing(error: &Error) -> bool {
+    error.is_retryable() || matches!(error, Error::DeadlineExceeded { .. })
+}
+
+impl Drop for Tenure {
+    fn drop(&mut self) {
+        if self.lease.take().is_none() {
+            return;
+        }
+        let client = self.client.clone();
+        let id = self.id;
+        // Without a runtime the lease expires by itself.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move {
+                if let Err(error) = lease::revoke(&client, id).await {
+                    tracing::debug!(lease = id, %error, "a lease could not be revoked; it will expire");
+                }
+            });
+        }
+    }
+}
+
+/// A held lock. When this is dropped, the lock is released in the background; [`release`](Self::release) waits until it is.
+#[derive(Debug)]
+pub struct LockGuard {
+    client: Client,
+    fence: Fence,
+    tenure: Tenure,
+}
+
+impl LockGuard {
+    /// The fencing token. It is greater than the tokens of all earlier holders.
+    pub fn token(&self) -> u64 {
+        self.fence.token
+    }
+
+    /// The fence that makes a write depend on this lock; see [`Client::with_fence`].
+    pub fn fence(&self) -> Fence {
+        self.fence.clone()
+    }
+
+    /// A client whose writes are refused with `Fenced` as soon as the lock is lost.
+    pub fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    /// The lease that holds the lock. Keys that are attached to it are deleted when the lock is released or lost.
+    pub fn lease(&self) -> u64 {
+        self.tenure.id
+    }
+
+    /// Whether the lock may have been lost.
+    pub fn is_lost(&self) -> bool {
+        self.tenure.is_lost()
+    }
+
+    /// Waits until the lock may have been lost; see [`KeptLease::lost`].
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        let lost = self.tenure.lease.as_ref().map(KeptLease::lost);
+        async move {
+            if let Some(lost) = lost {
+                lost.await;
+            }
+        }
+    }
+
+    /// Releases the lock. It is no error if it has already been lost.
+    ///
+    /// Errors: as for any call; the lock is then free when its lease expires.
+    pub async fn release(self) -> Result<()> {
+        self.tenure.end().await
+    }
+}
+
+/// An election; see [`Client::election`].
+///
+/// An election is a lock whose holder publishes a value: the leader holds the lock, and the other candidates wait for it. So a
+/// leader has a fencing token, too.
+#[derive(Clone, Debug)]
+pub struct Election {
+    lock: Lock,
+}
+
+impl Election {
+    pub(crate) fn of(client: Client, name: String) -> Self {
+        Self { lock: Lock::of(client, name) }
+    }
+
+    /// Returns this election with another time to live for its leases; see [`Lock::with_ttl`].
+    #[must_use]
+    pub fn with_ttl(self, ttl: Duration) -> Self {
+        Self { lock: self.lock.with_ttl(ttl) }
+    }
+
+    /// Becomes a candidate, and waits until elected. All others see `value` (at most 56 KiB) with the leader. The leader
+    /// resigns by releasing or dropping the returned guard.
+    ///
+    /// Errors: as for [`Lock::acquire`].
+    pub async fn campaign(&self, value: impl Into<Bytes>, within: Duration) -> Result<LockGuard> {
+        self.candidate(value).acquire(within).await
+    }
+
+    /// The lock of a candidate who publishes this value. Whoever acquires it is the leader.
+    pub fn candidate(&self, value: impl Into<Bytes>) -> Lock {
+        Lock { value: value.into(), ..self.lock.clone() }
+    }
+
+    /// Ends the lease of a leader or candidate, who thereby loses the lead or the candidacy.
+    ///
+    /// Errors: as for [`Lock::release_of`].
+    pub async fn resign(&self, lease: u64) -> Result<Written> {
+        self.lock.release_of(lease).await
+    }
+
+    /// The leader; `None` if there is none.
+    ///
+    /// Errors: as for any read.
+    pub async fn leader(&self) -> Result<Option<Holder>> {
+        self.lock.holder().await
+    }
+
+    /// Watches who is the leader.
+    pub fn observe(&self) -> Observer {
+        self.lock.observe()
+    }
+}
+
+/// Watches the holder of a lock, or the leader of an election.
+#[derive(Debug)]
+pub struct Observer {
+    client: Client,
+    name: String,
+    known: Option<u64>,
+    revision: u64,
+}
+
+impl Observer {
+    /// Returns the current holder at first, and then waits until there is another; `None` if there is none. A holder who had
+    /// the lock only briefly may be skipped.
+    ///
+    /// Errors: as for any read. The observer can still be used after an error.
+    pub async fn next(&mut self) -> Result<Option<Holder>> {
+        loop {
+            // Never reads a revision older than the last one that was returned.
+            let read = match self.known {
+                None => self.client.mode,
+                Some(_) => ReadMode::AtLeast(self.revision),
+            };
+            let name = self.name.clone();
+            let known_token = self.known;
+            let request = v1::ObserveLockRequest { read: Some(read.into()), name, known_token };
+            let turn = self.client.shared.waits.acquire().await;
+            let answer = self.client.ask(Preference::Any, request).await?;
+            drop(turn);
+            self.revision = expected("header", answer.header)?.revision.max(self.revision);
+            let (holder, _) = <(Option<Holder>, u64)>::from(answer);
+            let token = holder.as_ref().map_or(0, |holder| holder.token);
+            if self.known.replace(token) != Some(token) {
+                return Ok(holder);
+            }
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Access of services to the collections of the data broker: grants, and decisions on requests.
+
+use std::time::Duration;
+
+use meshstore_api::{
+    Result,
+    model::document::{Grant, Permission},
+    proto::v1,
+};
+
+use super::Documents;
+use crate::{Page, PageRequest, Written, pages};
+
+/// A time in milliseconds; 0 for `None`.
+fn ms(time: Option<Duration>) -> u64 {
+    time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+impl Documents {
+    /// Grants a service access to this collection, optionally for a limited time. Replaces an earlier grant to it.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound` if the collection does not exist; `PermissionDenied` if the caller may not
+    /// administer it.
+    pub async fn grant(
+        &self,
+        target: &str,
+        permission: Permission,
+        (reason, ttl): (&str, Option<Duration>),
+    ) -> Result<Written> {
+        let (service, collection) = self.place();
+        let request = v1::GrantAccessRequest {
+            attempt: None,
+            service,
+            collection,
+            target_service: target.to_owned(),
+            permission: v1::Permission::from(permission).into(),
+            reason: reason.to_owned(),
+            ttl_ms: ms(ttl),
+        };
+        self.client().write(request).await
+    }
+
+    /// Approves a service's request for access, optionally for a limited time. With `permission`, that one is granted instead
+    /// of the requested one.
+    ///
+    /// Errors: `NotFound` if the collection or the request does not exist; `PermissionDenied`.
+    pub async fn approve(
+        &self,
+        target: &str,
+        permission: Option<Permission>,
+        ttl: Option<Duration>,
+    ) -> Result<Written> {
+        let permission = permission.map_or(v1::Permission::Unspecified, Into::into);
+        self.decide(target, (true, permission), ttl).await
+    }
+
+    /// Denies a service's request for access. It stays denied if the service requests it again.
+    ///
+    /// Errors: as for [`approve`](Self::approve).
+    pub async fn deny(&self, target: &str) -> Result<Written> {
+        self.decide(target, (false, v1::Permission::Unspecified), None).await
+    }
+
+    async fn decide(
+        &self,
+        target: &str,
+        (allow, permission): (bool, v1::Permission),
+        ttl: Option<Duration>,
+    ) -> Result<Written> {
+        let (service, collection) = self.place();
+        let request = v1::DecideAccessRequestRequest {
+            attempt: None,
+            service,
+            collection,
+            target_service: target.to_owned(),
+            allow,
+            permission: permission.into(),
+            ttl_ms: ms(ttl),
+        };
+        self.client().write(request).await
+    }
+
+    /// Revokes a service's access to this collection.
+    ///
+    /// Errors: `NotFound` if it has none; `PermissionDenied`.
+    pub async fn revoke(&self, target: &str) -> Result<Written> {
+        let (service, collection) = self.place();
+        let target_service = target.to_owned();
+        self.client().write(v1::RevokeAccessRequest { attempt: None, service, collection, target_service }).await
+    }
+
+    /// A page of the grants for this collection, in order of the services' names.
+    ///
+    /// Errors: `NotFound` if the collection does not exist; `PermissionDenied`.
+    pub async fn grants(&self, page: PageRequest) -> Result<Page<Grant>> {
+        let (service, collection) = self.place();
+        let request = v1::ListGrantsRequest { read: None, service, collection, page: Some(page.into()) };
+        self.client().read(request).await?.try_into()
+    }
+
+    /// All grants for this collection, at one revision.
+    ///
+    /// Errors: as for [`grants`](Self::grants).
+    pub async fn all_grants(&self) -> Result<Vec<Grant>> {
+        pages::all(|page| self.grants(page)).await
+    }
+}

@@ -1,0 +1,98 @@
+//! The data broker: collections of documents that belong to services.
+
+use meshstore_api::{
+    Result,
+    model::document::{AccessRequest, AppliedManifest, Collection},
+    proto::v1,
+};
+
+use super::Documents;
+use crate::{Client, Page, PageRequest, ReadMode, pages};
+
+/// The data broker as a service sees it; see [`Client::broker`].
+#[derive(Clone, Debug)]
+pub struct Broker {
+    client: Client,
+    service: String,
+}
+
+impl Broker {
+    pub(crate) fn of(client: Client, service: String) -> Self {
+        Self { client, service }
+    }
+
+    /// Returns this handle with another read mode.
+    #[must_use]
+    pub fn with_read(self, mode: ReadMode) -> Self {
+        Self { client: self.client.with_read(mode), ..self }
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    pub(crate) fn service(&self) -> &str {
+        &self.service
+    }
+
+    /// A collection: one of the service's own, or that of any service if the name contains a dot (`service.collection`).
+    pub fn collection(&self, name: impl Into<String>) -> Documents {
+        Documents::of(self.clone(), name.into())
+    }
+
+    /// Declares the collections in a manifest (YAML or JSON) and requests access to those of other services. All parts that are
+    /// possible are applied in one transaction, and the answer gives the reasons for the others. With `dry_run` nothing is
+    /// changed, and the answer says what would be done.
+    ///
+    /// Errors: `InvalidArgument`, which lists everything that is wrong with the manifest; `PermissionDenied` if it is the
+    /// manifest of another service.
+    pub async fn apply_manifest(&self, manifest: &str, (strict, dry_run): (bool, bool)) -> Result<AppliedManifest> {
+        let service = self.service.clone();
+        let manifest = manifest.to_owned();
+        let request = v1::ApplyManifestRequest { attempt: None, service, manifest, strict, dry_run };
+        self.client.execute(request).await?.try_into()
+    }
+
+    /// A page of requests by services for access to collections, in order of the collections. Without `owner` these are the
+    /// service's own collections, or all for the operator of the cluster. With `denied`, requests that were denied are
+    /// included.
+    ///
+    /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
+    pub async fn access_requests(
+        &self,
+        (owner, denied): (&str, bool),
+        page: PageRequest,
+    ) -> Result<Page<AccessRequest>> {
+        let service = self.service.clone();
+        let owner = owner.to_owned();
+        let page = Some(page.into());
+        let request = v1::ListAccessRequestsRequest { read: None, service, owner, denied, page };
+        self.client.read(request).await?.try_into()
+    }
+
+    /// All access requests, at one revision.
+    ///
+    /// Errors: as for [`access_requests`](Self::access_requests).
+    pub async fn all_access_requests(&self, of: (&str, bool)) -> Result<Vec<AccessRequest>> {
+        pages::all(|page| self.access_requests(of, page)).await
+    }
+
+    /// A page of the collections that the service may read, in order of their names. With `owner`, only those of that service.
+    ///
+    /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
+    pub async fn collections(&self, owner: &str, page: PageRequest) -> Result<Page<Collection>> {
+        let request = |page: PageRequest| {
+            let service = self.service.clone();
+            let owner = owner.to_owned();
+            v1::ListCollectionsRequest { read: None, service, owner, page: Some(page.into()) }
+        };
+        pages::whole(page, async |page| self.client.read(request(page)).await?.try_into()).await
+    }
+
+    /// All collections that the service may read, at one revision.
+    ///
+    /// Errors: as for [`collections`](Self::collections).
+    pub async fn all_collections(&self, owner: &str) -> Result<Vec<Collection>> {
+        pages::all(|page| self.collections(owner, page)).await
+    }
+}

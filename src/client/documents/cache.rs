@@ -1,0 +1,205 @@
+//! Documents in memory, kept up to date by a watch.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    fmt,
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
+    time::Duration,
+};
+
+use meshstore_api::{Error, Result, model::document::Document};
+use serde::de::DeserializeOwned;
+use tokio::{sync::watch, task::JoinHandle};
+
+use crate::{Event, Watch, Watched, Watching};
+
+/// A copy in memory of the documents of a collection that match a filter, updated by a watch shortly after they change in the
+/// store; see [`TypedDocuments::cached`](crate::TypedDocuments::cached). Reading it makes no call. Clones share the copy.
+///
+/// To see a particular write, wait for its revision with [`at_least`](Self::at_least);
+/// [`Client::last_seen_revision`](crate::Client::last_seen_revision) is the latest revision that a client has written or read.
+/// If the collection is dropped, or the right to read it is revoked, all methods return that error instead of old documents.
+///
+/// ```no_run
+/// # use meshstore::client::{Client, Cached};
+/// # use serde_json::{json, Value};
+/// # async fn example(client: Client) -> meshstore::Result<()> {
+/// let prices = client.broker("shop").collection("prices").typed::<Value>();
+/// let cached: Cached<Value> = prices.cached(&json!({})).await?;
+/// let written = prices.replace("tea", &json!({"cents": 250})).await?;
+/// cached.at_least(written.revision).await?;
+/// assert_eq!(cached.get("tea")?.expect("it is there")["cents"], 250);
+/// # Ok(())
+/// # }
+/// ```
+pub struct Cached<T> {
+    shared: Arc<Shared<T>>,
+    revision: watch::Receiver<u64>,
+    _following: Arc<Following>,
+}
+
+impl<T> Clone for Cached<T> {
+    fn clone(&self) -> Self {
+        let shared = Arc::clone(&self.shared);
+        let revision = self.revision.clone();
+        Self { shared, revision, _following: Arc::clone(&self._following) }
+    }
+}
+
+impl<T> fmt::Debug for Cached<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let revision = *self.revision.borrow();
+        f.debug_struct("Cached").field("revision", &revision).finish_non_exhaustive()
+    }
+}
+
+/// How often the watch reports its revision while nothing changes. Bounds the wait in [`Cached::at_least`].
+const PROGRESS: Duration = Duration::from_millis(100);
+
+/// The documents by id, or the error that ended the watch.
+type Known<T> = Result<BTreeMap<String, Arc<T>>>;
+
+struct Shared<T>(RwLock<Known<T>>);
+
+/// The task that applies the changes. It is aborted when the last clone is dropped.
+struct Following(JoinHandle<()>);
+
+impl Drop for Following {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Marks the copy as ended when the task ends, also by a panic in `T` or a shutdown of the runtime.
+struct End<T>(Arc<Shared<T>>);
+
+impl<T> Drop for End<T> {
+    fn drop(&mut self) {
+        self.0.change(|known| {
+            if known.is_ok() {
+                *known = Err(Error::Unexpected("the documents are no longer being watched".into()));
+            }
+        });
+    }
+}
+
+impl<T> Shared<T> {
+    fn known(&self) -> RwLockReadGuard<'_, Known<T>> {
+        // A poisoned lock is safe to use: no code panics while it holds this lock, so no change is left half done.
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Known<T>)) {
+        change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static> Cached<T> {
+    pub(crate) async fn fill(watching: Watching) -> Result<Self> {
+        // The copy holds all keys anyway. So the watch may remember all of them, too, and can always report deletions instead
+        // of starting anew.
+        let watching = watching.current().without_previous().remember(usize::MAX).progress(PROGRESS);
+        let mut watch = watching.start().await?;
+        let (documents, at) = read(&mut watch).await?;
+        let shared = Arc::new(Shared(RwLock::new(Ok(documents))));
+        let (shown, revision) = watch::channel(at);
+        let end = End(Arc::clone(&shared));
+        let following = async move {
+            let Err(ended) = follow(&end.0, watch, &shown).await;
+            end.0.change(|known| *known = Err(ended));
+            // Dropping `shown` wakes all who wait for a revision; they then find the error.
+        };
+        Ok(Self { shared, revision, _following: Arc::new(Following(tokio::spawn(following))) })
+    }
+
+    /// The document with this id, if there is one.
+    ///
+    /// Errors: the one that ended the watch.
+    pub fn get(&self, id: &str) -> Result<Option<Arc<T>>> {
+        self.shared.known().as_ref().map(|known| known.get(id).cloned()).map_err(Clone::clone)
+    }
+
+    /// All documents, in the order of their ids.
+    ///
+    /// Errors: the one that ended the watch.
+    pub fn all(&self) -> Result<Vec<(String, Arc<T>)>> {
+        let all = |known: &BTreeMap<String, Arc<T>>| {
+            known.iter().map(|(id, document)| (id.clone(), Arc::clone(document))).collect()
+        };
+        self.shared.known().as_ref().map(all).map_err(Clone::clone)
+    }
+
+    /// Waits until the copy includes this revision, such as that of a write that must be seen.
+    ///
+    /// Errors: the one that ended the watch.
+    pub async fn at_least(&self, revision: u64) -> Result<()> {
+        if self.revision.clone().wait_for(|shown| *shown >= revision).await.is_ok() {
+            return Ok(());
+        }
+        let ended = self.shared.known().as_ref().err().cloned();
+        Err(ended.unwrap_or_else(|| Error::Unexpected("the documents are no longer being watched".into())))
+    }
+}
+
+/// Reads the initial content, and its revision.
+async fn read<T: DeserializeOwned>(watch: &mut Watch) -> Result<(BTreeMap<String, Arc<T>>, u64)> {
+    let mut documents = BTreeMap::new();
+    loop {
+        match watch.next().await? {
+            Event::Content { records: changes, .. } | Event::Changes { changes, .. } => {
+                parsed(changes)?.into_iter().for_each(|change| apply(&mut documents, change));
+            }
+            Event::Current { revision } => return Ok((documents, revision)),
+            Event::Progress { .. } | Event::Reset { .. } => {}
+        }
+    }
+}
+
+/// A document by its id; `None` if it was deleted.
+type Change<T> = (String, Option<Arc<T>>);
+
+fn parsed<T: DeserializeOwned>(changes: Vec<Watched>) -> Result<Vec<Change<T>>> {
+    let parse = |change| match change {
+        Watched::Document { id, now, .. } => {
+            Some(now.as_ref().map(Document::parse).transpose().map(|now| (id, now.map(Arc::new))))
+        }
+        _ => None,
+    };
+    changes.into_iter().filter_map(parse).collect()
+}
+
+fn apply<T>(documents: &mut BTreeMap<String, Arc<T>>, (id, now): Change<T>) {
+    match now {
+        Some(document) => documents.insert(id, document),
+        None => documents.remove(&id),
+    };
+}
+
+/// Applies changes until the watch ends.
+async fn follow<T: DeserializeOwned>(
+    shared: &Shared<T>,
+    mut watch: Watch,
+    shown: &watch::Sender<u64>,
+) -> Result<Infallible> {
+    loop {
+        let revision = match watch.next().await? {
+            Event::Changes { revision, changes, resynced } => {
+                let changes = parsed(changes)?;
+                shared.change(|known| {
+                    if let Ok(documents) = known {
+                        changes.into_iter().for_each(|change| apply(documents, change));
+                    }
+                });
+                // After a resync, more changes of the same revision may follow, so it is not complete yet.
+                if resynced {
+                    continue;
+                }
+                revision
+            }
+            Event::Progress { revision } | Event::Current { revision } => revision,
+            Event::Reset { .. } | Event::Content { .. } => continue,
+        };
+        shown.send_if_modified(|shown| revision > std::mem::replace(shown, revision.max(*shown)));
+    }
+}

@@ -1,0 +1,265 @@
+//! The data client with the names and the behavior that existing services know: those of `AOLDataClient`, the client of AOL's
+//! data broker.
+//!
+//! It is a thin layer over [`Broker`], with other names (`request_collection`, `filters`, `update_data`), documents and answers
+//! as JSON values, three kinds of errors, and the same timeouts. It needs no database connection, no prefixes for
+//! collection names, and no retries of its own: the client's session makes retried writes safe.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use meshstore_api::{
+    Error, limits,
+    model::{
+        document::{Declaration, IndexSpec, Inserted, Permission},
+        kind,
+        query::SortField,
+    },
+};
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use super::{
+    Documents,
+    batches::{is_too_much, parts},
+};
+use crate::{Broker, Client, Unfinished, json};
+
+/// The time for a call, including its retries.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for a query, including its retries.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The error of a [`DataClient`] call.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DataClientError {
+    /// The collection does not exist. Create it with [`DataClient::request_collection`].
+    #[error("Collection '{0}' not found")]
+    CollectionNotFound(String),
+    /// The collection belongs to another service, which has not granted this access.
+    #[error("Permission denied for collection '{collection}': {why}")]
+    PermissionDenied {
+        /// The name of the collection, as the caller gave it.
+        collection: String,
+        /// What is allowed, and who can grant more.
+        why: String,
+    },
+    /// There were too many documents for one transaction, and a batch failed, so not all were changed or deleted.
+    #[error("Database operation failed: {0}")]
+    Unfinished(Box<Unfinished>),
+    /// Any other error.
+    #[error("Database operation failed: {0}")]
+    Failed(Error),
+}
+
+impl From<Unfinished> for DataClientError {
+    fn from(unfinished: Unfinished) -> Self {
+        Self::Unfinished(Box::new(unfinished))
+    }
+}
+
+/// A query of a [`DataClient`]. By default it returns the first 100 documents, in the order of their ids.
+#[derive(Clone, Debug, Default)]
+pub struct DataQuery {
+    filters: Json,
+    projection: Vec<String>,
+    sort: Vec<SortField>,
+    limit: Option<usize>,
+    skip: u64,
+}
+
+impl DataQuery {
+    /// Selects the documents that match these filters.
+    pub fn filters(filters: Json) -> Self {
+        Self { filters, ..Self::default() }
+    }
+
+    /// Returns only these fields of each document, and its id.
+    #[must_use]
+    pub fn projection<T: Into<String>>(mut self, fields: impl IntoIterator<Item = T>) -> Self {
+        self.projection = fields.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Sorts by a field, in ascending order. Further fields decide between documents that are equal in the earlier ones.
+    #[must_use]
+    pub fn sort_asc(mut self, field: impl Into<String>) -> Self {
+        self.sort.push(SortField::ascending(field));
+        self
+    }
+
+    /// Sorts by a field, in descending order.
+    #[must_use]
+    pub fn sort_desc(mut self, field: impl Into<String>) -> Self {
+        self.sort.push(SortField::descending(field));
+        self
+    }
+
+    /// Limits the number of documents.
+    #[must_use]
+    pub fn limit(self, limit: usize) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
+
+    /// Skips this many documents.
+    #[must_use]
+    pub fn skip(self, skip: u64) -> Self {
+        Self { skip, ..self }
+    }
+}
+
+/// The data of a service, with the API of `AOLDataClient`. Cheap to clone.
+///
+/// ```no_run
+/// use meshstore::client::{Client, DataClient, DataQuery, IndexSpec};
+/// use serde_json::json;
+///
+/// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let data = DataClient::new(client, "harbour");
+/// data.request_collection("arrivals", None, Some(vec![IndexSpec::ascending("flag")])).await?;
+/// data.insert("arrivals", &json!({"ship": "Curlew", "flag": "PT"})).await?;
+/// let portuguese = data.query("arrivals", DataQuery::filters(json!({"flag": "PT"}))).await?;
+/// assert_eq!(portuguese[0]["ship"], "Curlew");
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct DataClient {
+    broker: Broker,
+    queries: Broker,
+    /// The full names of the collections that were requested through this client.
+    requested: Arc<Mutex<BTreeMap<String, String>>>,
+}
+
+type Answer<T> = Result<T, DataClientError>;
+
+/// Converts an error of a call about a collection.
+fn of<T>(collection: &str, answer: meshstore_api::Result<T>) -> Answer<T> {
+    answer.map_err(|error| match error {
+        Error::NotFound { kind: kind::COLLECTION, .. } => DataClientError::CollectionNotFound(collection.to_owned()),
+        Error::PermissionDenied(why) => DataClientError::PermissionDenied { collection: collection.to_owned(), why },
+        error => DataClientError::Failed(error),
+    })
+}
+
+impl DataClient {
+    /// A data client for a service. Calls take up to 30 seconds and queries up to 60, whatever the client's own deadline is.
+    pub fn new(client: Client, service_name: impl Into<String>) -> Self {
+        let service = service_name.into();
+        let broker = client.clone().with_deadline(TIMEOUT).broker(&service);
+        let queries = client.with_deadline(QUERY_TIMEOUT).broker(&service);
+        Self { broker, queries, requested: Arc::default() }
+    }
+
+    /// Creates a collection of the service, or adds missing `indexes` to the existing one, and returns its id, which is its
+    /// full name. If this client has already requested it, and no hint or indexes are given, the id is returned without a call.
+    pub async fn request_collection(
+        &self,
+        name: &str,
+        schema_hint: Option<&Json>,
+        indexes: Option<Vec<IndexSpec>>,
+    ) -> Answer<String> {
+        let says_more = schema_hint.is_some() || indexes.is_some();
+        let known = || self.requested.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        if let Some(id) = known().filter(|_| !says_more) {
+            return Ok(id);
+        }
+        let schema_hint = schema_hint.map(Json::to_string).unwrap_or_default();
+        let declaration = Declaration { schema_hint, indexes, ..Declaration::default() };
+        let id = of(name, self.collection(name).declare(declaration).await)?;
+        self.requested.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), id.clone());
+        Ok(id)
+    }
+
+    /// The collection with the full API: typed documents, caches, watches, upserts, cursors and operators.
+    pub fn collection(&self, name: &str) -> Documents {
+        self.broker.collection(name)
+    }
+
+    /// Inserts a document, and returns its id.
+    pub async fn insert(&self, collection: &str, document: &(impl Serialize + ?Sized)) -> Answer<String> {
+        of(collection, self.collection(collection).insert(document).await)
+    }
+
+    /// Inserts those documents that can be inserted, and returns an id or an error for each. Any number is possible; they are
+    /// sent in several parts.
+    pub async fn bulk_insert<T: Serialize>(
+        &self,
+        collection: &str,
+        documents: &[T],
+    ) -> Answer<Vec<Result<String, String>>> {
+        let texts = documents
+            .iter()
+            .map(|document| json::text("documents", document))
+            .collect::<meshstore_api::Result<Vec<_>>>();
+        let texts = of(collection, texts)?;
+        let into = self.collection(collection);
+        let mut inserted = Vec::with_capacity(texts.len());
+        for part in parts(&texts) {
+            match of(collection, into.insert_part(part, true, &mut inserted).await) {
+                Ok(()) => {}
+                Err(error) if inserted.is_empty() => return Err(error),
+                // Some documents have been inserted, so their ids must be returned. The others get this error.
+                Err(error) => {
+                    inserted.resize(texts.len(), Inserted { id: String::new(), error: error.to_string() });
+                    break;
+                }
+            }
+        }
+        let result = |one: Inserted| if one.error.is_empty() { Ok(one.id) } else { Err(one.error) };
+        Ok(inserted.into_iter().map(result).collect())
+    }
+
+    /// Finds documents. Each has its id in `_id`.
+    pub async fn query(&self, collection: &str, query: DataQuery) -> Answer<Vec<Json>> {
+        let DataQuery { filters, projection, sort, limit, skip } = query;
+        let filters = if filters.is_null() { Json::Object(Default::default()) } else { filters };
+        let find = of(collection, self.queries.collection(collection).find(&filters))?;
+        let find = find.only(projection).sort(sort).skip(skip);
+        let found = of(collection, find.first(limit.unwrap_or(limits::PAGE_DEFAULT)).await)?;
+        found.iter().map(|document| of(collection, document.parse())).collect()
+    }
+
+    /// Sets fields of all documents that match the filters, or changes them by operators (`$inc` and others), and returns how
+    /// many matched. If there are too many for one transaction they are updated [in batches](Documents::in_batches): each once,
+    /// but not atomically.
+    pub async fn update(&self, collection: &str, filters: &Json, update_data: &Json) -> Answer<u64> {
+        let documents = self.collection(collection);
+        match documents.update(filters, update_data).await {
+            Err(error) if is_too_much(&error) => {
+                let all = of(collection, documents.in_batches(filters))?;
+                Ok(all.update(update_data, |_| {}).await?.matched)
+            }
+            updated => Ok(of(collection, updated)?.matched),
+        }
+    }
+
+    /// Deletes all documents that match the filters, and returns how many there were. If there are too many for one transaction
+    /// they are deleted in batches.
+    pub async fn delete(&self, collection: &str, filters: &Json) -> Answer<u64> {
+        let documents = self.collection(collection);
+        match documents.delete(filters).await {
+            Err(error) if is_too_much(&error) => {
+                Ok(of(collection, documents.in_batches(filters))?.delete(|_| {}).await?.modified)
+            }
+            deleted => of(collection, deleted),
+        }
+    }
+
+    /// Grants another service access to a collection. Replaces an earlier grant to it.
+    pub async fn grant_access(&self, collection: &str, target_service: &str, permission: Permission) -> Answer<()> {
+        let granted = self.collection(collection).grant(target_service, permission, ("", None)).await;
+        of(collection, granted).map(drop)
+    }
+
+    /// Revokes another service's access to a collection. It is no error if it had none.
+    pub async fn revoke_access(&self, collection: &str, target_service: &str) -> Answer<()> {
+        match self.collection(collection).revoke(target_service).await {
+            Err(Error::NotFound { kind: kind::GRANT, .. }) => Ok(()),
+            revoked => of(collection, revoked).map(drop),
+        }
+    }
+}

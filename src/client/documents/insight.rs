@@ -1,0 +1,168 @@
+//! Statistics and retention of collections: how they are queried and grow, how long documents are kept, and the archives of
+//! expired ones.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use meshstore_api::{
+    Error, Result,
+    model::insight::{Archive, CollectionSize, DocumentRetention, Queries, Retained},
+    proto::{query::fields, v1},
+};
+
+use super::Documents;
+use crate::{Broker, Page, PageRequest, Written, pages, transport::endpoints::Endpoint};
+
+/// How many archives a node lists in one answer.
+const LISTED: usize = 1_000;
+
+/// An archive, and a node that has it.
+#[derive(Clone, Debug)]
+pub struct KeptArchive {
+    /// The description of the archive.
+    pub archive: Archive,
+    /// The address of a node that has it.
+    pub address: String,
+    cluster: String,
+}
+
+/// The combined answers of all nodes, since each knows only its own part, and the nodes that did not answer.
+#[derive(Clone, Debug)]
+pub struct OfAll<T> {
+    /// The combined result.
+    pub found: T,
+    /// How many nodes answered.
+    pub nodes: usize,
+    /// The addresses of the nodes that did not answer, and their errors.
+    pub silent: Vec<(String, Error)>,
+}
+
+/// The answer of each node.
+type Each<T> = Vec<(Arc<Endpoint>, T)>;
+
+/// Separates answers from errors. Errors: that of the first node, if none has answered.
+fn sorted<T>(answers: Each<Result<T>>) -> Result<OfAll<Each<T>>> {
+    let mut found = Vec::new();
+    let mut silent = Vec::new();
+    for (endpoint, answer) in answers {
+        match answer {
+            Ok(answer) => found.push((endpoint, answer)),
+            Err(error) => silent.push((endpoint.address.clone(), error)),
+        }
+    }
+    match (found.is_empty(), silent.first()) {
+        (true, Some((_, error))) => Err(error.clone()),
+        _ => Ok(OfAll { nodes: found.len(), found, silent }),
+    }
+}
+
+impl Broker {
+    /// Statistics of the queries that all nodes have served since they started, for the collections that the service
+    /// administers. With `owner`, only those of that service.
+    ///
+    /// Errors: `PermissionDenied`; `Unavailable` if no node answers.
+    pub async fn queries(&self, owner: &str) -> Result<OfAll<Queries>> {
+        let request = v1::ShowQueriesRequest { service: self.service().into(), owner: owner.into() };
+        let OfAll { found, nodes, silent } = sorted(self.client().cluster().ask_all(request).await)?;
+        let found = Queries::merged(found.into_iter().map(|(_, answer)| answer.into()));
+        Ok(OfAll { found, nodes, silent })
+    }
+
+    /// A page of the collections that the service may read, with their current and past sizes.
+    ///
+    /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
+    pub async fn sizes(&self, owner: &str, page: PageRequest) -> Result<Page<CollectionSize>> {
+        let service = self.service().to_owned();
+        let owner = owner.to_owned();
+        let request = v1::ListSizesRequest { read: None, service, owner, page: Some(page.into()) };
+        self.client().read(request).await?.try_into()
+    }
+
+    /// All sizes, at one revision. Errors: as for [`sizes`](Self::sizes).
+    pub async fn all_sizes(&self, owner: &str) -> Result<Vec<CollectionSize>> {
+        pages::all(|page| self.sizes(owner, page)).await
+    }
+}
+
+impl Documents {
+    /// Limits how long the documents of the collection are kept. Needs feature level 13 of the cluster.
+    ///
+    /// ```no_run
+    /// use meshstore::client::{Client, DocumentRetention};
+    ///
+    /// # async fn example(client: Client) -> meshstore::Result<()> {
+    /// let events = client.broker("billing").collection("events");
+    /// let year = DocumentRetention { after_ms: 365 * 86_400_000, archive: true, ..DocumentRetention::default() };
+    /// events.set_retention(year).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`; `Refused` if documents are to be archived and no place for
+    /// archives is configured.
+    pub async fn set_retention(&self, retention: DocumentRetention) -> Result<Written> {
+        let (service, collection) = self.place();
+        let retention = Some(retention.into());
+        self.client().write(v1::SetDocumentRetentionRequest { attempt: None, service, collection, retention }).await
+    }
+
+    /// Removes the limit, so that documents are kept forever. Errors: `NotFound` if there is none; `PermissionDenied`.
+    pub async fn clear_retention(&self) -> Result<Written> {
+        let (service, collection) = self.place();
+        self.client().write(v1::ClearDocumentRetentionRequest { attempt: None, service, collection }).await
+    }
+
+    /// How long documents are kept, and how many have been removed or archived. Errors: `NotFound` if there is no limit;
+    /// `PermissionDenied`.
+    pub async fn retention(&self) -> Result<Retained> {
+        let (service, collection) = self.place();
+        self.client().read(v1::ShowDocumentRetentionRequest { read: None, service, collection }).await?.try_into()
+    }
+
+    /// The archives of this collection on all nodes, the oldest first. With `cluster`, those of another cluster, given by the
+    /// first eight digits of its id.
+    ///
+    /// Errors: `PermissionDenied`; `Refused` if no place for archives is configured; `Unavailable` if no node answers.
+    pub async fn archives(&self, cluster: &str) -> Result<OfAll<Vec<KeptArchive>>> {
+        let request = |behind: &str| {
+            let (service, collection) = self.place();
+            let behind = behind.to_owned();
+            v1::ListArchivesRequest { service, collection, behind, cluster: cluster.into() }
+        };
+        let answers = sorted(self.client().cluster().ask_all(request("")).await)?;
+        let mut all: Vec<KeptArchive> = Vec::new();
+        for (endpoint, mut answer) in answers.found {
+            loop {
+                let part: Vec<Archive> = fields(answer.archives);
+                let next = part.last().filter(|_| part.len() == LISTED).map(|last| last.name.clone());
+                let kept =
+                    |archive| KeptArchive { archive, address: endpoint.address.clone(), cluster: cluster.into() };
+                all.extend(part.into_iter().map(kept));
+                let Some(next) = next else { break };
+                answer = self.client().ask_once(Arc::clone(&endpoint), request(&next)).await?;
+            }
+        }
+        all.sort_by(|one, other| one.archive.cmp(&other.archive));
+        // Nodes that share a place all list the same archives.
+        all.dedup_by(|one, other| one.archive == other.archive);
+        Ok(OfAll { found: all, nodes: answers.nodes, silent: answers.silent })
+    }
+
+    /// Reads the file of an archive. Errors: as for [`archives`](Self::archives); `NotFound` if it no longer exists.
+    pub async fn read_archive(&self, archive: &KeptArchive) -> Result<Bytes> {
+        let mut file = BytesMut::new();
+        let endpoint = self.client().shared.endpoints.at(&archive.address)?;
+        loop {
+            let (service, collection) = self.place();
+            let cluster = archive.cluster.clone();
+            let name = archive.archive.name.clone();
+            let offset = file.len() as u64;
+            let request = v1::ReadArchiveRequest { service, collection, name, offset, cluster };
+            let part = self.client().ask_once(Arc::clone(&endpoint), request).await?;
+            file.extend_from_slice(&part.data);
+            if part.data.is_empty() || file.len() as u64 >= part.length {
+                return Ok(file.freeze());
+            }
+        }
+    }
+}

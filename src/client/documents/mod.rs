@@ -1,0 +1,353 @@
+//! The documents of a collection: reading, querying and writing them.
+
+mod access;
+pub mod batches;
+pub(crate) mod broker;
+pub(crate) mod cache;
+pub(crate) mod data_client;
+pub(crate) mod find;
+mod indexes;
+pub(crate) mod insight;
+pub(crate) mod migrations;
+pub(crate) mod typed;
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        document::{
+            Collection, CollectionSettings, Declaration, Document, FindAndUpdate, Inserted, Modification, Modified,
+        },
+        schema::Misfit,
+    },
+    proto::{convert::expected, documents::projection, query::fields, v1},
+};
+use serde::Serialize;
+
+use self::broker::Broker;
+use crate::{Client, ReadMode, Target, Watching, Written, json};
+
+/// The documents of a collection; see [`Broker::collection`]. Filters, updates and documents can be of any type that serializes
+/// to JSON, such as `serde_json::json!({"type": "error"})`.
+///
+/// ```no_run
+/// use meshstore::client::{Client, Declaration, IndexSpec};
+/// use serde_json::json;
+///
+/// # async fn example(client: Client) -> meshstore::Result<()> {
+/// let events = client.broker("billing").collection("events");
+/// events.declare(Declaration::new().index(IndexSpec::descending("at"))).await?;
+/// events.insert(&json!({"type": "error", "at": "2026-11-30T12:00:00Z"})).await?;
+/// for event in events.find(&json!({"type": "error"}))?.sort_by_descending("at").limit(10).page().await?.items {
+///     println!("{}", event.json);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Documents {
+    broker: Broker,
+    collection: String,
+}
+
+impl Documents {
+    pub(crate) fn of(broker: Broker, collection: String) -> Self {
+        Self { broker, collection }
+    }
+
+    pub(crate) fn place(&self) -> (String, String) {
+        (self.broker.service().to_owned(), self.collection.clone())
+    }
+
+    pub(crate) fn names(&self) -> (&str, &str) {
+        (self.broker.service(), &self.collection)
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        self.broker.client()
+    }
+
+    /// Returns this handle with linearizable reads.
+    pub(crate) fn newest(&self) -> Self {
+        let broker = self.broker.clone().with_read(ReadMode::Linearizable);
+        let collection = self.collection.clone();
+        Self { broker, collection }
+    }
+
+    /// Creates the collection, or changes an existing one to match the declaration. What the declaration does not mention stays
+    /// as it is. Returns the full name, `service.collection`.
+    ///
+    /// Errors: `InvalidArgument`; `PermissionDenied` if the collection belongs to another service; `Refused` if there are too
+    /// many collections.
+    pub async fn declare(&self, declaration: Declaration) -> Result<String> {
+        Ok(self.declare_as(declaration, false).await?.collection_id)
+    }
+
+    /// Like [`declare`](Self::declare). With `exactly`, indexes that are not declared are dropped.
+    pub async fn declare_as(
+        &self,
+        mut declaration: Declaration,
+        exactly: bool,
+    ) -> Result<v1::RequestCollectionResponse> {
+        if let Some(settings) = declaration.settings.as_mut().filter(|settings| settings.is_partial()) {
+            *settings = settings.or(self.present_settings().await?);
+        }
+        self.client().execute(v1::RequestCollectionRequest::of(self.names(), declaration, exactly)).await
+    }
+
+    /// The limits that the collection has now; none if it does not exist.
+    async fn present_settings(&self) -> Result<CollectionSettings> {
+        match self.newest().show().await {
+            Err(Error::NotFound { .. }) => Ok(CollectionSettings::default()),
+            shown => shown.map(|collection| collection.settings),
+        }
+    }
+
+    /// Drops the collection and all its documents at once.
+    ///
+    /// Errors: `NotFound`; `PermissionDenied`.
+    pub async fn drop(&self) -> Result<Written> {
+        let (service, collection) = self.place();
+        self.client().write(v1::DropCollectionRequest { attempt: None, service, collection }).await
+    }
+
+    /// Swaps the names of this collection and another of the same service at one revision, including their documents, schemas
+    /// and indexes. Grants and retention stay with the names. Those who watch one of the collections receive the differences.
+    ///
+    /// Errors: `NotFound` if one of them does not exist; `PermissionDenied` if the caller may not administer both;
+    /// `InvalidArgument` if both names are the same, or belong to two services; `Refused` if documents refer to those of one of
+    /// the collections, or a migration of the service is running.
+    pub async fn swap(&self, other: &str) -> Result<Written> {
+        let (service, collection) = self.place();
+        let other = other.to_owned();
+        self.client().write(v1::SwapCollectionsRequest { attempt: None, service, collection, other }).await
+    }
+
+    /// The settings, schema, indexes and size of the collection.
+    ///
+    /// Errors: `NotFound`; `PermissionDenied`.
+    pub async fn show(&self) -> Result<Collection> {
+        let (service, collection) = self.place();
+        let request = v1::ShowCollectionRequest { read: None, service, collection };
+        expected("collection", self.client().read(request).await?.collection)?.try_into()
+    }
+
+    /// Finds the documents that do not conform to the schema of the collection: the schema may have been declared after they
+    /// were written. `progress` is called with the number of documents that were checked.
+    ///
+    /// Errors: `NotFound`; `PermissionDenied` if the caller may not administer the collection.
+    pub async fn misfits(&self, mut progress: impl FnMut(u64)) -> Result<Vec<Misfit>> {
+        let mut all = Vec::new();
+        let mut checked = 0;
+        let mut behind = String::new();
+        loop {
+            let (service, collection) = self.place();
+            let request = v1::ValidateCollectionRequest { read: None, service, collection, behind };
+            let (count, misfits, next) = self.client().read(request).await?.into();
+            checked += count;
+            all.extend(misfits);
+            progress(checked);
+            if next.is_empty() {
+                return Ok(all);
+            }
+            behind = next;
+        }
+    }
+
+    /// Inserts a document, and returns its id: its field `_id`, or a new one if it has none.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound` if the collection does not exist; `PermissionDenied`; `AlreadyExists` if the id or
+    /// the value of a unique index is taken; `ResourceExhausted` if the collection is full or its owner's quota is used up.
+    pub async fn insert(&self, document: &(impl Serialize + ?Sized)) -> Result<String> {
+        let answer = self.insert_texts(vec![self.client().json_to_write("document", document)?], false).await?;
+        Ok(answer.into_iter().next().map(|inserted| inserted.id).unwrap_or_default())
+    }
+
+    /// Inserts several documents, all or none, and returns their ids.
+    ///
+    /// Errors: as for [`insert`](Self::insert).
+    pub async fn insert_many<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
+        let texts = self.texts(documents)?;
+        Ok(self.insert_texts(texts, false).await?.into_iter().map(|inserted| inserted.id).collect())
+    }
+
+    /// Inserts those documents that can be inserted, and returns an id or an error for each.
+    ///
+    /// Errors: `InvalidArgument` if there are no documents, or more than 1,024; `NotFound` if the collection does not exist;
+    /// `PermissionDenied`; `ResourceExhausted` if the collection is full; `Refused` if another write took a unique value at the
+    /// same time. Nothing was inserted in these cases.
+    pub async fn insert_each<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<Inserted>> {
+        self.insert_texts(self.texts(documents)?, true).await
+    }
+
+    /// Inserts documents given as JSON texts.
+    pub async fn insert_texts(&self, documents_json: Vec<String>, each: bool) -> Result<Vec<Inserted>> {
+        let (service, collection) = self.place();
+        let request = v1::InsertRequest { attempt: None, service, collection, documents_json, each };
+        Ok(fields(self.client().execute(request).await?.results))
+    }
+
+    /// Reads a document.
+    ///
+    /// Errors: `NotFound` if the document or the collection does not exist; `PermissionDenied`.
+    pub async fn get(&self, id: &str) -> Result<Document> {
+        self.get_as(id, (vec![], vec![])).await
+    }
+
+    /// Reads a part of a document: only the fields to include, or all except those to exclude.
+    pub async fn get_as(&self, id: &str, (include, exclude): (Vec<String>, Vec<String>)) -> Result<Document> {
+        let (service, collection) = self.place();
+        let projection = projection(include, exclude);
+        let request = v1::GetDocumentRequest { read: None, service, collection, id: id.to_owned(), projection };
+        Ok(expected("document", self.client().read(request).await?.document)?.into())
+    }
+
+    /// Watches the documents that match a filter. A document that starts to match is reported as created, and one that no
+    /// longer matches as deleted. The watch ends with `NotFound` when the collection is dropped, and with `PermissionDenied`
+    /// when the service loses the right to read it.
+    ///
+    /// Errors: `InvalidArgument` if the filter cannot be serialized as JSON. [`Watching::start`] reports all other errors.
+    pub fn watch(&self, filter: &(impl Serialize + ?Sized)) -> Result<Watching> {
+        let (service, collection) = self.place();
+        let filter = json::text("filter", filter)?;
+        Ok(self.client().watch(Target::Documents { service, collection, filter }))
+    }
+
+    /// Counts the documents that match a filter.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound` if the collection does not exist; `PermissionDenied`.
+    pub async fn count(&self, filter: &(impl Serialize + ?Sized)) -> Result<u64> {
+        let filter = json::text("filter", filter)?;
+        // Without a filter the server answers from its statistics, without reading documents.
+        self.count_text(if filter == "{}" { String::new() } else { filter }).await
+    }
+
+    /// Like [`count`](Self::count), with the filter as JSON text.
+    pub async fn count_text(&self, filter_json: String) -> Result<u64> {
+        let (service, collection) = self.place();
+        let request = v1::CountDocumentsRequest { read: None, service, collection, filter_json };
+        Ok(self.client().read(request).await?.count)
+    }
+
+    /// The distinct values of a field in the documents that match a filter, as JSON texts, in ascending order. The elements of
+    /// a list count as separate values.
+    ///
+    /// Errors: as for [`count`](Self::count); `Refused` if there are more than 10,000 values.
+    pub async fn distinct(&self, field: &str, filter: &(impl Serialize + ?Sized)) -> Result<Vec<String>> {
+        self.distinct_text(field, json::text("filter", filter)?).await
+    }
+
+    /// Like [`distinct`](Self::distinct), with the filter and the values as JSON texts.
+    pub async fn distinct_text(&self, field: &str, filter_json: String) -> Result<Vec<String>> {
+        let (service, collection) = self.place();
+        let field = field.to_owned();
+        let request = v1::DistinctRequest { read: None, service, collection, field, filter_json };
+        Ok(self.client().read(request).await?.values_json)
+    }
+
+    /// Updates all documents that match a filter, in one transaction. The update contains fields to set, or operators such as
+    /// `json!({"$inc": {"seen": 1}})`. For more than 4,000 documents see [`in_batches`](Self::in_batches).
+    ///
+    /// Errors: `InvalidArgument`, also if the update is not possible for one of the documents, or (with the field `documents`)
+    /// if there are too many for one transaction; `NotFound` if the collection does not exist; `PermissionDenied`;
+    /// `AlreadyExists` if the value of a unique index is taken.
+    pub async fn update(
+        &self,
+        filter: &(impl Serialize + ?Sized),
+        update: &(impl Serialize + ?Sized),
+    ) -> Result<Modified> {
+        self.modify(self.modification(filter, update)?).await
+    }
+
+    /// Like [`update`](Self::update), but inserts a document if none matches.
+    ///
+    /// Errors: as for [`update`](Self::update).
+    pub async fn upsert(
+        &self,
+        filter: &(impl Serialize + ?Sized),
+        update: &(impl Serialize + ?Sized),
+    ) -> Result<Modified> {
+        self.modify(Modification { upsert: true, ..self.modification(filter, update)? }).await
+    }
+
+    /// Updates documents, with all options.
+    ///
+    /// Errors: as for [`update`](Self::update); `ConditionFailed` if a document does not have the revision that the options
+    /// demand.
+    pub async fn modify(&self, modification: Modification) -> Result<Modified> {
+        let answer = self.client().execute(v1::UpdateRequest::of(self.names(), modification)).await?;
+        let v1::UpdateResponse { matched, modified, upserted_id, .. } = answer;
+        Ok(Modified { matched, modified, upserted_id })
+    }
+
+    /// Updates the first document that matches a filter, and returns it as it was before or is after the update. `None` if no
+    /// document matches.
+    ///
+    /// Errors: as for [`modify`](Self::modify).
+    pub async fn find_and_update(&self, wanted: FindAndUpdate) -> Result<Option<Document>> {
+        let answer = self.client().execute(v1::FindAndUpdateRequest::of(self.names(), wanted)).await?;
+        Ok(answer.document.map(Into::into))
+    }
+
+    /// Replaces a whole document.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound` if the document or the collection does not exist; `PermissionDenied`;
+    /// `AlreadyExists` if the value of a unique index is taken.
+    pub async fn replace(&self, id: &str, document: &(impl Serialize + ?Sized)) -> Result<Written> {
+        self.replace_text(id, self.client().json_to_write("document", document)?, (None, false)).await
+    }
+
+    /// Replaces a document if it was last written at this revision. With revision 0 the document must not exist, and is
+    /// inserted.
+    ///
+    /// Errors: as for [`replace`](Self::replace); `ConditionFailed` if the document has another revision.
+    pub async fn replace_if(&self, id: &str, document: &(impl Serialize + ?Sized), revision: u64) -> Result<Written> {
+        let document = self.client().json_to_write("document", document)?;
+        self.replace_text(id, document, (Some(revision), revision == 0)).await
+    }
+
+    /// Like [`replace`](Self::replace), with the document as JSON text.
+    pub async fn replace_text(
+        &self,
+        id: &str,
+        document_json: String,
+        (if_revision, upsert): (Option<u64>, bool),
+    ) -> Result<Written> {
+        let (service, collection) = self.place();
+        let id = id.to_owned();
+        let request = v1::ReplaceRequest { attempt: None, service, collection, id, document_json, upsert, if_revision };
+        self.client().write(request).await
+    }
+
+    /// Deletes all documents that match a filter, in one transaction, and returns how many there were. For more than 4,000
+    /// documents see [`in_batches`](Self::in_batches).
+    ///
+    /// Errors: `InvalidArgument`, also (with the field `documents`) if there are too many for one transaction; `NotFound` if
+    /// the collection does not exist; `PermissionDenied`; `Refused` if other documents refer to them, or too many others would
+    /// be deleted along with them.
+    pub async fn delete(&self, filter: &(impl Serialize + ?Sized)) -> Result<u64> {
+        self.delete_text(self.client().json_to_write("filter", filter)?, (0, None)).await
+    }
+
+    /// Like [`delete`](Self::delete), with the filter as JSON text.
+    pub async fn delete_text(&self, filter_json: String, (limit, if_revision): (u64, Option<u64>)) -> Result<u64> {
+        let (service, collection) = self.place();
+        let request =
+            v1::DeleteDocumentsRequest { attempt: None, service, collection, filter_json, limit, if_revision };
+        Ok(self.client().execute(request).await?.deleted)
+    }
+
+    fn texts<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
+        documents.into_iter().map(|document| self.client().json_to_write("documents", &document)).collect()
+    }
+
+    /// The options of an update, with filter and update serialized as JSON.
+    fn modification(
+        &self,
+        filter: &(impl Serialize + ?Sized),
+        update: &(impl Serialize + ?Sized),
+    ) -> Result<Modification> {
+        let filter = self.client().json_to_write("filter", filter)?;
+        let update = self.client().json_to_write("update", update)?;
+        Ok(Modification { filter, update, ..Modification::default() })
+    }
+}

@@ -1,0 +1,104 @@
+//! Deletes keys that match a pattern.
+//!
+//! The keys are listed first, and then deleted in parts, each at one revision. Keys that are created in the meantime may
+//! remain; a second call deletes them.
+
+use meshstore_api::{Error, Result, limits, model::glob::Glob};
+
+use super::Kv;
+use crate::{Change, Client, Config, Page, ReadMode, RecordId, State, Transaction, pages};
+
+/// Parses the pattern of a deletion. An empty one is refused, since it is more likely a mistake than a wish to delete
+/// everything.
+fn read(pattern: &str) -> Result<Glob> {
+    match pattern {
+        "" => Err(Error::invalid("pattern", "", "must not be empty; use * for all keys")),
+        pattern => Glob::parse(pattern),
+    }
+}
+
+impl Kv {
+    /// Deletes all values whose keys match a pattern, and returns how many there were. `*` matches any number of characters,
+    /// and `\*` an asterisk. The keys are deleted in parts of 1,024, each at one revision.
+    ///
+    /// ```no_run
+    /// # async fn example(sessions: meshstore::client::Kv) -> meshstore::Result<()> {
+    /// println!("{} gone", sessions.delete_matching("test/*").await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Errors: `InvalidArgument` if the pattern is invalid or empty; `NotFound` if the namespace does not exist; `Refused` if a
+    /// key that matches is not UTF-8.
+    pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
+        read(pattern)?;
+        let newest = self.clone().with_read(ReadMode::Linearizable);
+        let keys = newest.list_all(pattern).await?;
+        // Only etcd's API writes keys that are not UTF-8. They are listed with replacement characters, and not found under these.
+        for key in keys.iter().filter(|key| key.contains(char::REPLACEMENT_CHARACTER)) {
+            if !newest.has(key).await? {
+                let way = "nothing was deleted; use etcd's API, such as `etcdctl del --prefix`";
+                return Err(Error::Refused(format!("the key {key:?} is not UTF-8, so {way}")));
+            }
+        }
+        let mut deleted = 0;
+        for part in keys.chunks(limits::CHANGES) {
+            let results = self.delete_many(part.to_vec()).await?;
+            deleted += results.iter().filter(|(_, deleted)| *deleted).count() as u64;
+        }
+        Ok(deleted)
+    }
+}
+
+impl State {
+    /// Deletes all values whose keys match a pattern, like [`Kv::delete_matching`].
+    ///
+    /// Errors: `InvalidArgument` if the pattern is invalid or empty.
+    pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
+        let glob = &read(pattern)?;
+        let newest = &self.clone().with_read(ReadMode::Linearizable);
+        let keys = pages::all(|page| async move {
+            let Page { items, next_cursor, revision } = newest.list(glob.prefix(), page).await?;
+            let items = items.into_iter().map(|(key, _)| key).filter(|key| glob.matches(key)).collect();
+            Ok(Page { items, next_cursor, revision })
+        });
+        let keys: Vec<String> = keys.await?;
+        if self.client().transaction.is_none() {
+            return together(self.client(), &keys, RecordId::State).await;
+        }
+        for key in &keys {
+            self.delete(key).await?;
+        }
+        Ok(keys.len() as u64)
+    }
+}
+
+impl Config {
+    /// Deletes all values whose keys match a pattern, like [`Kv::delete_matching`].
+    ///
+    /// Errors: `InvalidArgument` if the pattern is invalid or empty.
+    pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
+        let glob = read(pattern)?;
+        let newest = self.clone().with_read(ReadMode::Linearizable);
+        let mut keys = newest.list_all_keys(glob.prefix()).await?;
+        keys.retain(|key| glob.matches(key));
+        if self.client().transaction.is_none() {
+            return together(self.client(), &keys, RecordId::Config).await;
+        }
+        for key in &keys {
+            self.delete(key).await?;
+        }
+        Ok(keys.len() as u64)
+    }
+}
+
+/// Deletes records in parts, one transaction for each. Not used within a transaction that the leader keeps: there single
+/// deletions are atomic anyway.
+async fn together(client: &Client, keys: &[String], record: fn(String) -> RecordId) -> Result<u64> {
+    for part in keys.chunks(limits::CHANGES) {
+        let deletion = |transaction: Transaction, key: &String| transaction.change(Change::Delete(record(key.clone())));
+        // The transaction has no preconditions, so it always succeeds.
+        client.commit(part.iter().fold(Transaction::default(), deletion)).await.map(drop)?;
+    }
+    Ok(keys.len() as u64)
+}

@@ -1,0 +1,217 @@
+//! Queries over the values of a namespace, and its indexes.
+
+use meshstore_api::{
+    Result, limits,
+    model::{
+        filter::Filter,
+        kv::Entry,
+        query::{Explanation, Found, Index, Query, SortField},
+    },
+    proto::{convert::expected, query::fields, v1},
+};
+
+use super::Kv;
+use crate::{Page, PageRequest, Written, pages};
+
+/// The pages of a query; see [`KvQuery::pages`].
+#[derive(Clone, Debug)]
+pub struct QueryPages {
+    next: Option<KvQuery>,
+}
+
+impl QueryPages {
+    /// The next page; `None` after the last. After an error, the same page can be requested again.
+    ///
+    /// Errors: as for [`page`](KvQuery::page); `ViewTooOld` if too much time passed between two pages.
+    pub async fn next(&mut self) -> Result<Option<Page<Entry>>> {
+        let Some(query) = self.next.clone() else { return Ok(None) };
+        let page = query.clone().answer().await?;
+        let more = !page.next_cursor.is_empty();
+        self.next = more.then(|| query.offset(0).cursor(page.next_cursor.clone()));
+        Ok(Some(page))
+    }
+}
+
+/// A query that has not run yet; see [`Kv::query`].
+#[derive(Clone, Debug)]
+#[must_use = "a query does nothing until it is run"]
+pub struct KvQuery {
+    kv: Kv,
+    query: Query,
+}
+
+impl Kv {
+    /// Queries the values that match a filter; [`Filter::default`] matches all. The results are in the order of their keys,
+    /// unless the query is sorted.
+    ///
+    /// ```no_run
+    /// use meshstore::client::{Client, Filter, Operator};
+    ///
+    /// # async fn example(client: Client) -> meshstore::Result<()> {
+    /// let grown_up = Filter::of("age", Operator::Gte, &18)?;
+    /// for entry in client.kv("users").query(grown_up).sort_by("name").all().await? {
+    ///     println!("{}", entry.key);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn query(&self, filter: Filter) -> KvQuery {
+        KvQuery { kv: self.clone(), query: Query { filter, attributes: true, ..Query::default() } }
+    }
+
+    /// Runs a complete query, and returns a page.
+    pub(crate) async fn query_as(&self, query: Query) -> Result<Page<Entry>> {
+        KvQuery { kv: self.clone(), query }.page().await
+    }
+
+    /// Runs a complete query, and returns a page and the query plan.
+    pub(crate) async fn explain_as(&self, query: Query) -> Result<Found> {
+        KvQuery { kv: self.clone(), query }.explain().await
+    }
+
+    /// Counts the values that match a filter. If no index can be used, all values are read.
+    ///
+    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the filter is invalid.
+    pub async fn count_where(&self, filter: Filter) -> Result<u64> {
+        filter.check()?;
+        let filter = Some(filter.into());
+        let request = v1::StorageCountRequest { read: None, namespace: self.name().to_owned(), filter };
+        Ok(self.client().read(request).await?.count)
+    }
+
+    /// Creates an index on fields of the values. It is built in the background, and queries use it once it is complete; see
+    /// [`indexes`](Self::indexes).
+    ///
+    /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`; `NotFound` if the namespace
+    /// does not exist; `Refused` if it already has 16 indexes, or a node of the cluster is too old to support them.
+    pub async fn create_index(&self, name: &str, of: Vec<SortField>) -> Result<Written> {
+        let namespace = self.name().to_owned();
+        let name = name.to_owned();
+        self.client().write(v1::CreateIndexRequest { attempt: None, namespace, name, fields: fields(of) }).await
+    }
+
+    /// Drops an index. Queries no longer use it from then on.
+    ///
+    /// Errors: `NotFound`.
+    pub async fn drop_index(&self, name: &str) -> Result<Written> {
+        let namespace = self.name().to_owned();
+        let name = name.to_owned();
+        self.client().write(v1::DropIndexRequest { attempt: None, namespace, name }).await
+    }
+
+    /// The indexes of the namespace, in the order in which they were created.
+    ///
+    /// Errors: `NotFound` if there is no such namespace.
+    pub async fn indexes(&self) -> Result<Vec<Index>> {
+        let request = v1::ListIndexesRequest { read: None, namespace: self.name().to_owned() };
+        Ok(fields(self.client().read(request).await?.indexes))
+    }
+}
+
+impl KvQuery {
+    /// Sorts by a field, in ascending order. Further fields decide between values that are equal in the earlier ones.
+    pub fn sort_by(self, field: impl Into<String>) -> Self {
+        self.sort(vec![SortField::ascending(field)])
+    }
+
+    /// Sorts by a field, in descending order. Values without the field come last in either order.
+    pub fn sort_by_descending(self, field: impl Into<String>) -> Self {
+        self.sort(vec![SortField::descending(field)])
+    }
+
+    /// Sorts by several fields, after those that were already given.
+    pub fn sort(mut self, by: Vec<SortField>) -> Self {
+        self.query.sort.extend(by);
+        self
+    }
+
+    /// Sets the size of a page, up to 1,000 values. Default: 100.
+    pub fn limit(mut self, limit: u32) -> Self {
+        self.query.limit = Some(limit);
+        self
+    }
+
+    /// Skips this many values.
+    pub fn offset(mut self, offset: u64) -> Self {
+        self.query.offset = offset;
+        self
+    }
+
+    /// Continues after an earlier page; `cursor` is its `next_cursor`.
+    pub fn cursor(mut self, cursor: impl Into<String>) -> Self {
+        self.query.cursor = cursor.into();
+        self
+    }
+
+    /// Runs the query and returns a page of values with their attributes. The page is filled up to its limit if there are
+    /// enough values. Later pages are read at the revision of the first.
+    ///
+    /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the filter, a field, the limit or the cursor is
+    /// invalid; `Refused` if the values to be sorted need too much memory; `ViewTooOld` if the revision of an earlier page can
+    /// no longer be read.
+    pub async fn page(self) -> Result<Page<Entry>> {
+        if self.query.limit == Some(0) {
+            return self.answer().await;
+        }
+        let default = u32::try_from(limits::PAGE_DEFAULT).unwrap_or(u32::MAX);
+        let limit = self.query.limit.unwrap_or(default);
+        let cursor = self.query.cursor.clone();
+        pages::whole(PageRequest { limit, cursor }, |request| self.follow(request).answer()).await
+    }
+
+    /// The query for one request of a page.
+    fn follow(&self, PageRequest { limit, cursor }: PageRequest) -> Self {
+        let query = self.clone().limit(limit);
+        // The offset applies only before the first page. With a cursor from the caller it is kept, so that the server refuses
+        // the combination.
+        if cursor == self.query.cursor { query } else { query.offset(0).cursor(cursor) }
+    }
+
+    /// Makes one request, whose answer may hold fewer values than the limit.
+    async fn answer(self) -> Result<Page<Entry>> {
+        let Self { kv, query } = self;
+        query.filter.check()?;
+        let answer = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, false)).await?;
+        answer.try_into()
+    }
+
+    /// Returns the results page by page, all at one revision, for results that do not fit into memory. A page may have fewer
+    /// values than its limit if they are large.
+    ///
+    /// ```no_run
+    /// use meshstore::client::{Client, Filter};
+    ///
+    /// # async fn example(client: Client) -> meshstore::Result<()> {
+    /// let mut pages = client.kv("users").query(Filter::default()).limit(1_000).pages();
+    /// while let Some(page) = pages.next().await? {
+    ///     println!("{} more", page.items.len());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn pages(self) -> QueryPages {
+        QueryPages { next: Some(self) }
+    }
+
+    /// Returns all results from the cursor on, at one revision, whatever the page size. They must fit into memory.
+    ///
+    /// Errors: as for [`page`](Self::page); `ViewTooOld` if the query continues after an earlier page whose revision can no
+    /// longer be read.
+    pub async fn all(self) -> Result<Vec<Entry>> {
+        let begins_anew = self.query.cursor.is_empty();
+        let page = |request| self.follow(request).answer();
+        if begins_anew { pages::all(page).await } else { pages::once(page).await }
+    }
+
+    /// Runs the query, and returns a page and the query plan.
+    ///
+    /// Errors: as for [`page`](Self::page).
+    pub async fn explain(self) -> Result<Found> {
+        let Self { kv, query } = self;
+        query.filter.check()?;
+        let answer = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, true)).await?;
+        let explanation: Explanation = expected("explanation", answer.explanation.clone())?.try_into()?;
+        let Page { items: entries, next_cursor, .. } = answer.try_into()?;
+        Ok(Found { entries, next_cursor, explanation })
+    }
+}

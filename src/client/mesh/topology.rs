@@ -1,0 +1,442 @@
+//! The definition of meshes: nodes, routes and regions, with their history.
+
+use std::time::Duration;
+
+pub use meshstore_api::model::topology::{
+    Applied, Cause, Change, Edit, HistoryEntry, Item, ItemKind, JoinPolicy, Kept, Mesh, MeshChange, MeshTopology, Node,
+    NodeChange, NodeSpec, Note, Pending, Region, RegionChange, Route, RouteChange, RouteSpec, Selector, Spec, Status,
+};
+use meshstore_api::{
+    Result,
+    proto::{
+        convert::expected,
+        topology::{edits, mesh_fields, page, spec_message, stored_mesh, stored_node, stored_region, stored_route},
+        v1,
+    },
+};
+use tokio::time::Instant;
+
+use crate::{Client, Page, PageRequest, ReadMode, Stored, Written, pages, transport::endpoints::Preference};
+
+/// Upper limit for waiting until nodes have applied a change.
+const LONGEST: Duration = Duration::from_secs(300);
+
+/// The definition of meshes: nodes, routes and regions, with their history; see [`Client::topology`].
+///
+/// Changes are recorded with their author and reason; see [`Topology::by`].
+#[derive(Clone, Debug)]
+pub struct Topology {
+    client: Client,
+    note: Note,
+    kept: Kept,
+}
+
+/// The outcome of a change of many items.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Changed {
+    /// The revision with the change; the current one if there was nothing to change, or it was only planned.
+    pub revision: u64,
+    /// The individual changes that were made or planned.
+    pub edits: Vec<Edit>,
+}
+
+/// Which nodes have applied a revision.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Convergence {
+    /// The revision that was asked for.
+    pub revision: u64,
+    /// Whether all nodes have applied it.
+    pub converged: bool,
+    /// The revision that each node has applied, in order of their names.
+    pub nodes: Vec<Applied>,
+}
+
+impl From<v1::ShowAppliedResponse> for Convergence {
+    fn from(shown: v1::ShowAppliedResponse) -> Self {
+        let nodes = shown.nodes.into_iter().map(Into::into).collect();
+        Self { revision: shown.revision, converged: shown.converged, nodes }
+    }
+}
+
+impl Topology {
+    pub(crate) fn of(client: Client) -> Self {
+        Self { client, note: Note::default(), kept: Kept::default() }
+    }
+
+    /// Returns this handle with another read mode.
+    #[must_use]
+    pub fn with_read(self, mode: ReadMode) -> Self {
+        Self { client: self.client.with_read(mode), ..self }
+    }
+
+    /// Records changes with this author and reason. By default the author is the caller's principal.
+    #[must_use]
+    pub fn by(self, author: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self { note: Note { author: author.into(), reason: reason.into() }, ..self }
+    }
+
+    /// Makes [`apply`](Self::apply) keep existing nodes or routes that a specification does not contain, instead of deleting
+    /// them.
+    #[must_use]
+    pub fn keeping(self, kept: Kept) -> Self {
+        Self { kept, ..self }
+    }
+
+    fn note(&self) -> Option<v1::Note> {
+        Some(self.note.clone().into())
+    }
+
+    /// Creates a mesh with its first node, and returns the ids of both. Unless the join policy says otherwise, a join key is
+    /// required.
+    ///
+    /// Errors: `InvalidArgument`; `Refused` if a name is taken, or while another change waits for its confirmation.
+    pub async fn seed_mesh(
+        &self,
+        mesh_name: &str,
+        (mesh, join_key): (MeshChange, Option<String>),
+        node: NodeChange,
+    ) -> Result<(String, String)> {
+        let mesh = MeshChange { name: Some(mesh_name.into()), ..mesh };
+        let mesh = Some(mesh_fields(mesh, join_key));
+        let node = Some(node.into());
+        let request = v1::SeedMeshRequest { attempt: None, note: self.note(), mesh, node };
+        let seeded = self.client.execute(request).await?;
+        Ok((seeded.mesh_id, seeded.node_id))
+    }
+
+    /// Adds a node to a mesh, and returns its id.
+    ///
+    /// Errors: as for [`seed_mesh`](Self::seed_mesh); `NotFound`; `PermissionDenied` if the mesh is closed or the key is wrong.
+    pub async fn join_mesh(&self, mesh_id: &str, join_key: Option<&str>, node: NodeChange) -> Result<String> {
+        let request = v1::JoinMeshRequest {
+            attempt: None,
+            note: self.note(),
+            mesh_id: mesh_id.into(),
+            node: Some(node.into()),
+            join_key: join_key.unwrap_or_default().into(),
+        };
+        Ok(self.client.execute(request).await?.id)
+    }
+
+    /// Removes a node from its mesh, together with the routes from and to it. Errors: `NotFound`.
+    pub async fn leave_mesh(&self, mesh_id: &str, node_id: &str) -> Result<Written> {
+        let note = self.note();
+        let mesh_id = mesh_id.into();
+        let node_id = node_id.into();
+        self.client.write(v1::LeaveMeshRequest { attempt: None, note, mesh_id, node_id }).await
+    }
+
+    /// Removes a node by decision of others; a reason is required. Errors: `NotFound`.
+    pub async fn evict_node(&self, mesh_id: &str, node_id: &str) -> Result<Written> {
+        let note = self.note();
+        let mesh_id = mesh_id.into();
+        let node_id = node_id.into();
+        self.client.write(v1::EvictNodeRequest { attempt: None, note, mesh_id, node_id }).await
+    }
+
+    /// Changes a mesh; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is
+    /// taken.
+    pub async fn modify_mesh(&self, mesh_id: &str, change: MeshChange, join_key: Option<String>) -> Result<Written> {
+        let note = self.note();
+        let fields = Some(mesh_fields(change, join_key));
+        self.client.write(v1::ModifyMeshRequest { attempt: None, note, mesh_id: mesh_id.into(), fields }).await
+    }
+
+    /// Deletes a mesh, its nodes and their routes. Errors: `NotFound`.
+    pub async fn delete_mesh(&self, mesh_id: &str) -> Result<Written> {
+        self.client.write(v1::DeleteMeshRequest { attempt: None, note: self.note(), mesh_id: mesh_id.into() }).await
+    }
+
+    /// Changes a node; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is
+    /// taken.
+    pub async fn modify_node(&self, mesh_id: &str, node_id: &str, change: NodeChange) -> Result<Written> {
+        let mesh_id = mesh_id.into();
+        let node_id = node_id.into();
+        let fields = Some(change.into());
+        self.client.write(v1::ModifyNodeRequest { attempt: None, note: self.note(), mesh_id, node_id, fields }).await
+    }
+
+    /// Adds a route between two nodes of a mesh, and returns its id. Errors: `InvalidArgument`; `NotFound`; `Refused` if it
+    /// exists.
+    pub async fn add_route(&self, mesh_id: &str, source: &str, target: &str, route: RouteChange) -> Result<String> {
+        let request = v1::AddRouteRequest {
+            attempt: None,
+            note: self.note(),
+            mesh_id: mesh_id.into(),
+            source_node_id: source.into(),
+            target_node_id: target.into(),
+            fields: Some(route.into()),
+        };
+        Ok(self.client.execute(request).await?.id)
+    }
+
+    /// Changes the route between two nodes; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`.
+    pub async fn modify_route(&self, mesh_id: &str, source: &str, target: &str, route: RouteChange) -> Result<Written> {
+        let request = v1::ModifyRouteRequest {
+            attempt: None,
+            note: self.note(),
+            mesh_id: mesh_id.into(),
+            source_node_id: source.into(),
+            target_node_id: target.into(),
+            fields: Some(route.into()),
+        };
+        self.client.write(request).await
+    }
+
+    /// Deletes the route between two nodes. Errors: `NotFound`.
+    pub async fn delete_route(&self, mesh_id: &str, source: &str, target: &str) -> Result<Written> {
+        let request = v1::DeleteMeshRouteRequest {
+            attempt: None,
+            note: self.note(),
+            mesh_id: mesh_id.into(),
+            source_node_id: source.into(),
+            target_node_id: target.into(),
+        };
+        self.client.write(request).await
+    }
+
+    /// Adds a region, and returns its id. Errors: `InvalidArgument`; `Refused` if the name is taken.
+    pub async fn add_region(&self, name: &str, region: RegionChange) -> Result<String> {
+        let fields = Some(RegionChange { name: Some(name.into()), ..region }.into());
+        Ok(self.client.execute(v1::AddRegionRequest { attempt: None, note: self.note(), fields }).await?.id)
+    }
+
+    /// Changes a region; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name
+    /// is taken.
+    pub async fn modify_region(&self, region_id: &str, region: RegionChange) -> Result<Written> {
+        let note = self.note();
+        let region_id = region_id.into();
+        let fields = Some(region.into());
+        self.client.write(v1::ModifyRegionRequest { attempt: None, note, region_id, fields }).await
+    }
+
+    /// Deletes a region. Its nodes then belong to no region. Errors: `NotFound`.
+    pub async fn delete_region(&self, region_id: &str) -> Result<Written> {
+        let request = v1::DeleteRegionRequest { attempt: None, note: self.note(), region_id: region_id.into() };
+        self.client.write(request).await
+    }
+
+    /// Changes a whole mesh to match a specification, in one transaction.
+    ///
+    /// Errors: `InvalidArgument`, which names the place, such as `nodes[3].port`; `Refused` if a name belongs to another mesh,
+    /// or while another change waits for its confirmation.
+    pub async fn apply(&self, spec: Spec, join_key: Option<String>) -> Result<Changed> {
+        self.apply_as(spec, join_key, (false, Duration::ZERO)).await
+    }
+
+    /// Like [`apply`](Self::apply), but the change is rolled back unless it is confirmed in time. Other changes are refused
+    /// until then. `within` is a second to a day, in the cluster's own time, which stands still while there is no leader.
+    ///
+    /// Errors: as for [`apply`](Self::apply).
+    pub async fn apply_to_confirm(&self, spec: Spec, join_key: Option<String>, within: Duration) -> Result<Changed> {
+        self.apply_as(spec, join_key, (false, within)).await
+    }
+
+    /// Returns the changes that applying the specification would make. Errors: as for [`apply`](Self::apply).
+    pub async fn plan(&self, spec: Spec, join_key: Option<String>) -> Result<Vec<Edit>> {
+        Ok(self.apply_as(spec, join_key, (true, Duration::ZERO)).await?.edits)
+    }
+
+    async fn apply_as(
+        &self,
+        spec: Spec,
+        join_key: Option<String>,
+        (dry_run, within): (bool, Duration),
+    ) -> Result<Changed> {
+        let spec = Some(spec_message(spec, join_key));
+        let confirm_within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+        let Kept { nodes: keep_nodes, routes: keep_routes } = self.kept;
+        let note = self.note();
+        let request =
+            v1::ApplyRequest { attempt: None, note, spec, dry_run, confirm_within_ms, keep_nodes, keep_routes };
+        if self.kept != Kept::default() {
+            // An older node ignores the fields `keep_nodes` and `keep_routes`, and would delete those nodes and routes. So the
+            // plan is checked first.
+            let plan = v1::ApplyRequest { dry_run: true, confirm_within_ms: 0, ..request.clone() };
+            let planned = Changed::try_from(self.client.execute(plan).await?)?;
+            self.kept.check(&planned.edits)?;
+            if dry_run {
+                return Ok(planned);
+            }
+        }
+        self.client.execute(request).await?.try_into()
+    }
+
+    /// Confirms the change at `revision`; 0 means whichever waits for its confirmation.
+    ///
+    /// Errors: `Refused` if no change waits, if it is a different one, or if it is too late.
+    pub async fn confirm(&self, revision: u64) -> Result<Written> {
+        self.client.write(v1::ConfirmRequest { attempt: None, note: self.note(), revision }).await
+    }
+
+    /// Restores the whole topology as it was at a revision, in one transaction. This also cancels a change that waits for its
+    /// confirmation.
+    ///
+    /// Errors: `InvalidArgument` if the revision does not exist yet.
+    pub async fn rollback(&self, revision: u64) -> Result<Changed> {
+        let request = v1::RollbackRequest { attempt: None, note: self.note(), revision, dry_run: false };
+        self.client.execute(request).await?.try_into()
+    }
+
+    /// Returns the changes that a rollback would make. Errors: as for [`rollback`](Self::rollback).
+    pub async fn plan_rollback(&self, revision: u64) -> Result<Vec<Edit>> {
+        let request = v1::RollbackRequest { attempt: None, note: self.note(), revision, dry_run: true };
+        Changed::try_from(self.client.execute(request).await?).map(|changed| changed.edits)
+    }
+
+    /// A mesh by id. Errors: `InvalidArgument`; `NotFound`.
+    pub async fn mesh(&self, mesh_id: &str) -> Result<Stored<Mesh>> {
+        self.show_mesh(mesh_id, "").await.map(|(mesh, _)| mesh)
+    }
+
+    /// A mesh by name. Errors: `NotFound`.
+    pub async fn mesh_by_name(&self, name: &str) -> Result<Stored<Mesh>> {
+        self.show_mesh("", name).await.map(|(mesh, _)| mesh)
+    }
+
+    /// A mesh by name, and the change that waits for its confirmation, if any, with its revision. That change may concern
+    /// another mesh. Errors: `NotFound`.
+    pub async fn mesh_and_pending(&self, name: &str) -> Result<(Stored<Mesh>, Option<(u64, Pending)>)> {
+        self.show_mesh("", name).await
+    }
+
+    async fn show_mesh(&self, mesh_id: &str, mesh_name: &str) -> Result<(Stored<Mesh>, Option<(u64, Pending)>)> {
+        let mesh_id = mesh_id.into();
+        let mesh_name = mesh_name.into();
+        let shown = self.client.read(v1::ShowMeshRequest { read: None, mesh_id, mesh_name }).await?;
+        Ok((stored_mesh(expected("mesh", shown.mesh)?)?, shown.pending.map(Into::into)))
+    }
+
+    /// All meshes, in the order in which they were created. Errors: as for any read.
+    pub async fn meshes(&self) -> Result<Vec<Stored<Mesh>>> {
+        pages::all(async |wanted| {
+            let shown = self.client.read(v1::ListMeshesRequest { read: None, page: Some(wanted.into()) }).await?;
+            let meshes = shown.meshes.into_iter().map(stored_mesh).collect::<Result<_>>()?;
+            page(meshes, shown.next_cursor, shown.header)
+        })
+        .await
+    }
+
+    /// A node by id. Errors: `InvalidArgument`; `NotFound`.
+    pub async fn node(&self, node_id: &str) -> Result<Stored<Node>> {
+        self.show_node(node_id, "").await
+    }
+
+    /// A node by name. Errors: `NotFound`.
+    pub async fn node_by_name(&self, name: &str) -> Result<Stored<Node>> {
+        self.show_node("", name).await
+    }
+
+    async fn show_node(&self, node_id: &str, node_name: &str) -> Result<Stored<Node>> {
+        let node_id = node_id.into();
+        let node_name = node_name.into();
+        let shown = self.client.read(v1::ShowNodeRequest { read: None, node_id, node_name }).await?;
+        stored_node(expected("node", shown.node)?)
+    }
+
+    /// The nodes of a mesh, in order of their names. Errors: `InvalidArgument`.
+    pub async fn nodes(&self, mesh_id: &str) -> Result<Vec<Stored<Node>>> {
+        pages::all(async |wanted| {
+            let request = v1::ListNodesRequest { read: None, mesh_id: mesh_id.into(), page: Some(wanted.into()) };
+            let shown = self.client.read(request).await?;
+            let nodes = shown.nodes.into_iter().map(stored_node).collect::<Result<_>>()?;
+            page(nodes, shown.next_cursor, shown.header)
+        })
+        .await
+    }
+
+    /// All regions, in the order in which they were created. Errors: as for any read.
+    pub async fn regions(&self) -> Result<Vec<Stored<Region>>> {
+        pages::all(async |wanted| {
+            let shown = self.client.read(v1::ListRegionsRequest { read: None, page: Some(wanted.into()) }).await?;
+            let regions = shown.regions.into_iter().map(stored_region).collect::<Result<_>>()?;
+            page(regions, shown.next_cursor, shown.header)
+        })
+        .await
+    }
+
+    /// A mesh with all its nodes and routes, at one revision. Errors: `InvalidArgument`; `NotFound`.
+    pub async fn show(&self, mesh_id: &str) -> Result<MeshTopology> {
+        self.client.read(v1::ShowTopologyRequest { read: None, mesh_id: mesh_id.into() }).await?.try_into()
+    }
+
+    /// The routes that begin at a node, without those that end there, even if these are bidirectional. Empty if the node does
+    /// not exist. Errors: `InvalidArgument`.
+    pub async fn routes_for_node(&self, node_id: &str) -> Result<Vec<Stored<Route>>> {
+        let request = v1::GetRoutesForNodeRequest { read: None, node_id: node_id.into() };
+        let shown = self.client.read(request).await?;
+        shown.routes.into_iter().map(stored_route).collect()
+    }
+
+    /// A page of the changes after a revision, the oldest first. Errors: `InvalidArgument`; `ViewTooOld`.
+    pub async fn history(&self, since_revision: u64, wanted: PageRequest) -> Result<Page<HistoryEntry>> {
+        let read = async |wanted: PageRequest| {
+            let request = v1::HistoryRequest { read: None, since_revision, page: Some(wanted.into()) };
+            let shown = self.client.read(request).await?;
+            let entries = shown.entries.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
+            page(entries, shown.next_cursor, shown.header)
+        };
+        pages::whole(wanted, read).await
+    }
+
+    /// The differences between two revisions; 0 as the second means the current one. Errors: `InvalidArgument`.
+    pub async fn diff(&self, from_revision: u64, to_revision: u64) -> Result<Vec<Edit>> {
+        let shown = self.client.read(v1::DiffRequest { read: None, from_revision, to_revision }).await?;
+        edits(shown.edits)
+    }
+
+    /// The mesh node to which a storage node belongs. Returns the ids of both; `None` if it belongs to none, which is a valid
+    /// state. 0 means the storage node that answers.
+    ///
+    /// Errors: as for any read.
+    pub async fn local_identity(&self, storage_node_id: u64) -> Result<(u64, Option<String>)> {
+        let shown = self.client.read(v1::GetLocalIdentityRequest { read: None, storage_node_id }).await?;
+        Ok((shown.storage_node_id, Some(shown.identity_id).filter(|id| !id.is_empty())))
+    }
+
+    /// Sets the mesh node to which a storage node belongs. Errors: `InvalidArgument`; `NotFound`.
+    pub async fn set_local_identity(&self, storage_node_id: u64, node_id: &str) -> Result<Written> {
+        let node_id = node_id.into();
+        self.client.write(v1::SetLocalIdentityRequest { attempt: None, storage_node_id, node_id }).await
+    }
+
+    /// Reports the revision that a mesh node has applied. Errors: `InvalidArgument`; `NotFound`.
+    pub async fn report_applied(&self, node_id: &str, revision: u64) -> Result<Written> {
+        self.client.write(v1::ReportAppliedRequest { attempt: None, node_id: node_id.into(), revision }).await
+    }
+
+    /// Which nodes have applied the last change of their mesh. Errors: `InvalidArgument`; `NotFound`.
+    pub async fn applied(&self, nodes: Selector) -> Result<Convergence> {
+        let shown = self.client.read(v1::ShowAppliedRequest { read: None, nodes: Some(nodes.into()) }).await?;
+        Ok(shown.into())
+    }
+
+    /// Waits until the nodes have applied a revision (0: the last change of their mesh), or the time is over. The result says
+    /// which nodes have. Waits for at most 5 minutes.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
+    pub async fn wait_until_applied(&self, nodes: Selector, revision: u64, timeout: Duration) -> Result<Convergence> {
+        let until = Instant::now() + timeout.min(LONGEST);
+        let mut revision = revision;
+        loop {
+            // The server answers after a while even if the nodes have not applied the revision; then ask again.
+            let left = until.saturating_duration_since(Instant::now());
+            let timeout_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1);
+            let request = v1::WaitUntilAppliedRequest { nodes: Some(nodes.clone().into()), revision, timeout_ms };
+            let patient = self.client.clone().with_deadline(left + self.client.deadline);
+            let shown: Convergence = patient.ask(Preference::Leader, request).await?.into();
+            if shown.converged || Instant::now() >= until {
+                return Ok(shown);
+            }
+            revision = shown.revision;
+        }
+    }
+}
+
+impl TryFrom<v1::ApplyResponse> for Changed {
+    type Error = meshstore_api::Error;
+
+    fn try_from(applied: v1::ApplyResponse) -> Result<Self> {
+        Ok(Self { revision: applied.revision, edits: edits(applied.edits)? })
+    }
+}

@@ -1,0 +1,74 @@
+//! The gRPC calls of the contract registry, as commands and questions. `crate::repositories` builds the repositories on them.
+
+use meshstore_api::{
+    Result,
+    model::{
+        json::written,
+        registry::{Command, Items, Part, Question},
+    },
+    proto::v1,
+};
+
+use crate::Client;
+
+impl Client {
+    /// Executes a command in the name of `by`, or of the caller if that is empty. Returns the answer as JSON.
+    ///
+    /// Errors: those of the repository concerned.
+    pub async fn execute_in_registry(&self, by: &str, command: Command) -> Result<String> {
+        let attempt = None;
+        let by = by.to_owned();
+        let answer = match command {
+            Command::Push { contract, how } => {
+                self.execute(v1::PushContractRequest { attempt, by, contract, how_json: written(&how)? }).await
+            }
+            Command::Create { repository, item: item_json } => {
+                let repository = repository.to_string();
+                self.execute(v1::CreateRegistryItemRequest { attempt, by, repository, item_json }).await
+            }
+            Command::Act { repository, id, action: action_json } => {
+                let repository = repository.to_string();
+                self.execute(v1::ActOnRegistryItemRequest { attempt, by, repository, id, action_json }).await
+            }
+            Command::Delete { repository, id } => {
+                let repository = repository.to_string();
+                self.execute(v1::DeleteRegistryItemRequest { attempt, by, repository, id }).await
+            }
+            Command::Configure(settings) => {
+                self.execute(v1::ConfigureRegistryRequest { attempt, by, settings_json: written(&settings)? }).await
+            }
+            Command::SetDefaults(defaults) => {
+                let settings_json = written(&serde_json::json!({ "defaults": defaults }))?;
+                self.execute(v1::ConfigureRegistryRequest { attempt, by, settings_json }).await
+            }
+            Command::Rebuild => self.execute(v1::RebuildCatalogRequest { attempt, by }).await,
+        };
+        Ok(answer?.item_json)
+    }
+
+    /// Answers a question about the contents of the registry.
+    ///
+    /// Errors: those of the repository concerned.
+    pub async fn ask_registry(&self, question: Question) -> Result<Items> {
+        let read = None;
+        let answer = match question {
+            Question::Get { repository, id } => {
+                self.read(v1::GetRegistryItemRequest { read, repository: repository.to_string(), id }).await
+            }
+            Question::List { repository, filter: filter_json, part: Part { limit, offset } } => {
+                let repository = repository.to_string();
+                self.read(v1::ListRegistryItemsRequest { read, repository, filter_json, limit, offset }).await
+            }
+            Question::Search { words, filter, limit } => {
+                let filter_json = written(&filter)?;
+                self.read(v1::SearchContractsRequest { read, words, filter_json, limit }).await
+            }
+            Question::Diff { id, from, to } => self.read(v1::DiffContractRequest { read, id, from, to }).await,
+            Question::Statistics { contract_id, days } => {
+                self.read(v1::GetValidationStatisticsRequest { read, contract_id, days }).await
+            }
+            Question::Settings => self.read(v1::GetRegistrySettingsRequest { read }).await,
+        };
+        Ok(answer?.into())
+    }
+}

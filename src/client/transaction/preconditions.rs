@@ -1,0 +1,83 @@
+//! Finds out which precondition of a transaction did not hold.
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    model::{
+        consensus_log::{EntryId, LogEntry},
+        mesh::{Condition, Message, RecordId, Stored},
+    },
+    proto::v1,
+};
+
+use super::records::keyed;
+use crate::{Client, transport::rpc::Read};
+
+/// A precondition that did not hold, and the state of its record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unmet {
+    /// The position of the precondition in the transaction, from 0.
+    pub index: usize,
+    /// The record's version, and the revision of its last write; `None` if the record did not exist.
+    pub there: Option<(u64, u64)>,
+}
+
+impl Client {
+    /// Finds the first precondition that did not hold, after [`commit`](Self::commit) answered that one of them did not.
+    /// `revision` is the revision in that answer. Returns `None` if all of them held: then a list had changed.
+    ///
+    /// Errors: `ViewTooOld` if that revision can no longer be read; others as for any read.
+    pub async fn first_unmet(&self, conditions: &[(RecordId, Condition)], revision: u64) -> Result<Option<Unmet>> {
+        for (index, (record, condition)) in conditions.iter().enumerate() {
+            let there = self.stand(record, revision).await?;
+            let (version, written) = there.unwrap_or_default();
+            let holds = match condition {
+                Condition::Exists => there.is_some(),
+                Condition::Missing => there.is_none(),
+                Condition::Version(wanted) => *wanted == version,
+                Condition::ModRevision(wanted) => *wanted == written,
+            };
+            if !holds {
+                return Ok(Some(Unmet { index, there }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The version of a record at a revision, and the revision of its last write; `None` if the record did not exist.
+    async fn stand(&self, record: &RecordId, revision: u64) -> Result<Option<(u64, u64)>> {
+        let read = None;
+        match record.clone() {
+            RecordId::Message(id) => {
+                self.numbers(revision, v1::GetMessageRequest { read, id }, Stored::<Message>::try_from).await
+            }
+            RecordId::State(key) => self.numbers(revision, v1::GetStateRequest { read, key }, keyed::<_, Bytes>).await,
+            RecordId::NodeState(node_id) => {
+                self.numbers(revision, v1::GetNodeStateRequest { read, node_id }, keyed::<_, String>).await
+            }
+            RecordId::Route(destination) => {
+                self.numbers(revision, v1::GetRouteRequest { read, destination }, keyed::<_, String>).await
+            }
+            RecordId::Config(key) => {
+                self.numbers(revision, v1::GetConfigRequest { read, key }, keyed::<_, String>).await
+            }
+            RecordId::LogEntry(EntryId { group, index, term }) => {
+                let request = v1::GetEntryRequest { read, group, index, term: Some(term) };
+                self.numbers(revision, request, Stored::<LogEntry>::try_from).await
+            }
+        }
+    }
+
+    async fn numbers<R: Read, T>(
+        &self,
+        revision: u64,
+        request: R,
+        open: impl Fn(R::Reply) -> Result<Stored<T>>,
+    ) -> Result<Option<(u64, u64)>> {
+        match self.read_at(revision, request).await {
+            Ok(reply) => open(reply).map(|stored| Some((stored.version, stored.mod_revision))),
+            Err(Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The wait before the next attempt: exponential backoff with jitter, so that clients that failed together do not return
+//! together.
+//!
+//! The jitter comes from a small generator (SplitMix64), which a simulation can seed to get the same waits for the same calls.
+
+use std::{
+    hash::{BuildHasher, RandomState},
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use meshstore_api::{model::trace::TraceParent, telemetry};
+
+const FIRST: Duration = Duration::from_millis(20);
+const LONGEST: Duration = Duration::from_secs(1);
+
+/// A source of jitter.
+pub(crate) struct Jitter(AtomicU64);
+
+impl Jitter {
+    /// Seeds the generator; without a seed, from the operating system.
+    pub(crate) fn new(seed: Option<u64>) -> Self {
+        Self(AtomicU64::new(seed.unwrap_or_else(fresh_seed)))
+    }
+
+    /// The next pseudo-random number.
+    pub(crate) fn next(&self) -> u64 {
+        const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
+        let mut mixed = self.0.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        mixed ^ (mixed >> 31)
+    }
+
+    /// The trace of a new call: that of the caller's span, or else a new one.
+    pub(crate) fn trace(&self) -> TraceParent {
+        let callers = telemetry::current().and_then(|context| telemetry::header_of(&context));
+        callers.unwrap_or_else(|| TraceParent::without_span(u128::from(self.next()) << 64 | u128::from(self.next())))
+    }
+
+    /// The wait after `failures` failed attempts (at least 1): between half of a step and the whole, and the step doubles each
+    /// time.
+    pub(crate) fn backoff(&self, failures: u32) -> Duration {
+        let step = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(LONGEST);
+        self.spread(step / 2)
+    }
+
+    /// A random time between `time` and twice `time`.
+    pub(crate) fn spread(&self, time: Duration) -> Duration {
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        time + Duration::from_nanos(self.next() % nanos.max(1))
+    }
+}
+
+/// A seed that no other process has. The keys of std's hash maps alone will not do: children of `fork` inherit them, and would
+/// all make the same trace ids.
+fn fresh_seed() -> u64 {
+    let mut bytes = [0; 8];
+    match rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes) {
+        Ok(()) => u64::from_le_bytes(bytes),
+        Err(_) => RandomState::new().hash_one(std::process::id()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_grow_to_a_bound_and_repeat_with_the_seed() {
+        let waits = |seed| {
+            let jitter = Jitter::new(Some(seed));
+            (1..40).map(|failures| jitter.backoff(failures)).collect::<Vec<_>>()
+        };
+        assert_eq!(waits(1), waits(1));
+        assert_ne!(waits(1), waits(2));
+        assert!(waits(1).iter().all(|wait| (FIRST / 2..=LONGEST).contains(wait)));
+        assert!(waits(1)[6..].iter().all(|wait| *wait >= LONGEST / 2));
+    }
+}

@@ -1,0 +1,138 @@
+//! The gRPC calls that the client makes, as types: the method for each request, and what its reply says.
+//!
+//! One function makes all calls (`call.rs`), so deadlines, retries and the choice of an endpoint exist once. What it must know
+//! about each call is declared in `proto/` (`options.proto`), from which the build generates the implementations of the traits
+//! below; only calls that answer with a stream are written here by hand. `call.rs` sends and receives bytes, and the types
+//! exist only here, which keeps the compile time per method low.
+
+use std::time::Duration;
+
+use meshstore_api::{
+    Result, limits,
+    model::session::Attempt,
+    proto::v1::{self, cluster_client::ClusterClient, mesh_client::MeshClient},
+};
+use tonic::{Request, Streaming};
+
+use super::{call::Call, multiplex::Line};
+use crate::Written;
+
+/// A request, together with the method that takes it.
+pub(crate) trait Rpc: prost::Message + Clone + 'static {
+    /// The answer.
+    type Reply: Send;
+    /// The method's name, for error messages.
+    const NAME: &'static str;
+    /// The method's path, if it is a unary call.
+    const PATH: &'static str = Self::NAME;
+    const KIND: Kind;
+    /// Makes one attempt, which may take `time`.
+    fn attempt(self, call: &mut Call<'_>, time: Duration) -> impl Future<Output = Result<Self::Reply>> + Send;
+}
+
+/// What an attempt must know about its call.
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
+    /// Whether the call changes something, so that executing it twice may differ from executing it once.
+    pub(crate) changes: bool,
+    /// Whether the call is refused if the client's fence is no longer valid.
+    pub(crate) fenced: bool,
+    /// Whether the node that is asked does the work itself. Then the attempt may go on for as long as that node is alive.
+    pub(crate) reads: bool,
+}
+
+impl Kind {
+    /// A call that changes the store.
+    pub(crate) const WRITE: Self = Self { changes: true, fenced: true, reads: false };
+    /// A call that changes nothing.
+    pub(crate) const READ: Self = Self { changes: false, fenced: false, reads: true };
+}
+
+/// A request that changes the store, and therefore has a place in the session.
+pub(crate) trait Write: Rpc {
+    /// Sets the session, the sequence and the number of the attempt.
+    fn set_attempt(&mut self, attempt: Attempt);
+    /// The revision and the leader that the reply names.
+    fn written(reply: &Self::Reply) -> Written;
+}
+
+/// A request that reads.
+pub(crate) trait Read: Rpc {
+    /// Sets how fresh the answer must be, and which revision to read.
+    fn set_options(&mut self, options: v1::ReadOptions);
+    /// The revision that was read.
+    fn revision(reply: &Self::Reply) -> Option<u64>;
+}
+
+macro_rules! rpc {
+    ($path:literal, $name:ident($request:ident) -> $reply:ident, $kind:expr) => {
+        impl Rpc for v1::$request {
+            type Reply = v1::$reply;
+            const NAME: &'static str = stringify!($name);
+            const PATH: &'static str = $path;
+            const KIND: Kind = $kind;
+
+            async fn attempt(self, call: &mut Call<'_>, time: Duration) -> Result<v1::$reply> {
+                call.exchange($path, self, time).await
+            }
+        }
+    };
+}
+
+macro_rules! write {
+    ($request:ident -> $reply:ident) => {
+        impl Write for v1::$request {
+            fn set_attempt(&mut self, attempt: Attempt) {
+                self.attempt = Some(attempt.into());
+            }
+
+            fn written(reply: &v1::$reply) -> Written {
+                Written { revision: reply.revision, leader_id: reply.leader_id }
+            }
+        }
+    };
+}
+
+macro_rules! read {
+    ($request:ident -> $reply:ident) => {
+        impl Read for v1::$request {
+            fn set_options(&mut self, options: v1::ReadOptions) {
+                self.read = Some(options);
+            }
+
+            fn revision(reply: &v1::$reply) -> Option<u64> {
+                reply.header.map(|header| header.revision)
+            }
+        }
+    };
+}
+
+include!(concat!(env!("GENERATED"), "/requests.rs"));
+
+impl Rpc for v1::ReadLargeMessageRequest {
+    /// The content, and the connection over which it arrives.
+    type Reply = (Streaming<v1::ReadLargeMessageResponse>, Line);
+    const NAME: &'static str = "read_large_message";
+    const KIND: Kind = Kind::READ;
+
+    async fn attempt(self, call: &mut Call<'_>, time: Duration) -> Result<Self::Reply> {
+        let send = |request: Request<Self>, line: Line| async {
+            let answer = MeshClient::new(line.channel.clone()).read_large_message(request).await;
+            answer.map(|answer| answer.map(|frames| (frames, line)))
+        };
+        call.attempt_by(Self::KIND, self, time, send).await
+    }
+}
+
+impl Rpc for v1::BackupRequest {
+    type Reply = Streaming<v1::BackupPart>;
+    const NAME: &'static str = "backup";
+    const KIND: Kind = Kind::READ;
+
+    async fn attempt(self, call: &mut Call<'_>, time: Duration) -> Result<Self::Reply> {
+        let send = |request, Line { channel, .. }| async {
+            ClusterClient::new(channel).max_decoding_message_size(limits::PEER_DECODE_BYTES).backup(request).await
+        };
+        call.attempt_by(Self::KIND, self, time, send).await
+    }
+}

@@ -1,0 +1,221 @@
+//! The client's session, which makes retried writes exactly-once.
+//!
+//! The first write opens the session. Each write takes the next *sequence* number and keeps it for all its attempts. The store
+//! remembers the outcomes from the lowest unanswered sequence up, and answers a repeated sequence from them. It remembers a
+//! limited number of outcomes, so at most [`WINDOW`] sequences may lie between the lowest unanswered one and the next; further
+//! writes wait.
+//!
+//! A sequence is released when its caller has the answer or has given up. No further attempt is made with it, and one that is
+//! still on its way is refused when it arrives late, because later calls say that everything below their `answered_below` is
+//! finished.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
+};
+
+use meshstore_api::{Result, model::session::Attempt, proto::v1};
+use tokio::{
+    sync::Notify,
+    task::AbortHandle,
+    time::{Instant, timeout_at},
+};
+
+use super::{call::Call, endpoints::Preference};
+use crate::{Client, Shared};
+
+/// Most sequences between the lowest unanswered one and the next. It must stay below the 1,024 outcomes that the store keeps.
+const WINDOW: u64 = 1_000;
+
+/// The session of a client. It is opened by the first write.
+pub(crate) struct Session {
+    ttl: Duration,
+    open: Mutex<Option<Arc<Open>>>,
+    opening: tokio::sync::Mutex<()>,
+}
+
+/// An open session.
+struct Open {
+    id: u64,
+    calls: Mutex<Calls>,
+    room: Notify,
+    _keep_alive: KeepAlive,
+}
+
+/// The sequences of a session.
+struct Calls {
+    next: u64,
+    unanswered: BTreeSet<u64>,
+    used: Instant,
+}
+
+/// The task that keeps a session alive; it ends with the session.
+struct KeepAlive(AbortHandle);
+
+/// The sequence number of one call, released when this is dropped.
+pub(crate) struct Place {
+    open: Arc<Open>,
+    sequence: u64,
+    attempts: u32,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A poisoned lock is safe to use: no code panics while it holds one of these locks, so no change is left half done.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Session {
+    pub(crate) fn new(ttl: Duration) -> Self {
+        Self { ttl, open: Mutex::default(), opening: tokio::sync::Mutex::default() }
+    }
+
+    /// Takes a sequence number for a call. Waits while too many are unanswered.
+    pub(crate) async fn place(&self, client: &Client, call: &Call<'_>) -> Result<Place> {
+        let deadline = call.deadline();
+        let too_late = |_| call.too_late("waiting for a place in the session");
+        loop {
+            let open = lock(&self.open).clone();
+            if let Some(open) = open {
+                return timeout_at(deadline, open.place()).await.map_err(too_late);
+            }
+            // One caller opens the session while the others wait. If it gives up, the next one tries.
+            let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(too_late)?;
+            if lock(&self.open).is_none() {
+                // No timeout here: the call has the same deadline, and its own error says more.
+                Box::pin(self.start(client, deadline)).await?;
+            }
+        }
+    }
+
+    async fn start(&self, client: &Client, deadline: Instant) -> Result<()> {
+        let request = v1::OpenSessionRequest { ttl_ms: u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX) };
+        let reply = client.outside().ask_until(deadline, Preference::Leader, request).await?;
+        let ttl = Duration::from_millis(reply.ttl_ms).max(Duration::from_secs(1));
+        *lock(&self.open) = Some(Open::start(reply.session, ttl, Arc::downgrade(&client.shared)));
+        Ok(())
+    }
+
+    /// Stops using a session, if it is still the current one. Calls that already have a place in it can finish.
+    pub(crate) fn forget(&self, session: u64) {
+        let mut open = lock(&self.open);
+        if open.as_ref().is_some_and(|open| open.id == session) {
+            *open = None;
+        }
+    }
+
+    /// Takes the current session out of use, and returns its id so that it can be closed.
+    pub(crate) fn take(&self) -> Option<u64> {
+        lock(&self.open).take().map(|open| open.id)
+    }
+}
+
+impl Open {
+    fn start(id: u64, ttl: Duration, client: Weak<Shared>) -> Arc<Self> {
+        let calls = Calls { next: 1, unanswered: BTreeSet::new(), used: Instant::now() };
+        Arc::new_cyclic(|open| {
+            let task = tokio::spawn(keep_alive(open.clone(), ttl / 3, client));
+            Self { id, calls: Mutex::new(calls), room: Notify::new(), _keep_alive: KeepAlive(task.abort_handle()) }
+        })
+    }
+
+    async fn place(self: &Arc<Self>) -> Place {
+        loop {
+            // Registers for the notification before looking, so that a release in between is not missed.
+            let room = self.room.notified();
+            if let Some(sequence) = self.take() {
+                return Place { open: self.clone(), sequence, attempts: 0 };
+            }
+            room.await;
+        }
+    }
+
+    fn take(&self) -> Option<u64> {
+        let mut calls = lock(&self.calls);
+        if !calls.has_room() {
+            return None;
+        }
+        let sequence = calls.next;
+        calls.next += 1;
+        calls.unanswered.insert(sequence);
+        if calls.has_room() {
+            // A release wakes only one waiting call but may make room for several, so each one that finds more room wakes the
+            // next.
+            self.room.notify_one();
+        }
+        Some(sequence)
+    }
+
+    fn release(&self, sequence: u64) {
+        let mut calls = lock(&self.calls);
+        calls.unanswered.remove(&sequence);
+        if calls.has_room() {
+            self.room.notify_one();
+        }
+    }
+}
+
+impl Calls {
+    fn lowest(&self) -> u64 {
+        self.unanswered.first().copied().unwrap_or(self.next)
+    }
+
+    fn has_room(&self) -> bool {
+        self.next - self.lowest() < WINDOW
+    }
+}
+
+impl Place {
+    pub(crate) fn session(&self) -> u64 {
+        self.open.id
+    }
+
+    /// The session fields of the next attempt.
+    pub(crate) fn next_attempt(&mut self) -> Attempt {
+        self.attempts = self.attempts.saturating_add(1);
+        let answered_below = lock(&self.open.calls).lowest();
+        Attempt {
+            session: self.open.id,
+            sequence: self.sequence,
+            answered_below,
+            attempt: self.attempts,
+            request: None,
+        }
+    }
+
+    /// Notes an answer: the call has kept the session alive, so the next keep-alive can be later.
+    pub(crate) fn answered(&self) {
+        lock(&self.open.calls).used = Instant::now();
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.open.release(self.sequence);
+    }
+}
+
+impl Drop for KeepAlive {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+async fn keep_alive(open: Weak<Open>, interval: Duration, client: Weak<Shared>) {
+    loop {
+        tokio::time::sleep(interval).await;
+        let (Some(open), Some(shared)) = (open.upgrade(), client.upgrade()) else { return };
+        let session = open.id;
+        let used = lock(&open.calls).used;
+        drop(open);
+        if used.elapsed() < interval {
+            continue;
+        }
+        let client = Client::of(shared);
+        let kept = client.ask(Preference::Leader, v1::KeepSessionRequest { session }).await;
+        if let Err(meshstore_api::Error::SessionExpired { .. }) = kept {
+            client.shared.session.forget(session);
+            return;
+        }
+    }
+}

@@ -20,7 +20,7 @@ use super::{
 };
 
 fn cars() -> Store {
-    let text = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/support/cars.json"));
+    let text = include_str!("data/cars.json");
     let cars: Vec<Json> = serde_json::from_str(text).unwrap();
     let indexes = [
         IndexSpec::ascending("Cylinders"),

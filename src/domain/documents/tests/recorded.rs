@@ -1,4 +1,4 @@
-//! Filters, sorts, projections and updates against answers that were recorded (`tests/support/mongodb.md`).
+//! Filters, sorts, projections and updates against answers that were recorded (`data/mongodb.md`).
 
 use meshstore_api::model::{
     document::{DocumentQuery, IndexSpec, Modification, NewDocument},
@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::{super::compare, COLLECTION, Store, search, shop, write};
 use crate::query::value;
 
-const TEXT: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/support/mongodb.jsonl"));
+const TEXT: &str = include_str!("data/mongodb.jsonl");
 
 /// The lines that have this member.
 fn lines(name: &str) -> impl Iterator<Item = &'static str> {

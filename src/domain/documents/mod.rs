@@ -25,32 +25,19 @@
 
 pub mod access;
 pub mod collection;
-mod compare;
-mod extended;
 mod filter;
-pub mod growth;
 pub mod index;
-mod index_key;
-mod json_tree;
+mod json;
 pub mod manifest;
 pub mod migration;
-mod moment;
-mod path;
-mod projection;
-pub mod query_shape;
 pub mod read;
-pub mod related;
-pub mod requests;
 pub mod retention;
-mod row_access;
 mod schema;
-mod schema_cache;
 mod shape;
 #[cfg(test)]
 mod tests;
 mod text;
 mod update;
-pub mod usage;
 pub(crate) mod watch;
 pub mod write;
 
@@ -64,9 +51,15 @@ use meshstore_api::{
 use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)] // Released name.
+pub use self::{
+    access::requests,
+    collection::{growth, usage},
+    read::{query_shape, related},
+};
 use self::{
-    path::{Document, Known},
-    projection::Projection,
+    json::path::{Document, Known},
+    read::projection::Projection,
     schema::Schema,
 };
 

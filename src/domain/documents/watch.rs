@@ -21,12 +21,11 @@ use meshstore_core as state;
 use meshstore_core::{Commit, View};
 
 use super::{
-    access::{self, Actor},
+    access::{self, Actor, row_level},
     collection::{self, Collection},
     filter::Matcher,
     is_kept,
-    projection::Projection,
-    row_access,
+    read::projection::Projection,
 };
 use crate::watch::{Filter, Part};
 
@@ -58,7 +57,7 @@ impl Watched {
     pub(crate) fn check(&self, view: &View) -> Result<()> {
         let (collection, _) = access::open_for(view, &self.actor, &self.name, Permission::Read)?;
         self.matcher.check_dates(|path| collection.holds_dates(path))?;
-        match row_access::of(view, &self.actor, &collection)? {
+        match row_level::of(view, &self.actor, &collection)? {
             None => Ok(()),
             Some(_) => {
                 let actor = self.actor.name();

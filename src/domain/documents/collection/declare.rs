@@ -17,15 +17,19 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    super::{
-        super::{Write, check, json, scopes::Scopes},
-        access::{self, Actor},
-        index, requests,
+    Collection, DESCRIPTION_BYTES, HINT_BYTES, StoredCollection, TTL_MAX_MS, TTL_MIN_MS, check_full, check_part,
+    record_key,
+};
+use crate::{
+    Write, check,
+    documents::{
+        access::{self, Actor, requests},
+        index,
         schema::{Schema, StoredRelation, links, sources},
         shape::Shapes,
     },
-    Collection, DESCRIPTION_BYTES, HINT_BYTES, StoredCollection, TTL_MAX_MS, TTL_MIN_MS, check_full, check_part,
-    record_key,
+    json,
+    scopes::Scopes,
 };
 
 fn check_declaration(declaration: &Declaration) -> Result<()> {
@@ -121,7 +125,7 @@ impl<'v> Declaring<'v> {
     }
 
     /// Drops a collection with all its documents. Errors: as of [`drop`](super::drop).
-    pub(in super::super) fn drop(&mut self, name: &str) -> Result<()> {
+    pub(in crate::documents) fn drop(&mut self, name: &str) -> Result<()> {
         let name = self.actor.full_name(name)?;
         let (found, granted) = access::open_for(self.view, self.actor, &name, Permission::Admin)?;
         found.check_still()?;
@@ -287,7 +291,7 @@ impl<'v> Declaring<'v> {
     }
 
     /// Adds operations, with the guards that they rely on.
-    pub(in super::super) fn also(&mut self, guards: Vec<Compare>, operations: Vec<Operation>) {
+    pub(in crate::documents) fn also(&mut self, guards: Vec<Compare>, operations: Vec<Operation>) {
         self.guards.extend(guards);
         self.operations.extend(operations);
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meshstore_store::codec::{self, DecodeError, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::super::{index::Definition, schema::StoredRelation, shape::StoredShape, text::StoredText};
+use crate::documents::{index::Definition, schema::StoredRelation, shape::StoredShape, text::StoredText};
 
 /// Frozen (kind `Collection`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 //! The record of a collection says where its documents are, and has its schema, indexes and shapes. So only the two records
 //! are exchanged, and no document is written. What belongs to the name stays with it: grants, requests for access, and how
 //! long documents are kept. Watchers stay with the name, too, and are told that the content is another
-//! ([`watch`](super::super::watch)).
+//! ([`watch`](crate::documents::watch)).
 //!
 //! A collection to which others refer cannot be swapped: references name documents, not collections. They would go on to
 //! refer to the old documents, which have another name then, and no reference to the new ones could be written.
@@ -14,15 +14,15 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{
-    super::{
+use super::Collection;
+use crate::{
+    Write,
+    documents::{
         access::{self, Actor},
         migration,
         schema::{links, relations, sources},
     },
-    Collection,
 };
-use crate::Write;
 
 /// Errors: `InvalidArgument` if both are the same collection, or belong to two services; `NotFound`; `PermissionDenied`
 /// without the right to administer both; `Refused` if documents refer to those of one of them, or a migration of the service

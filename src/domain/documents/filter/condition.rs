@@ -6,15 +6,14 @@ use meshstore_api::model::transaction::Relation;
 use regex::Regex;
 use serde_json::value::RawValue;
 
-use super::{
-    super::{
-        super::query::{decimal::Decimal, filter::Check, value::Value},
-        compare,
-        json_tree::write_name,
-        moment,
+use super::Matcher;
+use crate::{
+    documents::json::{
+        compare, datetime,
         path::{Document, Found, Known, elements},
+        tree::write_name,
     },
-    Matcher,
+    query::{decimal::Decimal, filter::Check, value::Value},
 };
 
 /// A condition on the values that were found under a path.
@@ -57,7 +56,7 @@ pub(super) struct Operand {
 
 /// A condition on an element of a list.
 #[derive(Clone, Debug)]
-pub(in super::super) struct Element {
+pub(in crate::documents) struct Element {
     pub(super) what: What,
     /// Whether it selects elements for `$pull`. In that case operators also examine the elements of an element that is a
     /// list, and only objects have members. To `$elemMatch`, a list is an object whose members are named 0, 1, and so on.
@@ -108,7 +107,7 @@ const DOUBLE_DIGITS: usize = 17;
 impl Operand {
     /// How a value compares to the operand; `None`: it has another type. `moments`: the field holds moments.
     fn compare(&self, found: &Value<'_>, moments: bool) -> Option<Ordering> {
-        let same = if moments || self.is_dated { moment::normal(found) } else { None };
+        let same = if moments || self.is_dated { datetime::normal(found) } else { None };
         let (found, own) = match &same {
             Some(moment) => (moment, self.moment.as_ref().unwrap_or(&self.value)),
             None if self.is_dated => return None,
@@ -203,7 +202,7 @@ impl Test {
 
 impl Element {
     /// Whether it holds for an element of a list. `moments`: the list holds moments.
-    pub(in super::super) fn holds(&self, element: &Value<'_>, moments: bool) -> bool {
+    pub(in crate::documents) fn holds(&self, element: &Value<'_>, moments: bool) -> bool {
         match &self.what {
             What::Just(value) => compare::equal(element, value),
             What::Value(tests) => {

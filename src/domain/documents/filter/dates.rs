@@ -4,16 +4,19 @@
 use meshstore_api::{Error, Result};
 
 use super::{
-    super::{super::query::value::Value, moment, path::Path},
     Matcher,
     condition::{Element, Operand, Test, What},
+};
+use crate::{
+    documents::json::{datetime, path::Path},
+    query::value::Value,
 };
 
 impl Matcher {
     /// Checks that fields that hold dates are only compared (`$lt` and the like) with dates.
     ///
     /// Errors: `InvalidArgument` naming the field.
-    pub(in super::super) fn check_dates(&self, holds_dates: impl Fn(&Path) -> bool) -> Result<()> {
+    pub(in crate::documents) fn check_dates(&self, holds_dates: impl Fn(&Path) -> bool) -> Result<()> {
         let mut wrong = None;
         self.root.any_field(&mut |path, tests| {
             let text = if holds_dates(path) { tests.iter().find_map(misread) } else { None };
@@ -22,7 +25,7 @@ impl Matcher {
         });
         match wrong {
             Some((field, text)) => {
-                let rule = moment::lacking(&text).unwrap_or(moment::BOUND);
+                let rule = datetime::lacking(&text).unwrap_or(datetime::BOUND);
                 Err(Error::invalid(format!("filter.{field}"), text, rule))
             }
             None => Ok(()),
@@ -34,7 +37,7 @@ impl Matcher {
 fn misread(test: &Test) -> Option<String> {
     match test {
         Test::Relates(_, Operand { value: Value::Text(text), .. }) => {
-            Some(String::from_utf8_lossy(text).into_owned()).filter(|text| !moment::is_bound(text))
+            Some(String::from_utf8_lossy(text).into_owned()).filter(|text| !datetime::is_bound(text))
         }
         Test::Not(tests) | Test::All(tests) | Test::Element(Element { what: What::Value(tests), .. }) => {
             tests.iter().find_map(misread)

@@ -7,17 +7,19 @@
 use meshstore_api::model::transaction::Relation;
 
 use super::{
-    super::{
-        super::query::{
-            Field,
-            filter::{self as query, Check},
-            value::{Segment, Value},
-        },
-        moment,
-        path::{self, Path},
-    },
     Matcher, Node,
     condition::{Element, Operand, Test, What},
+};
+use crate::{
+    documents::json::{
+        datetime,
+        path::{self, Path},
+    },
+    query::{
+        Field,
+        filter::{self as query, Check},
+        value::{Segment, Value},
+    },
 };
 
 /// The conditions found so far.
@@ -28,7 +30,7 @@ struct Narrowing<'m> {
 
 impl Matcher {
     /// The conditions that an index can serve; `moments` are the fields that hold these.
-    pub(in super::super) fn conjuncts(&self, moments: &[Vec<Segment>]) -> Vec<query::Test> {
+    pub(in crate::documents) fn conjuncts(&self, moments: &[Vec<Segment>]) -> Vec<query::Test> {
         let mut narrowing = Narrowing { moments, found: Vec::new() };
         narrowing.node(&self.root, None);
         narrowing.found
@@ -36,7 +38,7 @@ impl Matcher {
 
     /// Whether it matches nothing that it did not match by earlier rules, which treated lists on a path, and the order of
     /// members, differently. If so, a partial index that was built by those rules has all documents that match today.
-    pub(in super::super) fn is_settled(&self) -> bool {
+    pub(in crate::documents) fn is_settled(&self) -> bool {
         is_settled(&self.root, false)
     }
 }
@@ -134,7 +136,7 @@ impl Narrowing<'_> {
         }
         match test {
             Test::Equal(operand) | Test::Relates(_, operand) if matches!(operand.value, Value::Text(_)) => {
-                let Some((low, high)) = moment::around(&operand.value) else { return };
+                let Some((low, high)) = datetime::around(&operand.value) else { return };
                 let relation = if let Test::Relates(relation, _) = test { *relation } else { Relation::Equal };
                 if !matches!(relation, Relation::Less | Relation::LessOrEqual) {
                     push(path.to_vec(), Some(Check::Relates(Relation::GreaterOrEqual, low)));

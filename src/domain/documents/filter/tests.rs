@@ -1,10 +1,7 @@
 //! Which documents filters match, which filters are refused, and which conditions an index can serve.
 
-use super::{
-    super::path::{self, Known},
-    read::PATTERN_BYTES,
-    *,
-};
+use super::{parse::PATTERN_BYTES, *};
+use crate::documents::json::path::{self, Known};
 
 fn holds(text: &str, filter: &str) -> bool {
     let known = Known { created_at_ms: 0, updated_at_ms: 0, revision: 7, owner: "shop", moments: &[] };

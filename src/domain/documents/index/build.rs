@@ -12,22 +12,18 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
-use super::{
-    super::{
-        super::{
-            scopes::Scopes,
-            search::backfill::{self, Unfinished, Unfit, Unready, reindexed},
-        },
-        collection::{Collection, next},
-    },
-    Document, Index, PROGRESS, Progress,
+use super::{Document, Index, PROGRESS, Progress};
+use crate::{
+    documents::collection::{Collection, migrating},
+    scopes::Scopes,
+    search::backfill::{self, Unfinished, Unfit, Unready, reindexed},
 };
 
 /// Builds the indexes of collections.
 pub type Build = backfill::Build<Collection>;
 
 /// The entries of a document in some indexes; or which of these indexes cannot hold it, and why.
-pub(in super::super) fn entered<'i>(
+pub(in crate::documents) fn entered<'i>(
     view: &View,
     (key, id): (&Key, &str),
     indexes: impl Iterator<Item = &'i Index>,
@@ -90,7 +86,7 @@ impl Unready for Collection {
         // The indexes that a migration adds have entries, too, which must be kept. Whether the document fits the migration is
         // for that to find out.
         let future = self.future(&document).ok().flatten();
-        entries.extend(next::coming(self, &document, future.as_ref())?);
+        entries.extend(migrating::coming(self, &document, future.as_ref())?);
         Ok(Ok(reindexed(key, record, entries)))
     }
 

@@ -5,18 +5,16 @@ use meshstore_api::{
     model::{document::IndexSpec, transaction::Operation},
 };
 
-use super::{
-    super::{
-        super::{check, scopes::Scopes},
-        collection::Declared,
-        shape::Steps,
-    },
-    Index, Making,
+use super::{Index, Making};
+use crate::{
+    check,
+    documents::{collection::Declared, shape::Steps},
+    scopes::Scopes,
 };
 
 /// Plans the indexes for a migration: the scopes of those that will be dropped, and those that are added. An index on a field
 /// that the steps change has to be made anew. Errors: `InvalidArgument` if there are too many.
-pub(in super::super) fn replaced(
+pub(in crate::documents) fn replaced(
     (present, wanted): (&[Index], Vec<IndexSpec>),
     (steps, making): (&Steps, &Making),
     scopes: &mut Scopes,
@@ -34,18 +32,18 @@ pub(in super::super) fn replaced(
 }
 
 /// The change of a collection's indexes to those that are declared.
-pub(in super::super) struct Plan<'p> {
-    pub(in super::super) name: &'p str,
-    pub(in super::super) scopes: &'p mut Scopes,
-    pub(in super::super) declared: &'p mut Declared,
+pub(in crate::documents) struct Plan<'p> {
+    pub(in crate::documents) name: &'p str,
+    pub(in crate::documents) scopes: &'p mut Scopes,
+    pub(in crate::documents) declared: &'p mut Declared,
     /// Whether the collection has no documents, so that nothing needs to be built.
-    pub(in super::super) empty: bool,
-    pub(in super::super) making: Making,
+    pub(in crate::documents) empty: bool,
+    pub(in crate::documents) making: Making,
 }
 
 impl Plan<'_> {
     /// The indexes afterwards, and the operations that this takes. Errors: `Refused` if there are too many.
-    pub(in super::super) fn carry_out(
+    pub(in crate::documents) fn carry_out(
         &mut self,
         present: &[Index],
         wanted: Vec<IndexSpec>,

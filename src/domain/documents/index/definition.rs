@@ -7,13 +7,13 @@ use meshstore_api::{
 use meshstore_core::View;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    super::{
-        super::query::value::Segment,
-        path::{self, MOMENTS, Path},
+use super::Index;
+use crate::{
+    documents::{
+        json::path::{self, MOMENTS, Path},
         schema::Schema,
     },
-    Index,
+    query::value::Segment,
 };
 
 /// The prefix of the filter of an index that chose its documents by today's rules for filters. JSON text never needs it.
@@ -21,7 +21,7 @@ const SETTLED: char = ' ';
 
 /// Frozen (in kind `Collection`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in super::super) struct Definition {
+pub(in crate::documents) struct Definition {
     pub(super) name: String,
     /// The scope of its entries.
     pub(super) scope: u32,
@@ -43,7 +43,7 @@ pub(super) struct IndexedField {
 }
 
 impl Definition {
-    pub(in super::super) fn name(&self) -> &str {
+    pub(in crate::documents) fn name(&self) -> &str {
         &self.name
     }
 
@@ -76,11 +76,11 @@ impl IndexedField {
 /// How new indexes are made: these fields are ordered as moments. `None`: none are, since some member of the cluster could
 /// not read such an index.
 #[derive(Clone, Debug, Default)]
-pub(in super::super) struct Making(Option<Vec<Vec<Segment>>>);
+pub(in crate::documents) struct Making(Option<Vec<Vec<Segment>>>);
 
 impl Making {
     /// For a collection with this schema. Errors: those of a read.
-    pub(in super::super) fn of(view: &View, schema: Option<&Schema>) -> Result<Self> {
+    pub(in crate::documents) fn of(view: &View, schema: Option<&Schema>) -> Result<Self> {
         let level = features::MOMENTS.to_be_bytes();
         if view.records(features::SCOPE, &level, None, 1)?.is_empty() {
             return Ok(Self(None));

@@ -13,21 +13,21 @@ use meshstore_api::{
 };
 use serde_json::{Number, Value};
 
-use super::{
-    super::{
-        super::query::decimal::Decimal,
-        collection::{Collection, next::Wanted},
-        extended::EXACT,
+use super::datetimes::dated;
+use crate::{
+    documents::{
+        collection::{Collection, migrating::Wanted},
         filter::Matcher,
         index::{auto_name, check_all},
+        json::extended::EXACT,
         shape::{Rules, Step},
     },
-    dated::dated,
+    query::decimal::Decimal,
 };
 
 /// What all changes of a migration have in common.
 #[derive(Default)]
-pub(in super::super) struct Basis {
+pub(in crate::documents) struct Basis {
     /// The exact digits of the numbers in the changes, and in the schemas that they change.
     pub(super) digits: Digits,
     /// The rules for updates.

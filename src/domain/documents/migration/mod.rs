@@ -13,11 +13,11 @@
 //! One record for each service says which version is in effect and how far the work is. Whoever begins or steers a migration
 //! writes this record, so they exclude each other. Each migration is stored with what undoes it, since its file may be lost.
 
-mod dated;
+mod datetimes;
 mod draft;
-mod existing;
+mod field_exists;
+mod job;
 mod plan;
-mod run;
 
 use std::collections::BTreeSet;
 
@@ -42,15 +42,11 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-pub use self::run::Migrate;
+pub use self::job::Migrate;
 use self::{draft::Basis, plan::Plan};
 pub use super::shape::Rules;
-use super::{
-    super::{Write, check},
-    access::Actor,
-    collection::Declaring,
-};
-use crate::yaml;
+use super::{access::Actor, collection::Declaring};
+use crate::{Write, check, yaml};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::MIGRATIONS, NO_SCOPE);
 /// The key prefix of the records that say how far a service is ([`Head`]).
@@ -404,7 +400,7 @@ pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
         Steer::Pause => work.paused = true,
         Steer::Resume => work.paused = false,
         Steer::Cancel => {
-            let (mut guards, operations) = run::give_up(view, service, head, "it was cancelled")?;
+            let (mut guards, operations) = job::give_up(view, service, head, "it was cancelled")?;
             guards.push(guard);
             return Ok(Write::guarded(guards, operations));
         }

@@ -9,10 +9,8 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{
-    super::{access::Actor, collection::Collection},
-    draft::{Basis, Draft, specified},
-};
+use super::draft::{Basis, Draft, specified};
+use crate::documents::{access::Actor, collection::Collection};
 
 /// The result of all changes.
 #[derive(Default)]

@@ -21,16 +21,18 @@ use meshstore_api::{
 use meshstore_core::{View, constants::REPLACED_BYTES};
 use time::{Date, OffsetDateTime, format_description::well_known::Rfc3339, macros::format_description};
 
-use super::{
-    super::{
-        super::{Write, list::successor, query::value::Value},
+use super::{Policy, find};
+use crate::{
+    Write,
+    documents::{
         Opened,
         collection::Collection,
-        path::{self, Path},
-        projection::Projection,
+        json::path::{self, Path},
+        read::projection::Projection,
         schema, write,
     },
-    Policy, find,
+    list::successor,
+    query::value::Value,
 };
 
 /// Documents that are read at once.

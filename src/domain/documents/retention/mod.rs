@@ -29,12 +29,11 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    super::{Write, list::successor},
-    access::{self, Actor},
+    access::{self, Actor, row_level},
     collection::{self, Collection},
-    path::{self, Path, Stamp},
-    row_access,
+    json::path::{self, Path, Stamp},
 };
+use crate::{Write, list::successor};
 
 /// The scope of all policies.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::DOCUMENT_RETENTION, NO_SCOPE);
@@ -191,7 +190,7 @@ pub fn show(view: &View, actor: &Actor, name: &str) -> Result<Retained> {
     let (collection, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Read)?;
     let Retained { collection: name, retention, .. } = match find(view, collection.name())? {
         None => return Err(missing(&collection)),
-        Some(Policy { retained, .. }) if row_access::of(view, actor, &collection)?.is_none() => return Ok(retained),
+        Some(Policy { retained, .. }) if row_level::of(view, actor, &collection)?.is_none() => return Ok(retained),
         Some(Policy { retained, .. }) => retained,
     };
     // The counts include documents of other owners.

@@ -18,18 +18,20 @@ use meshstore_api::{
     },
 };
 
-use super::{
-    super::{
-        super::query::{
-            decimal::Decimal,
-            filter as query,
-            value::{Segment, Value},
-        },
+use super::Schema;
+use crate::{
+    documents::{
         filter::Matcher,
-        moment,
-        path::{self, Document, Path},
+        json::{
+            datetime,
+            path::{self, Document, Path},
+        },
     },
-    Schema,
+    query::{
+        decimal::Decimal,
+        filter as query,
+        value::{Segment, Value},
+    },
 };
 
 /// The comparison signs. Longer ones come first, since shorter ones are a part of them.
@@ -182,7 +184,7 @@ impl Operand {
             Self::Field(path) => {
                 path.ordered(document).into_iter().next().flatten().filter(|value| !matches!(value, Value::Null))
             }
-            Self::Constant(constant) if is_moment => Some(moment::normalized(constant.clone())),
+            Self::Constant(constant) if is_moment => Some(datetime::normalized(constant.clone())),
             Self::Constant(constant) => Some(constant.clone()),
         }
     }
@@ -255,7 +257,7 @@ fn constant(text: &str) -> Option<Value<'static>> {
         _ if matches!(text, "true" | "false") => Some(Value::Bool(text == "true")),
         _ => {
             let number = || text.parse::<serde_json::Number>().ok().and_then(|_| Decimal::parse(text));
-            number().map(Value::Number).or_else(|| moment::is_bound(text).then(|| said(text)))
+            number().map(Value::Number).or_else(|| datetime::is_bound(text).then(|| said(text)))
         }
     }
 }
@@ -279,7 +281,7 @@ impl Schema {
     }
 
     /// Whether documents with this schema can have a field.
-    pub(in super::super) fn can_have(&self, path: &Path) -> bool {
+    pub(in crate::documents) fn can_have(&self, path: &Path) -> bool {
         let Path::Of(segments) = path else { return true };
         let is_first = |field: &String| field.split('.').next() == segments.first().map(Segment::name);
         !self.declared.closed || self.declared.fields.keys().any(is_first)
@@ -305,11 +307,11 @@ impl Schema {
         let Value::Text(text) = constant else { return Ok(()) };
         let text = String::from_utf8_lossy(text);
         let is_equality = matches!(operator, Operator::Eq | Operator::Ne);
-        if is_equality && path.is_moment(&self.moments) && moment::read(&text).is_none() {
-            return Err(format!("the value that {path} is tested for equality with {}", moment::WHOLE));
+        if is_equality && path.is_moment(&self.moments) && datetime::read(&text).is_none() {
+            return Err(format!("the value that {path} is tested for equality with {}", datetime::WHOLE));
         }
-        if !is_equality && self.holds_dates(path) && !moment::is_bound(&text) {
-            return Err(format!("the value that {path} is compared with {}", moment::BOUND));
+        if !is_equality && self.holds_dates(path) && !datetime::is_bound(&text) {
+            return Err(format!("the value that {path} is compared with {}", datetime::BOUND));
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::super::{
         decimal::Decimal,
         value::{self, Segment, Value},
     },
-    json_tree::Tree,
+    json::tree::Tree,
 };
 
 /// Bounds that exclude their own number. The validator does not get them: it would also exclude numbers that are merely
@@ -158,7 +158,7 @@ pub(super) fn without_exclusive(mut schema: Json) -> Json {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{super::path::Document, Schema};
+    use super::super::{super::json::path::Document, Schema};
 
     /// The message for a value of the field `n`.
     fn told(rules: &str, value: &str) -> Option<String> {

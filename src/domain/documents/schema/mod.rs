@@ -7,11 +7,12 @@
 //! unique indexes, and fields that refer to documents are references of the core ([`relation`]). So both hold even between
 //! writers that know nothing of each other.
 
+pub(super) mod cache;
 mod checks;
+mod contradictions;
 mod exact;
 mod relation;
 mod rules;
-mod sense;
 mod value;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -32,15 +33,14 @@ use meshstore_api::{
 use serde_json::Value;
 
 pub(super) use self::relation::{Changed, Released, StoredRelation, around, links, relations, release, sources, taken};
-use self::{checks::Constraint, rules::Field};
-use super::{
-    super::{
-        check,
-        query::{self, value::Segment},
-    },
-    json_tree::Tree,
+use self::{cache::Ready, checks::Constraint, rules::Field};
+use super::json::{
     path::{self, Document, Known, Path},
-    schema_cache::Ready,
+    tree::Tree,
+};
+use crate::{
+    check,
+    query::{self, value::Segment},
 };
 
 /// Largest schema, in bytes of JSON.
@@ -132,7 +132,7 @@ impl Schema {
         read(one) == read(other)
     }
 
-    /// The fields that hold [moments](super::moment).
+    /// The fields that hold [moments](super::json::datetime).
     pub(super) fn moments(&self) -> &[Vec<Segment>] {
         &self.moments
     }

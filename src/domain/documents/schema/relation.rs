@@ -24,12 +24,10 @@ use meshstore_api::{
 use meshstore_core::View;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    super::{
-        collection::{Collection, record_key},
-        json_tree::Tree,
-    },
-    ids, rules, strictest, value_of,
+use super::{ids, rules, strictest, value_of};
+use crate::documents::{
+    collection::{Collection, record_key},
+    json::tree::Tree,
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::RELATIONS, NO_SCOPE);
@@ -40,16 +38,16 @@ const TOUCHED: usize = 1_000;
 
 /// A field that refers to documents of a collection. Frozen (in kind `Collection`, version 3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in super::super) struct StoredRelation {
-    pub(in super::super) field: String,
+pub(in crate::documents) struct StoredRelation {
+    pub(in crate::documents) field: String,
     /// `service.collection`.
-    pub(in super::super) collection: String,
+    pub(in crate::documents) collection: String,
     /// The scope of its documents.
-    pub(in super::super) scope: u32,
+    pub(in crate::documents) scope: u32,
 }
 
 /// The scope of the records that note which collections refer to which.
-pub(in super::super) const fn relations() -> ScopeId {
+pub(in crate::documents) const fn relations() -> ScopeId {
     SCOPE
 }
 
@@ -60,7 +58,7 @@ fn front(target: &str) -> Vec<u8> {
 }
 
 /// Updates the records that note to which collections `source` refers.
-pub(in super::super) fn links(source: &str, before: &[StoredRelation], after: &[StoredRelation]) -> Vec<Operation> {
+pub(in crate::documents) fn links(source: &str, before: &[StoredRelation], after: &[StoredRelation]) -> Vec<Operation> {
     let of = |relations: &[StoredRelation]| -> BTreeSet<String> {
         relations.iter().map(|relation| relation.collection.clone()).filter(|target| target != source).collect()
     };
@@ -78,7 +76,7 @@ pub(in super::super) fn links(source: &str, before: &[StoredRelation], after: &[
 }
 
 /// The other collections that refer to a collection.
-pub(in super::super) fn sources(view: &View, target: &str) -> Result<Vec<String>> {
+pub(in crate::documents) fn sources(view: &View, target: &str) -> Result<Vec<String>> {
     let start = front(target);
     let records = view.records(SCOPE, &start, prefix_end(&start).as_deref(), SOURCES)?;
     let name = |(key, _): (Key, Record)| {
@@ -88,16 +86,16 @@ pub(in super::super) fn sources(view: &View, target: &str) -> Result<Vec<String>
 }
 
 /// A document that is rewritten because a document to which it refers is deleted.
-pub(in super::super) struct Changed {
-    pub(in super::super) collection: Collection,
-    pub(in super::super) key: Key,
-    pub(in super::super) record: Record,
-    pub(in super::super) json: String,
+pub(in crate::documents) struct Changed {
+    pub(in crate::documents) collection: Collection,
+    pub(in crate::documents) key: Key,
+    pub(in crate::documents) record: Record,
+    pub(in crate::documents) json: String,
 }
 
 /// A collection and all that refer to it, directly or through others, by the scopes of their documents. Empty if none of them
 /// has references.
-pub(in super::super) fn around(view: &View, collection: &Collection) -> Result<BTreeMap<u32, Collection>> {
+pub(in crate::documents) fn around(view: &View, collection: &Collection) -> Result<BTreeMap<u32, Collection>> {
     let mut known: BTreeMap<u32, Collection> = BTreeMap::new();
     let mut open: VecDeque<String> = [collection.name().to_owned()].into();
     let mut seen: BTreeSet<String> = BTreeSet::new();
@@ -112,7 +110,7 @@ pub(in super::super) fn around(view: &View, collection: &Collection) -> Result<B
 }
 
 /// The documents that are deleted with a document, including itself; or else the reason why it cannot be deleted.
-pub(in super::super) fn taken(
+pub(in crate::documents) fn taken(
     view: &View,
     around: &BTreeMap<u32, Collection>,
     key: &Key,
@@ -150,18 +148,18 @@ pub(in super::super) fn taken(
 }
 
 /// The consequences of a deletion.
-pub(in super::super) struct Released {
+pub(in crate::documents) struct Released {
     /// All documents that are deleted.
-    pub(in super::super) gone: BTreeSet<Key>,
+    pub(in crate::documents) gone: BTreeSet<Key>,
     /// The documents whose references to deleted ones become null, with their new content.
-    pub(in super::super) changed: Vec<Changed>,
+    pub(in crate::documents) changed: Vec<Changed>,
 }
 
 /// The consequences of deleting the documents `going`. `known`: the collections [`around`] theirs. `reaches` is called for
 /// each document that is deleted or changed because of another, with its collection, the other's key and its own.
 ///
 /// Errors: those of `reaches`; `Refused` if too many documents would be deleted or changed.
-pub(in super::super) fn release(
+pub(in crate::documents) fn release(
     view: &View,
     known: &BTreeMap<u32, Collection>,
     going: &[Key],
@@ -250,7 +248,7 @@ fn without(view: &View, known: &BTreeMap<u32, Collection>, key: Key, targets: &B
         if !refers(value) {
             continue;
         }
-        let path = super::super::path::segments("schema", &relation.field)?;
+        let path = crate::documents::json::path::segments("schema", &relation.field)?;
         let refused = |why| Error::Refused(format!("{}: {why}", relation.field));
         let place = tree.make(&path).map_err(refused)?;
         match (value.as_array(), place.list_mut().map_err(refused)?) {

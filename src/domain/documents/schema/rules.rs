@@ -9,13 +9,13 @@ use meshstore_api::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{
-    super::{
-        super::query::value::{self, Segment},
-        moment,
+use super::exact::{Bound, Exact, without_exclusive};
+use crate::{
+    documents::json::{
+        datetime,
         path::{self, Path},
     },
-    exact::{Bound, Exact, without_exclusive},
+    query::value::{self, Segment},
 };
 
 /// Longest part of a validator's message that is reported, in characters.
@@ -139,7 +139,7 @@ impl Field {
             return Some("must not contain null, because it is unique".into());
         }
         let error = self.validator.validate(value).err()?;
-        if let Some(lacking) = value.as_str().filter(|_| self.dated).and_then(moment::lacking) {
+        if let Some(lacking) = value.as_str().filter(|_| self.dated).and_then(datetime::lacking) {
             return Some(lacking.into());
         }
         Some(told(&error.to_string(), &error.instance_path().to_string()))

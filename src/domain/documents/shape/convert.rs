@@ -7,12 +7,10 @@ use meshstore_api::{
     model::{migration::Using, schema::FieldType},
 };
 
-use super::{
-    super::{
-        super::query::{decimal::Decimal, value::Value},
-        extended::exact,
-    },
-    Names, Tree, field, there,
+use super::{Names, Tree, field, there};
+use crate::{
+    documents::json::extended::exact,
+    query::{decimal::Decimal, value::Value},
 };
 
 /// Longest part of a value that a message shows, in characters.

@@ -11,9 +11,12 @@ use meshstore_api::{
 };
 use serde_json::json;
 
-use super::{
-    super::{access, access::Actor, collection, read::search, write},
-    COLLECTION, Store, explained, shop, wrong_field,
+use super::{COLLECTION, Store, explained, shop, wrong_field};
+use crate::documents::{
+    access::{self, Actor},
+    collection,
+    read::search,
+    write,
 };
 
 #[test]

@@ -16,15 +16,15 @@ use meshstore_core::{
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
-use super::{
-    super::{
+use super::{COLLECTION, Store, naive, shop};
+use crate::{
+    Write,
+    documents::{
         collection,
         migration::{self, Rules},
         write,
     },
-    COLLECTION, Store, naive, shop,
 };
-use crate::Write;
 
 fn new(version: u64, up: &Json, down: &Json) -> NewMigration {
     let text = json!({ "up": up, "down": down }).to_string();

@@ -1,15 +1,15 @@
 //! Queries and updates against an evaluator that goes through everything, with and without indexes, built before and after the
 //! documents.
 
-mod changes;
 mod collections;
 mod counts;
+mod datetimes;
 mod migrations;
-mod moments;
+mod mongodb;
 mod naive;
 mod reads;
-mod recorded;
 mod text;
+mod updates;
 mod writes;
 
 use meshstore_api::{

@@ -9,14 +9,12 @@ use meshstore_api::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{
-    super::{
-        collection,
-        filter::Matcher,
-        path::{Document, Known},
-        read,
-    },
-    COLLECTION, Store, explained, naive, shop,
+use super::{COLLECTION, Store, explained, naive, shop};
+use crate::documents::{
+    collection,
+    filter::Matcher,
+    json::path::{Document, Known},
+    read,
 };
 
 fn cars() -> Store {

@@ -10,10 +10,8 @@ use meshstore_api::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{
-    super::{collection, write},
-    COLLECTION, Store, shop, wrong_field,
-};
+use super::{COLLECTION, Store, shop, wrong_field};
+use crate::documents::{collection, write};
 
 fn inserted(store: &Store, text: &str) -> meshstore_api::Result<write::Inserts> {
     let document = NewDocument { json: text.into(), id: "new".into() };

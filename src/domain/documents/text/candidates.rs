@@ -19,14 +19,14 @@ use meshstore_core::View;
 use meshstore_store::codec;
 
 use super::{
-    super::super::{
-        list::successor,
-        search::{ENTRIES, Span},
-    },
     Counts, Phrase, Wanted,
-    entries::Entries,
+    analyzer::Language,
+    postings::Entries,
     rank::{OVERHEAD, Seen, too_much},
-    words::Language,
+};
+use crate::{
+    list::successor,
+    search::{ENTRIES, Span},
 };
 
 /// What a search looks up in the index. Repeated words count once. Its terms are numbered: first the stems, then the prefixes,

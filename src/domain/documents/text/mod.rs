@@ -8,15 +8,15 @@
 //!
 //! These are ordinary index entries, written by the same transactions as all others. So there are no segments to merge.
 //!
-//! Stems and folded words are persisted. Whoever changes how they are made must also change [`words::ANALYSIS`], and rebuild
+//! Stems and folded words are persisted. Whoever changes how they are made must also change [`analyzer::ANALYSIS`], and rebuild
 //! the indexes that were made with the old number.
 
+mod analyzer;
 mod candidates;
-mod entries;
+mod postings;
+mod query;
 mod rank;
 mod table;
-mod wanted;
-mod words;
 
 use std::collections::BTreeMap;
 
@@ -29,15 +29,13 @@ use meshstore_core::View;
 use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
+use self::{analyzer::Language, query::Phrase};
 pub(super) use self::{
+    query::Wanted,
     rank::{Part, Ranked, Scored, Seen},
-    wanted::Wanted,
 };
-use self::{wanted::Phrase, words::Language};
-use super::{
-    super::query::value::Value,
-    path::{self, Document, Path},
-};
+use super::json::path::{self, Document, Path};
+use crate::query::value::Value;
 
 /// Most fields of a text index.
 pub(super) const FIELDS: usize = 16;
@@ -49,7 +47,7 @@ const WEIGHT: u32 = 1_000;
 pub(super) struct StoredText {
     /// Identifies the index: the scope of its entries.
     pub(super) scope: u32,
-    /// The value of [`words::ANALYSIS`] by which its entries were made.
+    /// The value of [`analyzer::ANALYSIS`] by which its entries were made.
     analysis: u32,
     language: String,
     /// One for each field.
@@ -77,7 +75,7 @@ pub(super) struct Text {
 /// Checks a declaration, and fills in its defaults. Errors: `InvalidArgument` naming `place`.
 pub(super) fn checked(place: &str, declared: &TextIndex, fields: usize) -> Result<TextIndex> {
     let language = Language::named(&declared.language).ok_or_else(|| {
-        let rule = format!("must be one of {}", words::names().collect::<Vec<_>>().join(", "));
+        let rule = format!("must be one of {}", analyzer::names().collect::<Vec<_>>().join(", "));
         Error::invalid(format!("{place}.language"), &declared.language, rule)
     })?;
     let place = format!("{place}.weights");
@@ -96,7 +94,7 @@ pub(super) fn checked(place: &str, declared: &TextIndex, fields: usize) -> Resul
 impl Text {
     /// Opens a stored index. Errors: `InvalidArgument` if this program does not know its analysis or language.
     pub(super) fn open(stored: &StoredText) -> Result<Self> {
-        let language = Language::named(&stored.language).filter(|_| stored.analysis == words::ANALYSIS);
+        let language = Language::named(&stored.language).filter(|_| stored.analysis == analyzer::ANALYSIS);
         let unknown =
             || Error::invalid("text", format!("{stored:?}"), "uses a text analysis that this program does not know");
         Ok(Self { language: language.ok_or_else(unknown)?, weights: stored.weights.clone() })
@@ -112,7 +110,7 @@ impl Text {
     pub(super) fn stored(&self, scope: u32) -> StoredText {
         let language = self.language.name().into();
         let weights = self.weights.clone();
-        StoredText { scope, analysis: words::ANALYSIS, language, weights }
+        StoredText { scope, analysis: analyzer::ANALYSIS, language, weights }
     }
 
     pub(super) fn declared(&self) -> TextIndex {
@@ -129,10 +127,10 @@ impl Text {
         let mut terms: BTreeMap<String, Counts> = BTreeMap::new();
         for ((path, _), weight) in fields.iter().zip(&self.weights) {
             for text in texts(document, path) {
-                for word in words::words(&text) {
+                for word in analyzer::words(&text) {
                     let stem = &mut terms.entry(self.language.stem(&word)).or_default().stem;
                     *stem = stem.saturating_add(*weight);
-                    let word = &mut terms.entry(words::fold(&word)).or_default().word;
+                    let word = &mut terms.entry(analyzer::fold(&word)).or_default().word;
                     *word = word.saturating_add(*weight);
                 }
             }
@@ -152,7 +150,7 @@ impl Text {
         }
         let texts = fields.iter().flat_map(|(path, _)| texts(document, path));
         let texts: Vec<Vec<String>> =
-            texts.map(|text| words::words(&text).map(|word| words::fold(&word)).collect()).collect();
+            texts.map(|text| analyzer::words(&text).map(|word| analyzer::fold(&word)).collect()).collect();
         let has =
             |Phrase(phrase): &Phrase| texts.iter().any(|text| text.windows(phrase.len()).any(|part| part == phrase));
         wanted.phrases.iter().all(has) && !wanted.without_phrases.iter().any(has)

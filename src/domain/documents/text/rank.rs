@@ -22,10 +22,10 @@ use meshstore_core::{View, view::Source as _};
 
 use super::{
     Wanted,
+    analyzer::Language,
     candidates::{Candidates, Terms},
     id,
     table::{Row, Table},
-    words::Language,
 };
 
 /// BM25's k1: how quickly further occurrences of a word count less.
@@ -42,11 +42,11 @@ const KEYS: usize = limits::SORT_BYTES / OVERHEAD;
 const FREQUENT: u64 = 256;
 
 /// Whether the caller sees the document with this key; `None` if all are visible. Others must not influence the scores either.
-pub(in super::super) type Seen<'v> = Option<&'v dyn Fn(&Bytes) -> Result<bool>>;
+pub(in crate::documents) type Seen<'v> = Option<&'v dyn Fn(&Bytes) -> Result<bool>>;
 
 /// The result of a search. It must only be asked with the view in which it was found.
 #[derive(Debug, Default)]
-pub(in super::super) struct Ranked {
+pub(in crate::documents) struct Ranked {
     matches: Arc<Matches>,
     examined: Cell<u64>,
 }
@@ -75,21 +75,21 @@ struct Scale {
 
 /// Which documents of a result are asked for.
 #[derive(Clone, Copy, Debug)]
-pub(in super::super) struct Part<'p> {
+pub(in crate::documents) struct Part<'p> {
     /// Whether they are wanted in order of relevance. Otherwise they are in the order of their keys.
-    pub(in super::super) ranked: bool,
+    pub(in crate::documents) ranked: bool,
     /// The key of the last document before them. If they are ranked they begin with this document itself, since a page that
     /// continues there looks for it; without it there are none.
-    pub(in super::super) after: Option<&'p Bytes>,
+    pub(in crate::documents) after: Option<&'p Bytes>,
     /// How many are wanted. `None`: all.
-    pub(in super::super) most: Option<usize>,
+    pub(in crate::documents) most: Option<usize>,
 }
 
 /// A document of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in super::super) struct Scored {
-    pub(in super::super) key: Bytes,
-    pub(in super::super) score_millionths: u64,
+pub(in crate::documents) struct Scored {
+    pub(in crate::documents) key: Bytes,
+    pub(in crate::documents) score_millionths: u64,
 }
 
 /// The place of a document in the requested order, beginning with the lowest: its score, if that decides, and its number.
@@ -119,19 +119,19 @@ impl Ranked {
     }
 
     /// Entries that were read so far.
-    pub(in super::super) fn examined(&self) -> u64 {
+    pub(in crate::documents) fn examined(&self) -> u64 {
         self.examined.get()
     }
 
     /// How many words and prefixes of words were looked up.
-    pub(in super::super) fn looked_up(&self) -> usize {
+    pub(in crate::documents) fn looked_up(&self) -> usize {
         self.matches.terms.looked_up()
     }
 
     /// A part of the documents that were found, in the requested order.
     ///
     /// Errors: `Refused` if they need too much memory.
-    pub(in super::super) fn part(&self, view: &View, part: Part<'_>) -> Result<Vec<Scored>> {
+    pub(in crate::documents) fn part(&self, view: &View, part: Part<'_>) -> Result<Vec<Scored>> {
         let place = |at, score| (Reverse(if part.ranked { score } else { 0 }), at);
         let mut begin = None;
         if let Some(after) = part.after {

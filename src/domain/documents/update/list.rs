@@ -5,11 +5,12 @@ use std::{cmp::Ordering, collections::HashSet};
 use meshstore_api::{Error, Result, limits};
 use serde_json::value::RawValue;
 
-use super::super::{
-    super::query::value::{self, Segment, Value},
-    compare, index_key,
-    json_tree::Tree,
-    path,
+use crate::{
+    documents::{
+        index::key,
+        json::{compare, path, tree::Tree},
+    },
+    query::value::{self, Segment, Value},
 };
 
 /// Elements that are added, and what is done to the list afterwards.
@@ -64,7 +65,7 @@ impl Append {
     }
 
     pub(super) fn apply(&self, list: &mut Vec<Tree>) {
-        let same = |text: &str| Value::read(text).as_ref().map(index_key::same);
+        let same = |text: &str| Value::read(text).as_ref().map(key::same);
         let mut there: HashSet<_> =
             if self.once { list.iter().map(|element| same(&element.to_text())).collect() } else { HashSet::new() };
         let new = self.elements.iter().filter(|element| !self.once || there.insert(same(element)));

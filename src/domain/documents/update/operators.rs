@@ -1,15 +1,18 @@
 //! The operators of updates, and how each changes a field.
 
 use super::{
-    super::{
-        super::query::value::{Segment, Value},
-        compare,
-        filter::Element,
-        json_tree::{Tree, Wrong},
-        moment,
-    },
     list::Append,
     number::{Number, Spelling},
+};
+use crate::{
+    documents::{
+        filter::Element,
+        json::{
+            compare, datetime,
+            tree::{Tree, Wrong},
+        },
+    },
+    query::value::{Segment, Value},
 };
 
 #[derive(Clone, Debug)]
@@ -100,7 +103,9 @@ impl What {
 
 fn order(one: &str, other: &str, is_moment: bool) -> std::cmp::Ordering {
     match (Value::read(one), Value::read(other)) {
-        (Some(one), Some(other)) if is_moment => compare::order(&moment::normalized(one), &moment::normalized(other)),
+        (Some(one), Some(other)) if is_moment => {
+            compare::order(&datetime::normalized(one), &datetime::normalized(other))
+        }
         _ => compare::texts(one, other),
     }
 }

@@ -1,6 +1,7 @@
 //! The effect of updates on documents, and which updates are refused.
 
-use super::{super::path::Known, read::CHANGES, *};
+use super::{parse::CHANGES, *};
+use crate::documents::json::path::Known;
 
 fn apply(id: &str, text: &str, (filter, update): (&str, &str)) -> Result<String> {
     let document = Document { id, text, known: Known::default() };

@@ -9,10 +9,8 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{
-    super::{super::Write, access::Actor},
-    Target,
-};
+use super::Target;
+use crate::{Write, documents::access::Actor};
 
 /// See the module's text. Every document that is read is guarded.
 pub(crate) struct Batch<'v> {

@@ -21,15 +21,18 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{
-    super::{
-        super::{Reached, policy},
-        access::{self, Actor},
+use super::target::{document_id, held};
+use crate::{
+    Reached,
+    documents::{
+        access::{
+            self, Actor,
+            row_level::{self, Rows},
+        },
         collection::Collection,
-        row_access::{self, Rows},
         schema::{self, Released},
     },
-    target::{document_id, held},
+    policy,
 };
 
 /// What the caller may do with the documents of a collection that a deletion can reach.
@@ -74,7 +77,7 @@ impl<'a> Reach<'a> {
                 let granted = writes.clone().flatten();
                 let writes = writes.is_some();
                 guards.extend(granted.filter(|_| !administers));
-                rights.insert(*scope, Rights { reads, writes, rows: row_access::of(view, actor, one)? });
+                rights.insert(*scope, Rights { reads, writes, rows: row_level::of(view, actor, one)? });
             }
             guards.push(policy::unchanged(view));
         }

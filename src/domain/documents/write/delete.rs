@@ -7,16 +7,18 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    super::{
-        super::Write,
-        access::Actor,
-        collection::Collection,
-        schema::{self, Changed},
-    },
     cascade::Reach,
     check_revision, matched,
     target::{AROUND, Target},
     which,
+};
+use crate::{
+    Write,
+    documents::{
+        access::Actor,
+        collection::Collection,
+        schema::{self, Changed},
+    },
 };
 
 /// Deletes the documents that a filter matches. Also answers how many others are deleted with them that the actor is not told
@@ -77,7 +79,11 @@ pub fn hides(view: &View, actor: &Actor, name: &str) -> Result<bool> {
 
 /// Deletes documents that have expired by a retention policy. There is no caller whose permissions would matter. Errors:
 /// `Refused` if too many others would be deleted or changed.
-pub(in super::super) fn expire(view: &View, collection: Collection, found: &[(Key, Record)]) -> Result<Option<Write>> {
+pub(in crate::documents) fn expire(
+    view: &View,
+    collection: Collection,
+    found: &[(Key, Record)],
+) -> Result<Option<Write>> {
     let owner = collection.owner().to_owned();
     without(view, Target::released(collection, &owner), None, found).map(|(write, _)| write)
 }

@@ -14,15 +14,20 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::super::{
-    super::{Meaning, Write, check, json, policy},
-    access::{self, Actor},
-    collection::{Collection, next},
-    filter::Matcher,
-    index,
-    path::{Document, ID, Known},
-    row_access::{self, Among, Rows},
-    schema::{Link, refused},
+use crate::{
+    Meaning, Write, check,
+    documents::{
+        access::{
+            self, Actor,
+            row_level::{self, Among, Rows},
+        },
+        collection::{Collection, migrating},
+        filter::Matcher,
+        index,
+        json::path::{Document, ID, Known},
+        schema::{Link, refused},
+    },
+    json, policy,
 };
 
 /// Bytes that a guard or a deletion counts in a transaction beside its key.
@@ -59,7 +64,7 @@ impl Target {
         let mut guards = vec![collection.guard()];
         guards.extend(granted);
         let owner = actor.name().to_owned();
-        let rows = row_access::of(view, actor, &collection)?;
+        let rows = row_level::of(view, actor, &collection)?;
         let operations = vec![];
         if rows.is_none() && collection.has_owners() {
             // That all rows are visible may be due to the cluster's rules.
@@ -120,8 +125,8 @@ impl Target {
         };
         let migration = collection.next().map(|next| next.migration);
         let future = collection.future(&document).map_err(|misfit| refused(collection.name(), misfit, migration))?;
-        let entries = next::entries(collection, &document, future.as_ref())?;
-        let links = next::linked(links, future);
+        let entries = migrating::entries(collection, &document, future.as_ref())?;
+        let links = migrating::linked(links, future);
         let value = collection.seal((owner, json), 0);
         let bytes = value.len() + id.len() + entries.iter().map(|entry| entry.key.len() + AROUND).sum::<usize>();
         let references = links.iter().map(|link| link.reference.clone()).collect();
@@ -142,7 +147,7 @@ impl Target {
 
     /// A filter, limited to the rows that the caller sees.
     pub(super) fn among<'m>(&self, matcher: &'m Matcher) -> Among<'m> {
-        row_access::within(self.rows.as_ref(), matcher)
+        row_level::within(self.rows.as_ref(), matcher)
     }
 
     /// Whether the caller sees a document.

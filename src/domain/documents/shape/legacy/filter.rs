@@ -10,7 +10,7 @@ use super::unknown;
 use crate::{
     documents::{
         filter::members,
-        path::{self, Document, Known, Path, elements},
+        json::path::{self, Document, Known, Path, elements},
     },
     json,
     query::{

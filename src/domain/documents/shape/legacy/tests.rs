@@ -2,8 +2,10 @@
 
 use serde_json::{Value as Json, json};
 
-use super::super::{Rules, Step, Steps};
-use crate::documents::path::Document;
+use crate::documents::{
+    json::path::Document,
+    shape::{Rules, Step, Steps},
+};
 
 fn apply(steps: &str, document: &str) -> String {
     let document = Document { id: "d7", text: document, known: Default::default() };

@@ -5,17 +5,16 @@ use std::collections::{BTreeMap, HashSet};
 use meshstore_api::{Error, Result, limits};
 use serde_json::value::RawValue;
 
-use super::{
-    super::{Names, Tree, Unfit},
-    filter::Element,
-    unknown,
-};
+use super::{filter::Element, unknown};
 use crate::{
     documents::{
         filter::members,
-        index_key,
-        json_tree::Wrong,
-        path::{self, Path},
+        index::key,
+        json::{
+            path::{self, Path},
+            tree::Wrong,
+        },
+        shape::{Names, Tree, Unfit},
     },
     json,
     query::{
@@ -182,7 +181,7 @@ impl What {
                     *tree.make(path)? = Tree::text("[]");
                 }
                 let list = tree.make(path)?.list_mut()?.ok_or(NO_LIST)?;
-                let same = |text: &str| Value::read(text).as_ref().map(index_key::canonical);
+                let same = |text: &str| Value::read(text).as_ref().map(key::canonical);
                 let mut there: HashSet<_> =
                     if *once { list.iter().map(|element| same(&element.to_text())).collect() } else { HashSet::new() };
                 for element in elements {

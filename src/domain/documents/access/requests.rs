@@ -1,0 +1,195 @@
+//! Requests for access to collections, which wait until the collection's owner grants or denies them.
+//!
+//! A denied request stays denied if the same permission, or a greater one, is requested again: so a service that restarts
+//! does not bother the owner anew. The owner can still grant it. Access can be requested before the collection exists. A
+//! request is deleted when access is granted, and with the collection.
+
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    model::{
+        Key, Record, ScopeId,
+        document::{AccessRequest, Grant, Permission, RequestState},
+        key::prefix_end,
+        keyspace::{self, NO_SCOPE},
+        kind,
+        mesh::{Page, PageRequest},
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec::{self, Kind};
+use serde::{Deserialize, Serialize};
+
+use super::{Actor, REASON_BYTES};
+use crate::{
+    Write, check,
+    documents::{
+        access,
+        collection::{self, Collection},
+    },
+    list::{Range, Walk, records},
+};
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::ACCESS_REQUESTS, NO_SCOPE);
+
+/// Frozen (kind `AccessRequest`, version 1).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredRequest {
+    permission: access::StoredPermission,
+    reason: String,
+    /// Who denied it; empty: it is pending.
+    denied_by: String,
+}
+
+fn request_key(collection: &str, service: &str) -> Key {
+    SCOPE.key(&access::position(collection, service))
+}
+
+fn open(view: &View, key: &Key, record: &Record) -> Result<AccessRequest> {
+    let broken = |why: String| view.fault(Fault::bug(format!("the access request {key} cannot be read: {why}")));
+    let (collection, service) =
+        access::names(&key.user_bytes()).ok_or_else(|| broken("its key is malformed".into()))?;
+    let stored = codec::decode(Kind::AccessRequest, &record.value);
+    let StoredRequest { permission, reason, denied_by } = stored.map_err(|error| broken(error.to_string()))?;
+    let permission = permission.into();
+    Ok(AccessRequest { collection, service, permission, reason, at_ms: record.updated_at_ms, denied_by })
+}
+
+fn put(request: &AccessRequest) -> Operation {
+    let AccessRequest { collection, service, permission, reason, denied_by, .. } = request;
+    let stored =
+        StoredRequest { permission: (*permission).into(), reason: reason.clone(), denied_by: denied_by.clone() };
+    let value = codec::encode(Kind::AccessRequest, &stored);
+    Operation::Put { key: request_key(collection, service), put: Put::value(value) }
+}
+
+/// Requests access for a service. Answers the state of the request, and the guards and operations for the transaction.
+/// Errors: `InvalidArgument`.
+pub(in crate::documents) fn ask(
+    view: &View,
+    service: &str,
+    (collection, permission, reason): (&str, Permission, &str),
+) -> Result<(RequestState, Vec<Compare>, Vec<Operation>)> {
+    let collection = collection::check_full(collection)?;
+    check::check_length("reason", reason.len(), REASON_BYTES)?;
+    if collection.split_once('.').is_some_and(|(owner, _)| owner == service) {
+        return Err(Error::invalid("collection", collection, "is owned by the service itself"));
+    }
+    let (granted, guard) = access::granted(view, collection, service)?;
+    let mut guards = vec![guard];
+    if granted.is_some_and(|granted| granted >= permission) {
+        return Ok((RequestState::Granted, guards, vec![]));
+    }
+    let key = request_key(collection, service);
+    let record = view.record(&key)?;
+    guards.push(Compare::written_at(key.clone(), record.as_ref().map_or(0, |record| record.mod_revision)));
+    let before = record.map(|record| open(view, &key, &record)).transpose()?;
+    let wanted = AccessRequest {
+        collection: collection.into(),
+        service: service.into(),
+        permission,
+        reason: reason.into(),
+        at_ms: 0,
+        denied_by: String::new(),
+    };
+    Ok(match before {
+        // A denial also covers every greater permission.
+        Some(before) if !before.denied_by.is_empty() && permission >= before.permission => {
+            (RequestState::Denied, guards, vec![])
+        }
+        Some(before) if before.denied_by.is_empty() && before.permission == permission && before.reason == reason => {
+            (RequestState::Pending, guards, vec![])
+        }
+        _ => (RequestState::Pending, guards, vec![put(&wanted)]),
+    })
+}
+
+/// Grants or denies a request. `permission` is granted instead of the requested one, if it is given.
+///
+/// Errors: `InvalidArgument`; `NotFound` for the collection or the request; `PermissionDenied`.
+pub fn decide(
+    view: &View,
+    actor: &Actor,
+    (name, service): (&str, &str),
+    (allow, permission, ttl_ms): (bool, Option<Permission>, u64),
+) -> Result<Write> {
+    let name = actor.full_name(name)?;
+    let key = request_key(&name, collection::check_part("service", service)?);
+    // If the collection does not exist yet, the service in its name decides.
+    let mut guards: Vec<Compare> = access::check(view, actor, &name, Permission::Admin)?.into_iter().collect();
+    guards.extend(Collection::find(view, &name)?.map(|found| found.guard()));
+    let Some(record) = view.record(&key)? else {
+        return Err(Error::NotFound { kind: kind::ACCESS_REQUEST, name: format!("{service} on {name}") });
+    };
+    let request = open(view, &key, &record)?;
+    guards.push(Compare::written_at(key, record.mod_revision));
+    if allow {
+        let permission = permission.unwrap_or(request.permission);
+        let AccessRequest { collection, service, reason, .. } = request;
+        let granted_by = String::new();
+        let granted_at_ms = 0;
+        let grant = Grant { collection, service, permission, reason, granted_by, granted_at_ms, ttl_ms };
+        let mut write = access::grant(view, actor, &grant)?;
+        write.guards.extend(guards);
+        return Ok(write);
+    }
+    let denied = AccessRequest { denied_by: actor.name().into(), ..request };
+    Ok(Write::guarded(guards, vec![put(&denied)]))
+}
+
+/// Deletes the request of a service for a collection.
+pub(in crate::documents) fn forget(collection: &str, service: &str) -> Operation {
+    Operation::Delete { key: request_key(collection, service) }
+}
+
+/// Deletes all requests for a collection.
+pub(in crate::documents) fn forget_all(collection: &str) -> Operation {
+    let start = access::position(collection, "");
+    let end = prefix_end(&start).map(|end| SCOPE.key(&end).as_bytes().clone()).unwrap_or_default();
+    Operation::DeleteRange { start: SCOPE.key(&start), end }
+}
+
+/// A page of requests, in the order of the collections: those for the collections of one service, or all.
+#[derive(Debug)]
+pub struct Requests {
+    denied: bool,
+    walk: Walk,
+}
+
+/// Prepares a page; with `denied` it includes denied requests. Errors: `InvalidArgument`; `PermissionDenied` for another
+/// service's collections.
+pub fn requests(actor: &Actor, owner: &str, denied: bool, page: &PageRequest) -> Result<Requests> {
+    let owner = match (actor.service(), owner) {
+        (Some(service), "") => service,
+        (Some(service), owner) if owner != service => {
+            let why =
+                format!("{service} can see the access requests for its own collections, but not for those of {owner}");
+            return Err(Error::PermissionDenied(why));
+        }
+        (_, owner) => owner,
+    };
+    let start = match owner {
+        "" => Vec::new(),
+        owner => format!("{}.", collection::check_part("owner", owner)?).into_bytes(),
+    };
+    let end = prefix_end(&start);
+    let walk = Walk::open(keyspace::ACCESS_REQUESTS, &(owner, denied), Range { start, end }, page)?;
+    Ok(Requests { denied, walk })
+}
+
+impl Requests {
+    /// The revision at which the page must be read: that of the pages before it.
+    pub fn revision(&self) -> Option<u64> {
+        self.walk.revision()
+    }
+
+    /// The page.
+    pub fn read(&self, view: &View) -> Result<Page<AccessRequest>> {
+        self.walk.read_some(view, records(view, SCOPE), |_, (key, record)| {
+            let request = open(view, &key, &record)?;
+            let bytes = request.reason.len() + request.collection.len() + request.service.len();
+            Ok((self.denied || request.denied_by.is_empty()).then_some((request, bytes)))
+        })
+    }
+}

@@ -1,0 +1,195 @@
+//! How collections grow: one record for each day has their sizes on that day.
+//!
+//! The core always knows the size of a collection. So a sample takes one small transaction, and reads no documents.
+
+use meshstore_api::{
+    Result,
+    error::Fault,
+    model::{
+        Key, ScopeId, document,
+        insight::{CollectionSize, PastSize},
+        keyspace::{self, NO_SCOPE},
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::{View, scope::Account};
+use meshstore_store::codec::{self, Kind};
+use serde::{Deserialize, Serialize};
+
+use super::Collection;
+use crate::{Write, documents::retention, list::successor};
+
+const SCOPE: ScopeId = ScopeId::new(keyspace::GROWTH, NO_SCOPE);
+/// Most samples that are kept: those of more than a year.
+const SAMPLES: usize = 400;
+/// Most collections in a sample. The largest are chosen.
+const LARGEST: usize = 500;
+/// A day, in milliseconds.
+pub const DAY_MS: u64 = 86_400_000;
+
+/// Frozen (kind `GrowthSample`, version 1).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredSample {
+    at_ms: u64,
+    /// In the order of their names.
+    collections: Vec<StoredSize>,
+}
+
+/// Frozen as a part of [`StoredSample`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredSize {
+    name: String,
+    documents: u64,
+    bytes: u64,
+}
+
+fn key(day: u64) -> Key {
+    SCOPE.key(&u32::try_from(day).unwrap_or(u32::MAX).to_be_bytes())
+}
+
+/// Whether today's sample is still missing. Without collections there is nothing to sample.
+pub fn is_due(view: &View, now_ms: u64) -> Result<bool> {
+    let lacks = view.record(&key(now_ms / DAY_MS))?.is_none();
+    Ok(lacks && !view.records(ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE), &[], None, 1)?.is_empty())
+}
+
+/// Stores today's sample unless there is one, and deletes the oldest. `sizes`: the names of the collections with their
+/// accounts.
+pub fn sample(view: &View, now_ms: u64, mut sizes: Vec<(String, Account)>) -> Result<Write> {
+    sizes.sort_by_key(|(_, account)| std::cmp::Reverse(account.bytes));
+    sizes.truncate(LARGEST);
+    sizes.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let size = |(name, account): (String, Account)| StoredSize { name, documents: account.count, bytes: account.bytes };
+    let stored = StoredSample { at_ms: now_ms, collections: sizes.into_iter().map(size).collect() };
+    let key = key(now_ms / DAY_MS);
+    let put = Operation::Put { key: key.clone(), put: Put::value(codec::encode(Kind::GrowthSample, &stored)) };
+    let kept = view.records(SCOPE, &[], None, SAMPLES + 1)?;
+    let gone = kept.iter().take((kept.len() + 1).saturating_sub(SAMPLES));
+    let gone = gone.map(|(key, _)| Operation::Delete { key: key.clone() });
+    Ok(Write::guarded(vec![Compare::Exists { key, exists: false }], gone.chain([put]).collect()))
+}
+
+/// The newest sample that is at least this many days old.
+fn days_ago(view: &View, now_ms: u64, days: u64) -> Result<Option<StoredSample>> {
+    // A day may have no sample, or a late one, because there was no leader.
+    for ago in days..=2 * days + 1 {
+        let Some(day) = (now_ms / DAY_MS).checked_sub(ago) else { break };
+        let Some(record) = view.record(&key(day))? else { continue };
+        let broken =
+            |error| view.fault(Fault::bug(format!("a sample of how collections grow cannot be read: {error}")));
+        let sample: StoredSample = codec::decode(Kind::GrowthSample, &record.value).map_err(broken)?;
+        if sample.at_ms + days * DAY_MS <= now_ms {
+            return Ok(Some(sample));
+        }
+    }
+    Ok(None)
+}
+
+/// Adds to each collection how it has changed over time. Its former sizes are only included if its `bool` is true.
+pub fn sized(view: &View, now_ms: u64, collections: Vec<(document::Collection, bool)>) -> Result<Vec<CollectionSize>> {
+    let day = days_ago(view, now_ms, 1)?;
+    let week = days_ago(view, now_ms, 7)?;
+    let past = |sample: &Option<StoredSample>, name: &str| {
+        let sample = sample.as_ref()?;
+        let at = sample.collections.binary_search_by(|size| size.name.as_str().cmp(name)).ok()?;
+        let StoredSize { documents, bytes, .. } = sample.collections.get(at)?;
+        Some(PastSize { ago_ms: now_ms - sample.at_ms, documents: *documents, bytes: *bytes })
+    };
+    let size = |(collection, all): (document::Collection, bool)| {
+        let indexed_at_ms = match Collection::find(view, &collection.name)? {
+            Some(found) => found.indexes.iter().map(|index| index.declared_at_ms(view)).collect::<Result<_>>()?,
+            None => vec![],
+        };
+        let kept_ms = retention::kept_ms(view, &collection.name)?;
+        let past = |sample| past(sample, &collection.name).filter(|_| all);
+        let day_ago = past(&day);
+        let week_ago = past(&week);
+        Ok(CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms })
+    };
+    collections.into_iter().map(size).collect()
+}
+
+/// All collections, with the scopes of their documents.
+pub fn all(view: &View) -> Result<Vec<(String, ScopeId)>> {
+    let mut found = Vec::new();
+    let mut start = Vec::new();
+    loop {
+        let page = super::page(view, &start)?;
+        let Some(last) = page.last() else { return Ok(found) };
+        start = successor(last.name().as_bytes());
+        found.extend(page.iter().map(|one| (one.name().to_owned(), one.documents())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mesh::testing::Pairs;
+
+    fn account(count: u64, bytes: u64) -> Account {
+        Account { count, bytes, ..Account::default() }
+    }
+
+    fn collection(name: &str) -> document::Collection {
+        document::Collection {
+            name: name.into(),
+            owner: "shop".into(),
+            description: String::new(),
+            schema_hint: String::new(),
+            schema: String::new(),
+            settings: document::CollectionSettings::default(),
+            indexes: vec![],
+            created_at_ms: 0,
+            create_revision: 0,
+            documents: 100,
+            bytes: 1_000,
+        }
+    }
+
+    #[test]
+    fn a_sample_has_exactly_these_bytes() {
+        let write = sample(&Pairs::default().view(1), 3 * DAY_MS, vec![("a.b".into(), account(7, 8))]).unwrap();
+        let Some(Operation::Put { key, put }) = write.transaction.then.first() else { panic!("{write:?}") };
+        assert_eq!(key.as_bytes().as_ref(), [0x68, 0, 0, 0, 0, 0, 0, 0, 3]);
+        assert_eq!(put.value.get(..5).unwrap(), [0x4D, 0x53, 75, 1, 0]);
+        assert_eq!(put.value.get(13..).unwrap(), [252, 0, 0x14, 0x73, 0x0F, 1, 3, b'a', b'.', b'b', 7, 8]);
+    }
+
+    #[test]
+    fn growth_is_measured_against_samples_that_are_old_enough() {
+        let mut pairs = Pairs::default();
+        let take = |pairs: &mut Pairs, at_ms, documents| {
+            let write = sample(&pairs.view(1), at_ms, vec![("shop.a".into(), account(documents, 10))]).unwrap();
+            pairs.put(write);
+        };
+        let now_ms = 100 * DAY_MS + 1_000;
+        let sized =
+            |pairs: &Pairs| sized(&pairs.view(1), now_ms, vec![(collection("shop.a"), true)]).unwrap().remove(0);
+        assert_eq!(sized(&pairs).day_ago, None);
+        take(&mut pairs, 100 * DAY_MS, 99);
+        take(&mut pairs, 100 * DAY_MS - 1_000, 98);
+        assert_eq!(sized(&pairs).day_ago, None, "seconds say nothing of a day");
+        take(&mut pairs, 98 * DAY_MS + 1_000, 80);
+        let found = sized(&pairs);
+        assert_eq!(found.day_ago, Some(PastSize { ago_ms: 2 * DAY_MS, documents: 80, bytes: 10 }));
+        assert_eq!(found.day_ago.unwrap().growth(&found.collection, DAY_MS), (10, 495));
+        assert_eq!(found.week_ago, None);
+        take(&mut pairs, 92 * DAY_MS, 170);
+        let week = sized(&pairs).week_ago.unwrap();
+        assert_eq!(week.growth(&found.collection, 7 * DAY_MS).0, -61);
+    }
+
+    #[test]
+    fn so_many_samples_are_kept_and_no_more() {
+        let mut pairs = Pairs::default();
+        for day in 1..=SAMPLES as u64 + 5 {
+            let write = sample(&pairs.view(1), day * DAY_MS, vec![]).unwrap();
+            pairs.put(write);
+        }
+        let kept = pairs.view(1).records(SCOPE, &[], None, usize::MAX).unwrap();
+        assert_eq!(kept.len(), SAMPLES);
+        assert_eq!(kept.first().unwrap().0, key(6));
+        assert!(!is_due(&pairs.view(1), 405 * DAY_MS).unwrap());
+        assert!(!is_due(&pairs.view(1), 406 * DAY_MS).unwrap(), "there are no collections");
+    }
+}

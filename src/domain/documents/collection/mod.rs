@@ -1,0 +1,396 @@
+//! Collections: their names, owners, limits and indexes.
+//!
+//! A collection is a record under its full name, `service.collection`, and a scope of the core that holds its documents.
+//! Dropping the scope drops all documents at once, however many there are, and the core enforces the scope's limits. Whoever
+//! writes a document reads the collection's record first and is guarded by it, so no write relies on an outdated definition.
+
+mod declare;
+pub mod growth;
+pub(super) mod migrating;
+mod stored;
+mod swap;
+pub mod usage;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{
+        Key, Record, Reference, ReferenceMode, ScopeId,
+        document::{self, CollectionSettings, IndexSpec, IndexState, Permission},
+        key::prefix_end,
+        keyspace::{self, NO_SCOPE},
+        kind,
+        mesh::{Page, PageRequest},
+        schema::Misfit,
+        transaction::{Compare, Operation, Put, ScopeSettings},
+    },
+};
+use meshstore_core::View;
+
+pub(crate) use self::declare::Declaring;
+pub use self::{
+    declare::{Declared, declare},
+    swap::swap,
+};
+use self::{
+    migrating::Next,
+    stored::{Migrated, StoredCollection, WithSchema},
+};
+use super::{
+    Opened,
+    access::{self, Actor, row_level},
+    index::Index,
+    json::path::Path,
+    parse, read,
+    schema::{Schema, StoredRelation},
+    seal,
+    shape::Shapes,
+};
+use crate::{
+    Write, check,
+    list::{Range, Walk, records},
+    query::value::Segment,
+};
+
+pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE);
+/// Longest name of a service or of a collection within it, in bytes.
+const PART_BYTES: usize = 128;
+/// Longest description, in bytes.
+const DESCRIPTION_BYTES: usize = 4 << 10;
+/// Longest schema hint, in bytes of JSON.
+const HINT_BYTES: usize = 64 << 10;
+/// Longest time to live of documents, in milliseconds: ten years.
+const TTL_MAX_MS: u64 = 315_360_000_000;
+/// Shortest time to live of documents, in milliseconds.
+const TTL_MIN_MS: u64 = 1_000;
+
+/// A collection, as of one view.
+#[derive(Clone, Debug)]
+pub struct Collection {
+    name: String,
+    stored: StoredCollection,
+    /// Its indexes, in the order in which they were created.
+    pub(super) indexes: Vec<Index>,
+    schema: Option<Arc<Schema>>,
+    relations: Vec<StoredRelation>,
+    shapes: Shapes,
+    next: Option<Box<Next>>,
+    /// `None` while the collection is being created.
+    record: Option<Record>,
+}
+
+/// Checks the name of a service, or of a collection without its service. Errors: `InvalidArgument` naming `field`.
+pub(super) fn check_part<'n>(field: &str, name: &'n str) -> Result<&'n str> {
+    check::check_name(field, name, PART_BYTES)?;
+    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+    match name.bytes().all(is_part) {
+        true => Ok(name),
+        false => Err(Error::invalid(field, name, "must be letters, digits, _ and -")),
+    }
+}
+
+/// Checks the full name of a collection. Errors: `InvalidArgument`.
+pub(super) fn check_full(name: &str) -> Result<&str> {
+    let (service, collection) = name.split_once('.').unwrap_or((name, ""));
+    let part = |part| check_part("collection", part).is_ok();
+    match part(service) && part(collection) {
+        true => Ok(name),
+        false => {
+            let rule = "must be SERVICE.COLLECTION, each of up to 128 letters, digits, _ and -";
+            Err(Error::invalid("collection", name, rule))
+        }
+    }
+}
+
+/// Whether the schema of a collection has fields that hold [moments](super::json::datetime). Errors: those of a read.
+pub fn holds_moments(view: &View, name: &str) -> Result<bool> {
+    Ok(Collection::find(view, name)?.is_some_and(|found| !found.moments().is_empty()))
+}
+
+/// The key of the record that defines a collection.
+pub(super) fn record_key(name: &str) -> Key {
+    SCOPE.key(name.as_bytes())
+}
+
+impl Collection {
+    /// The collection with this full name. Errors: `NotFound`.
+    pub(super) fn existing(view: &View, name: &str) -> Result<Self> {
+        Self::find(view, name)?.ok_or_else(|| Error::NotFound { kind: kind::COLLECTION, name: name.into() })
+    }
+
+    /// The collection with this full name, if there is one.
+    pub(crate) fn find(view: &View, name: &str) -> Result<Option<Self>> {
+        view.record(&record_key(name))?.map(|record| Self::open(view, name, record)).transpose()
+    }
+
+    /// Decodes the record of a collection.
+    pub(super) fn open(view: &View, name: &str, record: Record) -> Result<Self> {
+        let broken = |why: String| view.fault(Fault::bug(format!("the collection {name:?} cannot be read: {why}")));
+        let Migrated { collection, shape, shapes, next } =
+            Migrated::decode(&record.value).map_err(|error| broken(error.to_string()))?;
+        let WithSchema { collection: stored, texts, schema, relations } = collection;
+        let open = || -> Result<Self> {
+            let indexes = stored.indexes.iter().map(|definition| Index::open(definition.clone(), &texts));
+            Ok(Self {
+                name: name.into(),
+                indexes: indexes.collect::<Result<_>>()?,
+                schema: Schema::parse_any(&schema)?,
+                relations,
+                shapes: Shapes::open(shape, shapes, record.mod_revision)?,
+                next: next.map(|next| Next::open(next).map(Box::new)).transpose()?,
+                record: Some(record),
+                stored,
+            })
+        };
+        open().map_err(|error| broken(error.to_string()))
+    }
+
+    /// Its full name.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The service that owns it.
+    pub(super) fn owner(&self) -> &str {
+        &self.stored.owner
+    }
+
+    /// The schema that its documents must fit.
+    pub(super) fn schema(&self) -> Option<&Schema> {
+        self.schema.as_deref()
+    }
+
+    /// Whether its schema has an owner field, so that some callers see only their own documents.
+    pub(crate) fn has_owners(&self) -> bool {
+        self.schema().is_some_and(|schema| schema.owner_field().is_some())
+    }
+
+    /// Whether a field holds dates, with a time or without.
+    pub(super) fn holds_dates(&self, path: &Path) -> bool {
+        self.schema().map_or_else(|| path.is_moment(&[]), |schema| schema.holds_dates(path))
+    }
+
+    /// The fields that hold [moments](super::json::datetime).
+    pub(super) fn moments(&self) -> &[Vec<Segment>] {
+        self.schema().map_or(&[], Schema::moments)
+    }
+
+    /// The fields that refer to documents.
+    pub(super) fn relations(&self) -> &[StoredRelation] {
+        &self.relations
+    }
+
+    /// How long a document stays after it was last written, in milliseconds.
+    pub(super) fn ttl_ms(&self) -> Option<u64> {
+        Some(self.stored.ttl_ms).filter(|ttl_ms| *ttl_ms > 0)
+    }
+
+    /// The scope of its documents.
+    pub(crate) fn documents(&self) -> ScopeId {
+        ScopeId::new(keyspace::DOCUMENTS, self.stored.documents)
+    }
+
+    /// The key of a document.
+    pub(super) fn key(&self, id: &str) -> Key {
+        self.documents().key(id.as_bytes())
+    }
+
+    /// The revision at which it was last declared or migrated; 0 if it is being created.
+    pub(super) fn revision(&self) -> u64 {
+        self.record.as_ref().map_or(0, |record| record.mod_revision)
+    }
+
+    /// Guards a write: it is refused if the collection's record changed since it was read.
+    pub(super) fn guard(&self) -> Compare {
+        Compare::written_at(record_key(&self.name), self.revision())
+    }
+
+    /// The reference by which a record is deleted together with the collection.
+    pub(super) fn reference(&self) -> Reference {
+        Reference { key: record_key(&self.name), mode: ReferenceMode::Cascade }
+    }
+
+    /// The error for a write that would exceed its limits.
+    pub(crate) fn full(&self) -> Error {
+        let bounds = [(self.stored.max_documents, "documents"), (self.stored.max_bytes, "bytes")];
+        check::full(
+            &format!("collection {}", self.name),
+            bounds,
+            "delete documents, or declare the collection with a higher limit",
+        )
+    }
+
+    /// Its indexes, and those that a migration under way is adding.
+    pub(super) fn all_indexes(&self) -> impl Iterator<Item = &Index> {
+        self.indexes.iter().chain(self.next.iter().flat_map(|next| &next.indexes))
+    }
+
+    /// A copy with these indexes.
+    pub(super) fn with_indexes(&self, indexes: Vec<Index>) -> Self {
+        Self { indexes, ..self.clone() }
+    }
+
+    /// Encodes a document. `updated_at_ms` is 0, unless the store itself rewrites a document and must preserve the time of
+    /// the last write by a caller.
+    pub(super) fn seal(&self, (owner, json): (&str, &str), updated_at_ms: u64) -> bytes::Bytes {
+        seal(owner, json, (self.shapes.now(), updated_at_ms))
+    }
+
+    /// The shape in which documents are written now.
+    pub(super) fn shape(&self) -> u32 {
+        self.shapes.now()
+    }
+
+    /// Decodes a document and brings it to its current shape. Errors: `Unexpected` if it cannot be migrated.
+    pub(super) fn read(&self, key: &Key, record: &Record) -> Result<Result<Opened>, Fault> {
+        let mut opened = parse(key, record)?;
+        opened.schema.clone_from(&self.schema);
+        let brought = self.shapes.bring(&mut opened);
+        Ok(brought.map(|()| opened).map_err(|Misfit { id, field, rule }| {
+            let name = &self.name;
+            Error::Unexpected(format!("the document {id} of {name} cannot be migrated: {field} {rule}"))
+        }))
+    }
+
+    /// The shape in which a document was written.
+    pub(super) fn shape_of(&self, view: &View, key: &Key, record: &Record) -> Result<u32> {
+        parse(key, record).map(|opened| opened.shape).map_err(|fault| view.fault(fault))
+    }
+
+    pub(super) fn put(&self) -> Operation {
+        let indexes = self.indexes.iter().map(|index| index.definition.clone()).collect();
+        let collection = WithSchema {
+            collection: StoredCollection { indexes, ..self.stored.clone() },
+            texts: self.indexes.iter().filter_map(Index::stored_text).collect(),
+            schema: self.schema().map(|schema| schema.text().to_owned()).unwrap_or_default(),
+            relations: self.relations.clone(),
+        };
+        let next = self.next.as_ref().map(|next| next.stored());
+        let stored = Migrated { collection, shape: self.shapes.now(), shapes: self.shapes.stored(), next };
+        Operation::Put { key: record_key(&self.name), put: Put::value(stored.encode()) }
+    }
+
+    fn set_scope(&self) -> Operation {
+        let StoredCollection { max_documents: max_keys, max_bytes, .. } = self.stored;
+        let settings = ScopeSettings { max_keys, max_bytes, ..ScopeSettings::default() };
+        Operation::SetScope { scope: self.documents(), settings }
+    }
+
+    fn settings(&self) -> CollectionSettings {
+        let StoredCollection { ttl_ms, max_documents, max_bytes, .. } = self.stored;
+        CollectionSettings { ttl_ms, max_documents, max_bytes }
+    }
+
+    /// See [`show`].
+    fn shown_to(&self, view: &View, actor: &Actor) -> Result<(document::Collection, Option<ScopeId>)> {
+        let mut shown = self.shown(view)?;
+        let Some(rows) = row_level::of(view, actor, self)? else { return Ok((shown, Some(self.documents()))) };
+        (shown.documents, shown.bytes) = read::held(view, self, &rows)?;
+        // How far an index is built, and why it failed, would reveal something about other callers' documents.
+        shown.indexes.iter_mut().for_each(|index| (index.state, index.built) = (IndexState::Ready, 0));
+        Ok((shown, None))
+    }
+
+    /// The collection as callers see it, without the number and size of its documents.
+    fn shown(&self, view: &View) -> Result<document::Collection> {
+        let StoredCollection { owner, description, schema_hint, .. } = self.stored.clone();
+        let (created_at_ms, create_revision) =
+            self.record.as_ref().map_or((0, 0), |record| (record.created_at_ms, record.create_revision));
+        Ok(document::Collection {
+            name: self.name.clone(),
+            owner,
+            description,
+            schema_hint,
+            schema: self.schema().map(|schema| schema.text().to_owned()).unwrap_or_default(),
+            settings: self.settings(),
+            indexes: self.indexes.iter().map(|index| index.shown(view)).collect::<Result<_>>()?,
+            created_at_ms,
+            create_revision,
+            documents: 0,
+            bytes: 0,
+        })
+    }
+}
+
+/// A page of the collections of all services, in the order of their names, from the name `start` on.
+pub(super) fn page(view: &View, start: &[u8]) -> Result<Vec<Collection>> {
+    let open =
+        |(key, record): (Key, Record)| Collection::open(view, &String::from_utf8_lossy(&key.user_bytes()), record);
+    view.records(SCOPE, start, None, limits::PAGE_DEFAULT)?.into_iter().map(open).collect()
+}
+
+/// Drops a collection with all its documents at once. Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`; `Refused` if
+/// other collections refer to it, or if it is being migrated.
+pub fn drop(view: &View, actor: &Actor, name: &str) -> Result<Write> {
+    let mut all = Declaring::new(view, actor)?;
+    all.drop(name)?;
+    all.write().ok_or_else(|| Error::Unexpected("a collection that takes nothing to be dropped".into()))
+}
+
+/// One collection, and the scope of its documents, by which the caller of this function can tell their number and size. The
+/// scope is `None` if the actor sees only its own documents; their number and size are filled in then. Errors:
+/// `InvalidArgument`; `NotFound`; `PermissionDenied`.
+pub fn show(view: &View, actor: &Actor, name: &str) -> Result<(document::Collection, Option<ScopeId>)> {
+    let (found, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Read)?;
+    found.shown_to(view, actor)
+}
+
+/// A page of collections, in the order of their names: those of one service, or all. A service sees only those that it may
+/// read.
+#[derive(Debug)]
+pub struct List {
+    actor: Actor,
+    walk: Walk,
+}
+
+/// Errors: `InvalidArgument`.
+pub fn list(actor: &Actor, service: &str, page: &PageRequest) -> Result<List> {
+    let start = match service {
+        "" => Vec::new(),
+        service => format!("{}.", check_part("service", service)?).into_bytes(),
+    };
+    let end = prefix_end(&start);
+    let query = (service, actor.service());
+    let walk = Walk::open(keyspace::COLLECTIONS, &query, Range { start, end }, page)?;
+    Ok(List { actor: actor.clone(), walk })
+}
+
+impl List {
+    /// The revision at which the page must be read: that of the pages before it.
+    pub fn revision(&self) -> Option<u64> {
+        self.walk.revision()
+    }
+
+    /// The page; see [`show`].
+    pub fn read(&self, view: &View) -> Result<Page<(document::Collection, Option<ScopeId>)>> {
+        self.walk.read_some(view, records(view, SCOPE), |_, (key, record)| {
+            let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
+            let found = Collection::open(view, &name, record)?;
+            match access::check(view, &self.actor, &name, Permission::Read) {
+                Err(Error::PermissionDenied(_)) => return Ok(None),
+                checked => checked?,
+            };
+            let (shown, documents) = found.shown_to(view, &self.actor)?;
+            let of = |index: &document::CollectionIndex| {
+                let fields: usize = index.spec.fields.iter().map(|field| field.field.len()).sum();
+                let failed = if let IndexState::Failed(why) = &index.state { why.len() } else { 0 };
+                index.spec.name.len() + index.spec.filter.len() + fields + failed
+            };
+            let indexes: usize = shown.indexes.iter().map(of).sum();
+            let bytes = shown.description.len() + shown.schema_hint.len() + indexes + name.len();
+            Ok(Some(((shown, documents), bytes)))
+        })
+    }
+}
+
+/// Checks that no two specs have the same name. Errors: `InvalidArgument`.
+pub(super) fn check_names(specs: &[IndexSpec]) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    match specs.iter().find(|spec| !seen.insert(spec.name.as_str())) {
+        Some(twice) => Err(Error::invalid("indexes", &twice.name, "must not appear twice")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,180 @@
+//! Filters in the language of MongoDB: which documents match, and which conditions an index can serve.
+//!
+//! ```json
+//! { "status": "open", "price": {"$gte": 10, "$lt": 20}, "$or": [ {"tags": "new"}, {"seller.name": {"$regex": "^A"}} ] }
+//! ```
+//!
+//! * **A condition** holds if it is met by one of the values under its path, or by an element of such a value if that is a
+//!   list ([`path`]). `$size`, `$elemMatch` and `$contains` examine the list itself.
+//! * **A missing value counts as null**: `{"a": null}` also matches a document without `a`. `$ne`, `$nin` and `$not` negate
+//!   the opposite condition, so they match documents without the field, too.
+//! * **Types are not converted**: a number is neither equal to a text, nor less or greater. Numbers are compared exactly, and
+//!   objects with their members in order ([`compare`](super::json::compare)).
+//! * **Moments** are compared by time, in fields that hold them, and wherever the filter says `{"$date": ...}`
+//!   ([`moment`](super::json::datetime)).
+//! * **`$text`**, at the top level only, searches the text index of the collection ([`text`](super::text)).
+//! * **Regular expressions** run in linear time. Look-around and back-references, which cannot, are refused.
+
+mod condition;
+mod dates;
+mod index_conditions;
+mod parse;
+mod positional;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use meshstore_api::{Error, Result, limits, model::json::told_in};
+use serde_json::value::RawValue;
+
+pub(super) use self::condition::Element;
+use self::{condition::Test, parse::Reader};
+use super::{
+    json::path::{Document, Path},
+    text::Wanted,
+};
+use crate::{
+    json,
+    query::value::{Segment, Value},
+};
+
+/// A parsed filter.
+#[derive(Clone, Debug)]
+pub(super) struct Matcher {
+    root: Node,
+    /// The search for `$text`, which the collection's text index serves.
+    text: Option<Wanted>,
+}
+
+#[derive(Clone, Debug)]
+enum Node {
+    All(Vec<Node>),
+    Any(Vec<Node>),
+    Not(Box<Node>),
+    /// A field that meets all of these conditions.
+    Field(Path, Vec<Test>),
+}
+
+pub(super) fn members<'a>(place: &str, text: &'a str) -> Result<BTreeMap<String, &'a RawValue>> {
+    serde_json::from_str(text)
+        .map_err(|error| Error::invalid(place, "", format!("must be a JSON object: {}", told_in(text, &error))))
+}
+
+impl Matcher {
+    /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the place.
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        if text.len() > limits::FILTER_BYTES {
+            let rule = format!("must be at most {} bytes long, is {}", limits::FILTER_BYTES, text.len());
+            return Err(Error::invalid("filter", "", rule));
+        }
+        if text.trim().is_empty() {
+            return Ok(Self { root: Node::All(vec![]), text: None });
+        }
+        json::check("filter", text)?;
+        let mut reader = Reader::new(true);
+        let root = reader.filter(text, "filter")?;
+        Ok(Self { root, text: reader.text })
+    }
+
+    /// Parses a filter where no text index can be searched. Errors: `InvalidArgument`, also for `$text`.
+    pub(super) fn parse_plain(text: &str) -> Result<Self> {
+        let matcher = Self::parse(text)?;
+        match matcher.text {
+            Some(_) => Err(Error::invalid("filter.$text", "", "can only be used to search stored documents")),
+            None => Ok(matcher),
+        }
+    }
+
+    /// The filter that matches what both match.
+    pub(super) fn and(self, other: Self) -> Self {
+        let nodes = [self.root, other.root].into_iter().flat_map(|node| match node {
+            Node::All(nodes) => nodes,
+            node => vec![node],
+        });
+        Self { root: Node::All(nodes.collect()), text: self.text.or(other.text) }
+    }
+
+    /// The search for `$text`.
+    pub(super) fn text(&self) -> Option<&Wanted> {
+        self.text.as_ref()
+    }
+
+    /// Whether a document matches, apart from `$text`.
+    pub(super) fn matches(&self, document: &Document<'_>) -> bool {
+        self.root.holds(document)
+    }
+
+    /// The fields that the filter requires to be equal to a value, with these values. An upsert builds the new document from
+    /// them.
+    pub(super) fn equalities(&self) -> Vec<(&Path, &Value<'static>)> {
+        let mut found = Vec::new();
+        self.root.equalities(&mut found);
+        found
+    }
+
+    /// Whether it can be the filter of a partial index: it uses only what is in the documents, and no regular expressions.
+    pub(super) fn can_be_of_an_index(&self) -> bool {
+        self.text.is_none() && self.root.is_plain()
+    }
+
+    /// Whether every document that it matches is also matched by `other`. False if that is not evident.
+    pub(super) fn implies(&self, other: &Self) -> bool {
+        let (Node::All(mine), Node::All(theirs)) = (&self.root, &other.root) else { return false };
+        // Compared as they were written: a query that wants to use a partial index repeats the index's filter.
+        theirs.iter().all(|node| mine.iter().any(|own| format!("{own:?}") == format!("{node:?}")))
+    }
+
+    /// The fields that it has conditions on.
+    pub(super) fn paths(&self) -> Vec<Path> {
+        let mut found = Vec::new();
+        self.root.any_field(&mut |path, _| {
+            found.push(path.clone());
+            false
+        });
+        found
+    }
+
+    /// Whether it has conditions on one of these fields.
+    pub(super) fn asks_of(&self, fields: &[Vec<Segment>]) -> bool {
+        self.root.any_field(&mut |path, _| matches!(path, Path::Of(path) if fields.contains(path)))
+    }
+}
+
+impl Node {
+    fn holds(&self, document: &Document<'_>) -> bool {
+        match self {
+            Self::All(nodes) => nodes.iter().all(|node| node.holds(document)),
+            Self::Any(nodes) => nodes.iter().any(|node| node.holds(document)),
+            Self::Not(node) => !node.holds(document),
+            Self::Field(path, tests) => {
+                let found = path.found(document);
+                let moments = path.is_moment(document.known.moments);
+                tests.iter().all(|test| test.holds(&found, moments))
+            }
+        }
+    }
+
+    /// Whether `is` holds for one of the conditions on fields.
+    fn any_field(&self, is: &mut impl FnMut(&Path, &[Test]) -> bool) -> bool {
+        match self {
+            Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(|node| node.any_field(is)),
+            Self::Not(node) => node.any_field(is),
+            Self::Field(path, tests) => is(path, tests),
+        }
+    }
+
+    fn is_plain(&self) -> bool {
+        !self.any_field(&mut |path, tests| matches!(path, Path::Known(_)) || !tests.iter().all(Test::is_plain))
+    }
+
+    fn equalities<'a>(&'a self, into: &mut Vec<(&'a Path, &'a Value<'static>)>) {
+        match self {
+            Self::All(nodes) => nodes.iter().for_each(|node| node.equalities(into)),
+            Self::Field(path, tests) => {
+                into.extend(tests.iter().filter_map(Test::equal_to).map(|value| (path, value)));
+            }
+            Self::Any(_) | Self::Not(_) => {}
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The order of values as in MongoDB: first by type, then by value.
+//!
+//! ```text
+//! null < numbers < texts < objects < lists < truth values
+//! ```
+//!
+//! Filters, `$min`, `$max` and sorting within a list use it, also for nested values. Objects are compared member by member in
+//! their order, so objects with the same members in different orders are not equal.
+//!
+//! Documents, however, are sorted in the order of their indexes ([`order`](crate::query::order)), in which truth
+//! values come before numbers, and lists before objects.
+
+use std::cmp::Ordering;
+
+use serde_json::value::RawValue;
+
+use super::tree::Tree;
+use crate::query::value::Value;
+
+/// The position of a value's type in the order.
+fn rank(value: &Value<'_>) -> u8 {
+    match value {
+        Value::Null => 0,
+        Value::Number(_) => 1,
+        Value::Text(_) => 2,
+        Value::Object(_) => 3,
+        Value::List(_) => 4,
+        Value::Bool(_) => 5,
+    }
+}
+
+/// Whether two values have the same type, as far as comparisons are concerned.
+pub(crate) fn is_alike(left: &Value<'_>, right: &Value<'_>) -> bool {
+    rank(left) == rank(right)
+}
+
+/// The order of two values.
+pub(crate) fn order(left: &Value<'_>, right: &Value<'_>) -> Ordering {
+    match (left, right) {
+        (Value::Bool(left), Value::Bool(right)) => left.cmp(right),
+        (Value::Number(left), Value::Number(right)) => left.cmp(right),
+        (Value::Text(left), Value::Text(right)) => left.cmp(right),
+        (Value::List(left), Value::List(right)) => lists(left, right),
+        (Value::Object(left), Value::Object(right)) => objects(left, right),
+        _ => rank(left).cmp(&rank(right)),
+    }
+}
+
+/// Whether two values are equal.
+pub(crate) fn equal(left: &Value<'_>, right: &Value<'_>) -> bool {
+    order(left, right).is_eq()
+}
+
+/// The order of two JSON texts. A number whose exponent is too large to be compared comes before everything else.
+pub(crate) fn texts(left: &str, right: &str) -> Ordering {
+    match (Value::read(left), Value::read(right)) {
+        (Some(left), Some(right)) => order(&left, &right),
+        (left, right) => left.is_some().cmp(&right.is_some()),
+    }
+}
+
+fn lists(left: &str, right: &str) -> Ordering {
+    let elements = |text| serde_json::from_str::<Vec<&RawValue>>(text).unwrap_or_default();
+    let left = elements(left);
+    let right = elements(right);
+    let pairs = left.iter().zip(&right).map(|(left, right)| texts(left.get(), right.get()));
+    pairs.into_iter().find(|order| order.is_ne()).unwrap_or_else(|| left.len().cmp(&right.len()))
+}
+
+fn objects(left: &str, right: &str) -> Ordering {
+    let (Ok(left), Ok(right)) = (Tree::members(left), Tree::members(right)) else { return left.cmp(right) };
+    let kind = |text: &str| Value::read(text).as_ref().map(rank);
+    let pairs = left.iter().zip(&right).map(|((left_name, left), (right_name, right))| {
+        kind(left).cmp(&kind(right)).then_with(|| left_name.cmp(right_name)).then_with(|| texts(left, right))
+    });
+    pairs.into_iter().find(|order| order.is_ne()).unwrap_or_else(|| left.len().cmp(&right.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_ordered_as_mongodb_orders_them() {
+        let ascending = [
+            "null",
+            "-1",
+            "1",
+            "\"\"",
+            "\"a\"",
+            "{}",
+            r#"{"b":1}"#,
+            r#"{"a":"x"}"#,
+            r#"{"a":"x","b":1}"#,
+            "[]",
+            "[1]",
+            "[1,2]",
+            "[[]]",
+            "false",
+            "true",
+        ];
+        for (at, low) in ascending.iter().enumerate() {
+            assert!(texts(low, low).is_eq(), "{low}");
+            for high in &ascending[at + 1..] {
+                assert!(texts(low, high).is_lt() && texts(high, low).is_gt(), "{low} {high}");
+            }
+        }
+    }
+
+    #[test]
+    fn members_count_in_their_order() {
+        assert!(texts(r#"{"a":1,"b":[2]}"#, r#" {"a": 1.0, "b":[2.0]}"#).is_eq());
+        assert!(texts(r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#).is_ne());
+        assert!(texts(r#"{"a":1,"a":2}"#, r#"{"a":2}"#).is_eq());
+    }
+}

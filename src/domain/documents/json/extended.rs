@@ -1,0 +1,202 @@
+//! Extended JSON: MongoDB's notation (in `mongoexport` and its drivers) for values that JSON has no type for.
+//!
+//! ```text
+//! {"$oid": "5f2b..."}  {"$uuid": "..."}                                   the text
+//! {"$date": "2025-11-22T00:00:00Z"}  {"$date": {"$numberLong": "17..."}}  "2025-11-22T00:00:00.000Z"
+//! {"$numberInt": "5"}  {"$numberLong": "5"}  {"$numberDouble": "0.5"}  {"$numberDecimal": "0.50"}      the number, with all its digits
+//! ```
+//!
+//! Documents, filters and updates that come in with such values get plain ones instead. Other objects with a `$` name, like
+//! `{"$ref": ...}` in a JSON Schema, stay as they were sent.
+
+use std::borrow::Cow;
+
+use meshstore_api::{Error, Result};
+use serde_json::value::RawValue;
+
+use super::{
+    datetime,
+    tree::{Tree, write_name},
+};
+use crate::query::decimal::Decimal;
+
+/// The name that marks a moment.
+const DATE: &str = "$date";
+
+/// The name that marks a number in the steps of migrations: `{"$number": "12345678901234567890123"}`. Steps are parsed by a
+/// library that would round it.
+pub(crate) const EXACT: &str = "$number";
+
+/// The JSON text of a value in a step, in which marked numbers become ordinary ones with all of their digits.
+pub(crate) fn exact(value: &serde_json::Value) -> String {
+    let json = value.to_string();
+    let mark = format!("{{\"{EXACT}\":\"");
+    let mut written = String::with_capacity(json.len());
+    let mut rest = json.as_str();
+    while let Some((before, from)) = rest.split_once(&mark) {
+        let number = from.split_once("\"}").filter(|(number, _)| is_number(number));
+        written.push_str(before);
+        match number {
+            Some((number, _)) => written.push_str(number),
+            None => written.push_str(&mark),
+        }
+        rest = number.map_or(from, |(_, behind)| behind);
+    }
+    written + rest
+}
+
+fn is_number(text: &str) -> bool {
+    serde_json::from_str::<&RawValue>(text).is_ok() && Decimal::parse(text).is_some()
+}
+
+/// The only member of an object, if its name begins with `$`.
+fn only_member(text: &str) -> Option<(String, &str)> {
+    if !text.starts_with('{') || !text.get(1..)?.trim_start().starts_with("\"$") {
+        return None;
+    }
+    let mut members = Tree::members(text).ok()?;
+    let (name, value) = members.pop()?;
+    members.is_empty().then_some((name, value))
+}
+
+/// Whether a value is written as `{"$date": ...}`, or is a list of such values.
+pub(crate) fn is_date(text: &str) -> bool {
+    if text.starts_with('[') {
+        let elements: Vec<&RawValue> = serde_json::from_str(text).unwrap_or_default();
+        return !elements.is_empty() && elements.iter().all(|element| is_date(element.get()));
+    }
+    only_member(text).is_some_and(|(name, _)| name == DATE)
+}
+
+/// The plain value of an object in this notation; `None` if it is an ordinary object. Errors: `InvalidArgument` naming
+/// `place`.
+pub(crate) fn value_of(place: &str, text: &str) -> Result<Option<String>> {
+    let Some((name, inner)) = only_member(text) else { return Ok(None) };
+    let string = || serde_json::from_str::<String>(inner).ok();
+    let wrong = |rule: &str| Err(Error::invalid(format!("{place}.{name}"), inner, rule));
+    match name.as_str() {
+        "$oid" | "$uuid" => match string() {
+            Some(id) => Ok(Some(serde_json::Value::from(id).to_string())),
+            None => wrong("must be a string"),
+        },
+        DATE => match date(inner) {
+            Some(date) => Ok(Some(format!("\"{date}\""))),
+            None => wrong("must be a time with its zone (2025-11-22T00:00:00Z), or milliseconds since 1970"),
+        },
+        "$numberInt" | "$numberLong" | "$numberDouble" | "$numberDecimal" => {
+            match string().filter(|text| is_number(text)) {
+                Some(number) => Ok(Some(number)),
+                None => wrong("must be a number in a string; JSON has neither NaN nor Infinity"),
+            }
+        }
+        _ => Ok(None),
+    }
+}
+
+fn date(inner: &str) -> Option<String> {
+    let ms = match inner.as_bytes().first()? {
+        b'"' => {
+            let at = datetime::read(&serde_json::from_str::<String>(inner).ok()?)?;
+            i64::try_from(at.unix_timestamp_nanos().div_euclid(1_000_000)).ok()?
+        }
+        b'{' => {
+            let (name, ms) = only_member(inner)?;
+            (name == "$numberLong").then_some(())?;
+            serde_json::from_str::<String>(ms).ok()?.parse().ok()?
+        }
+        _ => inner.parse().ok()?,
+    };
+    datetime::of_ms(ms)
+}
+
+/// The JSON text with plain values in the place of all such objects; everything else stays as it was sent. The text must be
+/// valid JSON. Errors: `InvalidArgument` naming the place.
+pub(crate) fn plain<'t>(place: &str, text: &'t str) -> Result<Cow<'t, str>> {
+    if !text.contains("\"$") {
+        return Ok(Cow::Borrowed(text));
+    }
+    let text = text.trim();
+    if let Some(value) = value_of(place, text)? {
+        return Ok(Cow::Owned(value));
+    }
+    let mut changed = false;
+    let mut inner = |place: &str, value: &'t str, into: &mut String| -> Result<()> {
+        let value = plain(place, value)?;
+        changed |= matches!(value, Cow::Owned(_));
+        into.push_str(&value);
+        Ok(())
+    };
+    let mut written = String::with_capacity(text.len());
+    match text.as_bytes().first() {
+        Some(b'{') => {
+            // Names that are no valid UTF-8 are refused later, when the text is used.
+            let Ok(members) = Tree::members(text) else { return Ok(Cow::Borrowed(text)) };
+            for (name, value) in members {
+                written.push(if written.is_empty() { '{' } else { ',' });
+                write_name(&name, &mut written);
+                inner(&format!("{place}.{name}"), value, &mut written)?;
+            }
+            written.push('}');
+        }
+        Some(b'[') => {
+            let elements: Vec<&'t RawValue> = serde_json::from_str(text).unwrap_or_default();
+            for (at, element) in elements.into_iter().enumerate() {
+                written.push(if at == 0 { '[' } else { ',' });
+                inner(&format!("{place}[{at}]"), element.get(), &mut written)?;
+            }
+            written.push(']');
+        }
+        _ => {}
+    }
+    Ok(if changed { Cow::Owned(written) } else { Cow::Borrowed(text) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_json_has_no_type_for_becomes_a_plain_value() {
+        for (text, becomes) in [
+            (
+                r#"{"_id":{"$oid":"5f2b"},"n":{"$numberLong":"9007199254740993"}}"#,
+                r#"{"_id":"5f2b","n":9007199254740993}"#,
+            ),
+            (r#"{"at":{"$date":"2025-11-22T01:00:00+01:00"}}"#, r#"{"at":"2025-11-22T00:00:00.000Z"}"#),
+            (
+                r#"[{"$date":{"$numberLong":"-1"}},{"$date":0}]"#,
+                r#"["1969-12-31T23:59:59.999Z","1970-01-01T00:00:00.000Z"]"#,
+            ),
+            (r#"{"p":[{ "$numberDecimal" : "0.50" }], "q": 1.0}"#, r#"{"p":[0.50],"q":1.0}"#),
+            (r#"{"a": {"$ref": "x"}, "$set": {"b": 1}}"#, r#"{"a": {"$ref": "x"}, "$set": {"b": 1}}"#),
+            (r#"{"a":{"$date":"2025-11-22T00:00:00Z","b":1}}"#, r#"{"a":{"$date":"2025-11-22T00:00:00Z","b":1}}"#),
+            (r#"{"a":"$oid"}"#, r#"{"a":"$oid"}"#),
+        ] {
+            assert_eq!(plain("document", text).unwrap(), becomes, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_value_in_a_step_has_all_digits() {
+        let value = serde_json::json!({ "a": [{ "$number": "1.10" }, { "$number": "x" }, { "$number": "1", "b": 2 }], "$number": "\"}" });
+        let exact = exact(&value);
+        assert!(exact.contains(r#"[1.10,{"$number":"x"},{"$number":"1","b":2}]"#), "{exact}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&exact).unwrap()["$number"], "\"}");
+    }
+
+    #[test]
+    fn one_that_is_none_is_refused_with_its_place() {
+        for (text, place) in [
+            (r#"{"at":{"$date":"2025-11-22"}}"#, "document.at.$date"),
+            (r#"{"l":[{"$numberDouble":"NaN"}]}"#, "document.l[0].$numberDouble"),
+            (r#"{"n":{"$numberLong":5}}"#, "document.n.$numberLong"),
+            (r#"{"n":{"$numberLong":"[5]"}}"#, "document.n.$numberLong"),
+            (r#"{"_id":{"$oid":5}}"#, "document._id.$oid"),
+        ] {
+            match plain("document", text) {
+                Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, place, "{text}"),
+                other => panic!("{text}: {other:?}"),
+            }
+        }
+    }
+}

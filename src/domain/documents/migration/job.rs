@@ -1,0 +1,217 @@
+//! The job that goes through the documents of collections that are migrated: see
+//! [`search::backfill`](crate::search::backfill).
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    model::{
+        Key, Record, Reference, ScopeId, keyspace,
+        schema::Misfit,
+        transaction::{Compare, Operation, Put},
+    },
+};
+use meshstore_core::View;
+use meshstore_store::codec::Kind;
+
+use super::{HEADS, Head, SCOPE, StoredMigration, Task, Work, head, stored};
+use crate::{
+    documents::{
+        collection::{Collection, migrating, record_key},
+        index::{self, build::entered},
+        schema::Link,
+    },
+    scopes::Scopes,
+    search::backfill::{self, Unfinished, Unfit, Unready, reindexed},
+};
+
+/// The job.
+pub type Migrate = backfill::Build<Moving>;
+
+/// A collection whose documents the job goes through.
+pub struct Moving {
+    service: String,
+    head: Head,
+    name: String,
+    /// `None`: the collection was dropped after the migration had ended.
+    collection: Option<Collection>,
+    /// The oldest shape of the documents that this step has processed.
+    oldest: Cell<u32>,
+}
+
+/// The service to which the record of a [`Head`] belongs; `None`: the key is of another record.
+fn service_of(key: &Key) -> Option<String> {
+    let user = key.user_bytes();
+    let (front, service) = user.split_first()?;
+    (*front == HEADS).then(|| String::from_utf8_lossy(service).into_owned())
+}
+
+fn references(links: &[Link]) -> Vec<Reference> {
+    links.iter().map(|link| link.reference.clone()).collect()
+}
+
+impl Unready for Moving {
+    const PROGRESS: ScopeId = SCOPE;
+
+    fn unfinished(view: &View, key: &Key, _: &Record) -> Result<Option<Unfinished>> {
+        if service_of(key).is_none() {
+            return Ok(None);
+        }
+        let Some((Head { work: Some(work), .. }, _)) = stored::<Head>(view, key, Kind::MigrationHead)? else {
+            return Ok(None);
+        };
+        let open = work.tasks.into_iter().filter(|_| !work.paused);
+        let unfinished = |Task { collection: home, done: built, behind, .. }| {
+            behind.map(|behind| Unfinished { home, built, behind })
+        };
+        Ok(open.filter_map(unfinished).next())
+    }
+
+    fn find(view: &View, key: &Key, home: &str) -> Result<Option<Self>> {
+        let Some(service) = service_of(key) else { return Ok(None) };
+        let (head, _) = head(view, &service)?;
+        let collection = Collection::find(view, home)?;
+        Ok(Some(Self { service, head, name: home.into(), collection, oldest: Cell::new(u32::MAX) }))
+    }
+
+    fn guard(&self) -> Compare {
+        match &self.collection {
+            Some(collection) => collection.guard(),
+            None => Compare::written_at(record_key(&self.name), 0),
+        }
+    }
+
+    fn records(&self) -> ScopeId {
+        self.collection.as_ref().map_or(ScopeId::new(keyspace::DOCUMENTS, 0), Collection::documents)
+    }
+
+    fn complete(
+        &self,
+        view: &View,
+        key: &Key,
+        record: &Record,
+    ) -> Result<std::result::Result<Option<Operation>, Unfit>> {
+        let Some(collection) = &self.collection else { return Ok(Ok(None)) };
+        let unfit = |why| Ok(Err(Unfit { progress: key.clone(), why }));
+        self.oldest.set(self.oldest.get().min(collection.shape_of(view, key, record)?));
+        let opened = collection.opened(view, key, record)?;
+        let document = opened.document(record);
+        let future = match collection.future(&document) {
+            Ok(future) => future,
+            Err(Misfit { id, field, rule }) => {
+                return unfit(format!("{field} {rule} (in document {id} of {})", self.name));
+            }
+        };
+        let mut entries = match index::entries(&collection.indexes, &document) {
+            Ok(entries) => entries,
+            // The migration has already taken effect, and this pass only removes references, so the document keeps the
+            // entries that it has.
+            Err(_) if self.head.work.as_ref().is_some_and(|work| work.ends) => record.entries.clone(),
+            Err(error) => return unfit(format!("{error} (in document {} of {})", opened.id, self.name)),
+        };
+        if let Some(future) = &future {
+            let new = collection.next().into_iter().flat_map(|next| &next.indexes);
+            match entered(view, (key, &opened.id), new, &future.document(&document))? {
+                Ok(new) => entries.extend(new),
+                Err(Unfit { why, .. }) => return unfit(format!("{why} (in {})", self.name)),
+            }
+        }
+        let links = migrating::linked(collection.links_of(opened.text()), future);
+        for Link { reference, field, collection } in &links {
+            if !record.references.contains(reference) && view.record(&reference.key)?.is_none() {
+                let missing = String::from_utf8_lossy(&reference.key.user_bytes()).into_owned();
+                let id = &opened.id;
+                let name = &self.name;
+                return unfit(format!(
+                    "{field} refers to {missing}, which {collection} has not (in document {id} of {name})"
+                ));
+            }
+        }
+        let references = references(&links);
+        if record.references == references {
+            return Ok(Ok(reindexed(key, record, entries)));
+        }
+        // To callers the document has not changed, so it keeps the time of its last write.
+        let (updated_at_ms, _) = opened.written(record);
+        let value = collection.seal((&opened.owner, opened.text()), updated_at_ms);
+        Ok(Ok(Some(Operation::Put { key: key.clone(), put: Put { entries, references, ..Put::value(value) } })))
+    }
+
+    fn give_up(&self, view: &View, Unfit { why, .. }: Unfit) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        give_up(view, &self.service, self.head.clone(), &why)
+    }
+
+    fn note(
+        &self,
+        view: &View,
+        _: &Key,
+        (built, behind): (u64, Option<Bytes>),
+    ) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        let mut head = self.head.clone();
+        let lost = || view.fault(Fault::bug(format!("a migration of {} has no work", self.service)));
+        let work = head.work.as_mut().ok_or_else(lost)?;
+        if let Some(task) = work.tasks.iter_mut().find(|task| task.collection == self.name) {
+            (task.done, task.behind) = (built, behind);
+            task.oldest = task.oldest.min(self.oldest.get());
+        }
+        if work.tasks.iter().any(|task| task.behind.is_some()) {
+            return Ok((vec![], vec![head.put(&self.service)]));
+        }
+        let work = work.clone();
+        if work.ends {
+            return Ok((vec![], vec![Head { work: None, ..head }.put(&self.service)]));
+        }
+        take_effect(view, &self.service, work)
+    }
+}
+
+/// Turns the collections into what they are to become, all at once.
+fn take_effect(view: &View, service: &str, work: Work) -> Result<(Vec<Compare>, Vec<Operation>)> {
+    let (migration, _) = StoredMigration::find(view, service, work.version)?;
+    let applied = if work.back { migration.after } else { work.version };
+    tracing::info!(service, migration = work.version, undone = work.back, "a migration has taken effect");
+    end(view, service, (applied, work, migration), |collection, scopes, task| {
+        collection.turned(scopes, (task.done, task.oldest))
+    })
+}
+
+/// Gives up a migration: the collections stay as they were.
+pub(super) fn give_up(view: &View, service: &str, head: Head, why: &str) -> Result<(Vec<Compare>, Vec<Operation>)> {
+    let Head { applied, work: Some(work) } = head else {
+        return Err(Error::Unexpected(format!("no migration of {service} is under way")));
+    };
+    let (migration, _) = StoredMigration::find(view, service, work.version)?;
+    tracing::warn!(service, migration = work.version, why, "a migration failed or was cancelled");
+    let migration = StoredMigration { failed: why.into(), ..migration };
+    end(view, service, (applied, work, migration), |collection, scopes, _| Ok(collection.stayed(scopes)))
+}
+
+/// Ends a migration, after which version `applied` is in effect. `becomes` makes the final collection of each. Where
+/// references differ, the documents are gone through once more, to remove those that they do not need any more.
+fn end(
+    view: &View,
+    service: &str,
+    (applied, work, migration): (u64, Work, StoredMigration),
+    becomes: impl Fn(&Collection, &mut Scopes, &Task) -> Result<(Collection, Vec<Operation>)>,
+) -> Result<(Vec<Compare>, Vec<Operation>)> {
+    let mut scopes = Scopes::read(view)?;
+    let mut guards = vec![scopes.guard()];
+    let mut operations = vec![];
+    let mut tasks = vec![];
+    for task in &work.tasks {
+        let collection = Collection::existing(view, &task.collection)?;
+        guards.push(collection.guard());
+        if collection.refers_otherwise() {
+            tasks.push(Task::new(&task.collection));
+        }
+        let (now, needed) = becomes(&collection, &mut scopes, task)?;
+        operations.extend(needed);
+        operations.push(now.put());
+    }
+    operations.push(migration.put(service, work.version));
+    let rest = (!tasks.is_empty()).then_some(Work { ends: true, paused: false, tasks, ..work });
+    operations.extend([Head { applied, work: rest }.put(service), scopes.operation()]);
+    Ok((guards, operations))
+}

@@ -1,0 +1,174 @@
+//! Shapes of queries, which are the same for all queries that differ only in their values; and the index that would serve
+//! them.
+//!
+//! The shape of a filter is its text with a question mark for every value. Patterns and the lengths of lists are left out,
+//! too, since they may reveal as much about a person as a name. Fields are sorted, and equal conditions appear once, so that
+//! a query has the same shape however it was written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshstore_api::{
+    limits,
+    model::{query::SortField, text::shortened},
+};
+use serde_json::value::RawValue;
+
+use crate::{
+    documents::{
+        filter::Matcher,
+        json::{path, tree::write_name},
+    },
+    query::{Field, filter::Check},
+};
+
+/// Longest shape, in bytes. Longer ones are cut.
+const SHAPE_BYTES: usize = 512;
+/// Stands for a value.
+const VALUE: char = '?';
+/// Operators that combine filters.
+const BETWEEN: [&str; 3] = ["$and", "$or", "$nor"];
+
+/// The shape of a valid filter; empty if it matches everything.
+pub fn of_filter(filter: &str) -> String {
+    let mut shape = String::new();
+    filter_shape(filter, &mut shape);
+    if shape == "{}" { String::new() } else { shortened(&shape, SHAPE_BYTES) }
+}
+
+/// The shape of a sort order: its fields, with a minus for descending ones.
+pub fn of_sort(sort: &[SortField]) -> String {
+    let written =
+        |SortField { field, descending }: &SortField| format!("{}{field}", if *descending { "-" } else { "" });
+    shortened(&sort.iter().map(written).collect::<Vec<_>>().join(","), SHAPE_BYTES)
+}
+
+fn members(text: &str) -> BTreeMap<String, &RawValue> {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+fn object<'m>(
+    members: impl IntoIterator<Item = (String, &'m RawValue)>,
+    into: &mut String,
+    member: impl Fn(&str, &str, &mut String),
+) {
+    let mut between = '{';
+    for (name, value) in members {
+        into.push(between);
+        write_name(&name, into);
+        member(&name, value.get(), into);
+        between = ',';
+    }
+    into.push_str(if between == '{' { "{}" } else { "}" });
+}
+
+/// Writes the shape of a filter, in which operators may combine others.
+fn filter_shape(text: &str, into: &mut String) {
+    object(members(text), into, |name, value, into| match name {
+        name if BETWEEN.contains(&name) => {
+            let items: Vec<&RawValue> = serde_json::from_str(value).unwrap_or_default();
+            let shape = |item: &&RawValue| {
+                let mut shape = String::new();
+                filter_shape(item.get(), &mut shape);
+                shape
+            };
+            let shapes: BTreeSet<String> = items.iter().map(shape).collect();
+            into.push('[');
+            into.push_str(&shapes.into_iter().collect::<Vec<_>>().join(","));
+            into.push(']');
+        }
+        "$not" => filter_shape(value, into),
+        name if name.starts_with('$') => into.push(VALUE),
+        _ => condition_shape(value, into),
+    });
+}
+
+/// Writes the shape of the condition on a field: operators, or a value.
+fn condition_shape(text: &str, into: &mut String) {
+    let operators = if text.starts_with('{') { members(text) } else { BTreeMap::new() };
+    if !operators.keys().any(|name| name.starts_with('$')) {
+        return into.push(VALUE);
+    }
+    let counted = operators.into_iter().filter(|(name, _)| name != "$options");
+    object(counted, into, |name, value, into| match name {
+        "$not" => condition_shape(value, into),
+        "$elemMatch"
+            if members(value).keys().any(|name| !name.starts_with('$') || BETWEEN.contains(&name.as_str())) =>
+        {
+            filter_shape(value, into);
+        }
+        "$elemMatch" => condition_shape(value, into),
+        _ => into.push(VALUE),
+    });
+}
+
+/// The fields of the index that would serve a query best: first those that must be equal to a value, then those of the sort
+/// order, or else one with bounds. Empty if no index would serve it.
+pub fn wanted(filter: &str, sort: &[SortField]) -> Vec<SortField> {
+    let Ok(matcher) = Matcher::parse(filter) else { return vec![] };
+    if matcher.text().is_some() {
+        return vec![];
+    }
+    let mut equal = Vec::new();
+    let mut bounded = Vec::new();
+    for test in matcher.conjuncts(&[]) {
+        let Field::Value(path) = &test.field else { return vec![] };
+        match test.check {
+            Check::Equal(_) | Check::In(_) => equal.push(path::joined(path)),
+            _ => bounded.push(path::joined(path)),
+        }
+    }
+    let ascending = |field: String| SortField { field, descending: false };
+    let sorted = sort.iter().filter(|by| !by.field.starts_with('_')).cloned();
+    let mut all: Vec<SortField> = equal.into_iter().map(ascending).chain(sorted).collect();
+    if sort.is_empty() || all.is_empty() {
+        all.extend(bounded.into_iter().take(1).map(ascending));
+    }
+    let mut seen = BTreeSet::new();
+    all.retain(|by| seen.insert(by.field.clone()));
+    all.truncate(limits::INDEX_FIELDS);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_has_one_shape_whatever_it_asks_for() {
+        for (filter, shape) in [
+            ("", ""),
+            (" {} ", ""),
+            (r#"{"item":"tea","at":{"$gte":1,"$lt":2}}"#, r#"{"at":{"$gte":?,"$lt":?},"item":?}"#),
+            (
+                r#"{ "at": {"$lt": "x", "$gte": null}, "item": {"name": "ada"} }"#,
+                r#"{"at":{"$gte":?,"$lt":?},"item":?}"#,
+            ),
+            (r#"{"a":{"$in":[1,2,3]},"b":[1]}"#, r#"{"a":{"$in":?},"b":?}"#),
+            (r#"{"a":{"$regex":"secret","$options":"i"}}"#, r#"{"a":{"$regex":?}}"#),
+            (r#"{"$or":[{"a":1},{"b":{"$not":{"$gt":4}}},{"a":2}]}"#, r#"{"$or":[{"a":?},{"b":{"$not":{"$gt":?}}}]}"#),
+            (r#"{"$not":{"a":1},"$text":{"$search":"secret"}}"#, r#"{"$not":{"a":?},"$text":?}"#),
+            (r#"{"l":{"$elemMatch":{"sku":"a","n":{"$gt":1}}}}"#, r#"{"l":{"$elemMatch":{"n":{"$gt":?},"sku":?}}}"#),
+            (r#"{"l":{"$elemMatch":{"$gt":1}}}"#, r#"{"l":{"$elemMatch":{"$gt":?}}}"#),
+            (r#"{"l":{"$elemMatch":{"$or":[{"a":1}]}}}"#, r#"{"l":{"$elemMatch":{"$or":[{"a":?}]}}}"#),
+        ] {
+            assert_eq!(of_filter(filter), shape, "{filter}");
+        }
+        let long = format!("{{\"{}\":1}}", "x".repeat(2_000));
+        assert!(of_filter(&long).len() <= SHAPE_BYTES);
+        assert_eq!(of_sort(&[SortField::descending("at"), SortField::ascending("item")]), "-at,item");
+    }
+
+    #[test]
+    fn the_index_that_is_wanted_serves_equality_first() {
+        let wanted = |filter: &str, sort: &[SortField]| of_sort(&wanted(filter, sort));
+        let by_time = [SortField::descending("at")];
+        assert_eq!(wanted(r#"{"customer_id":7}"#, &[]), "customer_id");
+        assert_eq!(wanted(r#"{"total":{"$gt":1},"customer_id":{"$in":[7]}}"#, &[]), "customer_id,total");
+        assert_eq!(wanted(r#"{"total":{"$gt":1},"customer_id":7}"#, &by_time), "customer_id,-at");
+        assert_eq!(wanted(r#"{"at":{"$gt":1}}"#, &by_time), "-at");
+        assert_eq!(wanted("", &by_time), "-at");
+        for none in ["", r#"{"_id":"x","a":1}"#, r#"{"a":{"$regex":"x"}}"#, r#"{"$or":[{"a":1}]}"#, "nonsense"] {
+            assert_eq!(wanted(none, &[]), "", "{none}");
+        }
+    }
+}

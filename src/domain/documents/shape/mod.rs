@@ -1,0 +1,372 @@
+//! Brings documents to the current shape of their collection, if they were written before it was migrated.
+//!
+//! A migration rewrites no document. It stores its changes in the record of the collection, as *steps*. Each document notes
+//! the *shape* in which it was written, and whenever it is read it goes through the steps since then. What is written after
+//! the migration has the new shape.
+//!
+//! *Why documents are not rewritten*: a million of them do not fit in one transaction, and with several transactions some
+//! readers would see them half migrated. A migrated copy would lose what refers to the originals. With steps, a migration of
+//! any size takes effect at one revision, and one that fails has changed nothing.
+//!
+//! *Why steps are of a few kinds, and not a language*: they are stored for as long as some document has not been written
+//! again, and must mean the same in every later version. So a step is a pure function of the document, and one that updates
+//! names the [`Rules`] by which it is read.
+//!
+//! Before steps take effect every document has gone through them once, so they can be applied to all.
+
+mod convert;
+mod legacy;
+
+use std::sync::Arc;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        json::{parsed, written},
+        migration::Using,
+        schema::Misfit,
+    },
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use self::convert::Source;
+use super::{
+    Opened,
+    filter::Matcher,
+    json::{
+        path::{self, Document, Path},
+        tree::{Tree, Wrong},
+    },
+    schema::cache::Ready,
+    update::Update,
+};
+
+/// Most bytes of steps that a collection keeps, as JSON.
+const BYTES: usize = limits::VALUE_BYTES / 4;
+
+/// A change to each document. It is stored in the records of collections, as JSON: names and meaning must never change.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) enum Step {
+    /// Renames a field.
+    Rename { from: String, to: String },
+    /// Removes a field.
+    Drop { field: String },
+    /// Gives a value to a field that is missing or null.
+    Fill { field: String, using: Using },
+    /// Gives another value to a field that has one.
+    Change { field: String, using: Using },
+    /// Updates the documents that match a filter.
+    Update {
+        filter: Value,
+        update: Value,
+        #[serde(default, skip_serializing_if = "Rules::are_early")]
+        rules: Rules,
+    },
+}
+
+/// By which rules the filter and the update of a step are read. A step keeps its rules for as long as it is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rules {
+    /// The rules of [`legacy`]. They apply to steps that name none, which every program can read.
+    #[default]
+    #[serde(rename = "early")]
+    Early,
+    /// The rules for calls of today. Only programs that know [`features::MOMENTS`](meshstore_api::model::features::MOMENTS) can read
+    /// such a step.
+    #[serde(rename = "mongodb")]
+    MongoDb,
+}
+
+impl Rules {
+    fn are_early(&self) -> bool {
+        *self == Self::Early
+    }
+}
+
+/// A parsed list of steps.
+#[derive(Debug)]
+pub(super) struct Steps {
+    /// JSON.
+    text: String,
+    actions: Vec<Action>,
+}
+
+type Names = Vec<crate::query::value::Segment>;
+
+#[derive(Debug)]
+enum Action {
+    Rename(Names, Names),
+    Drop(Names),
+    Fill(Names, Source),
+    Change(Names, Source),
+    Update(Box<Matcher>, Update),
+    EarlyUpdate(Box<legacy::Change>),
+}
+
+/// Why a step cannot be applied to a document: the field, and what is wrong with it.
+type Unfit = (String, String);
+
+static STEPS: Ready<Steps> = Ready::new();
+
+fn field(name: &str) -> Result<Names> {
+    match path::parse("field", name)? {
+        Path::Of(names) => Ok(names),
+        Path::Id | Path::Known(_) => Err(Error::invalid("field", name, "must be a field of the document itself")),
+    }
+}
+
+impl Action {
+    fn new(step: &Step) -> Result<Self> {
+        Ok(match step {
+            Step::Rename { from, to } => Self::Rename(field(from)?, field(to)?),
+            Step::Drop { field: name } => Self::Drop(field(name)?),
+            Step::Fill { field: name, using } => Self::Fill(field(name)?, Source::new(using)?),
+            Step::Change { field: name, using } => Self::Change(field(name)?, Source::new(using)?),
+            Step::Update { filter, update, rules: Rules::Early } => {
+                Self::EarlyUpdate(Box::new(legacy::Change::parse(filter, update)?))
+            }
+            Step::Update { filter, update, rules: Rules::MongoDb } => Self::update(filter, update)?,
+        })
+    }
+
+    fn update(filter: &Value, update: &Value) -> Result<Self> {
+        let matcher = Matcher::parse(&filter.to_string())?;
+        if !matcher.can_be_of_an_index() {
+            let rule = "must test only the content of the documents, without $regex and $text";
+            return Err(Error::invalid("filter", "", rule));
+        }
+        let update = Update::parse(&update.to_string())?.into_step();
+        if !update.is_timeless() {
+            let rule = "must have the same result at any time, so $currentDate is not allowed";
+            return Err(Error::invalid("update", "", rule));
+        }
+        Ok(Self::Update(Box::new(matcher), update))
+    }
+
+    /// The fields that it may change.
+    fn changes(&self) -> Vec<&Names> {
+        match self {
+            Self::Rename(from, to) => vec![from, to],
+            Self::Drop(field) | Self::Fill(field, _) | Self::Change(field, _) => vec![field],
+            Self::Update(_, update) => update.fields().collect(),
+            Self::EarlyUpdate(change) => change.fields().collect(),
+        }
+    }
+
+    /// Whether it may change the values under a path.
+    fn touches(&self, names: &Names) -> bool {
+        // List indexes are ignored: a path without them leads to all elements.
+        let members =
+            |names: &'_ Names| names.iter().filter(|name| name.element().is_none()).cloned().collect::<Names>();
+        let names = members(names);
+        self.changes()
+            .into_iter()
+            .map(members)
+            .any(|changed| changed.starts_with(&names) || names.starts_with(&changed))
+    }
+
+    fn apply(&self, tree: &mut Tree, document: &Document<'_>) -> Result<(), Unfit> {
+        let at = |names: &Names| {
+            let name = path::joined(names);
+            move |wrong: Wrong| (name, format!("cannot be reached: {wrong}"))
+        };
+        match self {
+            Self::Rename(from, to) => {
+                let value = there(tree, from).map_err(at(from))?;
+                tree.remove(from).map_err(at(from))?;
+                let Some(value) = value else { return Ok(()) };
+                if there(tree, to).map_err(at(to))?.is_some() {
+                    let rule = format!("exists already, so {} cannot be renamed to it", path::joined(from));
+                    return Err((path::joined(to), rule));
+                }
+                *tree.make_through_null(to).map_err(at(to))? = Tree::text(value);
+            }
+            Self::Drop(field) => tree.remove(field).map_err(at(field))?,
+            Self::Fill(field, source) => {
+                if there(tree, field).map_err(at(field))?.is_none()
+                    && let Some(value) = source.of(tree, None).map_err(|rule| (path::joined(field), rule))?
+                {
+                    *tree.make_through_null(field).map_err(at(field))? = Tree::text(value);
+                }
+            }
+            Self::Change(field, source) => {
+                if let Some(old) = there(tree, field).map_err(at(field))?
+                    && let Some(value) = source.of(tree, Some(&old)).map_err(|rule| (path::joined(field), rule))?
+                {
+                    *tree.make(field).map_err(at(field))? = Tree::text(value);
+                }
+            }
+            Self::Update(matcher, update) => {
+                let text = tree.to_text();
+                let today = Document { text: &text, ..*document };
+                if matcher.matches(&today) {
+                    let updated = update.apply(&today, matcher).map_err(|error| (String::new(), error.to_string()))?;
+                    *tree = Tree::text(updated);
+                }
+            }
+            Self::EarlyUpdate(change) => change.apply(tree, document)?,
+        }
+        Ok(())
+    }
+}
+
+/// The value of a field; `None` if it is missing or null.
+fn there(tree: &mut Tree, names: &Names) -> Result<Option<String>, Wrong> {
+    let value = tree.get_mut(names)?.map(|value| value.to_text());
+    Ok(value.filter(|text| text.trim() != "null"))
+}
+
+impl Steps {
+    /// Checks and encodes the steps of a new migration. Errors: `InvalidArgument`.
+    pub(super) fn new(steps: &[Step]) -> Result<Arc<Self>> {
+        // By today's rules first, whatever rules the step names: their messages tell all that filters and updates can
+        // contain.
+        for step in steps {
+            if let Step::Update { filter, update, .. } = step {
+                Action::update(filter, update)?;
+            }
+        }
+        Self::parse(&written(&steps)?)
+    }
+
+    /// Parses steps from JSON. Errors: `InvalidArgument`.
+    pub(super) fn parse(text: &str) -> Result<Arc<Self>> {
+        STEPS.of(text, |text| {
+            let steps: Vec<Step> = parsed("steps", text)?;
+            Ok(Self { text: text.into(), actions: steps.iter().map(Action::new).collect::<Result<_>>()? })
+        })
+    }
+
+    /// JSON.
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.actions.is_empty()
+    }
+
+    /// Whether the steps may change the values under a path.
+    pub(super) fn touch(&self, path: &Path) -> bool {
+        let Path::Of(names) = path else { return false };
+        self.actions.iter().any(|action| action.touches(names))
+    }
+
+    /// The name of a field after the steps; `None` if its value may have changed.
+    pub(super) fn renamed(&self, name: &str) -> Option<String> {
+        let mut names = field(name).ok()?;
+        for action in &self.actions {
+            match action {
+                Action::Rename(from, to) if names.starts_with(from) => {
+                    let inner = names.split_off(from.len());
+                    names = to.iter().cloned().chain(inner).collect();
+                }
+                action if action.touches(&names) => return None,
+                _ => {}
+            }
+        }
+        Some(path::joined(&names))
+    }
+
+    /// A document after the steps. Errors: why one of them cannot be applied.
+    pub(super) fn apply(&self, document: &Document<'_>) -> Result<String, Misfit> {
+        let mut tree = Tree::text(document.text);
+        for action in &self.actions {
+            action.apply(&mut tree, document).map_err(|(field, rule)| Misfit {
+                id: document.id.into(),
+                field,
+                rule,
+            })?;
+        }
+        Ok(tree.to_text())
+    }
+}
+
+/// A migration that took effect. Frozen (in kind `Collection`, version 4).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredShape {
+    /// The shape to which its steps lead.
+    shape: u32,
+    /// The revision at which it took effect; 0: the revision of the record that contains this.
+    since: u64,
+    /// JSON.
+    steps: String,
+}
+
+/// The shapes in which documents of a collection may be stored, and the steps to the newest.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Shapes {
+    /// The newest shape.
+    now: u32,
+    /// The steps that lead there, beginning with those after the oldest stored shape.
+    steps: Vec<(StoredShape, Arc<Steps>)>,
+}
+
+impl Shapes {
+    /// The shapes from a record that was written at `revision`. Errors: this program does not know a step.
+    pub(super) fn open(now: u32, stored: Vec<StoredShape>, revision: u64) -> Result<Self> {
+        let open = |shape: StoredShape| {
+            let since = if shape.since == 0 { revision } else { shape.since };
+            let steps = Steps::parse(&shape.steps)?;
+            Ok((StoredShape { since, ..shape }, steps))
+        };
+        Ok(Self { now, steps: stored.into_iter().map(open).collect::<Result<_>>()? })
+    }
+
+    /// The shape in which documents are written now.
+    pub(super) fn now(&self) -> u32 {
+        self.now
+    }
+
+    pub(super) fn stored(&self) -> Vec<StoredShape> {
+        self.steps.iter().map(|(shape, _)| shape.clone()).collect()
+    }
+
+    /// The shapes after a migration with these steps. `oldest`: no document has an older shape, so earlier steps are not
+    /// needed any more.
+    pub(super) fn after(&self, steps: &Arc<Steps>, oldest: u32) -> Self {
+        let mut after = self.clone();
+        after.steps.retain(|(shape, _)| shape.shape > oldest);
+        if !steps.is_empty() {
+            after.now += 1;
+            let shape = StoredShape { shape: after.now, since: 0, steps: steps.text.clone() };
+            after.steps.push((shape, Arc::clone(steps)));
+        }
+        after
+    }
+
+    /// Checks that there is room for more steps. Errors: `Refused`.
+    pub(super) fn check_room(&self, collection: &str, steps: &Steps) -> Result<()> {
+        let kept: usize = self.steps.iter().map(|(shape, _)| shape.steps.len()).sum();
+        if kept + steps.text.len() <= BYTES {
+            return Ok(());
+        }
+        Err(Error::Refused(format!(
+            "{collection} has documents that were last written too many migrations ago: the changes since \
+             would exceed the limit of {} KiB; write each of them once (`meshstore doc update` with a filter and a \
+             change), then migrate again",
+            BYTES >> 10
+        )))
+    }
+
+    /// Brings a document to the newest shape. Errors: why a step cannot be applied; the migration checked each document, so
+    /// none should occur.
+    pub(super) fn bring(&self, opened: &mut Opened) -> Result<(), Misfit> {
+        if opened.shape >= self.now {
+            return Ok(());
+        }
+        for (shape, steps) in self.steps.iter().filter(|(shape, _)| shape.shape > opened.shape) {
+            // Steps only depend on the text of a document.
+            let text = steps.apply(&Document { id: &opened.id, text: opened.text(), known: Default::default() })?;
+            opened.json = text.into();
+            opened.since = opened.since.max(shape.since);
+        }
+        opened.shape = self.now;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

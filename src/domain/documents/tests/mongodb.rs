@@ -1,0 +1,164 @@
+//! Filters, sorts, projections and updates against answers that were recorded (`data/mongodb.md`).
+
+use meshstore_api::model::{
+    document::{DocumentQuery, IndexSpec, Modification, NewDocument},
+    query::SortField,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+
+use super::{COLLECTION, Store, search, shop, write};
+use crate::{documents::json::compare, query::value};
+
+const TEXT: &str = include_str!("data/mongodb.jsonl");
+
+/// The lines that have this member.
+fn lines(name: &str) -> impl Iterator<Item = &'static str> {
+    TEXT.lines().filter(move |line| part(line, name).is_some())
+}
+
+/// The JSON text under a path in a line. It is kept as it was written, since the order of members matters.
+fn part<'l>(line: &'l str, name: &str) -> Option<&'l str> {
+    value::find(line, &value::path(name).unwrap())
+}
+
+/// The value under a path in a line; the default if it is missing.
+fn read<T: DeserializeOwned + Default>(line: &str, name: &str) -> T {
+    part(line, name).map(|text| serde_json::from_str(text).unwrap()).unwrap_or_default()
+}
+
+fn insert(store: &mut Store, (id, document): (&str, &str)) {
+    let document = NewDocument { json: document.into(), id: id.into() };
+    let inserts = write::insert(&store.0.view(9), &shop(), COLLECTION, (&[document], false)).unwrap();
+    store.0.put(inserts.write.unwrap());
+}
+
+fn documents() -> impl Iterator<Item = (&'static str, &'static str)> {
+    lines("document").filter_map(|line| Some((part(line, "id")?.trim_matches('"'), part(line, "document")?)))
+}
+
+fn store(indexes: &[IndexSpec]) -> Store {
+    let mut store = Store::new(indexes);
+    documents().for_each(|document| insert(&mut store, document));
+    store
+}
+
+/// Whether two values are equal, whatever the order of their members.
+fn is_same(one: &Json, other: &Json) -> bool {
+    compare::texts(&one.to_string(), &other.to_string()).is_eq()
+}
+
+/// Fails if some results differ from the recorded ones.
+fn check(wrong: &[String], count: usize) {
+    assert!(count > 100, "{count}");
+    assert!(wrong.is_empty(), "{} of {count}:\n{}", wrong.len(), wrong.join("\n"));
+}
+
+#[test]
+fn filters_let_through_what_was_recorded() {
+    let indexes = ["a", "a.b", "a.b.c", "a.0", "items.sku"].map(IndexSpec::ascending);
+    let plain = store(&[]);
+    let indexed = store(&indexes);
+    let mut wrong = Vec::new();
+    let mut count = 0;
+    for line in lines("filter") {
+        let filter = part(line, "filter").unwrap();
+        let finds = read::<String>(line, "finds");
+        count += 1;
+        for (how, store) in [("without an index", &plain), ("with indexes", &indexed)] {
+            let query = DocumentQuery { filter: filter.to_string(), limit: Some(100), ..DocumentQuery::default() };
+            let mut wanted: Vec<char> = finds.chars().collect();
+            wanted.sort_unstable();
+            let wanted: String = wanted.into_iter().collect();
+            match search(&shop(), COLLECTION, &query).and_then(|search| search.read(&store.0.view(9))) {
+                Ok(found) => {
+                    let found: String = found.documents.into_iter().map(|document| document.id).collect();
+                    if found != wanted {
+                        wrong.push(format!("{how}: {filter} finds {found}, not {wanted}"));
+                    }
+                }
+                Err(error) => wrong.push(format!("{filter}: {error}")),
+            }
+        }
+    }
+    check(&wrong, count);
+}
+
+#[test]
+fn sorts_give_the_order_that_was_recorded() {
+    let indexes = ["price", "sku", "tags"].map(IndexSpec::ascending);
+    let plain = store(&[]);
+    let indexed = store(&indexes);
+    let mut wrong = Vec::new();
+    let mut count = 0;
+    for line in lines("sort") {
+        let sort = read::<Vec<String>>(line, "sort");
+        let finds = read::<String>(line, "finds");
+        count += 1;
+        let by = |name: &String| match name.strip_prefix('-') {
+            Some(name) => SortField::descending(name),
+            None => SortField::ascending(name.as_str()),
+        };
+        for store in [&plain, &indexed] {
+            let filter = json!({ "_id": { "$in": ["R", "S", "T", "U", "V", "W"] } }).to_string();
+            let query = DocumentQuery { filter, sort: sort.iter().map(by).collect(), ..DocumentQuery::default() };
+            let found = store.pages(&query).0.concat();
+            if found != finds {
+                wrong.push(format!("{sort:?} gives {found}, not {finds}"));
+            }
+        }
+    }
+    check(&wrong, count);
+}
+
+#[test]
+fn projections_show_what_was_recorded() {
+    let store = store(&[]);
+    let mut wrong = Vec::new();
+    let mut count = 0;
+    for line in lines("shows") {
+        let include = read(line, "include");
+        let exclude = read(line, "exclude");
+        let of = read::<String>(line, "of");
+        let shows = read::<Json>(line, "shows");
+        count += 1;
+        let query =
+            DocumentQuery { filter: json!({ "_id": of }).to_string(), include, exclude, ..DocumentQuery::default() };
+        let found = search(&shop(), COLLECTION, &query).unwrap().read(&store.0.view(9)).unwrap();
+        let shown: Json = serde_json::from_str(&found.documents[0].json).unwrap();
+        if !is_same(&shown, &shows) {
+            wrong.push(format!("{:?} {:?} of {of} shows {shown}, not {shows}", query.include, query.exclude));
+        }
+    }
+    check(&wrong, count);
+}
+
+#[test]
+fn updates_make_what_was_recorded() {
+    let mut wrong = Vec::new();
+    let mut count = 0;
+    for line in lines("update") {
+        let of = read::<String>(line, "of");
+        let becomes = read::<Option<Json>>(line, "becomes");
+        count += 1;
+        let mut store = Store::new(&[]);
+        let before = documents().find(|(id, _)| *id == of).unwrap();
+        insert(&mut store, before);
+        let filter = part(line, "where").unwrap_or("{}").to_owned();
+        let update = part(line, "update").unwrap().to_owned();
+        let modification = Modification { filter, update, ..Modification::default() };
+        let after = write::update(&store.0.view(9), &shop(), COLLECTION, &modification).map(|(write, modified)| {
+            assert_eq!(modified.matched, 1, "{line}");
+            write.into_iter().for_each(|write| store.0.put(write));
+            let mut after = store.all().remove(0).1;
+            after.as_object_mut().unwrap().remove("_id");
+            after
+        });
+        match (&after, &becomes) {
+            (Err(_), None) => {}
+            (Ok(after), Some(becomes)) if is_same(after, becomes) => {}
+            _ => wrong.push(format!("{} of {} makes {after:?}, not {becomes:?}", modification.update, before.1)),
+        }
+    }
+    check(&wrong, count);
+}

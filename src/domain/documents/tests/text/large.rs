@@ -1,0 +1,298 @@
+//! Text searches in large collections, and what they read.
+
+use std::{
+    cmp::Reverse,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    model::{
+        ScopeId,
+        document::{DocumentQuery, FoundDocuments, IndexSpec, NewDocument, Permission},
+        keyspace,
+        query::SortField,
+    },
+};
+use meshstore_core::{
+    View,
+    cache::{Cache, ScopeCache},
+    scope::Account,
+    view::Source,
+};
+use serde_json::{Value as Json, json};
+
+use super::{COLLECTION, Store, Term, WORDS, found, query, scored_pages, scores, shop};
+use crate::documents::{
+    access, index,
+    read::{self, search},
+    text::{Part, Wanted},
+    write,
+};
+
+/// A store that counts what is read from it.
+struct Counted {
+    store: View,
+    records: Arc<AtomicUsize>,
+    pairs: Arc<AtomicUsize>,
+}
+
+impl Source for Counted {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.records.fetch_add(1, Relaxed);
+        Source::get(&self.store, key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        let pairs = Source::range(&self.store, start, end, limit)?;
+        self.pairs.fetch_add(pairs.len(), Relaxed);
+        Ok(pairs)
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        panic!("{fault}")
+    }
+}
+
+/// How many records and how many pairs of ranges a page reads.
+fn reads(view: &View, query: &DocumentQuery) -> (usize, usize) {
+    let records = Arc::new(AtomicUsize::new(0));
+    let pairs = Arc::new(AtomicUsize::new(0));
+    let counted = Counted { store: view.clone(), records: Arc::clone(&records), pairs: Arc::clone(&pairs) };
+    search(&shop(), COLLECTION, query).unwrap().read(&View::new(view.revision(), Box::new(counted))).unwrap();
+    (records.load(Relaxed), pairs.load(Relaxed))
+}
+
+const MANY: usize = 4_000;
+
+/// Many documents, with ids so long that a search keeps only some of them in memory.
+struct Many {
+    view: View,
+    /// The words of each document.
+    words: Vec<Vec<&'static str>>,
+}
+
+/// Searches for words, prefixes and phrases.
+fn searches() -> [Vec<Term>; 4] {
+    [
+        vec![Term::Word("coffee")],
+        vec![Term::Word("running"), Term::Word("milk"), Term::Without("cocoa")],
+        vec![Term::Beginning("co"), Term::Word("milk")],
+        vec![Term::Phrase(vec!["cot", "milk"]), Term::Word("run")],
+    ]
+}
+
+fn id(at: usize) -> String {
+    format!("{}{at:06}", "x".repeat(900))
+}
+
+impl Many {
+    fn new() -> Self {
+        let words = |at: usize| {
+            let some = WORDS.iter().enumerate().filter(|(n, _)| (at * 7 + n * 3) % 11 < n + 2);
+            let mut words = vec!["coffee"; 1 + at * at % 5];
+            words.extend(some.map(|(_, (word, _))| *word));
+            words.extend(["cot", "milk"].iter().filter(|_| at % 1_000 == 500));
+            words
+        };
+        let words: Vec<_> = (0..MANY).map(words).collect();
+        let mut store = Store::new(&[IndexSpec::text(["t"])]);
+        for first in (0..MANY).step_by(1_000) {
+            let one = |at| NewDocument { id: id(at), json: json!({ "t": words[at].join(" "), "n": at }).to_string() };
+            let all: Vec<_> = (first..first + 1_000).map(one).collect();
+            store.0.put(write::insert(&store.0.view(9), &shop(), COLLECTION, (&all, false)).unwrap().write.unwrap());
+        }
+        Self { view: store.0.view(9), words }
+    }
+
+    /// The documents that a search finds among some, best first, each with its score.
+    fn ranked(&self, terms: &[Term], among: &[usize]) -> Vec<(usize, u64)> {
+        let words: Vec<_> = among.iter().map(|at| self.words[*at].clone()).collect();
+        let scored = among.iter().copied().zip(scores(&words, terms));
+        let mut ranked: Vec<_> = scored.filter(|(at, _)| found(&[self.words[*at].clone()], terms)).collect();
+        ranked.sort_unstable_by_key(|(at, score)| (Reverse(*score), *at));
+        ranked
+    }
+}
+
+fn named<'f>(found: impl IntoIterator<Item = &'f (usize, u64)>) -> Vec<(String, u64)> {
+    found.into_iter().map(|(at, score)| (id(*at), *score)).collect()
+}
+
+fn asked(terms: &[Term], more: Json, limit: u32) -> DocumentQuery {
+    DocumentQuery { filter: query(terms, more), limit: Some(limit), ..DocumentQuery::default() }
+}
+
+#[test]
+fn of_many_documents_only_those_of_the_page_are_read() {
+    let many = Many::new();
+    for terms in searches() {
+        let mut ranked = many.ranked(&terms, &(0..MANY).collect::<Vec<_>>());
+        assert!(scored_pages(&many.view, &asked(&terms, json!({}), 700)) == named(&ranked), "{terms:?}");
+        let few: Vec<_> = (3..MANY).step_by(500).collect();
+        let expected = named(ranked.iter().filter(|(at, _)| few.contains(at)));
+        assert!(scored_pages(&many.view, &asked(&terms, json!({ "n": { "$in": few } }), 3)) == expected, "{terms:?}");
+        ranked.sort_unstable();
+        let by_id = DocumentQuery { sort: vec![SortField::ascending("_id")], ..asked(&terms, json!({}), 700) };
+        assert!(scored_pages(&many.view, &by_id) == named(&ranked), "{terms:?}");
+        let counted = read::count(&many.view, &shop(), (COLLECTION, &query(&terms, json!({})))).unwrap();
+        assert_eq!(counted, ranked.len() as u64);
+    }
+    let (records, pairs) = reads(&many.view, &asked(&[Term::Word("coffee")], json!({}), 20));
+    assert!(records < 30 && pairs < MANY + 1_000, "{records} records, {pairs} entries");
+}
+
+#[test]
+fn documents_that_a_caller_does_not_see_change_no_score() {
+    let many = Many::new();
+    let own: Vec<_> = (0..MANY).filter(|at| at % 3 == 1).collect();
+    let seen = |key: &Bytes| Ok(std::str::from_utf8(&key[900..]).unwrap().parse::<usize>().unwrap() % 3 == 1);
+    let name = shop().full_name(COLLECTION).unwrap();
+    let collection = access::open_for(&many.view, &shop(), &name, Permission::Read).unwrap().0;
+    for terms in searches() {
+        let text: Vec<String> = terms.iter().map(Term::text).collect();
+        let wanted = Wanted::parse(&json!({ "$search": text.join(" ") }).to_string(), "").unwrap();
+        let ranked = index::of_text(&collection).unwrap().search(&many.view, &wanted, Some(&seen)).unwrap();
+        let part =
+            |after: Option<&Bytes>| ranked.part(&many.view, Part { ranked: true, after, most: Some(100) }).unwrap();
+        let mut all = Vec::new();
+        let mut next = part(None);
+        while let Some(last) = next.pop() {
+            all.append(&mut next);
+            next = part(Some(&last.key));
+            assert_eq!(next.first(), Some(&last));
+            if next.len() == 1 {
+                all.append(&mut next);
+            }
+        }
+        // The index does not know whether the words of a phrase follow each other.
+        let of_index = |term: &Term| -> Vec<Term> {
+            match term {
+                Term::Phrase(words) => words.iter().map(|word| Term::Phrase(vec![*word])).collect(),
+                term => vec![term.clone()],
+            }
+        };
+        let expected = many.ranked(&terms.iter().flat_map(of_index).collect::<Vec<_>>(), &own);
+        let expected: Vec<_> = named(&expected).into_iter().map(|(id, score)| (Bytes::from(id), score)).collect();
+        let all: Vec<_> = all.into_iter().map(|found| (found.key, found.score_millionths)).collect();
+        assert!(all == expected, "{terms:?}");
+    }
+}
+
+/// A store that does not change, with the cache of a node.
+struct Cached {
+    store: View,
+    cache: Cache,
+}
+
+impl Source for Cached {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        Source::get(&self.store, key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        Source::range(&self.store, start, end, limit)
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        panic!("{fault}")
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.cache.of(scope, Account::default(), self.store.revision())
+    }
+}
+
+#[test]
+fn cached_scores_reach_neither_another_search_nor_a_caller_who_sees_less() {
+    let plain = Many::new().view;
+    let cached = View::new(plain.revision(), Box::new(Cached { store: plain.clone(), cache: Cache::new(1 << 30) }));
+    let name = shop().full_name(COLLECTION).unwrap();
+    let collection = access::open_for(&plain, &shop(), &name, Permission::Read).unwrap().0;
+    let index = index::of_text(&collection).unwrap();
+    let is_own = |key: &Bytes| Ok(key.ends_with(b"7"));
+    // Each differs from the first in one part of a search.
+    let texts = ["milk", "milk cot", "milk cof*", "milk \"cot milk\"", "milk -cocoa", "milk -\"cot milk\""];
+    for round in 0..2 {
+        for (text, sees_all) in texts.into_iter().flat_map(|text| [(text, false), (text, true)]) {
+            let wanted = Wanted::parse(&json!({ "$search": text }).to_string(), "").unwrap();
+            let search = |view: &View| {
+                let ranked = index.search(view, &wanted, if sees_all { None } else { Some(&is_own) }).unwrap();
+                let read_index = ranked.examined() > 0;
+                (ranked.part(view, Part { ranked: true, after: None, most: Some(200) }).unwrap(), read_index)
+            };
+            let (found, read_index) = search(&cached);
+            assert!(found == search(&plain).0, "{text}, round {round}, sees all: {sees_all}");
+            assert_eq!(read_index, round == 0 || !sees_all, "{text}, round {round}, sees all: {sees_all}");
+        }
+    }
+}
+
+/// A collection in which countless documents have the same text. It has the first documents of a real one, and makes the others
+/// when they are read.
+struct Countless {
+    store: View,
+    /// The complete keys of a document, and of its entry for the word, without the number at their ends; and what is stored there.
+    document: (Vec<u8>, Bytes),
+    entry: (Vec<u8>, Bytes),
+}
+
+const COUNTLESS: usize = 1_000_000;
+
+impl Source for Countless {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        match key.starts_with(&self.document.0) {
+            true => Ok(Some(self.document.1.clone())),
+            false => Source::get(&self.store, key),
+        }
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        let (before, payload) = &self.entry;
+        if !before.starts_with(&start[..before.len().min(start.len())]) || start.len() < 6 {
+            return Source::range(&self.store, start, end, limit);
+        }
+        let digits = start.get(before.len()..).unwrap_or_default();
+        let number = std::str::from_utf8(digits.get(..7).unwrap_or(b"0")).unwrap().parse::<usize>().unwrap();
+        let first = number + usize::from(digits.len() > 7);
+        let pair =
+            |at: usize| (Bytes::from([before.as_slice(), format!("{at:07}").as_bytes()].concat()), payload.clone());
+        Ok((first..COUNTLESS).take(limit).map(pair).collect())
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        panic!("{fault}")
+    }
+}
+
+#[test]
+fn a_word_of_a_million_documents_is_found() {
+    let mut store = Store::new(&[IndexSpec::text(["t"])]);
+    store.insert("d0000000", &json!({ "t": "coffee" }));
+    let real = store.0.view(9);
+    let pairs = Source::range(&real, &[], None, usize::MAX).unwrap();
+    let ending = |skip: &dyn Fn(&[u8]) -> bool| {
+        let (key, value) = pairs.iter().find(|(key, _)| key.ends_with(b"d0000000") && !skip(key)).unwrap();
+        (key[..key.len() - 7].to_vec(), value.clone())
+    };
+    let is_entry = |key: &[u8]| key[0] == keyspace::ENTRIES;
+    let document = ending(&is_entry);
+    let entry = ending(&|key| !is_entry(key) || !key.windows(7).any(|part| part == b"coffe\0\x01"));
+    let view = View::new(9, Box::new(Countless { store: real, document, entry }));
+    let asked = |cursor: String| DocumentQuery {
+        filter: query(&[Term::Word("coffee")], json!({})),
+        limit: Some(3),
+        cursor,
+        ..DocumentQuery::default()
+    };
+    let page = |cursor| search(&shop(), COLLECTION, &asked(cursor)).unwrap().read(&view).unwrap();
+    let ids = |found: &FoundDocuments| found.documents.iter().map(|document| document.id.clone()).collect::<Vec<_>>();
+    let first = page(String::new());
+    assert_eq!(ids(&first), ["d0000000", "d0000001", "d0000002"]);
+    assert_eq!(ids(&page(first.next_cursor)), ["d0000003", "d0000004", "d0000005"]);
+}

@@ -1,0 +1,128 @@
+//! Reads the entries of one word in a text index, in the order of the documents' keys.
+//!
+//! The entries of a word stand together, sorted by document. So several words can be read side by side ([`super::candidates`]),
+//! and a reader who only needs certain documents skips the entries between them.
+
+use std::{cell::Cell, vec};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Result,
+    error::Fault,
+    model::{
+        ScopeId,
+        key::{prefix_end, successor},
+        keyspace,
+    },
+};
+use meshstore_core::{View, view::Source};
+use meshstore_store::codec;
+
+use super::Counts;
+use crate::search::Span;
+
+/// Fewest and most entries that are read at once. More are read the longer nothing is skipped.
+const FEWEST: usize = 16;
+const MOST: usize = 1_024;
+
+/// How often a word occurs in a document.
+pub(super) struct Occurrence {
+    /// The complete key of the document.
+    pub(super) key: Bytes,
+    pub(super) occurs: u32,
+    /// The number of entries that the document has.
+    pub(super) entries: u32,
+}
+
+/// The documents in which a word occurs, from some document on.
+pub(super) struct Entries<'v> {
+    view: &'v View,
+    /// Counts the entries that are read.
+    examined: &'v Cell<u64>,
+    /// Which occurrences count.
+    count: fn(&Counts) -> u32,
+    /// What the stored keys of all its entries begin with. The key of the document follows.
+    word: Vec<u8>,
+    end: Option<Bytes>,
+    page: vec::IntoIter<(Bytes, Bytes)>,
+    /// Where the next page begins; `None` after the last one.
+    rest: Option<Vec<u8>>,
+    at_once: usize,
+    head: Option<Occurrence>,
+}
+
+impl<'v> Entries<'v> {
+    /// The entries of `word` in the index `scope`. `from`: the complete key of the first document; empty for all.
+    pub(super) fn new(
+        (view, examined): (&'v View, &'v Cell<u64>),
+        (scope, word): (u32, &str),
+        count: fn(&Counts) -> u32,
+        from: &[u8],
+    ) -> Self {
+        let prefix = ScopeId::new(keyspace::ENTRIES, scope).prefix();
+        let word = [prefix.as_slice(), &Span::exactly(word.as_bytes()).start].concat();
+        let end = prefix_end(&word);
+        let rest = Some([word.as_slice(), from].concat());
+        // Whoever begins in the middle looks for a few documents.
+        let at_once = if from.is_empty() { MOST } else { FEWEST };
+        Self { view, examined, count, word, end, page: Vec::new().into_iter(), rest, at_once, head: None }
+    }
+
+    /// The next document; `None` after the last one.
+    pub(super) fn head(&mut self) -> Result<Option<&Occurrence>> {
+        while self.head.is_none() {
+            let Some((position, payload)) = self.page.next() else {
+                if self.read()? {
+                    continue;
+                }
+                break;
+            };
+            let broken = |error| self.view.fault(Fault::bug(format!("a text index holds a malformed entry: {error}")));
+            let counts: Counts = codec::decode_payload(&payload).map_err(broken)?;
+            let occurs = (self.count)(&counts);
+            if occurs > 0 {
+                let key = position.slice(self.word.len()..);
+                self.head = Some(Occurrence { key, occurs, entries: counts.entries });
+            }
+        }
+        Ok(self.head.as_ref())
+    }
+
+    /// Skips the documents before `key`.
+    pub(super) fn seek(&mut self, key: &[u8]) -> Result<()> {
+        while self.head()?.is_some_and(|head| head.key.as_ref() < key) {
+            self.head = None;
+            let page = self.page.as_slice();
+            let is_before = |position: &Bytes| position.get(self.word.len()..).is_some_and(|other| other < key);
+            let before = page.partition_point(|(position, _)| is_before(position));
+            if before == page.len() && self.rest.is_some() {
+                self.rest = Some([self.word.as_slice(), key].concat());
+                if before > FEWEST {
+                    self.at_once = FEWEST;
+                }
+            }
+            self.page.by_ref().take(before).for_each(drop);
+        }
+        Ok(())
+    }
+
+    /// Takes the occurrence in the document `key`, if there is one, and skips the documents before it.
+    pub(super) fn take(&mut self, key: &[u8]) -> Result<Option<Occurrence>> {
+        self.seek(key)?;
+        Ok(self.head.take_if(|head| head.key == key))
+    }
+
+    /// Reads the next page. Returns whether there was one.
+    fn read(&mut self) -> Result<bool> {
+        let Some(start) = self.rest.take() else { return Ok(false) };
+        // Read as stored pairs: to decode the word of each entry would take longer than all the rest.
+        let page = Source::range(self.view, &start, self.end.as_deref(), self.at_once)?;
+        self.examined.set(self.examined.get() + page.len() as u64);
+        if page.len() >= self.at_once {
+            self.rest = page.last().map(|(last, _)| successor(last));
+        }
+        self.at_once = (self.at_once * 2).min(MOST);
+        self.page = page.into_iter();
+        Ok(true)
+    }
+}

@@ -1,0 +1,463 @@
+//! Writes: each call that inserts, changes, replaces or deletes documents becomes one transaction.
+//!
+//! The documents that a filter matches are found on the view, and each is guarded. If one has changed when the transaction is
+//! applied, the call is decided anew. Documents that begin to match meanwhile are missed, as with every update that goes
+//! through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if the
+//! filter names it, and else by the last change of the whole collection.
+//!
+//! A repeated attempt of a call that was already applied is answered from the outcome of the first attempt alone: what the
+//! filter matches now is what the first attempt has left.
+
+mod batch;
+mod cascade;
+mod delete;
+mod target;
+
+use std::collections::HashSet;
+
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{
+        Key, OperationResult, Outcome, Record,
+        document::{self, FindAndUpdate, Inserted, Modification, Modified, NewDocument},
+        keyspace,
+        transaction::{Compare, Operation},
+    },
+};
+use meshstore_core::View;
+
+pub(super) use self::delete::expire;
+pub use self::delete::{delete, deleted, hides};
+use self::target::{Target, check_id};
+pub(crate) use self::{
+    batch::Batch,
+    target::{ANOTHER, document_id, held, taken},
+};
+use super::{
+    access::Actor,
+    collection::Collection,
+    filter::Matcher,
+    json::{
+        extended,
+        path::{self, Document, ID, Known, Path},
+        tree::{Tree, write_name},
+    },
+    parse,
+    read::{Documents, Order, missing, projection::Projection},
+    update::Update,
+};
+use crate::{Write, check, json, list::successor, search::Terms};
+
+/// Most documents that one call changes: each needs a guard, and a transaction has room for so many.
+const CHANGED: usize = limits::COMPARES - 96;
+/// Most bytes of documents that one call changes or deletes: all of them are in memory at once, and apply limits what one
+/// transaction replaces.
+pub const CHANGED_BYTES: usize = 32 << 20;
+
+/// Splits a document into its id, if it contains one, and its text without the id. Errors: `InvalidArgument`.
+fn taken_apart(document: &str) -> Result<(Option<String>, String)> {
+    json::check("document", document)?;
+    json::check_readable("document", document)?;
+    let document = extended::plain("document", document)?;
+    let document = document.as_ref();
+    let wrong = |value: &str, rule: &str| Error::invalid("document", value, rule);
+    if !document.trim_start().starts_with('{') {
+        return Err(wrong("", "must be a JSON object"));
+    }
+    let members = Tree::members(document).map_err(|_| wrong("", "must have names that are UTF-8"))?;
+    if let Some((name, _)) = members.iter().find(|(name, _)| name.starts_with('$') || path::is_known(name)) {
+        let rule = if name.starts_with('$') {
+            "must not begin with $"
+        } else {
+            "is reserved for what the store adds to a document"
+        };
+        return Err(Error::invalid("document", name, format!("the name of a member {rule}")));
+    }
+    let Some((_, id)) = members.iter().find(|(name, _)| name == ID) else {
+        return Ok((None, document.trim().to_owned()));
+    };
+    let id: String = serde_json::from_str(id).map_err(|_| Error::invalid(ID, *id, "must be a string"))?;
+    check_id(&id)?;
+    let mut text = String::from("{");
+    for (name, value) in members.iter().filter(|(name, _)| name != ID) {
+        if text.len() > 1 {
+            text.push(',');
+        }
+        write_name(name, &mut text);
+        text.push_str(value);
+    }
+    text.push('}');
+    Ok((Some(id), text))
+}
+
+/// Documents that are to be inserted.
+#[derive(Clone, Debug)]
+pub struct Inserts {
+    /// `None`: there is nothing to insert.
+    pub write: Option<Write>,
+    items: Vec<(String, Option<Error>)>,
+}
+
+impl Inserts {
+    /// Whether at least one of the documents is refused.
+    pub fn refuses_some(&self) -> bool {
+        self.items.iter().any(|(_, error)| error.is_some())
+    }
+}
+
+/// Inserts documents, all or none; with `each`, those that can be inserted.
+///
+/// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; without `each` also `AlreadyExists`.
+pub fn insert(view: &View, actor: &Actor, name: &str, (documents, each): (&[NewDocument], bool)) -> Result<Inserts> {
+    check::check_some("documents", documents.len(), limits::CHANGES)?;
+    let mut target = Target::open(view, actor, name)?;
+    let mut items = Vec::with_capacity(documents.len());
+    for NewDocument { json, id } in documents {
+        let (id, inserted) = match taken_apart(json) {
+            Ok((own, text)) => match target.insert(view, (own.as_deref(), id), &text) {
+                Ok(id) => (id, Ok(())),
+                Err(error) => (own.unwrap_or_else(|| id.clone()), Err(error)),
+            },
+            Err(error) => (String::new(), Err(error)),
+        };
+        match inserted {
+            Ok(()) => items.push((id, None)),
+            // This is about the size of the whole call, not about this document.
+            Err(Error::InvalidArgument { field, value, rule }) if field == "documents" => {
+                return Err(Error::InvalidArgument { field, value, rule });
+            }
+            Err(error @ (Error::InvalidArgument { .. } | Error::AlreadyExists { .. })) if each => {
+                items.push((id, Some(error)));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Inserts { write: target.write(), items })
+}
+
+impl Inserts {
+    /// Whether an outcome is that of these inserts, and not of another attempt of the call.
+    pub fn is_of(&self, outcome: Option<&Outcome>) -> bool {
+        written(outcome).eq(self.items.iter().filter(|(_, error)| error.is_none()).map(|(id, _)| id.clone()))
+    }
+
+    /// The result of each document. `found` is `None` if only the outcome of an earlier attempt is known.
+    pub fn results(found: Option<Self>, documents: &[NewDocument], outcome: Option<&Outcome>) -> Vec<Inserted> {
+        if let Some(Self { items, .. }) = found {
+            let item = |(id, error): (String, Option<Error>)| Inserted {
+                id,
+                error: error.map(|error| error.to_string()).unwrap_or_default(),
+            };
+            return items.into_iter().map(item).collect();
+        }
+        // Documents that named no id got new ones, in their order.
+        let written: Vec<String> = written(outcome).collect();
+        let owns: Vec<Option<String>> =
+            documents.iter().map(|document| taken_apart(&document.json).ok().and_then(|(own, _)| own)).collect();
+        let named: HashSet<&String> = owns.iter().flatten().collect();
+        let mut new = written.iter().filter(|id| !named.contains(id));
+        let there: HashSet<&String> = written.iter().collect();
+        let result = |own: &Option<String>| {
+            let id = match own {
+                Some(id) => Some(id).filter(|id| there.contains(id)),
+                None => new.next(),
+            };
+            let lost = "it was not inserted by the first attempt of this call";
+            match id {
+                Some(id) => Inserted { id: id.clone(), error: String::new() },
+                None => Inserted { id: own.clone().unwrap_or_default(), error: lost.into() },
+            }
+        };
+        owns.iter().map(result).collect()
+    }
+}
+
+/// The ids of the documents that a transaction wrote.
+fn written(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
+    let results = match outcome {
+        Some(Outcome::Applied { results, .. }) => results.as_slice(),
+        _ => &[],
+    };
+    results.iter().filter_map(|result| match result {
+        OperationResult::Put { key, .. } if key.scope().keyspace == keyspace::DOCUMENTS => {
+            Some(String::from_utf8_lossy(&key.user_bytes()).into_owned())
+        }
+        _ => None,
+    })
+}
+
+/// The documents that a filter matches, in the order of their ids: at most `limit`, or all with 0. Errors: `InvalidArgument`
+/// if they are more than one transaction can change.
+fn matched(view: &View, target: &Target, (matcher, limit): (&Matcher, u64)) -> Result<Vec<(Key, Record)>> {
+    let order = Order::default();
+    let projection = Projection::default();
+    let mut found = Vec::new();
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let most = if limit == 0 { CHANGED } else { limit.min(CHANGED) };
+    let mut bytes = 0;
+    let among = target.among(matcher);
+    Documents::new(&target.collection, &among, &order, &projection).visit(view, |key, record| {
+        bytes += record.value.len();
+        if found.len() == most || bytes > CHANGED_BYTES {
+            // The caller's own limit is reached, so this is no error.
+            if found.len() == limit {
+                return Ok(false);
+            }
+            let rule = format!(
+                "must be at most {CHANGED} documents and {CHANGED_BYTES} bytes in one transaction; change more of \
+                 them in batches (`--in-batches`)"
+            );
+            return Err(Error::invalid("documents", "more match", rule));
+        }
+        found.push((key, record));
+        Ok(true)
+    })?;
+    Ok(found)
+}
+
+/// Parses the filter of the documents that a call changes or deletes. Errors: `InvalidArgument`, also if it is empty.
+fn which(filter: &str) -> Result<Matcher> {
+    document::check_said(filter)?;
+    Matcher::parse(filter)
+}
+
+fn check_revision(view: &View, target: &Target, (key, record): (&Key, &Record), wanted: Option<u64>) -> Result<()> {
+    let Some(wanted) = wanted else { return Ok(()) };
+    let opened = target.collection.opened(view, key, record)?;
+    let (_, revision) = opened.written(record);
+    if wanted == revision {
+        return Ok(());
+    }
+    let name = target.collection.name();
+    Err(Error::ConditionFailed(format!("{} in {name} (it has revision {revision})", opened.id)))
+}
+
+/// Checks `if_revision` when no document matches: only 0, or none, is met then. Errors: `ConditionFailed`.
+fn check_none(target: &Target, wanted: Option<u64>) -> Result<()> {
+    match wanted {
+        Some(wanted) if wanted > 0 => {
+            Err(Error::ConditionFailed(format!("a document of {} (none matches)", target.collection.name())))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Inserts a document because none matches: the values that the filter demands by equality, changed by the update. Answers
+/// its id.
+fn upserted(view: &View, target: &mut Target, (matcher, update, new_id): (&Matcher, &Update, &str)) -> Result<String> {
+    let mut tree = Tree::text("{}");
+    let mut id = None;
+    for (path, value) in matcher.equalities() {
+        match path {
+            Path::Id => {
+                let text = path::text_of(value);
+                id = Some(
+                    serde_json::from_str::<String>(&text).map_err(|_| Error::invalid(ID, text, "must be a string"))?,
+                );
+            }
+            Path::Known(_) => {}
+            Path::Of(path) => {
+                let wrong = |why| Error::invalid("filter", path::joined(path), format!("cannot be created: {why}"));
+                *tree.make(path).map_err(wrong)? = Tree::text(path::text_of(value));
+            }
+        }
+    }
+    let named = id.is_some();
+    let new = id.as_deref().unwrap_or(new_id);
+    let beginning = tree.to_text();
+    let known = Known { moments: target.collection.moments(), ..Known::default() };
+    let text = update.insert(&Document { id: new, text: &beginning, known })?;
+    json::check_readable("filter", &text)?;
+    let id = target.insert(view, (id.as_deref(), new_id), &text)?;
+    if !named {
+        target.guards.push(Compare::unchanged_since(target.collection.documents(), view.revision()));
+    }
+    Ok(id)
+}
+
+/// Changes the documents that a filter matches.
+///
+/// Errors: `InvalidArgument`, also if one of them cannot be updated so; `NotFound` for the collection; `PermissionDenied`;
+/// `ConditionFailed`; `AlreadyExists` for a duplicate in a unique index. Too many documents are an `InvalidArgument` of
+/// `documents`.
+pub fn update(
+    view: &View,
+    actor: &Actor,
+    name: &str,
+    modification: &Modification,
+) -> Result<(Option<Write>, Modified)> {
+    let Modification { filter, update, upsert, new_id, limit, if_revision } = modification;
+    let matcher = which(filter)?;
+    let update = Update::asked(update, new_id)?;
+    let mut target = Target::open(view, actor, name)?;
+    let found = matched(view, &target, (&matcher, *limit))?;
+    let mut modified = Modified { matched: found.len() as u64, ..Modified::default() };
+    for (key, record) in &found {
+        check_revision(view, &target, (key, record), *if_revision)?;
+        modified.modified += u64::from(change_one(view, &mut target, (key, record), (&matcher, &update))?);
+    }
+    if found.is_empty() && *upsert {
+        check_none(&target, *if_revision)?;
+        modified.upserted_id = upserted(view, &mut target, (&matcher, &update, new_id))?;
+    }
+    Ok((target.write(), modified))
+}
+
+/// Changes a document, and answers whether its content differs now. A document with a time to live is written even if it does
+/// not, since each write restarts that time.
+fn change_one(
+    view: &View,
+    target: &mut Target,
+    (key, record): (&Key, &Record),
+    (matcher, update): (&Matcher, &Update),
+) -> Result<bool> {
+    let before = target.collection.opened(view, key, record)?;
+    let text = update.apply(&before.document(record), matcher)?;
+    let differs = !json::is_same(&text, before.text());
+    if differs || target.collection.ttl_ms().is_some() {
+        target.put(view, (&before.id, &text), (record, &before.owner))?;
+        target.guard(key, Some(record))?;
+    }
+    Ok(differs)
+}
+
+/// What an earlier attempt did, as far as its outcome tells. Documents that matched but did not change are not in the
+/// outcome, so they are not counted.
+pub fn modified_before(outcome: Option<&Outcome>) -> Modified {
+    let results = match outcome {
+        Some(Outcome::Applied { results, .. }) => results.as_slice(),
+        _ => &[],
+    };
+    let mut before = Modified::default();
+    for result in results {
+        match result {
+            OperationResult::Put { key, version: 1 } if key.scope().keyspace == keyspace::DOCUMENTS => {
+                before.upserted_id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
+            }
+            OperationResult::Put { .. } => {
+                (before.matched, before.modified) = (before.matched + 1, before.modified + 1)
+            }
+            // The one document that was found did not change: the transaction only read it.
+            OperationResult::Records(records) if results.len() == 1 => before.matched = records.len() as u64,
+            _ => {}
+        }
+    }
+    before
+}
+
+/// Replaces a document; with `upsert` it is inserted if it is not there.
+///
+/// Errors: `InvalidArgument`; `NotFound` for the collection, and without `upsert` for the document; `PermissionDenied`;
+/// `ConditionFailed` if it was not last written at `if_revision`; `AlreadyExists` for what is unique.
+pub fn replace(
+    view: &View,
+    actor: &Actor,
+    (name, id): (&str, &str),
+    (document, if_revision, upsert): (&str, Option<u64>, bool),
+) -> Result<Write> {
+    check_id(id)?;
+    let (own, text) = taken_apart(document)?;
+    if let Some(own) = own.filter(|own| own != id) {
+        return Err(Error::invalid(ID, own, format!("must be {id}, or be left out")));
+    }
+    let mut target = Target::open(view, actor, name)?;
+    let key = target.collection.key(id);
+    let record = view.record(&key)?;
+    let seen = match &record {
+        Some(record) => target.sees(&target.collection.opened(view, &key, record)?.document(record)),
+        None => false,
+    };
+    match record.filter(|_| seen) {
+        Some(record) => {
+            check_revision(view, &target, (&key, &record), if_revision)?;
+            let owner = target.collection.opened(view, &key, &record)?.owner;
+            target.put(view, (id, &text), (&record, &owner))?;
+            target.guard(&key, Some(&record))?;
+        }
+        None if !upsert => return Err(missing(&target.collection, id)),
+        None if if_revision.is_some_and(|revision| revision > 0) => {
+            let name = target.collection.name();
+            return Err(Error::ConditionFailed(format!("{id} in {name} (it does not exist)")));
+        }
+        None => target.insert(view, (Some(id), id), &text).map(drop)?,
+    }
+    target.write().ok_or_else(|| Error::Unexpected("a replacement that writes nothing".into()))
+}
+
+/// Changes the first document that a filter matches, and answers it as it was before, or as it is after the change.
+///
+/// Errors: as of [`update`].
+pub fn find_and_update(
+    view: &View,
+    actor: &Actor,
+    name: &str,
+    wanted: &FindAndUpdate,
+) -> Result<(Option<Write>, Modified)> {
+    let FindAndUpdate { modification, sort, before } = wanted;
+    let Modification { filter, update, upsert, new_id, if_revision, .. } = modification;
+    let matcher = which(filter)?;
+    let update = Update::asked(update, new_id)?;
+    let order = Order::parse(sort)?;
+    let mut target = Target::open(view, actor, name)?;
+    let projection = Projection::default();
+    let terms = Terms::new((Some(1), 0, ""), 0, !order.is_empty())?;
+    let among = target.among(&matcher);
+    let first = Documents::new(&target.collection, &among, &order, &projection).page(view, &terms)?;
+    let mut modified = Modified::default();
+    let key = match first.items.first() {
+        Some(first) => {
+            let key = target.collection.key(&first.id);
+            let record = view.record(&key)?.ok_or_else(|| missing(&target.collection, &first.id))?;
+            check_revision(view, &target, (&key, &record), *if_revision)?;
+            modified.matched = 1;
+            if change_one(view, &mut target, (&key, &record), (&matcher, &update))? {
+                modified.modified = 1;
+            } else {
+                target.guard(&key, Some(&record))?;
+            }
+            key
+        }
+        None if *upsert => {
+            check_none(&target, *if_revision)?;
+            modified.upserted_id = upserted(view, &mut target, (&matcher, &update, new_id))?;
+            target.collection.key(&modified.upserted_id)
+        }
+        None => return Ok((None, modified)),
+    };
+    // The transaction itself reads the document, so the answer is what it was when the change was applied.
+    let end = successor(key.as_bytes()).into();
+    let read = Operation::Range { start: key, end, limit: 1 };
+    if *before {
+        target.operations.insert(0, read);
+    } else {
+        target.operations.push(read);
+    }
+    Ok((target.write(), modified))
+}
+
+/// The document that the outcome of [`find_and_update`] contains, in the shape that it has in a view.
+///
+/// Errors: `InvalidArgument` for an invalid projection; `Unexpected` if the outcome contains something else.
+pub fn answered(
+    view: &View,
+    (actor, name): (&Actor, &str),
+    outcome: Option<&Outcome>,
+    (include, exclude): (&[String], &[String]),
+) -> Result<Option<document::Document>> {
+    let projection = Projection::parse(include, exclude)?;
+    let Some(Outcome::Applied { results, .. }) = outcome else { return Ok(None) };
+    let read = results.iter().find_map(|result| match result {
+        OperationResult::Records(records) => records.first(),
+        _ => None,
+    });
+    let Some((key, record)) = read else { return Ok(None) };
+    let broken = |fault: Fault| Error::Unexpected(fault.to_string());
+    let opened = match Collection::find(view, &actor.full_name(name)?)? {
+        Some(collection) if collection.documents() == key.scope() => collection.read(key, record).map_err(broken)??,
+        // The collection has been dropped since: the document is shown as it was written.
+        _ => parse(key, record).map_err(broken)?,
+    };
+    Ok(Some(opened.shown(record, &projection)))
+}

@@ -17,11 +17,11 @@
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 
-mod embedded;
 pub mod local;
 mod loopback;
 mod memory;
+mod node;
 mod registry;
 pub mod storage;
 
-pub use self::{embedded::Embedded, loopback::Loopback, memory::Memory};
+pub use self::{loopback::Loopback, memory::Memory, node::Embedded};

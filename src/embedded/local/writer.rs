@@ -13,7 +13,7 @@ use meshstore_api::{Error, error::Fault, model::proposal::Batch};
 use meshstore_core::{Applied, Change, Meta, State};
 use meshstore_platform::Environment;
 
-use super::{Keeper, Local, RETRY_AFTER_MS, Reader, building::Building, queue::Pending, stopped};
+use super::{Keeper, Local, RETRY_AFTER_MS, Reader, index_builder::Building, queue::Pending, stopped};
 
 /// A handle on an open store. The store is closed when the last handle is dropped.
 #[derive(Clone)]

@@ -17,8 +17,8 @@
 //!   file stops it.
 
 mod file;
-mod keeper;
 mod readers;
+mod writer;
 
 use std::{path::Path, sync::Arc};
 
@@ -62,7 +62,7 @@ impl Sqlite {
         let environment = Environment::real();
         let file::Opened { place, connection, meta } = file::open(&environment, path)?;
         let place = Arc::new(place);
-        let keeper = keeper::File::new(Arc::clone(&place), connection, meta.revision);
+        let keeper = writer::File::new(Arc::clone(&place), connection, meta.revision);
         let handle = local::start(&environment, keeper, readers::Readers::new(place), meta)?;
         Ok(Self::new_on(SqliteFile(handle)))
     }

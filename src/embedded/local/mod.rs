@@ -20,7 +20,7 @@
 //! **A fault** (a disk that cannot be read or synced, or damaged data) stops the store: every later call fails with the reason.
 //! A full disk is the exception: the batch is rolled back, and its callers may try again.
 
-mod building;
+mod index_builder;
 mod queue;
 mod writer;
 

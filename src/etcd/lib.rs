@@ -5,18 +5,21 @@
 //! etcd. Revisions are those of the whole store: they grow as etcd's do, but with gaps.
 //!
 //! A transaction is evaluated on a view ([`txn`], [`range`]), and proposed as plain writes that are guarded by all that it read
-//! ([`keys`]). Earlier revisions and [`watch`]es come from the changes that a node keeps in memory ([`past`]). What is no longer
+//! ([`keys`]). Earlier revisions and [`watch`]es come from the changes that a node keeps in memory ([`history`]). What is no longer
 //! kept there is "compacted", which every client of etcd must handle anyway.
 //!
 //! Like the other layers this one is pure. `server/rpc/etcd` serves it.
 
 pub mod errors;
+pub mod history;
 pub mod keys;
-pub mod past;
 pub mod range;
 pub mod txn;
 pub mod watch;
 pub mod wire;
+
+#[doc(hidden)] // Released name.
+pub use self::history as past;
 
 /// The namespace that holds etcd's keys.
 pub const NAMESPACE: &str = "etcd";

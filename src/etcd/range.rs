@@ -8,8 +8,8 @@ use prost::Message as _;
 
 use crate::{
     errors::{EMPTY_KEY, INVALID_SORT},
+    history::{History, keys_at},
     keys::{Keys, Span},
-    past::{History, keys_at},
     wire::{
         KeyValue, RangeRequest, RangeResponse,
         range_request::{SortOrder, SortTarget},

@@ -12,8 +12,8 @@ use meshstore_core::{Commit, View};
 use prost::Message as _;
 
 use crate::{
+    history::{self, Changed},
     keys::{self, Span},
-    past::{self, Changed},
     wire::{
         Event, KeyValue, ResponseHeader, WatchCreateRequest, WatchResponse, event::EventType,
         watch_create_request::FilterType,
@@ -99,7 +99,7 @@ impl Watches {
             unsent: Vec::new(),
             was_told: false,
         };
-        match past::compacted(view)? {
+        match history::compacted(view)? {
             oldest if start < oldest => self.tell_compacted(id, oldest),
             _ => drop(self.by_id.insert(id, watch)),
         }
@@ -156,10 +156,10 @@ impl Watches {
         behind.into_iter().for_each(|(id, _)| self.tell_compacted(id, oldest));
     }
 
-    /// Tells the watches of the next commit. `values` is as for [`past::changes`]. Returns false if the outbox must be emptied
+    /// Tells the watches of the next commit. `values` is as for [`history::changes`]. Returns false if the outbox must be emptied
     /// before the rest of them are told, by another call.
     pub fn tell(&mut self, view: &View, commit: &Commit, values: &mut Option<ScopeId>) -> Result<bool> {
-        let Some(changes) = past::changes(view, commit, values)? else {
+        let Some(changes) = history::changes(view, commit, values)? else {
             self.end_before(commit.revision, commit.revision + 1);
             return Ok(true);
         };

@@ -22,7 +22,7 @@ use serde_json::Value;
 use super::{
     super::{Write, check},
     Stamp,
-    act::SAID_BYTES,
+    action::SAID_BYTES,
     catalog, compare, exact, missing,
     odcs::{Odcs, layout, owner, status, text},
     read, review,

@@ -1,6 +1,6 @@
 //! Items that are kept beside contracts: validations, runs, issues, comments and approval requests.
 //!
-//! All kinds use the same functions ([`create`], [`act`]). A kind implements [`Item`], and [`Act`] for its actions. Input is read
+//! All kinds use the same functions ([`create`], [`action`]). A kind implements [`Item`], and [`Act`] for its actions. Input is read
 //! strictly: unknown members are refused.
 
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use serde_json::{Map, Value};
 use super::{
     super::{Write, check},
     Stamp,
-    act::{REVIEWERS, SAID_BYTES, check_said},
+    action::{REVIEWERS, SAID_BYTES, check_said},
     exact::{parsed, written},
     missing, review,
     store::Desk,

@@ -14,7 +14,7 @@
 //! [`entry`] has everything that is kept beside contracts, and [`read`] answers queries. [`exact`] reads and writes JSON without
 //! rounding numbers.
 
-pub mod act;
+pub mod action;
 mod catalog;
 mod compare;
 pub mod contract;
@@ -25,6 +25,9 @@ pub mod read;
 mod review;
 mod store;
 mod version;
+
+#[doc(hidden)] // Released name.
+pub use self::action as act;
 
 use meshstore_api::{Error, model::registry::Repository};
 

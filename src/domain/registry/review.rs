@@ -14,7 +14,7 @@ use meshstore_api::{
 use super::{
     super::check,
     Stamp,
-    act::{REVIEWERS, SAID_BYTES},
+    action::{REVIEWERS, SAID_BYTES},
     catalog,
     contract::write,
     odcs::{layout, list, text},

@@ -20,8 +20,8 @@ use super::{
         },
     },
     Home, Usable,
+    execute::indexed,
     plan::{ENTRIES, Reach, Span, narrows_keys},
-    run::indexed,
 };
 
 /// The number of records that match; `None` if no index is suited, and the records must be read. An index is suited if it has all

@@ -1,7 +1,7 @@
 //! Searching: finds the matching records of a scope, in the requested order, page by page, with the help of indexes.
 //!
 //! A [`Home`] describes what is searched: the values of a namespace, or the documents of a collection. [`mod@plan`] chooses what
-//! to read, [`run`] reads it and makes the page. [`mod@count`] counts without reading records, where an index allows that.
+//! to read, [`execute`] reads it and makes the page. [`mod@count`] counts without reading records, where an index allows that.
 //!
 //! * **Order**: by the sort fields, then by key; without sort fields by key. An index could often answer faster in its own order.
 //!   But answers must not depend on which indexes exist, nor on the backend.
@@ -21,9 +21,9 @@
 
 pub(super) mod backfill;
 mod count;
+mod execute;
+mod index_scan;
 mod plan;
-mod run;
-mod walk;
 
 use meshstore_api::{
     Error, Result, limits,
@@ -33,8 +33,8 @@ use meshstore_core::View;
 
 pub(super) use self::{
     count::count,
+    execute::Run,
     plan::{ENTRIES, Given, Plan, Span, plan, plan_count},
-    run::Run,
 };
 use super::{
     list::{Cursor, page_limit},

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     draft::{Draft, broken},
     item,
-    show::identity_key,
+    read::identity_key,
 };
 use crate::Write;
 

@@ -15,7 +15,10 @@ pub mod confirm;
 mod draft;
 pub mod history;
 mod item;
-pub mod show;
+pub mod read;
+
+#[doc(hidden)] // Released name.
+pub use self::read as show;
 
 pub use apply::apply;
 pub use draft::Draft;

@@ -18,9 +18,9 @@
 //! from the transaction's revision, so that a write without room is refused at once. What such a refusal, or the size of a
 //! namespace, reveals is not checked at the commit.
 
-mod asked;
 mod conflict;
-mod relied;
+mod guards;
+mod operation_reads;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -45,7 +45,7 @@ use meshstore_core::{
 };
 use meshstore_store::codec;
 
-use self::{asked::Asked, relied::Relied};
+use self::{guards::Relied, operation_reads::Asked};
 use super::{check, refusal};
 
 /// Most that a proposal adds to the size of its operations and compares, in bytes.

@@ -18,8 +18,8 @@ pub use self::check::{check, check_put, operations, writes};
 use crate::{
     NAMESPACE,
     errors::{KEY_NOT_FOUND, NO_SPACE},
+    history::History,
     keys::{self, Keys, Span},
-    past::History,
     range::{self, Room},
     wire::{
         Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, ResponseHeader,

@@ -27,7 +27,7 @@ use meshstore_api::{
 };
 use meshstore_core::{View, constants};
 
-use super::{check_exists, key, reference, weighed};
+use super::{check_exists, key, reference, weight};
 use crate::{Write, kv, lock, query::order::KEPT};
 
 const LOADS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE);
@@ -171,7 +171,7 @@ fn counted_among(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<
         ));
     }
     let mut there = ever;
-    let oversized = weighed::oversized(view, &all)?;
+    let oversized = weight::oversized(view, &all)?;
     if there + more > limits::LEASE_KEYS {
         there = named_of(view, lease, all)?.len();
     }

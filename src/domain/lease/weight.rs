@@ -1,6 +1,6 @@
 //! Attaches keys to a lease by their weight, for etcd's API: its users attach a thousand small keys, or a few large ones.
 //!
-//! This uses the counter of [`attached`](super::attached), but a key counts as its size in [`limits::ETCD_LEASE_UNIT_BYTES`],
+//! This uses the counter of [`attachments`](super::attachments), but a key counts as its size in [`limits::ETCD_LEASE_UNIT_BYTES`],
 //! rounded up. So the counter remains an upper bound of the keys, and everything attached can be deleted in one transaction.
 //!
 //! That bound leaves little room for what our own API may add: large attributes, and keys of its own. A lease with too much of
@@ -18,7 +18,7 @@ use meshstore_api::{
 use meshstore_core::{View, constants};
 
 use super::{
-    attached::{keys, room, set_counter},
+    attachments::{keys, room, set_counter},
     check_exists, reference,
 };
 

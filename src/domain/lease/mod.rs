@@ -5,19 +5,19 @@
 //! with a new expiry; the record keeps its identity, so the references stay valid. A `Put` replaces all of a record, references
 //! included: writing a key again without naming a lease detaches it.
 //!
-//! How much may be attached is limited and counted; [`attached`] says why.
+//! How much may be attached is limited and counted; [`attachments`] says why.
 //!
 //! Lease ids are random. Revisions would be shorter, but a caller may choose an id himself, and could choose a revision that is
 //! still to come.
 
-mod attached;
-mod weighed;
+mod attachments;
+mod weight;
 
 use std::collections::BTreeSet;
 
-pub(super) use attached::counted;
-use attached::named;
-pub use attached::{Attachments, keys, noted};
+pub(super) use attachments::counted;
+use attachments::named;
+pub use attachments::{Attachments, keys, noted};
 use meshstore_api::{
     Error, Result,
     error::Fault,
@@ -32,7 +32,7 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
-pub(super) use weighed::weighed;
+pub(super) use weight::weighed;
 
 use super::{
     Write,

@@ -31,6 +31,8 @@ pub mod topology;
 pub mod transaction;
 pub mod watch;
 
+#[doc(hidden)] // Released name.
+pub use self::AffectedCollection as Reached;
 use documents::write::{ANOTHER, document_id};
 pub use list::page_limit;
 use meshstore_api::{
@@ -57,12 +59,12 @@ pub struct Write {
     /// write is proposed.
     pub attached: lease::Attachments,
     /// The collections that the write changes, beginning with the one that was called on. Empty if it cannot reach any other.
-    pub reached: Vec<Reached>,
+    pub reached: Vec<AffectedCollection>,
 }
 
 /// What a write does to one collection, for the audit trail.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reached {
+pub struct AffectedCollection {
     /// `service.collection`.
     pub collection: String,
     /// How many of its documents are changed or deleted.

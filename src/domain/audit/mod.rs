@@ -28,7 +28,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::Reached;
+use super::AffectedCollection;
 
 const RECORDS: ScopeId = ScopeId::new(keyspace::AUDIT, NO_SCOPE);
 const SEALS: ScopeId = ScopeId::new(keyspace::AUDIT_SEALS, NO_SCOPE);
@@ -70,8 +70,8 @@ pub(super) fn changed(operations: &[Operation]) -> u64 {
 
 /// The entries of a change to several collections, each with its own count. The first collection is the one that was called on;
 /// the others are changed because of references.
-pub(super) fn reached(entry: &Entry, first: &Reached, others: &[Reached]) -> Vec<Entry> {
-    let other = |Reached { collection, count, allowed_by }: &Reached| Entry {
+pub(super) fn reached(entry: &Entry, first: &AffectedCollection, others: &[AffectedCollection]) -> Vec<Entry> {
+    let other = |AffectedCollection { collection, count, allowed_by }: &AffectedCollection| Entry {
         collection: cut(collection),
         filter: cut(&json!({ "with": first.collection }).to_string()),
         count: *count,

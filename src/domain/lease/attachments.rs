@@ -28,7 +28,7 @@ use meshstore_api::{
 use meshstore_core::{View, constants};
 
 use super::{check_exists, key, reference, weight};
-use crate::{Write, kv, lock, query::order::KEPT};
+use crate::{Write, kv, lock, query::order::INDEXED_LENGTH};
 
 const LOADS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE);
 /// Most records that may refer to a lease, including those left in dropped namespaces, which stay until the lease ends. This
@@ -40,7 +40,7 @@ const _: () = assert!(2 * limits::LEASE_KEYS + 2 <= constants::DELETES);
 /// Overhead of each value: three copies of its key, principals, envelopes, and what the core adds for a record.
 const AROUND_BYTES: usize = 3 * limits::KEY_BYTES + 1_024;
 /// Size of its entries in all indexes of its namespace, which may also be created later. Escaping can double the bytes of a text.
-const ENTRIES_BYTES: usize = limits::INDEXES * (limits::INDEX_FIELDS * (2 * KEPT + 8) + 64);
+const ENTRIES_BYTES: usize = limits::INDEXES * (limits::INDEX_FIELDS * (2 * INDEXED_LENGTH + 8) + 64);
 const _: () = assert!(
     limits::LEASE_KEYS * (limits::LEASED_VALUE_BYTES + limits::ATTRIBUTES_BYTES + AROUND_BYTES + ENTRIES_BYTES)
         <= constants::REPLACED_BYTES

@@ -10,6 +10,8 @@
 
 use meshstore_api::model::key;
 
+#[doc(hidden)] // Released name.
+pub use self::INDEXED_LENGTH as KEPT;
 use super::{Document, Field, decimal::Decimal, value::Value};
 
 /// The encoding of null.
@@ -25,7 +27,7 @@ const MISSING: u8 = 0xFF;
 
 /// How many bytes of a text, or digits of a number, go into an index entry. A part of the stored format: changing it means
 /// rebuilding all indexes.
-pub const KEPT: usize = 256;
+pub const INDEXED_LENGTH: usize = 256;
 
 const NEGATIVE: u8 = 1;
 const ZERO: u8 = 2;
@@ -86,7 +88,7 @@ pub enum Held {
     InPart,
 }
 
-/// Decodes an index entry: the fields that [`key()`] has encoded and cut after [`KEPT`]. `None` if it is malformed.
+/// Decodes an index entry: the fields that [`key()`] has encoded and cut after [`INDEXED_LENGTH`]. `None` if it is malformed.
 pub fn held(entry: &[u8], by: &[By]) -> Option<Vec<Held>> {
     let mut encoded = Encoded { rest: entry.iter(), inverted: false };
     by.iter().map(|by| encoded.next(by.descending)).collect()
@@ -121,7 +123,7 @@ impl Encoded<'_> {
             LIST | OBJECT => return Some(Held::InPart),
             _ => return None,
         };
-        Some(if length < KEPT { Held::Whole(value) } else { Held::InPart })
+        Some(if length < INDEXED_LENGTH { Held::Whole(value) } else { Held::InPart })
     }
 
     fn byte(&mut self) -> Option<u8> {
@@ -313,8 +315,9 @@ mod tests {
     fn an_entry_holds_what_was_not_cut() {
         let by = |descending| By { field: Field::Key, descending };
         let entry = |texts: &[(&str, bool)]| -> Vec<u8> {
-            let of =
-                |(text, descending): &(&str, bool)| component(Value::read(text).as_ref(), *descending, Some(KEPT)).0;
+            let of = |(text, descending): &(&str, bool)| {
+                component(Value::read(text).as_ref(), *descending, Some(INDEXED_LENGTH)).0
+            };
             texts.iter().flat_map(of).collect()
         };
         for text in ASCENDING {
@@ -334,7 +337,7 @@ mod tests {
                 );
             }
         }
-        for (length, is_whole) in [(KEPT - 1, true), (KEPT, false), (KEPT + 1, false)] {
+        for (length, is_whole) in [(INDEXED_LENGTH - 1, true), (INDEXED_LENGTH, false), (INDEXED_LENGTH + 1, false)] {
             for text in [format!("\"{}\"", "a".repeat(length)), "7".repeat(length)] {
                 let held = held(&entry(&[(&text, false)]), &[by(false)]).unwrap();
                 assert_eq!(matches!(held[0], Held::Whole(_)), is_whole, "{length}");

@@ -41,17 +41,17 @@ const RECORD_BYTES: usize = 8 << 20;
 const ENTRY_BYTES: usize = 1 << 20;
 
 /// The progress of an unfinished index or migration.
-pub(crate) struct Unfinished {
+pub(crate) struct Checkpoint {
     /// The name of its namespace or collection.
-    pub(crate) home: String,
+    pub(crate) target: String,
     /// How many records were processed.
-    pub(crate) built: u64,
+    pub(crate) processed: u64,
     /// The key of the last processed record; empty if there is none yet.
-    pub(crate) behind: Bytes,
+    pub(crate) last_key: Bytes,
 }
 
 /// A record because of which an index cannot be built, or a migration cannot take effect.
-pub(crate) struct Unfit {
+pub(crate) struct Violation {
     /// The key of the progress record.
     pub(crate) progress: Key,
     /// The reason.
@@ -59,29 +59,35 @@ pub(crate) struct Unfit {
 }
 
 /// A namespace or collection whose records need processing, for an index or a migration.
-pub(crate) trait Unready: Sized {
+pub(crate) trait BackfillTarget: Sized {
     /// The scope of the progress records.
     const PROGRESS: ScopeId;
 
     /// Decodes a progress record; `None` if that work is finished, given up or paused.
-    fn unfinished(view: &View, key: &Key, record: &Record) -> Result<Option<Unfinished>>;
-    /// Reads the namespace or collection `home`, if it still has the index or migration whose progress is stored under `key`.
-    fn find(view: &View, key: &Key, home: &str) -> Result<Option<Self>>;
+    fn checkpoint(view: &View, key: &Key, record: &Record) -> Result<Option<Checkpoint>>;
+    /// Reads the namespace or collection `target`, if it still has the index or migration whose progress is stored under `key`.
+    fn find(view: &View, key: &Key, target: &str) -> Result<Option<Self>>;
     /// Guards that the definition has not changed since it was read.
     fn guard(&self) -> Compare;
     /// The scope of the records to process.
     fn records(&self) -> ScopeId;
     /// The operation that updates a record, if it needs one; or the reason why the record does not fit.
-    fn complete(
+    fn process(
         &self,
         view: &View,
         key: &Key,
         record: &Record,
-    ) -> Result<std::result::Result<Option<Operation>, Unfit>>;
+    ) -> Result<std::result::Result<Option<Operation>, Violation>>;
     /// Gives up the index or migration because of an unfit record.
-    fn give_up(&self, view: &View, unfit: Unfit) -> Result<(Vec<Compare>, Vec<Operation>)>;
+    fn give_up(&self, view: &View, unfit: Violation) -> Result<(Vec<Compare>, Vec<Operation>)>;
     /// Stores the progress: the number of processed records and the last key, or no key if all are done.
-    fn note(&self, view: &View, progress: &Key, done: (u64, Option<Bytes>)) -> Result<(Vec<Compare>, Vec<Operation>)>;
+    fn save_progress(
+        &self,
+        view: &View,
+        progress: &Key,
+        processed: u64,
+        last_key: Option<Bytes>,
+    ) -> Result<(Vec<Compare>, Vec<Operation>)>;
 }
 
 /// The operation that gives a record these index entries, if it has others.
@@ -105,7 +111,7 @@ impl<H> Default for Build<H> {
     }
 }
 
-impl<H: Unready> Sweep for Build<H> {
+impl<H: BackfillTarget> Sweep for Build<H> {
     fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
         let changed = (sight.account)(H::PROGRESS).last_revision;
         if self.idle == Some(changed) {
@@ -131,13 +137,13 @@ impl<H: Unready> Sweep for Build<H> {
 }
 
 /// The first unfinished index or migration: the key of its progress record, the progress, and the revision of that record.
-fn first_unfinished<H: Unready>(view: &View) -> Result<Option<(Key, Unfinished, u64)>> {
+fn first_unfinished<H: BackfillTarget>(view: &View) -> Result<Option<(Key, Checkpoint, u64)>> {
     let mut start = Vec::new();
     loop {
         let page = view.records(H::PROGRESS, &start, None, PAGE)?;
         let ended = page.len() < PAGE;
         for (key, record) in page {
-            if let Some(unfinished) = H::unfinished(view, &key, &record)? {
+            if let Some(unfinished) = H::checkpoint(view, &key, &record)? {
                 return Ok(Some((key, unfinished, record.mod_revision)));
             }
             start = successor(&key.user_bytes());
@@ -155,14 +161,20 @@ struct Part {
 }
 
 impl Part {
-    fn fill<H: Unready>(&mut self, view: &View, progress: &Key, unfinished: Unfinished, most: usize) -> Result<()> {
-        let Unfinished { home: name, mut built, mut behind } = unfinished;
+    fn fill<H: BackfillTarget>(
+        &mut self,
+        view: &View,
+        progress: &Key,
+        unfinished: Checkpoint,
+        most: usize,
+    ) -> Result<()> {
+        let Checkpoint { target: name, mut processed, mut last_key } = unfinished;
         // The definition and its progress record are always deleted together.
-        let Some(home) = H::find(view, progress, &name)? else {
+        let Some(target) = H::find(view, progress, &name)? else {
             return Err(view.fault(Fault::bug(format!("the record {progress} is of no index"))));
         };
-        self.compares.push(home.guard());
-        let mut start = if behind.is_empty() { vec![] } else { successor(&behind) };
+        self.compares.push(target.guard());
+        let mut start = if last_key.is_empty() { vec![] } else { successor(&last_key) };
         let mut records = 0;
         let mut record_bytes = 0;
         let mut entry_bytes = 0;
@@ -170,18 +182,18 @@ impl Part {
             operations >= most || records >= RECORDS || record_bytes >= RECORD_BYTES || entry_bytes >= ENTRY_BYTES
         };
         let ended = 'all: loop {
-            let page = view.records(home.records(), &start, None, READ)?;
+            let page = view.records(target.records(), &start, None, READ)?;
             let last = page.len() < READ;
             for (key, record) in page {
                 if full(self.operations.len(), records, record_bytes, entry_bytes) {
                     break 'all false;
                 }
-                behind = key.user_bytes();
-                (records, built, record_bytes) = (records + 1, built + 1, record_bytes + record.value.len());
-                let completed = match home.complete(view, &key, &record)? {
+                last_key = key.user_bytes();
+                (records, processed, record_bytes) = (records + 1, processed + 1, record_bytes + record.value.len());
+                let completed = match target.process(view, &key, &record)? {
                     Ok(completed) => completed,
                     Err(unfit) => {
-                        let (compares, operations) = home.give_up(view, unfit)?;
+                        let (compares, operations) = target.give_up(view, unfit)?;
                         self.compares.extend(compares);
                         self.operations = operations;
                         return Ok(());
@@ -200,10 +212,10 @@ impl Part {
             if last {
                 break true;
             }
-            start = successor(&behind);
+            start = successor(&last_key);
         };
-        tracing::debug!(home = name, built, done = ended, "going through records");
-        let (compares, operations) = home.note(view, progress, (built, (!ended).then_some(behind)))?;
+        tracing::debug!(home = name, built = processed, done = ended, "going through records");
+        let (compares, operations) = target.save_progress(view, progress, processed, (!ended).then_some(last_key))?;
         self.compares.extend(compares);
         self.operations.extend(operations);
         Ok(())

@@ -19,14 +19,19 @@ use super::{
             value::Value,
         },
     },
-    Home, Usable,
+    SearchIndex, Searchable,
     execute::indexed,
     plan::{ENTRIES, Reach, Span, narrows_keys},
 };
 
 /// The number of records that match; `None` if no index is suited, and the records must be read. An index is suited if it has all
 /// fields of the filter, and narrows the search as much as any other. If the filter narrows the keys, these may be the better way.
-pub(crate) fn count<H: Home>(home: &H, view: &View, indexes: &[Usable], matcher: &Matcher) -> Result<Option<u64>> {
+pub(crate) fn count<H: Searchable>(
+    home: &H,
+    view: &View,
+    indexes: &[SearchIndex],
+    matcher: &Matcher,
+) -> Result<Option<u64>> {
     let tests = matcher.conjuncts();
     let fields = matcher.fields();
     if narrows_keys(&tests) {
@@ -34,7 +39,7 @@ pub(crate) fn count<H: Home>(home: &H, view: &View, indexes: &[Usable], matcher:
     }
     let reaches: Vec<_> = indexes.iter().map(|index| Reach::of(index, &tests, None)).collect();
     let best = reaches.iter().map(Reach::strength).max();
-    let has = |index: &Usable, field: &Field| *field == Field::Key || index.by.iter().any(|by| by.field == *field);
+    let has = |index: &SearchIndex, field: &Field| *field == Field::Key || index.by.iter().any(|by| by.field == *field);
     let is_suited = |reach: &&Reach<'_>| {
         reach.narrows > 0
             && Some(reach.strength()) == best
@@ -50,14 +55,14 @@ pub(crate) fn count<H: Home>(home: &H, view: &View, indexes: &[Usable], matcher:
 struct Counting<'c, H> {
     home: &'c H,
     view: &'c View,
-    index: &'c Usable,
+    index: &'c SearchIndex,
     matcher: &'c Matcher,
     /// The fields of the filter.
     fields: Vec<&'c Field>,
     count: u64,
 }
 
-impl<H: Home> Counting<'_, H> {
+impl<H: Searchable> Counting<'_, H> {
     /// Counts the matches in a range of the index.
     fn add(&mut self, Span { start, end }: &Span) -> Result<()> {
         let mut start = start.clone();
@@ -106,6 +111,6 @@ impl<H: Home> Counting<'_, H> {
     fn read(&self, IndexEntry { record_key, .. }: &IndexEntry) -> Result<bool> {
         self.view.check()?;
         let record = indexed(self.view, record_key)?;
-        self.home.wanted(self.view, record_key, &record).map(|order| order.is_some())
+        self.home.sort_key_if_match(self.view, record_key, &record).map(|order| order.is_some())
     }
 }

@@ -13,8 +13,8 @@ use meshstore_core::View;
 
 use super::{
     super::list::{Cursor, successor},
-    Found, Home, Terms,
-    plan::{Given, Plan, Span},
+    Paging, ResultPage, Searchable,
+    plan::{Candidates, Plan, Span},
 };
 
 /// How many records are read at once. This limits the memory used beside the page.
@@ -41,16 +41,16 @@ struct Page<T> {
 }
 
 /// A search that is being executed.
-pub(crate) struct Run<'r, H: Home> {
+pub(crate) struct Executor<'r, H: Searchable> {
     pub(super) home: &'r H,
     pub(super) view: &'r View,
-    pub(super) terms: &'r Terms,
+    pub(super) terms: &'r Paging,
     page: Page<H::Item>,
     pub(super) explanation: Explanation,
 }
 
-impl<'r, H: Home> Run<'r, H> {
-    pub(crate) fn new(home: &'r H, view: &'r View, (terms, explanation): (&'r Terms, Explanation)) -> Self {
+impl<'r, H: Searchable> Executor<'r, H> {
+    pub(crate) fn new(home: &'r H, view: &'r View, terms: &'r Paging, explanation: Explanation) -> Self {
         let page = Page { items: vec![], bytes: 0, left_out: terms.offset, more: false, last: None };
         Self { home, view, terms, page, explanation }
     }
@@ -76,7 +76,7 @@ impl<'r, H: Home> Run<'r, H> {
                     run.offer(&key, &record)
                 })
             }
-            (Plan::Given(Given { keys, ranked: true, .. }), after) => self.ranked(keys, after),
+            (Plan::Candidates(Candidates { keys, ranked: true, .. }), after) => self.ranked(keys, after),
             (plan, after) => {
                 let from = after.map(|name| successor(&name));
                 self.each(plan, from, |run, key, record| run.offer(&key, &record))
@@ -101,7 +101,7 @@ impl<'r, H: Home> Run<'r, H> {
     }
 
     /// The finished page.
-    pub(crate) fn found(self) -> Found<H::Item> {
+    pub(crate) fn into_page(self) -> ResultPage<H::Item> {
         let Page { items, more, last, .. } = self.page;
         let cursor = last.filter(|_| more).map(|(key, order)| Cursor {
             revision: self.view.revision(),
@@ -112,7 +112,7 @@ impl<'r, H: Home> Run<'r, H> {
             },
         });
         let next_cursor = cursor.map(|cursor| cursor.text()).unwrap_or_default();
-        Found { next_cursor, items, explanation: self.explanation }
+        ResultPage { next_cursor, items, explanation: self.explanation }
     }
 
     /// Looks up the last record of the previous page: its sort fields, key and content. The cursor contains a hash of the sort
@@ -126,7 +126,7 @@ impl<'r, H: Home> Run<'r, H> {
         // Among committed records it exists at this revision, unless the cursor is forged.
         let committed = self.view.committed().record(&key)?.is_some();
         let record = self.view.record(&key)?.ok_or_else(|| if committed { changed() } else { wrong() })?;
-        let order = self.home.order(self.view, &key, &record)?;
+        let order = self.home.sort_key(self.view, &key, &record)?;
         if order_sum(&order) != *sum {
             return Err(changed());
         }
@@ -143,7 +143,7 @@ impl<'r, H: Home> Run<'r, H> {
         self.explanation.values_examined += 1;
         // Asked for every record, since a large record and a long filter take time.
         self.view.check()?;
-        self.home.wanted(self.view, key, record)
+        self.home.sort_key_if_match(self.view, key, record)
     }
 
     /// Puts a record on the page if it matches. Returns whether to continue.
@@ -214,7 +214,7 @@ impl<'r, H: Home> Run<'r, H> {
                     at_once = self.next_read(read, largest);
                 }
             }
-            Plan::Picked(_, keys) | Plan::Given(Given { keys, .. }) => {
+            Plan::Picked(_, keys) | Plan::Candidates(Candidates { keys, .. }) => {
                 let from = from.unwrap_or_default();
                 let first = keys.partition_point(|key| key.as_ref() < from.as_slice());
                 for key in keys.iter().skip(first) {

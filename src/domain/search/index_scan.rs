@@ -9,11 +9,11 @@ use meshstore_core::view::IndexEntry;
 
 use super::{
     super::list::successor,
-    Home, Run,
+    Executor, Searchable,
     plan::{ENTRIES, Reach, Span, position_of},
 };
 
-impl<H: Home> Run<'_, H> {
+impl<H: Searchable> Executor<'_, H> {
     /// Calls `visit` for each record in the order of an index, until it returns false. `from`: the first position to visit.
     pub(super) fn walk(
         &mut self,

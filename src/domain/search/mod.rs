@@ -1,6 +1,6 @@
 //! Searching: finds the matching records of a scope, in the requested order, page by page, with the help of indexes.
 //!
-//! A [`Home`] describes what is searched: the values of a namespace, or the documents of a collection. [`mod@plan`] chooses what
+//! A [`Searchable`] describes what is searched: the values of a namespace, or the documents of a collection. [`mod@plan`] chooses what
 //! to read, [`execute`] reads it and makes the page. [`mod@count`] counts without reading records, where an index allows that.
 //!
 //! * **Order**: by the sort fields, then by key; without sort fields by key. An index could often answer faster in its own order.
@@ -33,8 +33,8 @@ use meshstore_core::View;
 
 pub(super) use self::{
     count::count,
-    execute::Run,
-    plan::{ENTRIES, Given, Plan, Span, plan, plan_count},
+    execute::Executor,
+    plan::{Candidates, ENTRIES, Plan, Span, plan, plan_count},
 };
 use super::{
     list::{Cursor, page_limit},
@@ -46,12 +46,12 @@ use super::{
 /// conflict.
 pub(super) const MARKS: &[u8] = &[keyspace::INDEX_MARK];
 /// The mark of a record with a cut field. An index that contains it cannot be used for sorting.
-pub(super) const CUT: &[u8] = &[keyspace::INDEX_MARK];
+pub(super) const TRUNCATED_MARK: &[u8] = &[keyspace::INDEX_MARK];
 /// The lowest possible entry that is not a mark.
 pub(super) const FIRST: &[u8] = &[keyspace::INDEX_MARK + 1];
 
 /// An index that a search may use.
-pub(super) struct Usable {
+pub(super) struct SearchIndex {
     /// Its name.
     pub(super) name: String,
     /// The scope of its entries.
@@ -63,25 +63,25 @@ pub(super) struct Usable {
 }
 
 /// A set of records that can be searched.
-pub(super) trait Home {
+pub(super) trait Searchable {
     /// What a page contains for each record.
     type Item;
 
     /// The scope of its records.
     fn records(&self) -> ScopeId;
     /// The encoded sort fields of a record if it matches the filter; `None` if it does not.
-    fn wanted(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>>;
+    fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>>;
     /// The encoded sort fields of a record that is known to match.
-    fn order(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>>;
+    fn sort_key(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>>;
     /// The entry of a record in an index that has one entry for each record.
-    fn entry(&self, view: &View, index: &Usable, key: &Key, record: &Record) -> Result<Vec<u8>>;
+    fn entry(&self, view: &View, index: &SearchIndex, key: &Key, record: &Record) -> Result<Vec<u8>>;
     /// The item for a record, and its size in bytes. Errors: `Refused` if the item is too large for any page.
     fn item(&self, view: &View, key: &Key, record: &Record) -> Result<(Self::Item, usize)>;
 }
 
 /// Which page of a search is requested.
 #[derive(Clone, Debug)]
-pub(super) struct Terms {
+pub(super) struct Paging {
     /// Most records on the page.
     limit: usize,
     /// Most bytes on the page. The first item may exceed it.
@@ -98,13 +98,9 @@ pub(super) struct Terms {
     none: bool,
 }
 
-impl Terms {
+impl Paging {
     /// Errors: `InvalidArgument` for a limit or cursor that is malformed, or a cursor of another search.
-    pub(super) fn new(
-        (limit, offset, cursor): (Option<u32>, u64, &str),
-        fingerprint: u64,
-        sorted: bool,
-    ) -> Result<Self> {
+    pub(super) fn new(limit: Option<u32>, offset: u64, cursor: &str, fingerprint: u64, sorted: bool) -> Result<Self> {
         if offset > 0 && !cursor.is_empty() {
             let rule = "must be 0 with a cursor: the first page has skipped these entries";
             return Err(Error::invalid("offset", offset.to_string(), rule));
@@ -145,7 +141,7 @@ impl Terms {
     }
 
     /// Whether the page is empty because the limit is 0.
-    pub(super) fn is_for_none(&self) -> bool {
+    pub(super) fn has_zero_limit(&self) -> bool {
         self.none
     }
 
@@ -157,7 +153,7 @@ impl Terms {
 
 /// The result of a search.
 #[derive(Debug)]
-pub(super) struct Found<T> {
+pub(super) struct ResultPage<T> {
     pub(super) items: Vec<T>,
     /// The cursor for the next page; empty if this is the last one.
     pub(super) next_cursor: String,

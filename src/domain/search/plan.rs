@@ -37,7 +37,7 @@ use super::{
             value::Value,
         },
     },
-    FIRST, MARKS, Usable,
+    FIRST, MARKS, SearchIndex,
 };
 
 /// How many index entries are read at once.
@@ -81,11 +81,11 @@ pub(crate) enum Plan<'a> {
     /// Records in the order of an index, which is the requested one.
     Ordered(Reach<'a>),
     /// Records found in another way, such as a text index.
-    Given(Given),
+    Candidates(Candidates),
 }
 
 /// Records that were found before the search begins.
-pub(crate) struct Given {
+pub(crate) struct Candidates {
     /// The index in which they were found.
     pub(crate) index: String,
     /// How many ranges of it were read.
@@ -97,7 +97,7 @@ pub(crate) struct Given {
 
 /// How an index can serve a search.
 pub(crate) struct Reach<'a> {
-    pub(super) index: &'a Usable,
+    pub(super) index: &'a SearchIndex,
     /// How many of its fields narrow the search.
     pub(super) narrows: usize,
     /// How many of its first fields must equal a single value.
@@ -117,7 +117,7 @@ pub(crate) struct Reach<'a> {
 /// have it. Also returns how many index entries were read for the choice.
 pub(crate) fn plan<'a>(
     view: &View,
-    indexes: &'a [Usable],
+    indexes: &'a [SearchIndex],
     tests: &[&Test],
     sort: Option<&[By]>,
 ) -> Result<(Plan<'a>, u64)> {
@@ -156,7 +156,7 @@ pub(crate) fn plan<'a>(
 }
 
 /// Chooses a plan for a count. Since the order does not matter, an index is read as it stands if it has too many keys to sort.
-pub(crate) fn plan_count<'a>(view: &View, indexes: &'a [Usable], tests: &[&Test]) -> Result<(Plan<'a>, u64)> {
+pub(crate) fn plan_count<'a>(view: &View, indexes: &'a [SearchIndex], tests: &[&Test]) -> Result<(Plan<'a>, u64)> {
     let (plan, examined) = plan(view, indexes, tests, Some(&[]))?;
     if !matches!(&plan, Plan::Keys(keys) if keys.is_all()) {
         return Ok((plan, examined));
@@ -181,7 +181,7 @@ impl Plan<'_> {
             Self::Keys(_) => Access::Keys,
             Self::Picked(reach, _) => of(reach, false),
             Self::Ordered(reach) => of(reach, reach.ordered),
-            Self::Given(given) => Access::Index {
+            Self::Candidates(given) => Access::Index {
                 name: given.index.clone(),
                 fields: 1,
                 ranges: u32::try_from(given.ranges).unwrap_or(u32::MAX),
@@ -192,7 +192,7 @@ impl Plan<'_> {
 }
 
 impl<'a> Reach<'a> {
-    pub(super) fn of(index: &'a Usable, tests: &[&Test], sort: Option<&[By]>) -> Self {
+    pub(super) fn of(index: &'a SearchIndex, tests: &[&Test], sort: Option<&[By]>) -> Self {
         let mut prefixes = vec![Vec::new()];
         let mut narrows = 0;
         let mut fixed = 0;
@@ -300,7 +300,7 @@ fn position(entry: &[u8]) -> Vec<u8> {
 }
 
 fn encoded(value: &Value<'_>) -> Vec<u8> {
-    order::component(Some(value), false, Some(order::KEPT)).0
+    order::component(Some(value), false, Some(order::INDEXED_LENGTH)).0
 }
 
 /// The values of which a field must equal one, in the order of the index; `None` if the filter does not restrict it so.
@@ -336,7 +336,7 @@ fn bounds<'t>(checks: impl Iterator<Item = &'t Check>, descending: bool, first: 
                 }
             }
             Check::StartsWith(text) => {
-                let prefix = order::text_prefix(text, false, order::KEPT);
+                let prefix = order::text_prefix(text, false, order::INDEXED_LENGTH);
                 (prefix.clone(), prefix)
             }
             _ => continue,

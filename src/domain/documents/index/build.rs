@@ -16,7 +16,7 @@ use super::{Document, Index, PROGRESS, Progress};
 use crate::{
     documents::collection::{Collection, migrating},
     scopes::Scopes,
-    search::backfill::{self, Unfinished, Unfit, Unready, reindexed},
+    search::backfill::{self, BackfillTarget, Checkpoint, Violation, reindexed},
 };
 
 /// Builds the indexes of collections.
@@ -28,10 +28,10 @@ pub(in crate::documents) fn entered<'i>(
     (key, id): (&Key, &str),
     indexes: impl Iterator<Item = &'i Index>,
     document: &Document<'_>,
-) -> Result<std::result::Result<Vec<Entry>, Unfit>> {
+) -> Result<std::result::Result<Vec<Entry>, Violation>> {
     let mut entries = Vec::new();
     for index in indexes {
-        let unfit = |why| Ok(Err(Unfit { progress: index.progress_key(), why }));
+        let unfit = |why| Ok(Err(Violation { progress: index.progress_key(), why }));
         let from = entries.len();
         match index.enter(document, &mut entries) {
             Err(Error::InvalidArgument { rule, .. }) => return unfit(format!("a document {rule}")),
@@ -48,14 +48,14 @@ pub(in crate::documents) fn entered<'i>(
     Ok(Ok(entries))
 }
 
-impl Unready for Collection {
+impl BackfillTarget for Collection {
     const PROGRESS: ScopeId = PROGRESS;
 
-    fn unfinished(view: &View, key: &Key, record: &Record) -> Result<Option<Unfinished>> {
+    fn checkpoint(view: &View, key: &Key, record: &Record) -> Result<Option<Checkpoint>> {
         let broken = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
         let progress: Progress = codec::decode(Kind::CollectionIndex, &record.value).map_err(broken)?;
         let Progress { collection: home, built, behind, .. } = progress;
-        Ok(behind.map(|behind| Unfinished { home, built, behind }))
+        Ok(behind.map(|behind| Checkpoint { target: home, processed: built, last_key: behind }))
     }
 
     fn find(view: &View, key: &Key, home: &str) -> Result<Option<Self>> {
@@ -71,12 +71,12 @@ impl Unready for Collection {
         self.documents()
     }
 
-    fn complete(
+    fn process(
         &self,
         view: &View,
         key: &Key,
         record: &Record,
-    ) -> Result<std::result::Result<Option<Operation>, Unfit>> {
+    ) -> Result<std::result::Result<Option<Operation>, Violation>> {
         let opened = self.opened(view, key, record)?;
         let document = opened.document(record);
         let mut entries = match entered(view, (key, &opened.id), self.indexes.iter(), &document)? {
@@ -90,8 +90,8 @@ impl Unready for Collection {
         Ok(Ok(reindexed(key, record, entries)))
     }
 
-    fn give_up(&self, view: &View, unfit: Unfit) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let Unfit { progress, why: failed } = unfit;
+    fn give_up(&self, view: &View, unfit: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        let Violation { progress, why: failed } = unfit;
         let missing = || view.fault(Fault::bug(format!("the record {progress} is of no index")));
         let index = self.indexes.iter().find(|index| index.progress_key() == progress).ok_or_else(missing)?;
         tracing::warn!(collection = self.name(), index = index.definition.name, failed, "an index cannot be built");
@@ -112,11 +112,12 @@ impl Unready for Collection {
         Ok((guards, operations))
     }
 
-    fn note(
+    fn save_progress(
         &self,
         _: &View,
         progress: &Key,
-        (built, behind): (u64, Option<Bytes>),
+        built: u64,
+        behind: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
         let noted = Progress { collection: self.name().into(), built, behind, failed: String::new() };
         let put = Put::value(codec::encode(Kind::CollectionIndex, &noted));

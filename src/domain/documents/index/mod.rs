@@ -10,7 +10,7 @@
 //! ([`key::all`]); an index on several fields has one for every combination. So one rule holds whatever a filter asks:
 //! of every document that matches, some entry is within the ranges that the plan goes through. A document with a list in an
 //! indexed field also has the mark [`LISTS`] among its entries, and one whose value was too long and therefore cut has the
-//! mark [`CUT`]. An index with such marks gives no sort order, and with [`LISTS`] a range is narrowed by one of its bounds
+//! mark [`TRUNCATED_MARK`]. An index with such marks gives no sort order, and with [`LISTS`] a range is narrowed by one of its bounds
 //! only, since different elements may satisfy each.
 //!
 //! **Unique indexes** have a second scope, in which the core keeps each entry unique. They need both, since unique entries
@@ -73,7 +73,7 @@ use crate::{
         value::Segment,
     },
     scopes::Scopes,
-    search::{CUT, Usable},
+    search::{SearchIndex, TRUNCATED_MARK},
 };
 
 const PROGRESS: ScopeId = ScopeId::new(keyspace::COLLECTION_INDEXES, NO_SCOPE);
@@ -283,14 +283,14 @@ impl Index {
         }
         let mut cut = false;
         let keys = self.combined(document, |path| {
-            let (components, shortened) = key::all(document, path, Some(order::KEPT));
+            let (components, shortened) = key::all(document, path, Some(order::INDEXED_LENGTH));
             cut |= shortened;
             components
         })?;
         let Definition { scope, unique, .. } = self.definition;
         let entry = |scope, key: Bytes, unique| Entry { scope, key, payload: Bytes::new(), unique };
         let lists = self.fields.iter().any(|(path, _)| key::is_plural(document, path));
-        for mark in [cut.then_some(CUT), lists.then_some(LISTS)].into_iter().flatten() {
+        for mark in [cut.then_some(TRUNCATED_MARK), lists.then_some(LISTS)].into_iter().flatten() {
             into.push(entry(scope, Bytes::from_static(mark), false));
         }
         into.extend(keys.into_iter().map(|key| entry(scope, key.into(), false)));
@@ -340,7 +340,7 @@ impl Index {
     }
 
     /// The entry of a document that has just one in the index.
-    pub(super) fn entry(usable: &Usable, document: &Document<'_>) -> Vec<u8> {
+    pub(super) fn entry(usable: &SearchIndex, document: &Document<'_>) -> Vec<u8> {
         let component = |By { field, descending }: &By| {
             let (path, moments) = match field {
                 Field::Value(path) => match path::field_of_moments(path) {
@@ -350,7 +350,7 @@ impl Index {
                 _ => (Path::Id, vec![]),
             };
             let document = Document { known: Known { moments: &moments, ..document.known }, ..*document };
-            let components = key::all(&document, &path, Some(order::KEPT)).0;
+            let components = key::all(&document, &path, Some(order::INDEXED_LENGTH)).0;
             order::directed(components.into_iter().next().unwrap_or_default(), *descending)
         };
         usable.by.iter().flat_map(component).collect()
@@ -369,7 +369,7 @@ impl Index {
         self.filter.as_ref().is_none_or(|filter| is_sure(filter) && matcher.implies(filter))
     }
 
-    fn usable(&self, view: &View) -> Result<Usable> {
+    fn usable(&self, view: &View) -> Result<SearchIndex> {
         let by = |(path, descending): &(Path, bool)| {
             Some(By { field: path.indexed(&self.moments)?, descending: *descending })
         };
@@ -377,7 +377,7 @@ impl Index {
         let name = self.definition.name.clone();
         let scope = self.definition.scope;
         let several = !view.entries(scope, LISTS, prefix_end(LISTS).as_deref(), 1)?.is_empty();
-        Ok(Usable { name, scope, by: by.collect(), several })
+        Ok(SearchIndex { name, scope, by: by.collect(), several })
     }
 }
 
@@ -427,7 +427,11 @@ pub(crate) fn labels(collection: &Collection) -> Vec<(u32, String)> {
 
 /// The indexes that are built and have all documents that a query can want, and the names of those that are still being
 /// built.
-pub(super) fn usable(view: &View, collection: &Collection, matcher: &Matcher) -> Result<(Vec<Usable>, Vec<String>)> {
+pub(super) fn usable(
+    view: &View,
+    collection: &Collection,
+    matcher: &Matcher,
+) -> Result<(Vec<SearchIndex>, Vec<String>)> {
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in collection.indexes.iter().filter(|index| !index.definition.failed && index.text.is_none()) {

@@ -24,7 +24,7 @@ use crate::{
         schema::Link,
     },
     scopes::Scopes,
-    search::backfill::{self, Unfinished, Unfit, Unready, reindexed},
+    search::backfill::{self, BackfillTarget, Checkpoint, Violation, reindexed},
 };
 
 /// The job.
@@ -52,10 +52,10 @@ fn references(links: &[Link]) -> Vec<Reference> {
     links.iter().map(|link| link.reference.clone()).collect()
 }
 
-impl Unready for Moving {
+impl BackfillTarget for Moving {
     const PROGRESS: ScopeId = SCOPE;
 
-    fn unfinished(view: &View, key: &Key, _: &Record) -> Result<Option<Unfinished>> {
+    fn checkpoint(view: &View, key: &Key, _: &Record) -> Result<Option<Checkpoint>> {
         if service_of(key).is_none() {
             return Ok(None);
         }
@@ -64,7 +64,7 @@ impl Unready for Moving {
         };
         let open = work.tasks.into_iter().filter(|_| !work.paused);
         let unfinished = |Task { collection: home, done: built, behind, .. }| {
-            behind.map(|behind| Unfinished { home, built, behind })
+            behind.map(|behind| Checkpoint { target: home, processed: built, last_key: behind })
         };
         Ok(open.filter_map(unfinished).next())
     }
@@ -87,14 +87,14 @@ impl Unready for Moving {
         self.collection.as_ref().map_or(ScopeId::new(keyspace::DOCUMENTS, 0), Collection::documents)
     }
 
-    fn complete(
+    fn process(
         &self,
         view: &View,
         key: &Key,
         record: &Record,
-    ) -> Result<std::result::Result<Option<Operation>, Unfit>> {
+    ) -> Result<std::result::Result<Option<Operation>, Violation>> {
         let Some(collection) = &self.collection else { return Ok(Ok(None)) };
-        let unfit = |why| Ok(Err(Unfit { progress: key.clone(), why }));
+        let unfit = |why| Ok(Err(Violation { progress: key.clone(), why }));
         self.oldest.set(self.oldest.get().min(collection.shape_of(view, key, record)?));
         let opened = collection.opened(view, key, record)?;
         let document = opened.document(record);
@@ -115,7 +115,7 @@ impl Unready for Moving {
             let new = collection.next().into_iter().flat_map(|next| &next.indexes);
             match entered(view, (key, &opened.id), new, &future.document(&document))? {
                 Ok(new) => entries.extend(new),
-                Err(Unfit { why, .. }) => return unfit(format!("{why} (in {})", self.name)),
+                Err(Violation { why, .. }) => return unfit(format!("{why} (in {})", self.name)),
             }
         }
         let links = migrating::linked(collection.links_of(opened.text()), future);
@@ -139,15 +139,16 @@ impl Unready for Moving {
         Ok(Ok(Some(Operation::Put { key: key.clone(), put: Put { entries, references, ..Put::value(value) } })))
     }
 
-    fn give_up(&self, view: &View, Unfit { why, .. }: Unfit) -> Result<(Vec<Compare>, Vec<Operation>)> {
+    fn give_up(&self, view: &View, Violation { why, .. }: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
         give_up(view, &self.service, self.head.clone(), &why)
     }
 
-    fn note(
+    fn save_progress(
         &self,
         view: &View,
         _: &Key,
-        (built, behind): (u64, Option<Bytes>),
+        built: u64,
+        behind: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
         let mut head = self.head.clone();
         let lost = || view.fault(Fault::bug(format!("a migration of {} has no work", self.service)));

@@ -39,7 +39,7 @@ use crate::{
     check,
     list::{fingerprint, successor},
     query::{filter::Test, order::By, value::Segment},
-    search::{Found, Home, Plan, Run, Terms, Usable, plan, plan_count},
+    search::{Executor, Paging, Plan, ResultPage, SearchIndex, Searchable, plan, plan_count},
 };
 
 /// Most different values that are answered at once, and most bytes of them.
@@ -56,7 +56,7 @@ pub struct Search {
     projection: Projection,
     /// The relations whose documents are shown along with each document.
     related: Vec<String>,
-    terms: Terms,
+    terms: Paging,
     /// The same terms for a text index.
     window: Window,
 }
@@ -118,7 +118,7 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
     let order = Order::parse(sort)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
     let fingerprint = fingerprint(keyspace::DOCUMENTS, &(&collection, filter.trim(), fields));
-    let terms = Terms::new((*limit, *skip, cursor), fingerprint, !order.is_empty()).map_err(|error| match error {
+    let terms = Paging::new(*limit, *skip, cursor, fingerprint, !order.is_empty()).map_err(|error| match error {
         Error::InvalidArgument { field, value, rule } if field == "offset" => {
             Error::InvalidArgument { field: "skip".into(), value, rule }
         }
@@ -150,7 +150,7 @@ impl Search {
             window: self.window.clone(),
             ..Documents::new(&collection, &among, &self.order, &self.projection)
         };
-        let Found { items, next_cursor, mut explanation } = documents.page(view, &self.terms)?;
+        let ResultPage { items, next_cursor, mut explanation } = documents.page(view, &self.terms)?;
         if among.seen.is_some() {
             // How the search was executed would reveal something about other callers' documents.
             explanation = Explanation { returned: explanation.returned, ..Explanation::default() };
@@ -202,7 +202,7 @@ impl<'s> Documents<'s> {
     }
 
     /// A page of the documents that match.
-    pub(super) fn page(&self, view: &View, terms: &Terms) -> Result<Found<document::Document>> {
+    pub(super) fn page(&self, view: &View, terms: &Paging) -> Result<ResultPage<document::Document>> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
         if let Some(found) = self.page_by_text(view, terms)? {
             return Ok(found);
@@ -219,17 +219,17 @@ impl<'s> Documents<'s> {
     fn run(
         &self,
         view: &View,
-        (terms, explanation): (&Terms, Explanation),
+        (terms, explanation): (&Paging, Explanation),
         plan: &Plan<'_>,
-    ) -> Result<Found<document::Document>> {
-        if terms.is_for_none() {
-            return Ok(Found { items: vec![], next_cursor: String::new(), explanation });
+    ) -> Result<ResultPage<document::Document>> {
+        if terms.has_zero_limit() {
+            return Ok(ResultPage { items: vec![], next_cursor: String::new(), explanation });
         }
-        let mut run = Run::new(self, view, (terms, explanation));
+        let mut run = Executor::new(self, view, terms, explanation);
         let filled = run.fill(plan);
         // Reported even if the search failed: that is when somebody will want to know.
         view.searched(self.collection.name(), run.explanation());
-        filled.map(|()| run.found())
+        filled.map(|()| run.into_page())
     }
 
     /// Calls `visit` with each document that matches, in any order, until it answers false.
@@ -251,7 +251,7 @@ impl<'s> Documents<'s> {
     fn visit_by(
         &self,
         view: &View,
-        plan: impl for<'i> FnOnce(&'i [Usable], &[&Test]) -> Result<(Plan<'i>, u64)>,
+        plan: impl for<'i> FnOnce(&'i [SearchIndex], &[&Test]) -> Result<(Plan<'i>, u64)>,
         mut visit: impl FnMut(Key, Record) -> Result<bool>,
     ) -> Result<()> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
@@ -262,23 +262,24 @@ impl<'s> Documents<'s> {
         let tests: Vec<_> = tests.iter().collect();
         let (indexes, _) = index::usable(view, self.collection, self.matcher)?;
         let (plan, keys_examined) = plan(&indexes, &tests)?;
-        let terms = Terms::all();
+        let terms = Paging::all();
         let access = plan.access();
-        let mut run = Run::new(self, view, (&terms, Explanation { access, keys_examined, ..Explanation::default() }));
+        let mut run =
+            Executor::new(self, view, &terms, Explanation { access, keys_examined, ..Explanation::default() });
         let visited = run.visit(&plan, visit);
         view.searched(self.collection.name(), run.explanation());
         visited
     }
 }
 
-impl Home for Documents<'_> {
+impl Searchable for Documents<'_> {
     type Item = document::Document;
 
     fn records(&self) -> ScopeId {
         self.collection.documents()
     }
 
-    fn wanted(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
+    fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
         let opened = self.collection.opened(view, key, record)?;
         let document = opened.document(record);
         let has_phrases = |(wanted, index): (&Wanted, Option<&Index>)| {
@@ -288,11 +289,11 @@ impl Home for Documents<'_> {
         Ok(matches.then(|| self.order.of(&document)))
     }
 
-    fn order(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>> {
+    fn sort_key(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>> {
         Ok(self.order.of(&self.collection.opened(view, key, record)?.document(record)))
     }
 
-    fn entry(&self, view: &View, index: &Usable, key: &Key, record: &Record) -> Result<Vec<u8>> {
+    fn entry(&self, view: &View, index: &SearchIndex, key: &Key, record: &Record) -> Result<Vec<u8>> {
         Ok(Index::entry(index, &self.collection.opened(view, key, record)?.document(record)))
     }
 

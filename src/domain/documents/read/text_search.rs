@@ -16,7 +16,7 @@ use crate::{
         text::{Part, Ranked, Scored},
     },
     list::{Cursor, page_limit},
-    search::{Found, Given, Plan, Run, Terms},
+    search::{Candidates, Executor, Paging, Plan, ResultPage},
 };
 
 /// By how many times more documents are looked up when the filter has left too few for a page.
@@ -34,7 +34,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// The window of a page with these terms. Errors: `InvalidArgument`, as of [`Terms::new`].
+    /// The window of a page with these terms. Errors: `InvalidArgument`, as of [`Paging::new`].
     pub(super) fn new(
         (limit, offset, cursor): (Option<u32>, u64, &str),
         fingerprint: u64,
@@ -65,7 +65,12 @@ struct Searched<'s> {
 impl Searched<'_> {
     fn plan(&self, scored: &[Scored], ranked: bool) -> Plan<'static> {
         let keys = scored.iter().map(|found| found.key.clone()).collect();
-        Plan::Given(Given { index: self.index.definition.name().into(), ranges: self.ranked.looked_up(), keys, ranked })
+        Plan::Candidates(Candidates {
+            index: self.index.definition.name().into(),
+            ranges: self.ranked.looked_up(),
+            keys,
+            ranked,
+        })
     }
 
     fn explanation(&self, plan: &Plan<'_>) -> Explanation {
@@ -89,7 +94,7 @@ impl Documents<'_> {
     }
 
     /// A page of a query with `$text`; `None` if it has none.
-    pub(super) fn page_by_text(&self, view: &View, terms: &Terms) -> Result<Option<Found<Document>>> {
+    pub(super) fn page_by_text(&self, view: &View, terms: &Paging) -> Result<Option<ResultPage<Document>>> {
         let Some(searched) = self.searched(view)? else { return Ok(None) };
         let ranked = !self.order.is_asked;
         // Documents that are sorted by their fields must all be read.
@@ -101,7 +106,7 @@ impl Documents<'_> {
             let mut found = self.run(view, (terms, searched.explanation(&plan)), &plan)?;
             let is_all = most.is_none_or(|most| scored.len() < most);
             // A page that ended before the last of these documents would be the same with more of them.
-            if is_all || !found.next_cursor.is_empty() || terms.is_for_none() {
+            if is_all || !found.next_cursor.is_empty() || terms.has_zero_limit() {
                 show_scores(&mut found.items, &scored);
                 return Ok(Some(found));
             }
@@ -117,9 +122,9 @@ impl Documents<'_> {
         mut visit: impl FnMut(Key, Record) -> Result<bool>,
     ) -> Result<bool> {
         let Some(searched) = self.searched(view)? else { return Ok(false) };
-        let terms = Terms::all();
+        let terms = Paging::all();
         let none = searched.plan(&[], false);
-        let mut run = Run::new(self, view, (&terms, searched.explanation(&none)));
+        let mut run = Executor::new(self, view, &terms, searched.explanation(&none));
         let mut visit_all = || -> Result<bool> {
             let mut after = None;
             let mut goes_on = true;

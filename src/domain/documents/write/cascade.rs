@@ -23,7 +23,7 @@ use meshstore_core::View;
 
 use super::target::{document_id, held};
 use crate::{
-    Reached,
+    AffectedCollection,
     documents::{
         access::{
             self, Actor,
@@ -142,20 +142,20 @@ impl<'a> Reach<'a> {
 
     /// How many documents are deleted or changed in each collection, beginning with the one from which the call deletes; and
     /// how many of the deleted ones are hidden from the caller.
-    pub(super) fn counted(&self, Released { gone, changed }: &Released) -> (Vec<Reached>, u64) {
+    pub(super) fn counted(&self, Released { gone, changed }: &Released) -> (Vec<AffectedCollection>, u64) {
         let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
         for key in gone.iter().chain(changed.iter().map(|one| &one.key)) {
             *counts.entry(key.scope().scope).or_default() += 1;
         }
         let own = self.from.documents().scope;
-        let first = Reached {
+        let first = AffectedCollection {
             collection: self.from.name().into(),
             count: counts.remove(&own).unwrap_or_default(),
             allowed_by: "",
         };
         let others = counts.into_iter().filter_map(|(scope, count)| {
             let collection = self.around.get(&scope)?.name().to_owned();
-            Some(Reached { allowed_by: self.allowed_by(&collection), collection, count })
+            Some(AffectedCollection { allowed_by: self.allowed_by(&collection), collection, count })
         });
         let hidden = gone.iter().filter(|key| {
             key.scope().scope != own

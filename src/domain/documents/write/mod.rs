@@ -48,7 +48,7 @@ use super::{
     read::{Documents, Order, missing, projection::Projection},
     update::Update,
 };
-use crate::{Write, check, json, list::successor, search::Terms};
+use crate::{Write, check, json, list::successor, search::Paging};
 
 /// Most documents that one call changes: each needs a guard, and a transaction has room for so many.
 const CHANGED: usize = limits::COMPARES - 96;
@@ -402,7 +402,7 @@ pub fn find_and_update(
     let order = Order::parse(sort)?;
     let mut target = Target::open(view, actor, name)?;
     let projection = Projection::default();
-    let terms = Terms::new((Some(1), 0, ""), 0, !order.is_empty())?;
+    let terms = Paging::new(Some(1), 0, "", 0, !order.is_empty())?;
     let among = target.among(&matcher);
     let first = Documents::new(&target.collection, &among, &order, &projection).page(view, &terms)?;
     let mut modified = Modified::default();

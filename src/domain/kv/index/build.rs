@@ -14,7 +14,7 @@ use meshstore_store::codec::{self, Kind};
 
 use super::{
     super::{
-        super::search::backfill::{self, Unfinished, Unfit, Unready, reindexed},
+        super::search::backfill::{self, BackfillTarget, Checkpoint, Violation, reindexed},
         text,
     },
     Namespace, PROGRESS, Progress, entries_of,
@@ -33,14 +33,14 @@ pub(in crate::kv) fn moved(view: &View, namespace: &Namespace) -> Result<Vec<Ope
     noted.collect()
 }
 
-impl Unready for Namespace {
+impl BackfillTarget for Namespace {
     const PROGRESS: ScopeId = PROGRESS;
 
-    fn unfinished(view: &View, key: &Key, record: &Record) -> Result<Option<Unfinished>> {
+    fn checkpoint(view: &View, key: &Key, record: &Record) -> Result<Option<Checkpoint>> {
         let broken = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
         let progress: Progress = codec::decode(Kind::NamespaceIndex, &record.value).map_err(broken)?;
         let Progress { namespace: home, built, behind } = progress;
-        Ok(behind.map(|behind| Unfinished { home, built, behind }))
+        Ok(behind.map(|behind| Checkpoint { target: home, processed: built, last_key: behind }))
     }
 
     fn find(view: &View, key: &Key, home: &str) -> Result<Option<Self>> {
@@ -56,28 +56,29 @@ impl Unready for Namespace {
         self.values()
     }
 
-    fn complete(
+    fn process(
         &self,
         view: &View,
         key: &Key,
         record: &Record,
-    ) -> Result<std::result::Result<Option<Operation>, Unfit>> {
+    ) -> Result<std::result::Result<Option<Operation>, Violation>> {
         let json = text(view, record)?;
         let entries = entries_of(self, json.as_deref().and_then(|json| std::str::from_utf8(json).ok()));
         Ok(Ok(reindexed(key, record, entries)))
     }
 
-    fn give_up(&self, view: &View, unfit: Unfit) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let Unfit { progress, why } = unfit;
+    fn give_up(&self, view: &View, unfit: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        let Violation { progress, why } = unfit;
         Err(view
             .fault(Fault::bug(format!("the index under {progress} should accept every value, but refused one: {why}"))))
     }
 
-    fn note(
+    fn save_progress(
         &self,
         _: &View,
         progress: &Key,
-        (built, behind): (u64, Option<Bytes>),
+        built: u64,
+        behind: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
         Ok((vec![], vec![self.noted(progress, built, behind)]))
     }

@@ -8,8 +8,8 @@
 //!
 //! **Invariants.** Each value has exactly one entry, even if it lacks all fields of the index. The entry depends on the value
 //! alone. So an index contains every value and can sort them all, and entries can be rebuilt at any time. Long fields are cut
-//! ([`order::KEPT`]) rather than refused, since a write must not fail because somebody indexes a field. A value with a cut field
-//! also has the entry [`CUT`], and an index with such an entry is not used for sorting.
+//! ([`order::INDEXED_LENGTH`]) rather than refused, since a write must not fail because somebody indexes a field. A value with a cut field
+//! also has the entry [`TRUNCATED_MARK`], and an index with such an entry is not used for sorting.
 //!
 //! *Why definitions are stored in the namespace, and progress is not*: the definitions cost a write no extra read there. Progress
 //! changes while values are being written, and would make the guard of every such write fail.
@@ -49,7 +49,7 @@ use super::{
             order::{self, By},
         },
         scopes::Scopes,
-        search::{CUT, Usable},
+        search::{SearchIndex, TRUNCATED_MARK},
     },
     namespace::{self, Namespace},
 };
@@ -127,9 +127,9 @@ impl Definition {
 
     /// The entries of a value.
     fn entries(&self, document: &Document<'_>) -> impl Iterator<Item = Entry> {
-        let (key, cut) = order::key(document, &self.by(), Some(order::KEPT));
+        let (key, cut) = order::key(document, &self.by(), Some(order::INDEXED_LENGTH));
         let scope = self.scope;
-        let keys = [Some(Bytes::from(key)), cut.then_some(Bytes::from_static(CUT))];
+        let keys = [Some(Bytes::from(key)), cut.then_some(Bytes::from_static(TRUNCATED_MARK))];
         keys.into_iter().flatten().map(move |key| Entry { scope, key, payload: Bytes::new(), unique: false })
     }
 
@@ -171,7 +171,7 @@ pub(super) fn all(view: &View, namespace: &Namespace) -> Result<Vec<Index>> {
 }
 
 /// The complete indexes, and the names of the others.
-pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<Usable>, Vec<String>)> {
+pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<SearchIndex>, Vec<String>)> {
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in &namespace.indexes {
@@ -179,7 +179,7 @@ pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<Usable>,
             None => {
                 let name = index.name.clone();
                 let by = index.by();
-                ready.push(Usable { name, scope: index.scope, by, several: false });
+                ready.push(SearchIndex { name, scope: index.scope, by, several: false });
             }
             Some(_) => building.push(index.name.clone()),
         }

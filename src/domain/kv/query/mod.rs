@@ -35,7 +35,7 @@ use super::{
             filter::Matcher,
             order::{self, By},
         },
-        search::{self, Home, Run, Terms, Usable, plan},
+        search::{self, Executor, Paging, SearchIndex, Searchable, plan},
     },
     Format, index,
     namespace::{Namespace, check_name},
@@ -49,7 +49,7 @@ pub struct Search {
     namespace: String,
     matcher: Matcher,
     sort: Vec<By>,
-    terms: Terms,
+    terms: Paging,
     /// Whether the results include attributes.
     attributes: bool,
 }
@@ -63,7 +63,7 @@ pub fn search(namespace: &str, query: &Query) -> Result<Search> {
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
     let fingerprint = fingerprint(keyspace::VALUES, &(&namespace, "query", filter_text, fields));
     let sort = order_of(sort)?;
-    let terms = Terms::new((*limit, *offset, cursor), fingerprint, !sort.is_empty())?;
+    let terms = Paging::new(*limit, *offset, cursor, fingerprint, !sort.is_empty())?;
     Ok(Search { namespace, matcher, sort, terms, attributes: *attributes })
 }
 
@@ -108,13 +108,13 @@ impl Search {
         let (indexes, building) = index::usable(view, &namespace)?;
         let (plan, keys_examined) = plan(view, &indexes, &self.matcher.conjuncts(), Some(&self.sort))?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
-        if self.terms.is_for_none() {
+        if self.terms.has_zero_limit() {
             return Ok(nothing(explanation));
         }
         let values = Values::new(self, &namespace);
-        let mut run = Run::new(&values, view, (&self.terms, explanation));
+        let mut run = Executor::new(&values, view, &self.terms, explanation);
         run.fill(&plan)?;
-        let search::Found { items: entries, next_cursor, explanation } = run.found();
+        let search::ResultPage { items: entries, next_cursor, explanation } = run.into_page();
         Ok(Found { entries, next_cursor, explanation })
     }
 }
@@ -122,7 +122,7 @@ impl Search {
 /// Counts the values that match a filter. Errors: `InvalidArgument`; `NotFound` for the namespace.
 pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
     let (matcher, _) = checked(filter)?;
-    let search = Search { namespace: String::new(), matcher, sort: vec![], terms: Terms::all(), attributes: false };
+    let search = Search { namespace: String::new(), matcher, sort: vec![], terms: Paging::all(), attributes: false };
     let Some(namespace) = Namespace::existing(view, namespace)? else { return Ok(0) };
     let (indexes, _) = index::usable(view, &namespace)?;
     let values = Values::new(&search, &namespace);
@@ -131,7 +131,7 @@ pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
         return Ok(count);
     }
     let (plan, _) = plan(view, &indexes, &search.matcher.conjuncts(), Some(&[]))?;
-    Run::new(&values, view, (&search.terms, Explanation::default())).visit(&plan, |_, _| {
+    Executor::new(&values, view, &search.terms, Explanation::default()).visit(&plan, |_, _| {
         count += 1;
         Ok(true)
     })?;
@@ -216,24 +216,24 @@ impl<'s> Values<'s> {
     }
 }
 
-impl Home for Values<'_> {
+impl Searchable for Values<'_> {
     type Item = Entry;
 
     fn records(&self) -> ScopeId {
         self.namespace.values()
     }
 
-    fn wanted(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
+    fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
         let Search { matcher, sort, .. } = self.search;
         self.look(view, (key, record), |document| matcher.matches(document).then(|| order::key(document, sort, None).0))
     }
 
-    fn order(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>> {
+    fn sort_key(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>> {
         self.look(view, (key, record), |document| order::key(document, &self.search.sort, None).0)
     }
 
-    fn entry(&self, view: &View, index: &Usable, key: &Key, record: &Record) -> Result<Vec<u8>> {
-        self.look(view, (key, record), |document| order::key(document, &index.by, Some(order::KEPT)).0)
+    fn entry(&self, view: &View, index: &SearchIndex, key: &Key, record: &Record) -> Result<Vec<u8>> {
+        self.look(view, (key, record), |document| order::key(document, &index.by, Some(order::INDEXED_LENGTH)).0)
     }
 
     fn item(&self, view: &View, key: &Key, record: &Record) -> Result<(Entry, usize)> {

@@ -29,7 +29,7 @@ const NAMESPACE: &str = "n";
 const FIELDS: [&str; 4] = ["a", "b", "a.c", "b.0"];
 
 fn scalar() -> impl Strategy<Value = Json> {
-    let long = |end: &str| Json::Text(format!("{}{end}", "x".repeat(order::KEPT)));
+    let long = |end: &str| Json::Text(format!("{}{end}", "x".repeat(order::INDEXED_LENGTH)));
     prop_oneof![
         1 => Just(Json::Null),
         1 => any::<bool>().prop_map(Json::Bool),
@@ -290,7 +290,7 @@ fn what_is_cut_in_an_index_gives_no_order() {
     kv.create_index("s", vec![SortField::ascending("s")]);
     kv.build();
     assert_eq!(explained(&kv, "[]", &["s"], 2).access, by("s", 0, 1, true));
-    let long = |end: &str| Value::Json(format!("{{\"s\":\"{}{end}\"}}", "u".repeat(order::KEPT)));
+    let long = |end: &str| Value::Json(format!("{{\"s\":\"{}{end}\"}}", "u".repeat(order::INDEXED_LENGTH)));
     kv.set("long b", long("b"));
     kv.set("long c", long("a"));
     let (keys, explanation) = kv.pages(&Query { sort: vec![SortField::ascending("s")], ..Query::default() });

@@ -66,7 +66,7 @@ fn a_count_by_an_index_reads_no_values_however_many_match() {
     kv.build();
     let count = limits::INDEX_PICKED + 2_000;
     set_all(&mut kv, (0..count).map(|n| (format!("k{n:05}"), format!("{{\"m\":{},\"n\":{n}}}", n % 2))));
-    kv.set("long", Value::Json(format!("{{\"m\":1,\"n\":\"{}\"}}", "x".repeat(order::KEPT))));
+    kv.set("long", Value::Json(format!("{{\"m\":1,\"n\":\"{}\"}}", "x".repeat(order::INDEXED_LENGTH))));
     for (filter, expected, read) in [
         (r#"{"field":"m","operator":"gte","value":0}"#, count + 2, 0),
         (r#"{"field":"m","operator":"eq","value":0}"#, count / 2, 0),

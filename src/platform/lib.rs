@@ -15,16 +15,20 @@ pub mod security;
 pub mod clock;
 pub mod disk;
 pub mod executor;
-pub mod listen_at;
 pub mod net;
-pub mod read_only_disk;
-pub mod reserve;
 pub mod sabotage;
 pub mod timeline;
-pub mod unread;
 
 use std::sync::Arc;
 
+#[doc(hidden)] // Released name.
+pub use self::disk::read_only as read_only_disk;
+#[doc(hidden)] // Released name.
+pub use self::disk::reserve;
+#[doc(hidden)] // Released name.
+pub use self::net::listen_at;
+#[doc(hidden)] // Released name.
+pub use self::net::unread;
 pub use clock::Clock;
 pub use disk::Disk;
 pub use executor::{Executor, Signal, Step, Worker};

@@ -3,7 +3,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use super::disk::{Disk, File, OpenMode};
+use super::{Disk, File, OpenMode};
 
 /// See the module's documentation.
 pub struct Untouched(pub Arc<dyn Disk>);

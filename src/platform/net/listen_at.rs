@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 
-use crate::net::{Io, Listener, Net};
+use super::{Io, Listener, Net};
 
 /// The network `inner`, with all listeners at `ip`.
 pub struct ListenAt {

@@ -4,6 +4,9 @@
 //! A [`Net`] knows addresses and byte streams only. [`channel`] and [`incoming`] connect it to tonic. A node uses these two for
 //! everything that it dials or accepts, so the same gRPC code runs over real sockets and in the simulation.
 
+pub mod listen_at;
+pub mod unread;
+
 use std::{
     fmt, io,
     net::SocketAddr,
@@ -25,7 +28,8 @@ use tokio::{
 };
 use tonic::transport::{Channel, Endpoint, server::Connected};
 
-use super::{security::Security, unread::Unread};
+use self::unread::Unread;
+use crate::security::Security;
 
 /// A network.
 pub trait Net: Send + Sync + 'static {

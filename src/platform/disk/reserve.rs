@@ -15,7 +15,7 @@ use std::{
 
 use meshstore_api::error::says_full;
 
-use super::disk::{Disk, File, OpenMode};
+use super::{Disk, File, OpenMode};
 
 /// Bytes that are released at once. Other programs may take what is not needed.
 const PIECE: u64 = 1 << 20;

@@ -1,6 +1,9 @@
 //! Files, behind a trait with two implementations: the real disk, and the simulated one, which loses unsynced data in a crash,
 //! and can tear a write, fill up, or flip a bit.
 
+pub mod read_only;
+pub mod reserve;
+
 use std::{
     fs, io,
     os::unix::fs::{DirBuilderExt, FileExt, MetadataExt},
@@ -40,7 +43,7 @@ pub trait Disk: Send + Sync + 'static {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Free bytes on the file system of `path`, including those that a [`Reserve`](super::reserve::Reserve) holds there.
+    /// Free bytes on the file system of `path`, including those that a [`Reserve`](self::reserve::Reserve) holds there.
     fn available_bytes(&self, path: &Path) -> io::Result<u64>;
     /// Free bytes without those that a reserve holds: for files that can wait.
     fn unreserved_bytes(&self, path: &Path) -> io::Result<u64> {

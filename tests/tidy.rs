@@ -22,13 +22,13 @@ use std::{
 /// Paths and the only places where they may be used. Which crate may use which others stands in the manifests, and cargo holds it;
 /// these are the finer rules.
 const HOMES: &[(&str, &[&str])] = &[
-    ("sled", &["src/store/sled"]),
+    ("sled", &["src/store/index/sled"]),
     ("bincode", &["src/store/codec.rs"]),
     // The command line reads the files of its user, and writes those for TLS. The configuration reads its own file. sled opens its
     // files itself.
     (
         "std::fs",
-        &["src/platform/", "src/cli/", "src/main.rs", "src/store/sled", "src/api/build.rs", "src/etcd/build.rs"],
+        &["src/platform/", "src/cli/", "src/main.rs", "src/store/index/sled", "src/api/build.rs", "src/etcd/build.rs"],
     ),
     ("object_store", &["src/server/backup/bucket.rs", "src/server/backup/place.rs"]),
     ("age", &["src/server/backup/key.rs"]),

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use meshstore_api::error::Fault;
 
-use super::engine::Pair;
+use crate::index::engine::Pair;
 
 /// What a source has next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(crate) enum Next {
     Pair(Pair),
     /// Nothing up to this key, including it. A source that must pass over many keys says so now and then, so that the others can
     /// go on meanwhile.
@@ -15,7 +15,7 @@ pub(super) enum Next {
 }
 
 /// What sources yield: pairs, or [`Next`] if they have gaps.
-pub(super) trait Head {
+pub(crate) trait Head {
     fn key(&self) -> &Bytes;
     /// The pair; `None` for a gap.
     fn into_pair(self) -> Option<Pair>;
@@ -50,7 +50,7 @@ impl Head for Next {
 /// data lies below. Ends after an error.
 ///
 /// A source is not read ahead: behind the last pair that the caller wants, the index would read a whole page in vain.
-pub(super) struct Merge<S, H = Pair> {
+pub(crate) struct Merge<S, H = Pair> {
     /// The sources that have not ended, newest first, each with what it has next if that was read. There are few, so the smallest
     /// key is found by looking at all.
     sources: Vec<(Option<H>, S)>,
@@ -60,12 +60,12 @@ pub(super) struct Merge<S, H = Pair> {
 
 impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
     /// Merges sources that are given newest first.
-    pub(super) fn new(sources: impl IntoIterator<Item = S>) -> Self {
+    pub(crate) fn new(sources: impl IntoIterator<Item = S>) -> Self {
         Self { sources: sources.into_iter().map(|source| (None, source)).collect(), back: false }
     }
 
     /// Like [`Merge::new`], for sources in descending order of keys.
-    pub(super) fn back(sources: impl IntoIterator<Item = S>) -> Self {
+    pub(crate) fn back(sources: impl IntoIterator<Item = S>) -> Self {
         Self { back: true, ..Self::new(sources) }
     }
 

@@ -13,16 +13,16 @@ const REST: u32 = 3;
 const LONGEST: Duration = Duration::from_secs(10);
 
 /// Measures the duration of a step.
-pub(super) struct Pace(Duration);
+pub(crate) struct Pace(Duration);
 
 impl Pace {
     /// Starts measuring a step.
-    pub(super) fn begin(clock: &dyn Clock) -> Self {
+    pub(crate) fn begin(clock: &dyn Clock) -> Self {
         Self(clock.monotonic())
     }
 
     /// Ends the step. Returns when to take the next one: at once if `hurry`.
-    pub(super) fn next(&self, clock: &dyn Clock, hurry: bool) -> Step {
+    pub(crate) fn next(&self, clock: &dyn Clock, hurry: bool) -> Step {
         let rest = clock.monotonic().saturating_sub(self.0).saturating_mul(REST).min(LONGEST);
         if hurry || rest.is_zero() { Step::Again } else { Step::WaitFor(rest) }
     }

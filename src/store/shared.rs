@@ -13,75 +13,76 @@ use meshstore_api::error::Fault;
 use meshstore_platform::{Environment, Signal};
 use tokio::sync::watch;
 
-use super::{
+use crate::{
+    EngineKind, Options,
     checkpoint::Checkpoint,
-    file::{FileKind, Writer},
-    files::Files,
+    files::{
+        Files,
+        format::{FileKind, Writer},
+        scrub::Unread,
+    },
+    index::reclaim::Reclaim,
     integrity::Auditor,
-    reclaim::Reclaim,
-    scrub::Unread,
-    start::Starting,
-    tables::Tables,
-    views::Views,
+    read::{open_views::Views, tables::Tables},
+    recovery::start::Starting,
 };
-use crate::{EngineKind, Options};
 
 /// For this long after a start nothing is verified: replaying the log needs the processors and the disk.
 const HEAD_START: Duration = Duration::from_secs(2);
 
 /// State shared by the handles, views and workers of one store.
-pub(super) struct Shared {
-    pub(super) environment: Environment,
-    pub(super) options: Options,
-    pub(super) auditor: Arc<dyn Auditor>,
-    pub(super) files: Arc<Files>,
+pub(crate) struct Shared {
+    pub(crate) environment: Environment,
+    pub(crate) options: Options,
+    pub(crate) auditor: Arc<dyn Auditor>,
+    pub(crate) files: Arc<Files>,
     /// The state that readers use. Only [`Shared::update`] replaces it.
-    pub(super) tables: ArcSwap<Tables>,
+    pub(crate) tables: ArcSwap<Tables>,
     updating: Mutex<()>,
     views: Mutex<Views>,
     /// The highest revision that is merged into the index completely.
-    pub(super) merged_revision: AtomicU64,
+    pub(crate) merged_revision: AtomicU64,
     /// Dropped scopes whose pairs are still in the index.
-    pub(super) reclaim: Mutex<Reclaim>,
+    pub(crate) reclaim: Mutex<Reclaim>,
     /// The newest drop of a scope that a compaction has carried out. Views before it find that scope only in the index.
-    pub(super) compacted_drop: AtomicU64,
+    pub(crate) compacted_drop: AtomicU64,
     /// Whether a flush was requested.
-    pub(super) requested: AtomicBool,
+    pub(crate) requested: AtomicBool,
     /// When the active memtable became active, and when it was first written to, on the monotonic clock.
-    pub(super) ages: Mutex<Ages>,
-    /// See [`super::Store::set_short_of_space`].
-    pub(super) short_of_space: AtomicBool,
+    pub(crate) ages: Mutex<Ages>,
+    /// See [`crate::Store::set_short_of_space`].
+    pub(crate) short_of_space: AtomicBool,
     /// Whether the runs may hold deletions that no compaction has seen.
-    pub(super) deletions: AtomicBool,
+    pub(crate) deletions: AtomicBool,
     /// Whether a scope was dropped since the memtable was last frozen.
-    pub(super) dropped: AtomicBool,
+    pub(crate) dropped: AtomicBool,
     /// Whether an index is being verified or built beside the current one. Files are not joined meanwhile.
-    pub(super) rebuilding: AtomicBool,
+    pub(crate) rebuilding: AtomicBool,
     /// How far that is.
-    pub(super) index_percent: AtomicU8,
-    pub(super) unread: Unread,
+    pub(crate) index_percent: AtomicU8,
+    pub(crate) unread: Unread,
     /// When the store was opened, on the monotonic clock.
     opened: Duration,
     /// Bytes written so far by the compaction under way.
-    pub(super) compacting_bytes: AtomicU64,
-    pub(super) flusher: Signal,
-    pub(super) merger: Signal,
-    pub(super) compactor: Signal,
-    pub(super) closing: AtomicBool,
+    pub(crate) compacting_bytes: AtomicU64,
+    pub(crate) flusher: Signal,
+    pub(crate) merger: Signal,
+    pub(crate) compactor: Signal,
+    pub(crate) closing: AtomicBool,
     /// The number of workers that have ended.
-    pub(super) ended: watch::Sender<usize>,
+    pub(crate) ended: watch::Sender<usize>,
 }
 
 /// See [`Shared::ages`].
 #[derive(Clone, Copy, Default)]
-pub(super) struct Ages {
-    pub(super) active_since: Duration,
-    pub(super) written_since: Option<Duration>,
+pub(crate) struct Ages {
+    pub(crate) active_since: Duration,
+    pub(crate) written_since: Option<Duration>,
 }
 
 impl Shared {
     /// A store whose initial content is `tables` and `files`.
-    pub(super) fn new(
+    pub(crate) fn new(
         environment: Environment,
         options: Options,
         auditor: Arc<dyn Auditor>,
@@ -121,37 +122,37 @@ impl Shared {
         }
     }
 
-    pub(super) fn views(&self) -> MutexGuard<'_, Views> {
+    pub(crate) fn views(&self) -> MutexGuard<'_, Views> {
         self.views.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What opens and builds indexes.
-    pub(super) fn starting(&self) -> Starting<'_> {
+    pub(crate) fn starting(&self) -> Starting<'_> {
         let Self { environment, options, auditor, files, merger, .. } = self;
         Starting { environment, options, auditor, files, merger }
     }
 
     /// Begins a data file. An index in memory is built at each start, so only one on disk has a use for maps.
-    pub(super) fn create_file(&self, number: u64, kind: FileKind, checkpoint: &Checkpoint) -> Result<Writer, Fault> {
+    pub(crate) fn create_file(&self, number: u64, kind: FileKind, checkpoint: &Checkpoint) -> Result<Writer, Fault> {
         let files = &self.files;
         let writer = Writer::create(&files.disk, &files.path(number, kind), kind, files.cluster, checkpoint)?;
         Ok(if self.options.engine == EngineKind::Sled { writer.with_map() } else { writer })
     }
 
     /// How long the verification still has to wait.
-    pub(super) fn head_start(&self) -> Option<Duration> {
+    pub(crate) fn head_start(&self) -> Option<Duration> {
         (self.opened + HEAD_START).checked_sub(self.environment.clock.monotonic())
     }
 
     /// Notes that the index is verified or built up to this key.
-    pub(super) fn index_reached(&self, key: &[u8]) {
+    pub(crate) fn index_reached(&self, key: &[u8]) {
         if let Some(direct) = self.tables.load().index.standby.get() {
             self.index_percent.store(direct.percent_before(key), Ordering::Relaxed);
         }
     }
 
-    /// See [`StoreStatus::verified_percent`](super::StoreStatus::verified_percent).
-    pub(super) fn verified_percent(&self) -> u8 {
+    /// See [`StoreStatus::verified_percent`](crate::StoreStatus::verified_percent).
+    pub(crate) fn verified_percent(&self) -> u8 {
         match self.tables.load().index.standby.get() {
             Some(_) => self.index_percent.load(Ordering::Relaxed).min(99),
             None if self.unread.is_empty() => 100,
@@ -159,12 +160,12 @@ impl Shared {
         }
     }
 
-    pub(super) fn is_closing(&self) -> bool {
+    pub(crate) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
     }
 
     /// Replaces the readers' state by a changed copy. Concurrent changes are serialized.
-    pub(super) fn update(&self, change: impl FnOnce(&mut Tables)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Tables)) {
         let _one_at_a_time = self.updating.lock().unwrap_or_else(PoisonError::into_inner);
         let mut tables = Tables::clone(&self.tables.load());
         change(&mut tables);
@@ -172,13 +173,13 @@ impl Shared {
     }
 
     /// Tells the index `index` that its files have changed, which matters if it reads them directly.
-    pub(super) fn follow(&self, index: u64) -> Result<(), Fault> {
+    pub(crate) fn follow(&self, index: u64) -> Result<(), Fault> {
         let tables = self.tables.load();
         if tables.number == index { tables.index.standby.follow(&self.files, index) } else { Ok(()) }
     }
 
     /// Drops merged memtables and undo tables that no open view needs.
-    pub(super) fn collect(&self) {
+    pub(crate) fn collect(&self) {
         let tables = self.tables.load();
         let views = self.views();
         // A merged table is needed by views of revisions within it, since the index no longer has their versions. An undo table
@@ -210,7 +211,7 @@ impl Shared {
     }
 
     /// Enforces the bound on memory held for views, by ending the oldest ones.
-    pub(super) fn bound_undo(&self) {
+    pub(crate) fn bound_undo(&self) {
         let bound = self.options.undo_bytes.saturating_add(self.options.flush_bytes);
         loop {
             let newest = {
@@ -232,7 +233,7 @@ impl Shared {
 }
 
 /// Counts a worker as ended when dropped, so also after a panic or when its runtime is torn down.
-pub(super) struct EndOfWorker(pub(super) Arc<Shared>);
+pub(crate) struct EndOfWorker(pub(crate) Arc<Shared>);
 
 impl Drop for EndOfWorker {
     fn drop(&mut self) {

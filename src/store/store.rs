@@ -14,22 +14,23 @@ use meshstore_api::{
 use meshstore_platform::{Environment, Signal, Worker};
 use tokio::sync::watch;
 
-use super::{
-    build_index_later::Rebuild,
+use crate::{
     checkpoint::Checkpoint,
-    compact::Compactor,
-    engine::Pair,
-    flush::Flusher,
-    index_writer::Merger,
+    files::{compact::Compactor, scrub},
+    index::{background_build::Rebuild, engine::Pair, merger::Merger},
     integrity::Auditor,
-    read,
-    receive::{Built, Incoming, Received, Replaced},
-    scrub,
+    memtable::flush::Flusher,
+    read::{
+        self,
+        tables::Frozen,
+        view::{View, ViewError},
+    },
+    recovery::start::{Started, start},
     shared::{Ages, Shared},
-    snapshot::Snapshot,
-    start::{Started, start},
-    tables::Frozen,
-    view::{View, ViewError},
+    snapshot::{
+        Snapshot,
+        receive::{Built, Incoming, Received, Replaced},
+    },
 };
 
 /// An empty memtable is frozen this many times later than one that holds data. Nothing is saved by that flush; it only moves the

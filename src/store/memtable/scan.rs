@@ -5,10 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crossbeam_skiplist::map::Entry;
 
-use super::{
-    super::{engine::Pair, merge::Next},
-    Name, Slot,
-};
+use super::{Name, Slot};
+use crate::{index::engine::Pair, merge::Next};
 
 /// How many keys that have no version for its revision a scan passes over at once.
 const PASSED_OVER: usize = 256;
@@ -43,7 +41,7 @@ impl<'a> Scan<'a> {
     }
 
     /// The pairs, and a gap wherever many keys have none.
-    pub(in super::super) fn with_gaps(mut self) -> impl Iterator<Item = Next> {
+    pub(crate) fn with_gaps(mut self) -> impl Iterator<Item = Next> {
         std::iter::from_fn(move || self.within(PASSED_OVER))
     }
 }
@@ -93,7 +91,7 @@ impl<'a> ScanBack<'a> {
     }
 
     /// The pairs, and a gap wherever many keys have none.
-    pub(in super::super) fn with_gaps(mut self) -> impl Iterator<Item = Next> {
+    pub(crate) fn with_gaps(mut self) -> impl Iterator<Item = Next> {
         std::iter::from_fn(move || self.within(PASSED_OVER))
     }
 }

@@ -1,0 +1,249 @@
+//! Reads data files and verifies every checksum and count.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use bytes::{Buf, Bytes};
+use meshstore_api::error::{Fault, says_damage};
+use meshstore_platform::{
+    Disk,
+    disk::{File, OpenMode},
+};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{CHUNK_BYTES_MAX, FileKind, Header, StoredTrailer, decode_header, decompress, open_envelope};
+use crate::{
+    codec::{self, DecodeError, Kind},
+    index::engine::Pair,
+};
+
+/// Reads a file, pair by pair. The pairs are verified as a whole only when the iterator has ended without an error: then every
+/// byte was read and agrees with the trailer.
+pub struct Reader {
+    file: Box<dyn File>,
+    path: PathBuf,
+    length: u64,
+    /// The offset of the next envelope.
+    offset: u64,
+    header: Header,
+    /// The rest of the current chunk.
+    chunk: Bytes,
+    /// The offset of the current chunk.
+    chunk_offset: u64,
+    last_key: Option<Bytes>,
+    hash: Xxh3,
+    counted: StoredTrailer,
+    /// Whether the trailer was reached or an error occurred.
+    ended: bool,
+}
+
+impl Reader {
+    /// Opens a file that must belong to this cluster, and reads its header.
+    pub fn open(disk: &Arc<dyn Disk>, path: &Path, cluster: u128) -> Result<Self, Fault> {
+        let reader = Self::open_any(disk, path)?;
+        if reader.header.cluster != cluster {
+            return Err(Fault::new(format!(
+                "{} belongs to cluster {:032x}, this node to {cluster:032x}",
+                path.display(),
+                reader.header.cluster
+            )));
+        }
+        Ok(reader)
+    }
+
+    /// Opens a file of any cluster, and reads its header.
+    pub fn open_any(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, Fault> {
+        let failed = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::NotFound => Fault::damaged(path, 0, "it is missing"),
+            _ => Fault::io("opening", path, &error),
+        };
+        Self::of(disk.open(path, OpenMode::Read).map_err(failed)?, path)
+    }
+
+    /// Reads the header of an open file. `path` is only used in messages.
+    pub fn of(file: Box<dyn File>, path: &Path) -> Result<Self, Fault> {
+        let length = file.len().map_err(|error| Fault::io("looking into", path, &error))?;
+        let sealed = read_envelope(&*file, path, 0, length)?;
+        let damaged = |error: DecodeError| error.at(path, 0);
+        let payload = open_envelope(&sealed, Kind::FileHeader).map_err(damaged)?;
+        let header = decode_header(payload).map_err(damaged)?;
+        let mut hash = Xxh3::new();
+        hash.update(payload);
+        Ok(Self {
+            file,
+            path: path.to_owned(),
+            length,
+            offset: sealed.len() as u64,
+            header,
+            chunk: Bytes::new(),
+            chunk_offset: 0,
+            last_key: None,
+            hash,
+            counted: StoredTrailer::default(),
+            ended: false,
+        })
+    }
+
+    /// The header.
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+
+    /// Pairs and deletions read so far.
+    pub fn counts(&self) -> (u64, u64) {
+        (self.counted.pairs, self.counted.deletions)
+    }
+
+    /// Bytes read so far.
+    pub fn position(&self) -> u64 {
+        self.offset
+    }
+
+    /// The file's length, in bytes.
+    pub fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// The offset of the chunk that holds the last pair.
+    pub(super) fn chunk_offset(&self) -> u64 {
+        self.chunk_offset
+    }
+
+    fn damaged(&self, what: impl std::fmt::Display) -> Fault {
+        Fault::damaged(&self.path, self.offset, what)
+    }
+
+    fn pull(&mut self) -> Result<Option<Pair>, Fault> {
+        while self.chunk.is_empty() {
+            if !self.advance()? {
+                return Ok(None);
+            }
+        }
+        let first = RawPair::first_of(&self.chunk).ok_or_else(|| self.damaged("a pair is cut short"))?;
+        let pair = first.share(&self.chunk);
+        let bytes = first.bytes;
+        if self.last_key.as_ref().is_some_and(|last| *last >= pair.0) {
+            return Err(self.damaged("keys are out of order"));
+        }
+        match pair.1 {
+            Some(_) => self.counted.pairs += 1,
+            None if self.header.kind == FileKind::Base => return Err(self.damaged("a base holds a deletion")),
+            None => self.counted.deletions += 1,
+        }
+        self.last_key = Some(pair.0.clone());
+        self.chunk.advance(bytes);
+        Ok(Some(pair))
+    }
+
+    /// Reads the next envelope; false if it was the trailer.
+    fn advance(&mut self) -> Result<bool, Fault> {
+        let sealed = read_envelope(&*self.file, &self.path, self.offset, self.length)?;
+        let (envelope, _) = codec::open_any(&sealed).map_err(|error| self.damaged(error))?;
+        let more = if envelope.kind == Kind::FileTrailer as u8 {
+            self.end(&sealed)?;
+            false
+        } else {
+            self.chunk = open_chunk(&sealed).map_err(|error| self.damaged(error))?;
+            self.chunk_offset = self.offset;
+            self.hash.update(&self.chunk);
+            self.counted.bytes += self.chunk.len() as u64;
+            true
+        };
+        self.offset += sealed.len() as u64;
+        Ok(more)
+    }
+
+    fn end(&mut self, sealed: &[u8]) -> Result<(), Fault> {
+        let trailer: StoredTrailer = open_envelope(sealed, Kind::FileTrailer)
+            .and_then(codec::decode_payload)
+            .map_err(|error| self.damaged(error))?;
+        self.counted.content = self.hash.digest128();
+        if self.counted != trailer {
+            return Err(self.damaged(format!("the trailer says {trailer:?}, the file holds {:?}", self.counted)));
+        }
+        let behind = self.length - self.offset.saturating_add(sealed.len() as u64).min(self.length);
+        if behind > 0 {
+            return Err(self.damaged(format!("{behind} unexpected bytes follow the trailer")));
+        }
+        Ok(())
+    }
+}
+
+impl Iterator for Reader {
+    type Item = Result<Pair, Fault>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.ended {
+            return None;
+        }
+        let pulled = self.pull().transpose();
+        self.ended = !matches!(pulled, Some(Ok(_)));
+        pulled
+    }
+}
+
+/// The decompressed pairs of a chunk.
+pub(super) fn open_chunk(sealed: &[u8]) -> Result<Bytes, DecodeError> {
+    let payload = open_envelope(sealed, Kind::FileChunk)?;
+    let malformed = |what: &dyn std::fmt::Display| DecodeError::Payload(format!("chunk: {what}"));
+    let (raw_len, compressed) = payload.split_first_chunk::<4>().ok_or(DecodeError::Short)?;
+    let raw_len = u32::from_le_bytes(*raw_len) as usize;
+    if raw_len == 0 || raw_len > CHUNK_BYTES_MAX {
+        return Err(malformed(&format!("{raw_len} bytes of pairs")));
+    }
+    decompress(compressed, raw_len).map(Bytes::from).map_err(|why| malformed(&why))
+}
+
+/// Reads the envelope at an offset. A length that reaches beyond the end of the file is refused before memory is allocated. No
+/// byte is read twice, because the file may be a stream that can be read only once.
+pub(super) fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u64) -> Result<Vec<u8>, Fault> {
+    let damaged = |what: DecodeError| Fault::damaged(path, offset, what);
+    let read = |part: &mut [u8], offset| match file.read_at(part, offset) {
+        Ok(read) if read == part.len() => Ok(()),
+        Ok(_) => Err(damaged(DecodeError::Short)),
+        // The file is read through another format, such as encryption, which reports damage. A disk never answers this error.
+        Err(error) if says_damage(&error) => Err(damaged(DecodeError::Payload(error.to_string()))),
+        Err(error) => Err(Fault::io("reading", path, &error)),
+    };
+    let mut front = [0; codec::HEADER_BYTES];
+    read(&mut front, offset)?;
+    let Some(whole) = codec::sealed_len(&front) else {
+        return Err(damaged(DecodeError::Payload("no envelope begins here".into())));
+    };
+    if whole as u64 > length.saturating_sub(offset) {
+        return Err(damaged(DecodeError::Short));
+    }
+    let mut sealed = vec![0; whole];
+    if let Some((begin, rest)) = sealed.split_first_chunk_mut() {
+        *begin = front;
+        read(rest, offset + codec::HEADER_BYTES as u64)?;
+    }
+    Ok(sealed)
+}
+
+/// A pair as it stands in a chunk.
+pub(super) struct RawPair<'c> {
+    pub(super) key: &'c [u8],
+    value: Option<&'c [u8]>,
+    /// Its length in the chunk.
+    pub(super) bytes: usize,
+}
+
+impl<'c> RawPair<'c> {
+    /// The first of these pairs; `None` if it is cut short.
+    pub(super) fn first_of(pairs: &'c [u8]) -> Option<Self> {
+        let (key_len, rest) = pairs.split_first_chunk::<4>()?;
+        let (value_field, rest) = rest.split_first_chunk::<4>()?;
+        let value_field = u32::from_le_bytes(*value_field) as usize;
+        let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
+        let (value, rest) = rest.split_at_checked(value_field.saturating_sub(1))?;
+        Some(Self { key, value: (value_field > 0).then_some(value), bytes: pairs.len() - rest.len() })
+    }
+
+    /// Key and value as slices of their chunk.
+    pub(super) fn share(&self, chunk: &Bytes) -> Pair {
+        (chunk.slice_ref(self.key), self.value.map(|value| chunk.slice_ref(value)))
+    }
+}

@@ -1,0 +1,170 @@
+//! Writes the file format: to a file, or to the reader of a snapshot.
+
+use std::{path::Path, sync::Arc};
+
+use meshstore_api::error::Fault;
+use meshstore_platform::{
+    Disk,
+    disk::{File, OpenMode},
+};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    CHUNK_BYTES, CHUNK_BYTES_MAX, FORMAT, FileKind, Mapper, StoredTrailer, ZSTD_LEVEL, encode_header, zstd_failed,
+};
+use crate::{
+    checkpoint::Checkpoint,
+    codec::{self, Kind},
+    files::disposable::Disposable,
+};
+
+/// Bytes that a [`Writer`] collects before it writes them to the file.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Encodes header, sorted pairs and trailer, and appends the bytes to the caller's buffer.
+pub struct Encoder {
+    compressor: zstd::bulk::Compressor<'static>,
+    raw: Vec<u8>,
+    hash: Xxh3,
+    trailer: StoredTrailer,
+}
+
+impl Encoder {
+    /// Encodes the header.
+    pub fn new(kind: FileKind, cluster: u128, checkpoint: &Checkpoint, out: &mut Vec<u8>) -> Result<Self, Fault> {
+        let header = encode_header(kind, cluster, checkpoint)?;
+        codec::seal_into(out, Kind::FileHeader, FORMAT, 0, &header);
+        let mut hash = Xxh3::new();
+        hash.update(&header);
+        Ok(Self {
+            compressor: zstd::bulk::Compressor::new(ZSTD_LEVEL).map_err(zstd_failed)?,
+            raw: Vec::with_capacity(CHUNK_BYTES + 4096),
+            hash,
+            trailer: StoredTrailer::default(),
+        })
+    }
+
+    /// Adds a pair. Keys must be ascending.
+    pub fn push(&mut self, key: &[u8], value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), Fault> {
+        let value_len = value.map_or(0, <[u8]>::len);
+        let bytes = 8usize.saturating_add(key.len()).saturating_add(value_len);
+        if !self.raw.is_empty() && self.raw.len().saturating_add(bytes) > CHUNK_BYTES {
+            self.close_chunk(out)?;
+        }
+        let too_long = || Fault::bug(format!("a pair of {bytes} bytes does not fit into a chunk"));
+        if bytes > CHUNK_BYTES_MAX {
+            return Err(too_long());
+        }
+        let key_len = u32::try_from(key.len()).map_err(|_| too_long())?;
+        let value_field = match value {
+            Some(_) => u32::try_from(value_len).map_err(|_| too_long())?.saturating_add(1),
+            None => 0,
+        };
+        self.raw.extend_from_slice(&key_len.to_le_bytes());
+        self.raw.extend_from_slice(&value_field.to_le_bytes());
+        self.raw.extend_from_slice(key);
+        self.raw.extend_from_slice(value.unwrap_or_default());
+        match value {
+            Some(_) => self.trailer.pairs += 1,
+            None => self.trailer.deletions += 1,
+        }
+        Ok(())
+    }
+
+    /// Encodes the trailer.
+    pub fn finish(mut self, out: &mut Vec<u8>) -> Result<(), Fault> {
+        if !self.raw.is_empty() {
+            self.close_chunk(out)?;
+        }
+        self.trailer.content = self.hash.digest128();
+        codec::seal_into(out, Kind::FileTrailer, FORMAT, 0, &codec::encode_payload(&self.trailer));
+        Ok(())
+    }
+
+    fn close_chunk(&mut self, out: &mut Vec<u8>) -> Result<(), Fault> {
+        self.hash.update(&self.raw);
+        self.trailer.bytes += self.raw.len() as u64;
+        let raw_len = u32::try_from(self.raw.len()).map_err(|_| Fault::bug("a chunk over 4 GiB"))?;
+        let compressed = self.compressor.compress(&self.raw).map_err(zstd_failed)?;
+        codec::seal_parts(out, Kind::FileChunk, FORMAT, 0, &[&raw_len.to_le_bytes(), &compressed]);
+        self.raw.clear();
+        Ok(())
+    }
+}
+
+/// Writes a new file. If dropped before [`Writer::finish`], it removes the file.
+pub struct Writer {
+    disk: Arc<dyn Disk>,
+    file: Box<dyn File>,
+    place: Disposable,
+    encoder: Encoder,
+    buffer: Vec<u8>,
+    offset: u64,
+    mapper: Option<Mapper>,
+}
+
+impl Writer {
+    /// Creates the file, or truncates it.
+    pub fn create(
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        kind: FileKind,
+        cluster: u128,
+        checkpoint: &Checkpoint,
+    ) -> Result<Self, Fault> {
+        let file = disk.open(path, OpenMode::Create).map_err(|error| Fault::io("creating", path, &error))?;
+        let place = Disposable::file(disk.clone(), path.to_owned());
+        place.dispose();
+        let mut buffer = Vec::with_capacity(BUFFER_BYTES + CHUNK_BYTES);
+        let encoder = Encoder::new(kind, cluster, checkpoint, &mut buffer)?;
+        Ok(Self { disk: disk.clone(), file, place, encoder, buffer, offset: 0, mapper: None })
+    }
+
+    /// Has the [map](super::map) of the file saved with it.
+    pub(crate) fn with_map(self) -> Self {
+        Self { mapper: Some(Mapper::default()), ..self }
+    }
+
+    /// Adds a pair. Keys must be ascending.
+    pub fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Fault> {
+        self.encoder.push(key, value, &mut self.buffer)?;
+        if let Some(mapper) = &mut self.mapper {
+            // The chunk of this pair is still open, so it will follow all that is encoded.
+            mapper.push(key, self.offset + self.buffer.len() as u64);
+        }
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.write()?;
+        }
+        Ok(())
+    }
+
+    /// Bytes in the file so far.
+    pub fn written(&self) -> u64 {
+        self.offset
+    }
+
+    /// Completes the file and makes its content and name durable. Returns its length in bytes, and a guard that removes the file
+    /// when dropped, unless told to keep it.
+    pub fn finish(mut self) -> Result<(u64, Disposable), Fault> {
+        let encoder = self.encoder;
+        encoder.finish(&mut self.buffer)?;
+        let failed = |doing, error| Fault::io(doing, self.place.path(), &error);
+        self.file.write_all_at(&self.buffer, self.offset).map_err(|error| failed("writing", error))?;
+        self.file.sync().map_err(|error| failed("syncing", error))?;
+        if let Some(mapper) = self.mapper {
+            mapper.finish().save(&*self.disk, self.place.path())?;
+        }
+        let directory = self.place.path().parent().unwrap_or(Path::new("/"));
+        self.disk.sync_dir(directory).map_err(|error| failed("syncing the directory of", error))?;
+        Ok((self.offset + self.buffer.len() as u64, self.place))
+    }
+
+    fn write(&mut self) -> Result<(), Fault> {
+        self.file
+            .write_all_at(&self.buffer, self.offset)
+            .map_err(|error| Fault::io("writing", self.place.path(), &error))?;
+        self.offset += self.buffer.len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+}

@@ -1,0 +1,248 @@
+//! The merger: writes flushed memtables into the index, in small steps beside the readers.
+//!
+//! It merges one frozen table at a time, oldest first, once its run is on disk: plain writes of a few hundred pairs a step, with
+//! pauses while the writer is not far ahead, then one sync, then the manifest says that the index holds the run. If a view older
+//! than the table is open, the index's old value of each key is saved in an undo table first. When there is nothing to merge, it
+//! drops memory that no view needs any more and removes the pairs of dropped scopes. At shutdown it closes the index.
+//!
+//! On a full disk the merge waits where it is, and readers go on using the memtable. While readers use the data files instead of
+//! an index, the merger [gets one ready](super::background_build).
+
+use std::{
+    ops::Bound,
+    sync::{Arc, PoisonError, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use meshstore_api::{error::Fault, model::key};
+use meshstore_platform::{Step, Worker};
+
+use super::{
+    background_build::Rebuild,
+    engine::{Closed, Pair},
+    reclaim::Dropped,
+};
+use crate::{
+    memtable::flush::ROOM_CHECK,
+    pace::Pace,
+    read::{
+        tables::{Frozen, Index, Tables},
+        undo::Undo,
+    },
+    shared::{EndOfWorker, Shared},
+};
+
+/// Bytes of pairs that one step writes, about.
+const STEP_BYTES: usize = 1 << 20;
+/// How soon to check again whether the last reader has released an index that is to be closed.
+const CLOSE_POLL: Duration = Duration::from_millis(1);
+
+/// See the module's documentation.
+pub(crate) struct Merger {
+    shared: Arc<Shared>,
+    merging: Option<Merging>,
+    closing: Option<Arc<Index>>,
+    rebuild: Rebuild,
+    /// Whether the last attempt found no room.
+    lacks_room: bool,
+    _end: EndOfWorker,
+}
+
+struct Merging {
+    frozen: Arc<Frozen>,
+    undo: Arc<Undo>,
+    tables: Arc<Tables>,
+    last_key: Option<Bytes>,
+}
+
+impl Merger {
+    pub(crate) fn new(shared: Arc<Shared>, rebuild: Rebuild) -> Self {
+        let _end = EndOfWorker(shared.clone());
+        Self { shared, merging: None, closing: None, rebuild, lacks_room: false, _end }
+    }
+
+    fn begin(&mut self) -> Result<Step, Fault> {
+        let tables = self.shared.tables.load_full();
+        if self.shared.files.index() != tables.number {
+            // A snapshot is being installed; the install wakes this worker when it is done.
+            return Ok(Step::Wait);
+        }
+        self.rebuild.drop_unless_for(&self.shared, tables.number);
+        if self.rebuild.comes_first() {
+            return self.rebuild.step(&self.shared).map(|_| Step::Again);
+        }
+        let Some(frozen) = tables.unmerged().next().filter(|frozen| frozen.run.get().is_some()) else {
+            let reads_files = tables.index.standby.get().is_some();
+            return if reads_files { self.rebuild.step(&self.shared) } else { self.reclaim(&tables) };
+        };
+        // From here on no view older than this table can be opened, so only the views that are open now can need the undo table.
+        self.shared.views().raise_oldest(frozen.checkpoint.revision);
+        frozen.merged_keys.store(0, Ordering::Relaxed);
+        let undo = Arc::new(Undo::new(frozen.checkpoint.revision));
+        let mut current = false;
+        self.shared.update(|now| {
+            current = now.number == tables.number;
+            if current {
+                now.undo.push(undo.clone());
+            }
+        });
+        if current {
+            self.merging = Some(Merging { frozen: frozen.clone(), undo, tables, last_key: None });
+        }
+        Ok(Step::Again)
+    }
+
+    /// Continues a merge; false if it is complete.
+    fn merge(&self, merging: &mut Merging) -> Result<bool, Fault> {
+        if self.advance(merging)? {
+            return Ok(true);
+        }
+        self.finish(merging).map(|()| false)
+    }
+
+    /// Tries again later if there was no room. Errors: any other fault.
+    fn wait_for_room(&mut self, fault: Fault) -> Result<Step, Fault> {
+        if !fault.is_full() {
+            return Err(fault);
+        }
+        if !std::mem::replace(&mut self.lacks_room, true) {
+            tracing::warn!(%fault, "the index is not updated until there is room on the disk");
+        }
+        Ok(Step::WaitFor(ROOM_CHECK))
+    }
+
+    /// Writes the next pairs; false if there are no more.
+    fn advance(&self, merging: &mut Merging) -> Result<bool, Fault> {
+        let start = merging.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let limit = self.shared.options.merge_pairs.max(1);
+        let mut pairs: Vec<Pair> = Vec::with_capacity(limit);
+        let mut bytes = 0;
+        for (key, value) in merging.frozen.table.scan(start, None, u64::MAX) {
+            bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
+            pairs.push((key, value));
+            if pairs.len() >= limit || bytes >= STEP_BYTES {
+                break;
+            }
+        }
+        let Some((last_key, _)) = pairs.last() else { return Ok(false) };
+        let last_key = last_key.clone();
+        let engine = &merging.tables.index.engine;
+        if self.shared.views().any_within(0, merging.undo.revision) {
+            for (key, _) in &pairs {
+                merging.undo.keep((key.clone(), engine.get(key)?));
+            }
+            self.shared.bound_undo();
+        }
+        self.shared.files.insist(|| engine.write(&pairs))?;
+        merging.last_key = Some(last_key);
+        merging.frozen.merged_keys.fetch_add(pairs.len(), Ordering::Relaxed);
+        Ok(true)
+    }
+
+    fn finish(&self, merging: &Merging) -> Result<(), Fault> {
+        let Merging { frozen, undo, tables, .. } = merging;
+        self.shared.files.insist(|| tables.index.engine.sync())?;
+        let run = frozen.run.get().copied();
+        if !self.shared.files.commit(tables.number, |set| set.mark_indexed(|number| Some(number) == run))? {
+            // A snapshot was installed, which has replaced this index.
+            return Ok(());
+        }
+        self.shared.follow(tables.number)?;
+        // In this order: the index must be complete before readers may skip the table.
+        frozen.merged.store(true, Ordering::Release);
+        undo.merging.store(false, Ordering::Release);
+        self.shared.merged_revision.fetch_max(frozen.checkpoint.revision, Ordering::AcqRel);
+        self.shared.collect();
+        self.shared.compactor.raise();
+        Ok(())
+    }
+
+    /// Removes some pairs of a dropped scope, once the index has reached the drop and no older view is open.
+    fn reclaim(&self, tables: &Tables) -> Result<Step, Fault> {
+        let merged = self.shared.merged_revision.load(Ordering::Acquire);
+        let queue = || self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
+        let ready = |at| at <= merged && !self.shared.views().any_within(0, at);
+        let Some(Dropped { prefix, .. }) = queue().next(ready) else { return Ok(Step::Wait) };
+        let end = key::prefix_end(&prefix);
+        let page = tables.index.engine.range(&prefix, end.as_deref(), self.shared.options.merge_pairs.max(1))?;
+        if page.pairs.is_empty() {
+            queue().done(prefix);
+            if queue().is_empty() {
+                // The engine removes files that hold only garbage when it is synced.
+                tables.index.engine.sync()?;
+            }
+        } else {
+            let removals: Vec<Pair> = page.pairs.into_iter().map(|(key, _)| (key, None)).collect();
+            tables.index.engine.write(&removals)?;
+        }
+        Ok(Step::Again)
+    }
+
+    /// Closes the index, and marks it as closed in order for the next start.
+    fn close(&mut self) -> Result<Step, Fault> {
+        // This worker ends last, because any commit by the other two would clear that mark.
+        if *self.shared.ended.borrow() < 2 {
+            return Ok(Step::WaitFor(CLOSE_POLL));
+        }
+        let index = match self.closing.take() {
+            Some(index) => index,
+            None => {
+                let index = self.shared.tables.load().index.clone();
+                let closed = Arc::new(Index { engine: Box::new(Closed), place: None, standby: Arc::default() });
+                self.shared.update(|tables| tables.index = closed);
+                index
+            }
+        };
+        match Arc::try_unwrap(index) {
+            Err(index) => {
+                // A reader still uses it, but only for the duration of one read.
+                self.closing = Some(index);
+                Ok(Step::WaitFor(CLOSE_POLL))
+            }
+            Ok(index) => {
+                match index.engine.close().and_then(|()| self.shared.files.commit_clean(true)) {
+                    // Not an orderly stop then, but the next start misses nothing.
+                    Err(fault) if fault.is_full() => tracing::warn!(%fault, "the index is not closed in order"),
+                    closed => closed?,
+                }
+                Ok(Step::Done)
+            }
+        }
+    }
+}
+
+impl Worker for Merger {
+    fn step(&mut self) -> Result<Step, Fault> {
+        let clock = &*self.shared.environment.clock;
+        let pace = Pace::begin(clock);
+        self.shared.collect();
+        let Some(mut merging) = self.merging.take() else {
+            return if self.shared.is_closing() {
+                self.close()
+            } else {
+                self.begin().or_else(|fault| self.wait_for_room(fault))
+            };
+        };
+        let tables = self.shared.tables.load();
+        if tables.number != merging.tables.number {
+            // A snapshot was installed, which has replaced this index.
+            return Ok(Step::Again);
+        }
+        match self.merge(&mut merging) {
+            Ok(true) => self.merging = Some(merging),
+            Ok(false) => self.lacks_room = false,
+            // The next start merges the rest.
+            Err(fault) if fault.is_full() && self.shared.is_closing() => {}
+            Err(fault) => {
+                self.merging = Some(merging);
+                return self.wait_for_room(fault);
+            }
+        }
+        if !self.shared.is_closing() {
+            self.rebuild.step_beside_merge(&self.shared)?;
+        }
+        let behind = tables.ahead_bytes() > self.shared.options.flush_bytes;
+        Ok(pace.next(clock, self.shared.is_closing() || behind || tables.unmerged().nth(1).is_some()))
+    }
+}

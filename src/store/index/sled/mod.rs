@@ -1,0 +1,394 @@
+//! The index on disk: sled, in a directory that can be deleted and rebuilt.
+//!
+//! Measurements of sled 0.34.7 decide how it is used here:
+//!
+//! * Only plain `insert` and `remove`, never a batch or a transaction. Those take a process-wide lock, and reads beside them fall
+//!   to a tenth of their speed.
+//! * Its `flush` never calls fsync. So after it, every file of the directory is synced through descriptors of our own. sled's
+//!   background thread does sync, but only logs a failure. The kernel reports a write error once to each descriptor that was open
+//!   at the time, so one descriptor is kept open here to learn of such errors, too.
+//! * A write that finds no room breaks sled for good, reads included. So before each write, sled's file is given as many blocks
+//!   as the write can need ([`AHEAD_BYTES`]). If there are none, the write fails here and never reaches sled.
+//! * A leaf holds up to 17 values whatever their size, and is copied as a whole whenever one of them changes. A page over 128 KiB
+//!   becomes a file of its own that is never synced. So values of [`APART_BYTES`] or more are kept in files beside sled
+//!   ([`values`]), and sled stores only where they are.
+//! * It may panic on damaged files, in `open` and later. Panics are caught, and the index is rebuilt ([`crate::recovery::start`],
+//!   [`super::fallback`]).
+//! * To step back to the page before another, its iterators guess a key: the one before the page's first key, followed by four
+//!   bytes 0xFF. If there are keys beyond that guess, they loop or panic. So no stored key has four such bytes in a row
+//!   ([`keys`]).
+//!
+//! The first byte of a stored value says whether the value itself follows, or its place.
+
+mod keys;
+mod values;
+
+use std::{
+    fs,
+    io::ErrorKind,
+    mem,
+    path::{Path, PathBuf},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use meshstore_api::error::{Fault, says_full};
+use sled::{Config, Db, IVec, Mode, Tree};
+
+use self::{
+    keys::{stuffed, unstuffed},
+    values::{Ahead, Place, Values},
+};
+use super::engine::{Engine, Page, Pair, ROOM_BYTES};
+
+/// Values from this size on are kept beside sled. This keeps sled's pages small enough for its cache: a get of 256 bytes among
+/// 100,000 values takes 4 µs instead of 16. For shorter values, the place would take more space than it saves.
+const APART_BYTES: usize = 128;
+/// Disk blocks that sled's file must own beyond its end before a write: more than one write takes, including pages that sled
+/// moves.
+const AHEAD_BYTES: u64 = ROOM_BYTES;
+/// How often sled's background thread moves live pages out of mostly dead segments. Without it the file only grows.
+const CLEAN_EVERY: Duration = Duration::from_millis(1_000);
+/// How many times to try to lock an index. After a close in the same process, sled's threads may hold the lock a little longer.
+const LOCK_TRIES: u32 = 200;
+/// Pause between two tries.
+const LOCK_WAIT: Duration = Duration::from_millis(10);
+
+/// The name of sled's data file.
+const FILE: &str = "db";
+
+/// First byte of a stored value: the value itself follows.
+const WHOLE: u8 = 0;
+/// First byte of a stored value: its place in the files beside sled follows. (1 is taken by another layout.)
+const PLACED: u8 = 2;
+/// Key, outside of the tree of pairs, of the counts of dead bytes that [`Values::open`] needs.
+const DEAD: &[u8] = b"dead";
+
+/// sled, in a directory of its own.
+pub(crate) struct Sled {
+    directory: PathBuf,
+    /// sled's data file, opened before any write, so that it hears of every failed sync.
+    own: fs::File,
+    db: Db,
+    pairs: Tree,
+    values: Values,
+    writing: Mutex<Writing>,
+    /// Whether sled itself found no room for a write, which breaks it.
+    ran_out: AtomicBool,
+    /// Whether sled has read something that it did not write.
+    corrupt: AtomicBool,
+}
+
+/// State that only the writer uses.
+#[derive(Default)]
+struct Writing {
+    /// Buffer for a stored value, which sled then copies.
+    scratch: Vec<u8>,
+    /// The value file that is being emptied, and the offset reached.
+    emptying: Option<(u32, u32)>,
+}
+
+impl Sled {
+    /// Opens the index in a directory, or creates it. May panic if its files are damaged.
+    pub(crate) fn open(directory: &Path, cache_bytes: u64) -> Result<Self, Fault> {
+        let failed = |doing: &str, error: &dyn std::fmt::Display| {
+            Fault::new(format!("{doing} the index {}: {error}", directory.display()))
+        };
+        let config = Config::new()
+            .path(directory)
+            .cache_capacity(cache_bytes)
+            .mode(Mode::HighThroughput)
+            .flush_every_ms(u64::try_from(CLEAN_EVERY.as_millis()).ok());
+        let mut tries = 0;
+        let db = loop {
+            match config.open() {
+                Ok(db) => break db,
+                Err(error) if tries < LOCK_TRIES && error.to_string().contains("could not acquire lock") => {
+                    tries += 1;
+                    thread::sleep(LOCK_WAIT);
+                }
+                Err(error) => return Err(failed("opening", &error)),
+            }
+        };
+        let path = directory.join(FILE);
+        let own = fs::File::options().read(true).write(true).open(&path);
+        let own = own.map_err(|error| Fault::io("opening", &path, &error))?;
+        let pairs = db.open_tree("pairs").map_err(|error| failed("opening", &error))?;
+        let dead = db.get(DEAD).map_err(|error| failed("reading", &error))?.unwrap_or_default();
+        let values = Values::open(directory.join("values"), &dead)?;
+        Ok(Self {
+            directory: directory.to_owned(),
+            own,
+            db,
+            pairs,
+            values,
+            writing: Mutex::default(),
+            ran_out: AtomicBool::new(false),
+            corrupt: AtomicBool::new(false),
+        })
+    }
+
+    fn fault(&self, error: sled::Error) -> Fault {
+        match &error {
+            sled::Error::Io(error) if says_full(error) => self.ran_out.store(true, Ordering::Release),
+            // The disk has failed, unless a file is too short or missing.
+            sled::Error::Io(error) if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::NotFound) => {}
+            _ => self.corrupt.store(true, Ordering::Release),
+        }
+        Fault::new(format!("the index {} is broken: {error}", self.directory.display()))
+    }
+
+    /// Reserves disk space for sled's next write.
+    ///
+    /// Errors: the disk is full.
+    fn go_ahead(&self) -> Result<(), Fault> {
+        let allocated = self.own.metadata().and_then(|file| {
+            let behind_the_end = rustix::fs::FallocateFlags::KEEP_SIZE;
+            rustix::fs::fallocate(&self.own, behind_the_end, file.len(), AHEAD_BYTES).map_err(std::io::Error::from)
+        });
+        match allocated {
+            Err(error) if says_full(&error) => Err(Fault::io("writing", &self.directory, &error)),
+            // Not every file system supports this. On those, a full disk only shows when sled writes.
+            _ => Ok(()),
+        }
+    }
+
+    /// Syncs sled's data file. Reports earlier failed syncs by sled's own thread, too.
+    fn sync_own(&self) -> Result<(), Fault> {
+        self.own.sync_all().map_err(|error| unsynced(&self.directory.join(FILE), &error))
+    }
+
+    fn damaged(&self, key: &[u8], what: &str) -> Fault {
+        Fault::new(format!("the index {} is damaged at key {}: {what}", self.directory.display(), key.escape_ascii()))
+    }
+
+    fn writing(&self) -> MutexGuard<'_, Writing> {
+        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The value that a stored entry stands for; `None` if it was moved or removed meanwhile.
+    fn load(&self, key: &[u8], stored: &[u8], ahead: &mut Ahead) -> Result<Option<Bytes>, Fault> {
+        match stored.split_first() {
+            Some((&WHOLE, value)) => Ok(Some(Bytes::copy_from_slice(value))),
+            _ => self.values.get(key, place(stored).ok_or_else(|| self.damaged(key, "not a value"))?, ahead),
+        }
+    }
+
+    /// The value of a stored key, given its entry in sled. Reads the entry again for as long as it changes meanwhile.
+    fn follow(&self, key: &[u8], mut stored: IVec, ahead: &mut Ahead) -> Result<Option<Bytes>, Fault> {
+        loop {
+            if let Some(value) = self.load(key, &stored, ahead)? {
+                return Ok(Some(value));
+            }
+            match self.pairs.get(key).map_err(|error| self.fault(error))? {
+                None => return Ok(None),
+                Some(now) if now == stored => return Err(self.damaged(key, "its value is missing")),
+                Some(now) => stored = now,
+            }
+        }
+    }
+
+    /// The stored entries in a range of keys.
+    fn within(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = Result<(IVec, IVec), sled::Error>> {
+        let found = match end {
+            Some(end) if end <= start => None,
+            Some(end) => Some(self.pairs.range(stuffed(start)..stuffed(end))),
+            None => Some(self.pairs.range(stuffed(start)..)),
+        };
+        found.into_iter().flatten()
+    }
+
+    /// The key and value of a stored entry; `None` if it was removed meanwhile.
+    fn pair(
+        &self,
+        found: Result<(IVec, IVec), sled::Error>,
+        ahead: &mut Ahead,
+    ) -> Result<Option<(Bytes, Bytes)>, Fault> {
+        let (stored, value) = found.map_err(|error| self.fault(error))?;
+        let key = unstuffed(&stored).ok_or_else(|| self.damaged(&stored, "it is not as keys are stored"))?;
+        Ok(self.follow(&stored, value, ahead)?.map(|value| (key, value)))
+    }
+
+    /// Stores an entry in sled. Returns the previous one.
+    fn put(&self, key: &[u8], kind: u8, rest: &[u8], scratch: &mut Vec<u8>) -> Result<Option<IVec>, Fault> {
+        scratch.clear();
+        scratch.push(kind);
+        scratch.extend_from_slice(rest);
+        self.pairs.insert(key, scratch.as_slice()).map_err(|error| self.fault(error))
+    }
+
+    /// Stores in sled how much of each value file is dead. This happens with each write that frees something: sled's thread
+    /// persists removals on its own, and if the process is killed before the next sync, nothing else would know that this space
+    /// can be reclaimed.
+    fn note_dead(&self) -> Result<(), Fault> {
+        self.db.insert(DEAD, self.values.dead()).map(drop).map_err(|error| self.fault(error))
+    }
+
+    /// Continues to empty value files that are mostly dead, by about `bytes`: entries still in use are appended elsewhere.
+    fn empty(&self, Writing { scratch, emptying }: &mut Writing, mut bytes: u64) -> Result<(), Fault> {
+        while bytes > 0
+            && let Some((file, offset)) = emptying.take().or_else(|| Some((self.values.wasteful()?, 0)))
+        {
+            let entries = self.values.read(file, offset)?;
+            let Some(end) = entries.last().map(|last| last.place.end()) else {
+                self.values.emptied(file);
+                continue;
+            };
+            bytes = bytes.saturating_sub((end - offset).into());
+            *emptying = Some((file, end));
+            let mut used = Vec::new();
+            for entry in &entries {
+                let stored = self.pairs.get(&entry.key).map_err(|error| self.fault(error))?;
+                if stored.as_deref().and_then(place) == Some(entry.place) {
+                    used.push((entry.key.as_ref(), entry.value.as_ref()));
+                }
+            }
+            for ((key, _), place) in used.iter().zip(self.values.append(used.iter().copied())?) {
+                self.put(key, PLACED, &place.encode(), scratch)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The place in a stored entry, if its value is kept beside sled.
+fn place(stored: &[u8]) -> Option<Place> {
+    stored.strip_prefix(&[PLACED]).and_then(Place::decode)
+}
+
+impl Engine for Sled {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let key = stuffed(key);
+        match self.pairs.get(&key).map_err(|error| self.fault(error))? {
+            Some(stored) => self.follow(&key, stored, &mut Ahead::default()),
+            None => Ok(None),
+        }
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
+        let mut ahead = Ahead::of(limit);
+        Page::fill(self.within(start, end), limit, |pair| self.pair(pair, &mut ahead))
+    }
+
+    fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
+        let mut ahead = Ahead::default();
+        Page::fill(self.within(start, end).rev(), limit, |pair| self.pair(pair, &mut ahead))
+    }
+
+    fn write(&self, pairs: &[Pair]) -> Result<(), Fault> {
+        let mut writing = self.writing();
+        self.go_ahead()?;
+        let pairs: Vec<_> = pairs.iter().map(|(key, value)| (stuffed(key), value.as_deref())).collect();
+        let apart = |value: &&[u8]| value.len() >= APART_BYTES;
+        // Written before sled's entries, so that a reader who finds a place finds the value there.
+        let mut places = self
+            .values
+            .append(pairs.iter().filter_map(|(key, value)| Some((key.as_ref(), value.filter(apart)?))))?
+            .into_iter();
+        let mut freed = Vec::new();
+        for (key, value) in &pairs {
+            let before = match value {
+                None => self.pairs.remove(key).map_err(|error| self.fault(error))?,
+                Some(value) => match apart(value).then(|| places.next()).flatten() {
+                    Some(place) => self.put(key, PLACED, &place.encode(), &mut writing.scratch)?,
+                    None => self.put(key, WHOLE, value, &mut writing.scratch)?,
+                },
+            };
+            freed.extend(before.as_deref().and_then(place));
+        }
+        let freed = self.values.free(&freed);
+        if freed > 0 {
+            self.note_dead()?;
+        }
+        // A file is emptied once half of it is dead. Twice as much as this write has freed therefore keeps up with any load.
+        match self.empty(&mut writing, 2 * freed) {
+            // A later write continues.
+            Err(fault) if fault.is_full() => Ok(()),
+            emptied => emptied,
+        }
+    }
+
+    fn sync(&self) -> Result<(), Fault> {
+        // Holding the lock keeps writers from emptying a file meanwhile.
+        let _writing = self.writing();
+        self.go_ahead()?;
+        self.note_dead()?;
+        self.db.flush().map_err(|error| self.fault(error))?;
+        self.sync_own()?;
+        sync_index(&self.directory)?;
+        self.values.remove_emptied()
+    }
+
+    fn close(self: Box<Self>) -> Result<(), Fault> {
+        let synced = self.sync();
+        let Self { directory, own, db, pairs, .. } = *self;
+        if let Err(fault) = synced {
+            if fault.is_full() {
+                // Dropping the handles would make sled write.
+                mem::forget((db, pairs));
+            }
+            return Err(fault);
+        }
+        // sled's threads write until the last handle is gone. Only then can everything be synced for good.
+        drop((pairs, db));
+        own.sync_all().map_err(|error| unsynced(&directory.join(FILE), &error))?;
+        sync_index(&directory)
+    }
+
+    fn ran_out(&self) -> bool {
+        self.ran_out.load(Ordering::Acquire)
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.corrupt.load(Ordering::Acquire) || matches!(self.directory.join(FILE).try_exists(), Ok(false))
+    }
+
+    fn abandon(self: Box<Self>) {
+        let Self { own, db, pairs, .. } = *self;
+        // The file stays open in the leaked handles and would keep its disk space even after it is removed.
+        let _ = own.set_len(0);
+        mem::forget((db, pairs));
+    }
+}
+
+/// Syncs all files of an index, and its entry in the parent directory.
+fn sync_index(directory: &Path) -> Result<(), Fault> {
+    sync_files(directory)?;
+    directory.parent().map_or(Ok(()), sync_path)
+}
+
+/// Syncs all files in a directory and its subdirectories, and the directories themselves.
+fn sync_files(directory: &Path) -> Result<(), Fault> {
+    let listed = |error: std::io::Error| Fault::io("listing", directory, &error);
+    for entry in fs::read_dir(directory).map_err(listed)? {
+        let path = entry.map_err(listed)?.path();
+        if path.is_dir() { sync_files(&path)? } else { sync_path(&path)? }
+    }
+    sync_path(directory)
+}
+
+fn sync_path(path: &Path) -> Result<(), Fault> {
+    match fs::File::open(path).and_then(|file| file.sync_all()) {
+        // sled's thread may replace its snapshot file at any time, having synced the new one.
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        synced => synced.map_err(|error| unsynced(path, &error)),
+    }
+}
+
+/// The fault of a failed sync. Even for lack of space it is never [`Fault::is_full`], which would have the sync repeated: the
+/// next one would succeed although the data of this one is lost.
+fn unsynced(path: &Path, error: &std::io::Error) -> Fault {
+    Fault::new(format!("syncing {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests;

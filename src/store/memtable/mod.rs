@@ -1,0 +1,433 @@
+//! The memtable: recent versions of keys, in memory.
+//!
+//! One writer, any number of readers. Each key has a [`Slot`] with its versions. A hash table finds the slot of a key, and a skip
+//! list keeps the slots in key order. Reading or overwriting a key needs only the hash table; the skip list changes only when a
+//! new key is added. A version is never changed once written, so a reader of revision R always sees the same: of each key the
+//! newest version that is not newer than R.
+//!
+//! A superseded version is kept only for readers of older revisions. The memtable does not know which revisions can still be
+//! read; the store tells it up to which one superseded versions may go ([`Memtable::retire`]). So a key that is overwritten again
+//! and again takes little memory. It also costs the index only one write for each flush (about 20 µs in sled), and not one for
+//! each overwrite.
+
+pub(crate) mod flush;
+mod scan;
+
+use std::{
+    borrow::Borrow,
+    cmp,
+    collections::VecDeque,
+    mem,
+    ops::Bound,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use crossbeam_skiplist::SkipMap;
+use hashbrown::HashTable;
+use xxhash_rust::xxh3::xxh3_64;
+
+pub use self::scan::{Scan, ScanBack};
+
+/// Memory for a key beyond the bytes of the key and its newest value: slot, skip list node, hash table entry and the value's
+/// `Bytes`.
+const SLOT_OVERHEAD: usize = 232;
+/// Memory for an older version beyond its value, in bytes.
+const VERSION_OVERHEAD: usize = 96;
+/// Keys up to this length are stored inline, without an allocation of their own.
+const INLINE: usize = 38;
+/// The hash table has 2^6 shards, each with its own lock.
+const SHARDS_LOG2: u32 = 6;
+
+/// A key, inline if it is short.
+#[derive(Clone)]
+enum Name {
+    Short { len: u8, bytes: [u8; INLINE] },
+    Long(Bytes),
+}
+
+impl Name {
+    /// Copies the key, which may be a slice of a much larger buffer.
+    fn new(key: &[u8]) -> Self {
+        let mut bytes = [0; INLINE];
+        match (u8::try_from(key.len()), bytes.get_mut(..key.len())) {
+            (Ok(len), Some(place)) => {
+                place.copy_from_slice(key);
+                Self::Short { len, bytes }
+            }
+            _ => Self::Long(Bytes::copy_from_slice(key)),
+        }
+    }
+
+    fn as_slice(&self) -> &[u8] {
+        match self {
+            Self::Short { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),
+            Self::Long(key) => key,
+        }
+    }
+
+    fn to_bytes(&self) -> Bytes {
+        match self {
+            Self::Short { .. } => Bytes::copy_from_slice(self.as_slice()),
+            Self::Long(key) => key.clone(),
+        }
+    }
+}
+
+impl Borrow<[u8]> for Name {
+    fn borrow(&self) -> &[u8] {
+        self.as_slice()
+    }
+}
+
+impl Ord for Name {
+    fn cmp(&self, other: &Self) -> cmp::Ordering {
+        self.as_slice().cmp(other.as_slice())
+    }
+}
+
+impl PartialOrd for Name {
+    fn partial_cmp(&self, other: &Self) -> Option<cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Name {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_slice() == other.as_slice()
+    }
+}
+
+impl Eq for Name {}
+
+struct Version {
+    revision: u64,
+    value: Option<Bytes>,
+}
+
+impl Version {
+    fn bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+/// The versions of one key.
+struct Versions {
+    newest: Version,
+    /// The superseded versions, oldest first.
+    older: VecDeque<Version>,
+}
+
+impl Versions {
+    /// The newest version that is not newer than `revision`.
+    fn at(&self, revision: u64) -> Option<&Version> {
+        if self.newest.revision <= revision {
+            return Some(&self.newest);
+        }
+        let before = self.older.partition_point(|version| version.revision <= revision);
+        self.older.get(before.checked_sub(1)?)
+    }
+}
+
+/// The entry of a key, shared by hash table and skip list.
+struct Slot {
+    name: Name,
+    versions: Mutex<Versions>,
+}
+
+impl Slot {
+    fn versions(&self) -> MutexGuard<'_, Versions> {
+        // A poisoned lock is safe to use: nothing panics while the versions are half changed.
+        self.versions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn at(&self, revision: u64) -> Option<Option<Bytes>> {
+        self.versions().at(revision).map(|version| version.value.clone())
+    }
+}
+
+/// The hash table from keys to slots, in shards.
+struct Places(Box<[RwLock<HashTable<Arc<Slot>>>]>);
+
+impl Default for Places {
+    fn default() -> Self {
+        Self((0..1_u32 << SHARDS_LOG2).map(|_| RwLock::default()).collect())
+    }
+}
+
+impl Places {
+    fn shard(&self, hash: u64) -> Option<&RwLock<HashTable<Arc<Slot>>>> {
+        // The upper half of the hash chooses the shard; the table inside it uses the other bits.
+        self.0.get(usize::try_from(hash >> (u64::BITS / 2)).ok()? % self.0.len())
+    }
+
+    /// Calls `look` with the slot of a key, if there is one.
+    fn look<T>(&self, hash: u64, key: &[u8], look: impl FnOnce(&Arc<Slot>) -> T) -> Option<T> {
+        let shard = self.shard(hash)?.read().unwrap_or_else(PoisonError::into_inner);
+        shard.find(hash, |slot| slot.name.as_slice() == key).map(look)
+    }
+
+    fn add(&self, hash: u64, slot: Arc<Slot>) {
+        if let Some(shard) = self.shard(hash) {
+            let mut shard = shard.write().unwrap_or_else(PoisonError::into_inner);
+            shard.insert_unique(hash, slot, |slot| xxh3_64(slot.name.as_slice()));
+        }
+    }
+}
+
+/// A version that was replaced by a newer one.
+struct Superseded {
+    slot: Arc<Slot>,
+    /// The revision of the newer version.
+    by: u64,
+    /// The memory that dropping it frees, in bytes.
+    bytes: usize,
+}
+
+/// Recent versions of keys.
+#[derive(Default)]
+pub struct Memtable {
+    order: SkipMap<Name, Arc<Slot>>,
+    places: Places,
+    /// Ordered by the revisions of the newer versions.
+    superseded: Mutex<VecDeque<Superseded>>,
+    superseded_bytes: AtomicUsize,
+    bytes: AtomicUsize,
+    /// Total bytes written so far, including what was dropped since.
+    written: AtomicUsize,
+    /// The lowest revision in the table plus one; 0 while the table is empty.
+    lowest: AtomicU64,
+}
+
+impl Memtable {
+    /// Adds a version: a value, or `None` for a deletion. Only one thread may write.
+    pub fn insert(&self, revision: u64, key: Bytes, value: Option<Bytes>) {
+        let hash = xxh3_64(&key);
+        let version = Version { revision, value };
+        let bytes = version.bytes();
+        self.written.fetch_add(key.len() + bytes + VERSION_OVERHEAD, Ordering::Relaxed);
+        if let Some(slot) = self.places.look(hash, &key, Arc::clone) {
+            self.supersede(slot, version);
+        } else {
+            let name = Name::new(&key);
+            let versions = Versions { newest: version, older: VecDeque::new() };
+            let slot = Arc::new(Slot { name: name.clone(), versions: versions.into() });
+            self.order.insert(name, slot.clone());
+            self.places.add(hash, slot);
+            self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
+        }
+        if self.lowest.load(Ordering::Relaxed) == 0 {
+            self.lowest.store(revision.saturating_add(1), Ordering::Release);
+        }
+    }
+
+    /// Adds a version of a key that is already in the table.
+    fn supersede(&self, slot: Arc<Slot>, version: Version) {
+        let revision = version.revision;
+        let added = version.bytes();
+        let before = {
+            let mut versions = slot.versions();
+            let before = mem::replace(&mut versions.newest, version);
+            let bytes = before.bytes();
+            if before.revision == revision {
+                // Both writes have the same revision, so no reader can have seen the first.
+                self.bytes.fetch_add(added, Ordering::Relaxed);
+                self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+                return;
+            }
+            versions.older.push_back(before);
+            bytes + VERSION_OVERHEAD
+        };
+        self.bytes.fetch_add(added + VERSION_OVERHEAD, Ordering::Relaxed);
+        self.superseded_bytes.fetch_add(before, Ordering::Relaxed);
+        self.queue().push_back(Superseded { slot, by: revision, bytes: before });
+    }
+
+    fn queue(&self) -> MutexGuard<'_, VecDeque<Superseded>> {
+        self.superseded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The revision up to which [`Memtable::retire`] must be called to bring superseded versions down to `bytes`; `None` if they
+    /// take no more than that.
+    pub fn to_retire(&self, bytes: usize) -> Option<u64> {
+        let mut left = self.superseded_bytes();
+        let queue = self.queue();
+        let needed = queue.iter().take_while(|version| {
+            let more = left > bytes;
+            left = left.saturating_sub(version.bytes);
+            more
+        });
+        needed.last().map(|version| version.by)
+    }
+
+    /// Drops all versions that were superseded at or before `revision`. The caller guarantees that nobody reads at an older
+    /// revision any more. Only the writer may call this.
+    pub fn retire(&self, revision: u64) {
+        let mut queue = self.queue();
+        while let Some(Superseded { slot, bytes, .. }) = queue.pop_front_if(|version| version.by <= revision) {
+            // The queue holds the versions of each key in order, too, so the slot's oldest version is the right one.
+            drop(slot.versions().older.pop_front());
+            self.superseded_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// The newest version of a key up to a revision: `None` if the table has none, `Some(None)` if it is a deletion.
+    pub fn get(&self, key: &[u8], revision: u64) -> Option<Option<Bytes>> {
+        self.places.look(xxh3_64(key), key, |slot| slot.at(revision)).flatten()
+    }
+
+    /// For each key in `start..end` (`None`: to the last key) its newest version up to a revision, in key order, with deletions.
+    pub fn scan(&self, start: Bound<&[u8]>, end: Option<&[u8]>, revision: u64) -> Scan<'_> {
+        let next = match start {
+            Bound::Unbounded => self.order.front(),
+            start => self.order.lower_bound::<[u8]>(start),
+        };
+        Scan::new(next, end, revision)
+    }
+
+    /// Like [`Memtable::scan`], but in reverse order, from the greatest key on.
+    pub fn scan_back(&self, start: &[u8], end: Option<&[u8]>, revision: u64) -> ScanBack<'_> {
+        let next = match end {
+            Some(end) => self.order.upper_bound::<[u8]>(Bound::Excluded(end)),
+            None => self.order.back(),
+        };
+        ScanBack::new(next, start, revision)
+    }
+
+    /// Approximate memory use, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Approximate memory use of superseded versions, in bytes.
+    pub fn superseded_bytes(&self) -> usize {
+        self.superseded_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Approximate total of bytes written so far, including what was dropped since.
+    pub fn written_bytes(&self) -> usize {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// The number of keys.
+    pub fn keys(&self) -> usize {
+        self.order.len()
+    }
+
+    /// Whether nothing was written yet.
+    pub fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+
+    /// The lowest revision in the table; `None` while it is empty.
+    pub fn lowest(&self) -> Option<u64> {
+        self.lowest.load(Ordering::Acquire).checked_sub(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::index::engine::Pair;
+
+    fn bytes(text: &str) -> Bytes {
+        Bytes::copy_from_slice(text.as_bytes())
+    }
+
+    fn table() -> Memtable {
+        let table = Memtable::default();
+        for revision in 1..=20 {
+            table.insert(revision, bytes("hot"), Some(bytes(&revision.to_string())));
+        }
+        table.insert(5, bytes("a"), Some(bytes("first")));
+        table.insert(9, bytes("a"), None);
+        table.insert(30, bytes("z"), Some(bytes("late")));
+        table
+    }
+
+    #[test]
+    fn a_reader_sees_the_newest_version_up_to_its_revision() {
+        let table = table();
+        assert_eq!(table.get(b"a", 4), None);
+        assert_eq!(table.get(b"a", 5), Some(Some(bytes("first"))));
+        assert_eq!(table.get(b"a", 8), Some(Some(bytes("first"))));
+        assert_eq!(table.get(b"a", 9), Some(None));
+        assert_eq!(table.get(b"hot", 17), Some(Some(bytes("17"))));
+        assert_eq!(table.get(b"ho", 17), None);
+        assert_eq!(table.lowest(), Some(1));
+    }
+
+    #[test]
+    fn a_scan_shows_each_key_once() {
+        let table = table();
+        let scan = |start, end, revision| table.scan(start, end, revision).collect::<Vec<_>>();
+        let hot = |n: u64| (bytes("hot"), Some(bytes(&n.to_string())));
+        assert_eq!(scan(Bound::Unbounded, None, 0), []);
+        assert_eq!(scan(Bound::Unbounded, None, 7), [(bytes("a"), Some(bytes("first"))), hot(7)]);
+        assert_eq!(
+            scan(Bound::Unbounded, None, u64::MAX),
+            [(bytes("a"), None), hot(20), (bytes("z"), Some(bytes("late")))]
+        );
+        assert_eq!(scan(Bound::Excluded(b"a"), Some(b"z"), u64::MAX), [hot(20)]);
+        assert_eq!(scan(Bound::Included(b"hot"), Some(b"hot\0"), 3), [hot(3)]);
+        let back = |start: &[u8], end, revision| table.scan_back(start, end, revision).collect::<Vec<_>>();
+        assert_eq!(back(b"", None, 7), [hot(7), (bytes("a"), Some(bytes("first")))]);
+        assert_eq!(back(b"b", Some(b"z"), u64::MAX), [hot(20)]);
+        assert_eq!(back(b"b", Some(b"hot"), u64::MAX), []);
+    }
+
+    #[test]
+    fn what_is_retired_is_what_only_older_readers_need() {
+        let table = Memtable::default();
+        for revision in 1..=20 {
+            table.insert(revision, bytes("hot"), Some(bytes("value")));
+            if revision % 5 == 0 {
+                table.insert(revision, bytes("warm"), Some(bytes(&revision.to_string())));
+            }
+        }
+        let each = "value".len() + VERSION_OVERHEAD;
+        assert_eq!(table.to_retire(table.superseded_bytes()), None);
+        assert_eq!(table.to_retire(table.superseded_bytes() - each), Some(2), "the first is enough");
+        let before = table.bytes();
+        let written = table.written_bytes();
+        table.retire(10);
+        assert!(table.bytes() < before && table.written_bytes() == written);
+        for revision in 10..=20 {
+            assert_eq!(table.get(b"hot", revision), Some(Some(bytes("value"))));
+        }
+        assert_eq!(table.get(b"hot", 9), None, "gone");
+        assert_eq!(table.get(b"warm", 14), Some(Some(bytes("10"))));
+        table.retire(u64::MAX);
+        assert_eq!((table.superseded_bytes(), table.to_retire(0)), (0, None));
+        let newest = [(bytes("hot"), Some(bytes("value"))), (bytes("warm"), Some(bytes("20")))];
+        assert_eq!(table.scan(Bound::Unbounded, None, u64::MAX).collect::<Vec<_>>(), newest);
+        assert_eq!(table.bytes(), 2 * SLOT_OVERHEAD + "hotvaluewarm20".len());
+    }
+
+    #[test]
+    fn a_key_that_is_written_twice_at_one_revision_is_what_was_written_last() {
+        let table = Memtable::default();
+        table.insert(1, bytes("key"), Some(bytes("first")));
+        table.insert(1, bytes("key"), None);
+        assert_eq!((table.get(b"key", 1), table.superseded_bytes()), (Some(None), 0));
+        assert_eq!(table.bytes(), SLOT_OVERHEAD + "key".len());
+    }
+
+    #[test]
+    fn short_and_long_keys_stand_in_one_order() {
+        let keys: Vec<String> = (30..48).map(|len| "k".repeat(len)).collect();
+        let table = Memtable::default();
+        for (revision, key) in (1..).zip(keys.iter().rev()) {
+            table.insert(revision, bytes(key), Some(bytes(key)));
+        }
+        let scanned: Vec<Pair> = table.scan(Bound::Unbounded, None, u64::MAX).collect();
+        assert_eq!(scanned, keys.iter().map(|key| (bytes(key), Some(bytes(key)))).collect::<Vec<_>>());
+        for key in &keys {
+            assert_eq!(table.get(key.as_bytes(), u64::MAX), Some(Some(bytes(key))));
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads the files of a store that is not open: its checkpoint, its pairs, and whether the files are whole.
+
+use std::{path::Path, sync::Arc};
+
+use meshstore_api::error::Fault;
+use meshstore_platform::Disk;
+
+use super::start::{is_data, open_set};
+use crate::{
+    checkpoint::Checkpoint,
+    files::{FileSet, format::Reader, manifest::Manifest, open_listed},
+    index::engine::Pair,
+    integrity::{Audit, Auditor},
+    merge::Merge,
+};
+
+/// See the module's documentation.
+pub struct Archive {
+    disk: Arc<dyn Disk>,
+    cluster: u128,
+    set: FileSet,
+    checkpoint: Arc<Checkpoint>,
+}
+
+impl Archive {
+    /// Opens the store in a directory; `None` if it has never flushed anything.
+    ///
+    /// Errors: damage in the manifest or in the header of a file.
+    pub fn open(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Option<Self>, Fault> {
+        let failed = |error| Fault::io("looking into", directory, &error);
+        if !disk.exists(directory).map_err(failed)? {
+            return Ok(None);
+        }
+        let Some(manifest) = Manifest::read(disk, directory)? else {
+            let names = disk.list(directory).map_err(failed)?;
+            return match names.iter().find(|name| is_data(name)) {
+                Some(name) => Err(Manifest::missing(directory, &directory.join(name))),
+                None => Ok(None),
+            };
+        };
+        let set = open_set(disk, directory, &manifest)?;
+        let Some(checkpoint) = set.checkpoint.clone() else { return Ok(None) };
+        Ok(Some(Self { disk: Arc::clone(disk), cluster: manifest.cluster, set, checkpoint }))
+    }
+
+    /// The checkpoint of the newest file.
+    pub fn checkpoint(&self) -> &Checkpoint {
+        &self.checkpoint
+    }
+
+    /// Id of the cluster that the files belong to.
+    pub fn cluster(&self) -> u128 {
+        self.cluster
+    }
+
+    /// Reads all files and compares them with the accounts of the core, which takes as long as reading them.
+    ///
+    /// Errors: damage, with file and offset.
+    pub fn verify(&self, auditor: &dyn Auditor) -> Result<(), Fault> {
+        let audit = auditor.begin(&self.checkpoint.meta)?;
+        for pair in self.pairs(auditor)? {
+            if let (key, Some(value)) = pair? {
+                audit.count(&key, &value)?;
+            }
+        }
+        audit.finish().map_err(|difference| {
+            Fault::damage(format!("the files do not match their recorded counts and hashes: {difference}"))
+        })
+    }
+
+    /// All pairs in order, without deletions and without pairs of dropped scopes.
+    pub fn pairs(&self, auditor: &dyn Auditor) -> Result<Pairs, Fault> {
+        let open =
+            |file: &Arc<crate::files::StoredFile>| open_listed(&self.disk, file.place.path(), self.cluster, file.bytes);
+        let readers = self.set.newest_first().map(open).collect::<Result<Vec<_>, _>>()?;
+        Ok(Pairs { merged: Merge::new(readers), audit: auditor.begin(&self.checkpoint.meta)? })
+    }
+}
+
+/// See [`Archive::pairs`].
+pub struct Pairs {
+    merged: Merge<Reader>,
+    audit: Box<dyn Audit>,
+}
+
+impl Iterator for Pairs {
+    type Item = Result<Pair, Fault>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            match self.merged.next()? {
+                Ok((key, value)) if value.is_none() || !self.audit.is_live(&key) => {}
+                other => return Some(other),
+            }
+        }
+    }
+}

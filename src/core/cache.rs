@@ -11,7 +11,7 @@ use std::{
 
 use meshstore_api::model::ScopeId;
 
-use super::scope::Account;
+use crate::scope::Account;
 
 /// Most results. They are few and large, so a list is enough to find them.
 const RESULTS: usize = 64;

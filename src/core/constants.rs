@@ -20,7 +20,7 @@ pub const EXPIRY_PUT_OFF_MS: u64 = 60_000;
 pub const UNCHANGED_KEYS: u64 = 1_000;
 /// Most records or keys that `Range` and `Referrers` return.
 pub const RANGE_RECORDS: usize = 1_000;
-/// `Range` returns no further record after this many bytes (as counted by [`super::scope::answer_bytes`]).
+/// `Range` returns no further record after this many bytes (as counted by [`crate::scope::answer_bytes`]).
 pub const RANGE_BYTES: usize = 1 << 20;
 /// Most bytes of records and keys that one transaction returns, over all operations.
 pub const ANSWER_BYTES: usize = 8 << 20;

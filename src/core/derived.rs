@@ -14,7 +14,7 @@ use meshstore_api::model::{
 };
 
 /// All pairs derived from a record, except for unique entries. Of duplicates, the last one counts.
-pub(super) fn pairs(record_key: &Key, record: &Record) -> BTreeMap<Bytes, Bytes> {
+pub(crate) fn pairs(record_key: &Key, record: &Record) -> BTreeMap<Bytes, Bytes> {
     let mut pairs = BTreeMap::new();
     for entry in record.entries.iter().filter(|entry| !entry.unique) {
         let scope = ScopeId::new(keyspace::ENTRIES, entry.scope);
@@ -38,13 +38,13 @@ pub(super) fn pairs(record_key: &Key, record: &Record) -> BTreeMap<Bytes, Bytes>
 }
 
 /// The scope that lists the referrers of a scope's records. It is dropped with that scope; permanent scopes share one.
-pub(super) fn referrers_scope(target: ScopeId) -> ScopeId {
+pub(crate) fn referrers_scope(target: ScopeId) -> ScopeId {
     let shared = target.scope < keyspace::FIRST_DYNAMIC_SCOPE;
     ScopeId::new(keyspace::REFERRERS, if shared { keyspace::NO_SCOPE } else { target.scope })
 }
 
 /// The scope of all expiries.
-pub(super) const EXPIRY: ScopeId = ScopeId::new(keyspace::EXPIRY, keyspace::NO_SCOPE);
+pub(crate) const EXPIRY: ScopeId = ScopeId::new(keyspace::EXPIRY, keyspace::NO_SCOPE);
 
 fn joined(scope: ScopeId, first: &[u8], second: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + first.len() + second.len() + 4);
@@ -55,7 +55,7 @@ fn joined(scope: ScopeId, first: &[u8], second: &[u8]) -> Bytes {
 }
 
 /// The key of the pair that makes a record expire.
-pub(super) fn expiry(at_ms: u64, record_key: &Key) -> Bytes {
+pub(crate) fn expiry(at_ms: u64, record_key: &Key) -> Bytes {
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + 8 + record_key.as_bytes().len());
     bytes.put_slice(&EXPIRY.prefix());
     bytes.put_u64(at_ms);
@@ -64,7 +64,7 @@ pub(super) fn expiry(at_ms: u64, record_key: &Key) -> Bytes {
 }
 
 /// The common prefix of all expiries at one time.
-pub(super) fn expiry_prefix(at_ms: u64) -> Bytes {
+pub(crate) fn expiry_prefix(at_ms: u64) -> Bytes {
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + 8);
     bytes.put_slice(&EXPIRY.prefix());
     bytes.put_u64(at_ms);
@@ -72,19 +72,19 @@ pub(super) fn expiry_prefix(at_ms: u64) -> Bytes {
 }
 
 /// Time and record of an expiry, from the key of its pair.
-pub(super) fn parse_expiry(pair_key: &Bytes) -> Option<(u64, Key)> {
+pub(crate) fn parse_expiry(pair_key: &Bytes) -> Option<(u64, Key)> {
     let (at, _) = pair_key.get(PREFIX_BYTES..)?.split_first_chunk::<8>()?;
     let record_key = Key::from_bytes(pair_key.slice(PREFIX_BYTES + 8..))?;
     Some((u64::from_be_bytes(*at), record_key))
 }
 
 /// The common prefix of all referrers of a record.
-pub(super) fn referrers_prefix(target: &Key) -> Bytes {
+pub(crate) fn referrers_prefix(target: &Key) -> Bytes {
     joined(referrers_scope(target.scope()), target.as_bytes(), &[])
 }
 
 /// The referencing record and the mode, from a referrer pair and the length of its prefix.
-pub(super) fn parse_referrer(pair_key: &Bytes, value: &[u8], prefix_bytes: usize) -> Option<(Key, ReferenceMode)> {
+pub(crate) fn parse_referrer(pair_key: &Bytes, value: &[u8], prefix_bytes: usize) -> Option<(Key, ReferenceMode)> {
     let mode = match value {
         [0] => ReferenceMode::Cascade,
         [1] => ReferenceMode::Restrict,
@@ -95,12 +95,12 @@ pub(super) fn parse_referrer(pair_key: &Bytes, value: &[u8], prefix_bytes: usize
 }
 
 /// The key of a unique entry.
-pub(super) fn unique_slot(index: u32, entry_key: &[u8]) -> Bytes {
+pub(crate) fn unique_slot(index: u32, entry_key: &[u8]) -> Bytes {
     ScopeId::new(keyspace::UNIQUE, index).key(entry_key).as_bytes().clone()
 }
 
 /// The value of a unique entry: its owner and the payload.
-pub(super) fn unique_value(owner: &Key, payload: &[u8]) -> Bytes {
+pub(crate) fn unique_value(owner: &Key, payload: &[u8]) -> Bytes {
     let owner = owner.as_bytes();
     let mut bytes = BytesMut::with_capacity(4 + owner.len() + payload.len());
     bytes.put_u32_le(u32::try_from(owner.len()).unwrap_or(u32::MAX));
@@ -110,7 +110,7 @@ pub(super) fn unique_value(owner: &Key, payload: &[u8]) -> Bytes {
 }
 
 /// The owner of a unique entry, from its value.
-pub(super) fn parse_unique_owner(value: &Bytes) -> Option<Key> {
+pub(crate) fn parse_unique_owner(value: &Bytes) -> Option<Key> {
     let (length, _) = value.split_first_chunk::<4>()?;
     let end = usize::try_from(u32::from_le_bytes(*length)).ok()?.checked_add(4)?;
     (end <= value.len()).then_some(())?;
@@ -118,12 +118,12 @@ pub(super) fn parse_unique_owner(value: &Bytes) -> Option<Key> {
 }
 
 /// The scope that holds the older versions of a scope's records.
-pub(super) fn history_scope(scope: ScopeId) -> ScopeId {
+pub(crate) fn history_scope(scope: ScopeId) -> ScopeId {
     ScopeId::new(keyspace::HISTORY, scope.scope)
 }
 
 /// The marker for a deletion among the older versions of a record. It has version 0, which no record has.
-pub(super) fn deletion(revision: u64, wall_ms: u64) -> Record {
+pub(crate) fn deletion(revision: u64, wall_ms: u64) -> Record {
     Record {
         value: Bytes::new(),
         create_revision: 0,
@@ -138,12 +138,12 @@ pub(super) fn deletion(revision: u64, wall_ms: u64) -> Record {
 }
 
 /// Whether an entry among the older versions is the marker of a deletion.
-pub(super) fn is_deletion(version: &Record) -> bool {
+pub(crate) fn is_deletion(version: &Record) -> bool {
     version.version == 0
 }
 
 /// The common prefix of all older versions of a record.
-pub(super) fn history_prefix(record_key: &Key) -> Bytes {
+pub(crate) fn history_prefix(record_key: &Key) -> Bytes {
     let scope = record_key.scope();
     let mut bytes = Vec::with_capacity(2 * PREFIX_BYTES + record_key.as_bytes().len());
     bytes.extend_from_slice(&history_scope(scope).prefix());
@@ -153,7 +153,7 @@ pub(super) fn history_prefix(record_key: &Key) -> Bytes {
 }
 
 /// The key of an older version.
-pub(super) fn history(record_key: &Key, mod_revision: u64) -> Bytes {
+pub(crate) fn history(record_key: &Key, mod_revision: u64) -> Bytes {
     let mut bytes = BytesMut::from(history_prefix(record_key).as_ref());
     bytes.put_u64(mod_revision);
     bytes.freeze()

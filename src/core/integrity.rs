@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use meshstore_store::integrity::{Audit, Auditor};
 
-use super::{
+use crate::{
     meta::Meta,
     scope::{self, Account, Delta},
     stored,

@@ -11,7 +11,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{
+use crate::{
     constants::APPLY_VERSION,
     scope::{self, Scope},
     session::{Session, Sessions},
@@ -20,7 +20,7 @@ use super::{
 /// Everything that apply keeps in addition to the stored pairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Meta {
-    /// The apply version in force; see [`super::constants`].
+    /// The apply version in force; see [`crate::constants`].
     pub apply_version: u32,
     /// Grows by one with every transaction that changed something.
     pub revision: u64,

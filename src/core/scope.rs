@@ -7,7 +7,7 @@ use meshstore_api::model::{Record, ReferenceMode, ScopeId, key::PREFIX_BYTES, ke
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::constants::KEY_OVERHEAD_BYTES;
+use crate::constants::KEY_OVERHEAD_BYTES;
 
 /// A scope, with its settings and account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

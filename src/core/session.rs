@@ -13,7 +13,7 @@ use meshstore_api::model::{OperationResult, Outcome, Refusal, proposal::Call};
 use meshstore_store::codec;
 use serde::{Deserialize, Serialize};
 
-use super::constants::{OUTCOME_BYTES, SESSION_OUTCOMES};
+use crate::constants::{OUTCOME_BYTES, SESSION_OUTCOMES};
 
 /// One session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

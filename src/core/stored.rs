@@ -10,7 +10,7 @@ pub fn encode(record: &Record) -> Bytes {
 }
 
 /// Encodes a record. Also returns the record, with its value as a slice of the encoded bytes.
-pub(super) fn encode_shared(mut record: Record) -> (Bytes, Record) {
+pub(crate) fn encode_shared(mut record: Record) -> (Bytes, Record) {
     let stored = encode(&record);
     // The value is the first field of the record, after its length.
     let begins = codec::HEADER_BYTES + codec::payload_len(&record.value.len());

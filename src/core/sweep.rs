@@ -9,7 +9,7 @@ use meshstore_api::{
     },
 };
 
-use super::{View, scope::Account};
+use crate::{View, scope::Account};
 
 /// What a step can read.
 pub struct Sight<'a> {

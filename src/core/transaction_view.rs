@@ -24,9 +24,9 @@ use meshstore_api::{
     model::{Key, ScopeId, key, keyspace, transaction::Compare},
 };
 
-use super::{
+use crate::{
+    apply::overlay::{is_record_keyspace, merged},
     constants::UNCHANGED_KEYS,
-    overlay::{is_record_keyspace, merged},
     pending::Pending,
     stored,
     view::Source,

@@ -13,7 +13,7 @@ use meshstore_api::{
     },
 };
 
-use super::{cache::ScopeCache, derived, stored};
+use crate::{cache::ScopeCache, derived, stored};
 
 /// Provides the stored pairs of a view. A source that meets a fault reports it to its node and returns `Unavailable`.
 pub trait Source: Send + Sync {
@@ -71,7 +71,7 @@ pub struct IndexEntry {
 }
 
 /// More entries than the history of a record can have: versions, and markers of deletions between them.
-const VERSIONS: usize = 2 * super::constants::HISTORY as usize + 2;
+const VERSIONS: usize = 2 * crate::constants::HISTORY as usize + 2;
 
 /// An entry in the history of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,13 @@
 //! Applies log entries to the state: a pure function of both.
 
+pub(crate) mod cascade;
+pub(crate) mod commit;
+pub(crate) mod compare;
+pub(crate) mod constraints;
+pub(crate) mod expiry;
+pub(crate) mod operation;
+pub(crate) mod overlay;
+
 use meshstore_api::{
     error::Fault,
     model::{
@@ -9,13 +17,13 @@ use meshstore_api::{
     },
 };
 
-use super::{
+use self::overlay::{Overlay, Stop};
+use crate::{
     base::Base,
     change::Commit,
     constants::{APPLY_VERSION, SESSIONS},
     derived,
     meta::{self, Meta},
-    overlay::{Overlay, Stop},
     session::Known,
 };
 
@@ -175,7 +183,7 @@ impl State {
     fn take_effect(
         &mut self,
         base: &mut impl Base,
-        effect: super::commit::Effect,
+        effect: self::commit::Effect,
         applied: &mut Applied,
     ) -> Result<(), Fault> {
         effect.apply_to(&mut self.meta);

@@ -10,29 +10,25 @@ use meshstore_api::{
     model::{Key, ReferenceMode, Refusal, key},
 };
 
-use super::{
-    base::Base,
-    constants::DELETES,
-    derived,
-    overlay::{Overlay, Stop},
-};
+use super::overlay::{Overlay, Stop};
+use crate::{base::Base, constants::DELETES, derived};
 
 /// Fewest referrers that are read at once, even if one would do: some may belong to dropped scopes and are skipped.
 const PAGE: usize = 64;
 
 /// The records that a deletion removes.
-pub(super) struct Closure {
+pub(crate) struct Closure {
     /// The record and all records that cascade from it, breadth first.
-    pub(super) keys: Vec<Key>,
+    pub(crate) keys: Vec<Key>,
     /// Whether these are more than one transaction may delete. Then `keys` is incomplete.
-    pub(super) too_many: bool,
+    pub(crate) too_many: bool,
     /// Records that reference one of `keys` with `restrict`. At most one more than a transaction may delete is kept.
     restricting: BTreeSet<Key>,
 }
 
 impl Closure {
     /// Whether a `restrict` reference from outside prevents the deletion.
-    pub(super) fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         let going: BTreeSet<&Key> = self.keys.iter().collect();
         self.restricting.iter().any(|referrer| !going.contains(referrer))
     }
@@ -40,7 +36,7 @@ impl Closure {
 
 impl<B: Base> Overlay<'_, B> {
     /// The records that reference `target`, without those of dropped scopes.
-    pub(super) fn referrers(&self, target: &Key, limit: usize) -> Result<Vec<(Key, ReferenceMode)>, Fault> {
+    pub(crate) fn referrers(&self, target: &Key, limit: usize) -> Result<Vec<(Key, ReferenceMode)>, Fault> {
         let prefix = derived::referrers_prefix(target);
         let end = key::prefix_end(&prefix);
         let mut found = Vec::new();
@@ -77,7 +73,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Finds the records that deleting `root` would remove. `root` must exist.
-    pub(super) fn closure(&self, root: &Key) -> Result<Closure, Fault> {
+    pub(crate) fn closure(&self, root: &Key) -> Result<Closure, Fault> {
         let mut seen = BTreeSet::from([root.clone()]);
         let mut keys = Vec::new();
         let mut restricting = BTreeSet::new();
@@ -105,7 +101,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Deletes a record and all that cascades from it. Returns how many records were deleted.
-    pub(super) fn delete(&mut self, root: &Key) -> Result<u64, Stop> {
+    pub(crate) fn delete(&mut self, root: &Key) -> Result<u64, Stop> {
         if self.touched.get(root).is_some_and(|touched| touched.new.is_some()) {
             return Err(Refusal::KeyWrittenTwice(root.clone()).into());
         }
@@ -124,7 +120,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Deletes a single record, without cascading.
-    pub(super) fn delete_one(&mut self, gone: &Key) -> Result<(), Stop> {
+    pub(crate) fn delete_one(&mut self, gone: &Key) -> Result<(), Stop> {
         let old = self.record(gone)?;
         self.replace(gone, old, None, true)?;
         self.deleted += 1;

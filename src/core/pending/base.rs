@@ -12,7 +12,7 @@ use meshstore_api::{
     model::{Entry, Key, Record, Reference, ReferenceMode, ScopeId, key, keyspace, transaction::Operation},
 };
 
-use super::super::{base::Base, constants::DELETES, derived, overlay::merged, scope, stored, view::Source};
+use crate::{apply::overlay::merged, base::Base, constants::DELETES, derived, scope, stored, view::Source};
 
 /// The scopes that the core will need to execute these operations, except for permanent ones.
 pub(super) fn concerned(over: &Over<'_>, operations: &[Operation]) -> Result<BTreeSet<ScopeId>, Fault> {

@@ -3,19 +3,18 @@
 use bytes::Bytes;
 use meshstore_api::model::ScopeId;
 
-use super::{
+use super::{operation::may_have_scopes, overlay::Overlay};
+use crate::{
     base::Base,
     change::{Change, Commit},
     meta::Meta,
-    operation::may_have_scopes,
-    overlay::Overlay,
     scope::{self, Scope},
 };
 
 /// The changes of a transaction, separated from the overlay, which borrows the state to be changed.
-pub(super) struct Effect {
-    pub(super) pairs: Vec<(Bytes, Option<Bytes>)>,
-    pub(super) commit: Commit,
+pub(crate) struct Effect {
+    pub(crate) pairs: Vec<(Bytes, Option<Bytes>)>,
+    pub(crate) commit: Commit,
     scopes: Vec<(ScopeId, Option<Scope>)>,
     links: Vec<((ScopeId, ScopeId), i64)>,
     last_scope: u32,
@@ -23,7 +22,7 @@ pub(super) struct Effect {
 
 impl<B: Base> Overlay<'_, B> {
     /// The changes that this transaction makes to the state.
-    pub(super) fn into_effect(self) -> Effect {
+    pub(crate) fn into_effect(self) -> Effect {
         let mut scopes = Vec::new();
         for (id, changed) in &self.scopes {
             if !self.deltas.contains_key(id) {
@@ -57,7 +56,7 @@ impl<B: Base> Overlay<'_, B> {
 
 impl Effect {
     /// Applies the changes to `meta`. The caller writes the pairs.
-    pub(super) fn apply_to(&self, meta: &mut Meta) {
+    pub(crate) fn apply_to(&self, meta: &mut Meta) {
         meta.revision = self.commit.revision;
         meta.last_scope = self.last_scope;
         for (pair, step) in &self.links {

@@ -9,11 +9,12 @@ use meshstore_api::{
     },
 };
 
-use super::{base::Base, constants::UNCHANGED_KEYS, overlay::Overlay, stored};
+use super::overlay::Overlay;
+use crate::{base::Base, constants::UNCHANGED_KEYS, stored};
 
 impl<B: Base> Overlay<'_, B> {
     /// Whether all compares are true.
-    pub(super) fn all_hold(&self, compares: &[Compare]) -> Result<bool, Fault> {
+    pub(crate) fn all_hold(&self, compares: &[Compare]) -> Result<bool, Fault> {
         for compare in compares {
             if !self.holds(compare)? {
                 return Ok(false);

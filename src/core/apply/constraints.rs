@@ -2,14 +2,12 @@
 
 use meshstore_api::model::{Entry, Key, Record, ReferenceMode, Refusal, ScopeId, keyspace};
 
-use super::{
-    base::Base,
-    overlay::{Displaced, Overlay, Stop},
-};
+use super::overlay::{Displaced, Overlay, Stop};
+use crate::base::Base;
 
 impl<B: Base> Overlay<'_, B> {
     /// The checks that must wait for the last operation: unique entries, references and limits of scopes.
-    pub(super) fn check_constraints(&self) -> Result<(), Stop> {
+    pub(crate) fn check_constraints(&self) -> Result<(), Stop> {
         for displaced in &self.displaced {
             let index = ScopeId::new(keyspace::UNIQUE, displaced.index);
             if self.is_live(index) && self.still_claims(displaced) {

@@ -9,7 +9,7 @@ use meshstore_api::{
     model::{Key, Record, Refusal, ScopeId, key, keyspace},
 };
 
-use super::{
+use crate::{
     base::Base,
     constants::HISTORY,
     derived,
@@ -23,7 +23,7 @@ const PAGE: usize = 64;
 
 /// Why a transaction stops early.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(crate) enum Stop {
     /// The state does not allow it.
     Refused(Refusal),
     /// The node is broken.
@@ -44,51 +44,51 @@ impl From<Refusal> for Stop {
 
 /// A record that the transaction has written or deleted.
 #[derive(Clone, Debug)]
-pub(super) struct Touched {
+pub(crate) struct Touched {
     /// Before the transaction.
-    pub(super) old: Option<Record>,
+    pub(crate) old: Option<Record>,
     /// After the transaction.
-    pub(super) new: Option<Record>,
+    pub(crate) new: Option<Record>,
     /// Whether readers see a change. `Reindex` and a postponed expiry make a revision, but no event and no new `mod_revision`.
-    pub(super) visible: bool,
+    pub(crate) visible: bool,
 }
 
 /// A unique entry that was taken over from another record. That record must give it up before the transaction ends.
 #[derive(Clone, Debug)]
-pub(super) struct Displaced {
+pub(crate) struct Displaced {
     /// The index.
-    pub(super) index: u32,
+    pub(crate) index: u32,
     /// The entry key.
-    pub(super) entry_key: Bytes,
+    pub(crate) entry_key: Bytes,
     /// The previous owner.
-    pub(super) owner: Key,
+    pub(crate) owner: Key,
 }
 
 /// The writes of a transaction so far.
-pub(super) struct Overlay<'a, B> {
-    pub(super) meta: &'a Meta,
-    pub(super) base: &'a B,
+pub(crate) struct Overlay<'a, B> {
+    pub(crate) meta: &'a Meta,
+    pub(crate) base: &'a B,
     /// The revision that the transaction will have.
-    pub(super) revision: u64,
-    pub(super) wall_ms: u64,
-    pub(super) pairs: BTreeMap<Bytes, Option<Bytes>>,
-    pub(super) touched: BTreeMap<Key, Touched>,
-    pub(super) deltas: BTreeMap<ScopeId, Delta>,
-    pub(super) links: BTreeMap<(ScopeId, ScopeId), i64>,
-    pub(super) scopes: BTreeMap<ScopeId, Option<Scope>>,
-    pub(super) last_scope: u32,
-    pub(super) displaced: Vec<Displaced>,
+    pub(crate) revision: u64,
+    pub(crate) wall_ms: u64,
+    pub(crate) pairs: BTreeMap<Bytes, Option<Bytes>>,
+    pub(crate) touched: BTreeMap<Key, Touched>,
+    pub(crate) deltas: BTreeMap<ScopeId, Delta>,
+    pub(crate) links: BTreeMap<(ScopeId, ScopeId), i64>,
+    pub(crate) scopes: BTreeMap<ScopeId, Option<Scope>>,
+    pub(crate) last_scope: u32,
+    pub(crate) displaced: Vec<Displaced>,
     /// Number of deleted records.
-    pub(super) deleted: usize,
+    pub(crate) deleted: usize,
     /// Bytes of replaced and deleted records.
-    pub(super) replaced_bytes: usize,
+    pub(crate) replaced_bytes: usize,
     /// Bytes of results returned.
-    pub(super) answered_bytes: usize,
-    pub(super) stamped: u32,
+    pub(crate) answered_bytes: usize,
+    pub(crate) stamped: u32,
 }
 
 impl<'a, B: Base> Overlay<'a, B> {
-    pub(super) fn new(meta: &'a Meta, base: &'a B, wall_ms: u64) -> Self {
+    pub(crate) fn new(meta: &'a Meta, base: &'a B, wall_ms: u64) -> Self {
         Self {
             meta,
             base,
@@ -108,11 +108,11 @@ impl<'a, B: Base> Overlay<'a, B> {
         }
     }
 
-    pub(super) fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         !self.pairs.is_empty() || !self.scopes.is_empty()
     }
 
-    pub(super) fn scope(&self, scope: ScopeId) -> Option<Scope> {
+    pub(crate) fn scope(&self, scope: ScopeId) -> Option<Scope> {
         match self.scopes.get(&scope) {
             Some(changed) => *changed,
             None => match self.meta.scopes.get(&scope) {
@@ -122,11 +122,11 @@ impl<'a, B: Base> Overlay<'a, B> {
         }
     }
 
-    pub(super) fn is_live(&self, scope: ScopeId) -> bool {
+    pub(crate) fn is_live(&self, scope: ScopeId) -> bool {
         self.scope(scope).is_some()
     }
 
-    pub(super) fn pair(&self, pair_key: &[u8]) -> Result<Option<Bytes>, Fault> {
+    pub(crate) fn pair(&self, pair_key: &[u8]) -> Result<Option<Bytes>, Fault> {
         match self.pairs.get(pair_key) {
             Some(pending) => Ok(pending.clone()),
             None => self.base.get(pair_key),
@@ -134,7 +134,7 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 
     /// Up to `limit` pairs in `start..end`, with the writes of this transaction.
-    pub(super) fn pairs_in(
+    pub(crate) fn pairs_in(
         &self,
         start: &[u8],
         end: Option<&[u8]>,
@@ -145,7 +145,7 @@ impl<'a, B: Base> Overlay<'a, B> {
 
     /// Calls `visit` with up to `limit` pairs in `start..end`, with the writes of this transaction, until it returns false. Reads
     /// page by page, so that few pairs are in memory at once.
-    pub(super) fn scan<E: From<Fault>>(
+    pub(crate) fn scan<E: From<Fault>>(
         &self,
         start: &[u8],
         end: &[u8],
@@ -172,7 +172,7 @@ impl<'a, B: Base> Overlay<'a, B> {
 
     /// The current record of a key, with the writes of this transaction. Records of dropped scopes do not exist, and derived
     /// pairs are not records.
-    pub(super) fn record(&self, record_key: &Key) -> Result<Option<Record>, Fault> {
+    pub(crate) fn record(&self, record_key: &Key) -> Result<Option<Record>, Fault> {
         if let Some(touched) = self.touched.get(record_key) {
             return Ok(touched.new.clone());
         }
@@ -181,7 +181,7 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 
     /// Whether a record exists. Like [`Overlay::record`], but without decoding it.
-    pub(super) fn exists(&self, record_key: &Key) -> Result<bool, Fault> {
+    pub(crate) fn exists(&self, record_key: &Key) -> Result<bool, Fault> {
         match self.touched.get(record_key) {
             Some(touched) => Ok(touched.new.is_some()),
             None => Ok(self.untouched(record_key)?.is_some()),
@@ -198,7 +198,7 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 
     /// Replaces a record and everything derived from it. `old` is the current record, which the caller has read.
-    pub(super) fn replace(
+    pub(crate) fn replace(
         &mut self,
         record_key: &Key,
         old: Option<Record>,
@@ -263,7 +263,7 @@ impl<'a, B: Base> Overlay<'a, B> {
     }
 
     /// Writes or removes a derived pair and updates the account of its scope. Does nothing if that scope was dropped.
-    pub(super) fn set_derived(&mut self, pair_key: &Bytes, old: Option<&Bytes>, new: Option<&Bytes>) {
+    pub(crate) fn set_derived(&mut self, pair_key: &Bytes, old: Option<&Bytes>, new: Option<&Bytes>) {
         let Some(scope) = key::scope_of(pair_key) else { return };
         if !self.is_live(scope) {
             return;
@@ -364,7 +364,7 @@ impl<'a, B: Base> Overlay<'a, B> {
 }
 
 /// Up to `limit` pairs in `start..end`: those that `range` returns, overlaid with pending writes.
-pub(super) fn merged<E>(
+pub(crate) fn merged<E>(
     pending: &BTreeMap<Bytes, Option<Bytes>>,
     (start, end): (&[u8], Option<&[u8]>),
     limit: usize,
@@ -407,6 +407,6 @@ pub(super) fn merged<E>(
 }
 
 /// Whether transactions can write records in a keyspace.
-pub(super) fn is_record_keyspace(keyspace: keyspace::Keyspace) -> bool {
+pub(crate) fn is_record_keyspace(keyspace: keyspace::Keyspace) -> bool {
     (keyspace::FIRST_RECORD..=keyspace::LAST_RECORD).contains(&keyspace)
 }

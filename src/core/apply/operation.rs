@@ -9,17 +9,17 @@ use meshstore_api::{
     },
 };
 
-use super::{
+use super::overlay::{Overlay, Stop, is_record_keyspace};
+use crate::{
     base::Base,
     constants::{ANSWER_BYTES, DELETES, HISTORY, RANGE_BYTES, RANGE_RECORDS, REPLACED_BYTES},
-    overlay::{Overlay, Stop, is_record_keyspace},
     scope::{self, Scope},
     stored,
 };
 
 impl<B: Base> Overlay<'_, B> {
     /// Executes one operation.
-    pub(super) fn operate(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Stop> {
+    pub(crate) fn operate(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Stop> {
         let result = self.dispatch(operation, log_time_ms)?;
         self.check_replaced()?;
         Ok(result)
@@ -63,7 +63,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Refuses a transaction that replaces more than fits in memory at once.
-    pub(super) fn check_replaced(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_replaced(&self) -> Result<(), Refusal> {
         if self.replaced_bytes > REPLACED_BYTES { Err(Refusal::TooManyBytes) } else { Ok(()) }
     }
 
@@ -229,7 +229,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Refuses a range that is not within a single scope of records.
-    pub(super) fn one_scope(&self, start: &Key, end: &Bytes) -> Result<(), Refusal> {
+    pub(crate) fn one_scope(&self, start: &Key, end: &Bytes) -> Result<(), Refusal> {
         let scope = start.scope();
         let ends_inside = key::scope_of(end) == Some(scope) || key::prefix_end(&scope.prefix()).as_ref() == Some(end);
         if start.is_well_formed() && is_record_keyspace(scope.keyspace) && ends_inside {
@@ -241,7 +241,7 @@ impl<B: Base> Overlay<'_, B> {
 }
 
 /// Whether transactions may create and drop scopes in a keyspace.
-pub(super) fn may_have_scopes(keyspace: keyspace::Keyspace) -> bool {
+pub(crate) fn may_have_scopes(keyspace: keyspace::Keyspace) -> bool {
     is_record_keyspace(keyspace) || keyspace == keyspace::ENTRIES || keyspace == keyspace::UNIQUE
 }
 

@@ -16,7 +16,7 @@
 //! Uncommitted records have the revision [`UNCOMMITTED`]. It cannot be 0, which means "there is no record" in every condition and
 //! guard.
 
-mod over;
+mod base;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,11 +33,11 @@ use meshstore_api::{
 };
 use meshstore_store::codec;
 
-use self::over::{Over, concerned};
-use super::{
+use self::base::{Over, concerned};
+use crate::{
+    apply::overlay::{Overlay, Stop},
     constants::{DELETES, REPLACED_BYTES},
     meta::Meta,
-    overlay::{Overlay, Stop},
     scope::Scope,
     view::Source,
 };
@@ -170,7 +170,7 @@ impl Pending {
         self.meta.scopes.get(&scope)
     }
 
-    pub(super) fn pairs(&self) -> &BTreeMap<Bytes, Option<Bytes>> {
+    pub(crate) fn pairs(&self) -> &BTreeMap<Bytes, Option<Bytes>> {
         &self.pairs
     }
 

@@ -19,12 +19,13 @@ use meshstore_api::{
 };
 
 use super::{
-    base::Base,
     cascade::Closure,
-    constants::{DELETES, EXPIRIES, EXPIRY_PUT_OFF_MS, PART_HOPS, PART_RECORDS, REPLACED_BYTES, UNWEIGHED_RECORDS},
-    derived,
     overlay::{Overlay, Stop},
-    scope,
+};
+use crate::{
+    base::Base,
+    constants::{DELETES, EXPIRIES, EXPIRY_PUT_OFF_MS, PART_HOPS, PART_RECORDS, REPLACED_BYTES, UNWEIGHED_RECORDS},
+    derived, scope,
 };
 
 /// What happened to a record that is due.
@@ -40,7 +41,7 @@ enum Due {
 impl<B: Base> Overlay<'_, B> {
     /// Deletes what is due at `log_time_ms`, as far as one transaction may. Returns when the next record is due; `None` if not
     /// known or if none expires. Postponed records are not considered.
-    pub(super) fn expire(&mut self, log_time_ms: u64) -> Result<Option<u64>, Stop> {
+    pub(crate) fn expire(&mut self, log_time_ms: u64) -> Result<Option<u64>, Stop> {
         let mut held = Vec::new();
         let next = self.expire_due(log_time_ms, &mut held)?;
         for record_key in held {

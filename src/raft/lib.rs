@@ -11,24 +11,34 @@
 //! * Votes and entries go through one writer, in order. Nothing is reported as durable before it is synced, and the first
 //!   write or sync that fails ends the log.
 
-mod attempts;
 pub mod consensus;
-pub mod divergence;
-pub mod followers;
-pub mod freshness;
-mod hand_over;
 pub mod log;
-pub mod log_store;
-pub mod members;
+pub mod monitor;
 pub mod network;
-pub mod offline;
 pub mod peer;
-mod progress;
-pub mod quorum_wait;
-pub mod runtime;
-pub mod snapshot;
-pub mod space;
 pub mod state_machine;
 pub mod types;
-pub mod vote_hold;
 pub mod wire;
+
+#[doc(hidden)] // Released name.
+pub use self::consensus::members;
+#[doc(hidden)] // Released name.
+pub use self::consensus::quorum_wait;
+#[doc(hidden)] // Released name.
+pub use self::consensus::runtime;
+#[doc(hidden)] // Released name.
+pub use self::consensus::vote_hold;
+#[doc(hidden)] // Released name.
+pub use self::log::adapter as log_store;
+#[doc(hidden)] // Released name.
+pub use self::log::offline;
+#[doc(hidden)] // Released name.
+pub use self::monitor::divergence;
+#[doc(hidden)] // Released name.
+pub use self::monitor::followers;
+#[doc(hidden)] // Released name.
+pub use self::monitor::freshness;
+#[doc(hidden)] // Released name.
+pub use self::monitor::space;
+#[doc(hidden)] // Released name.
+pub use self::state_machine::snapshot;

@@ -25,7 +25,7 @@ use openraft::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use super::runtime::Runtime;
+pub use crate::consensus::runtime::Runtime;
 
 /// A node's number in its cluster; never used again for another directory.
 pub type NodeId = u64;

@@ -15,8 +15,10 @@
 //!
 //! The caller has to make sure that no other process uses the directory.
 
+pub mod adapter;
 mod format;
 mod index;
+pub mod offline;
 mod reading;
 mod recovery;
 mod segment;

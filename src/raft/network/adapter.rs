@@ -33,9 +33,9 @@ use super::{
     snapshot::{Outgoing, SILENCE, SnapshotSource},
 };
 use crate::{
-    followers::Followers,
+    consensus::runtime::PATIENCE,
     log::Log,
-    runtime::PATIENCE,
+    monitor::followers::Followers,
     types::{Member, NodeId, TypeConfig, Vote},
     wire::{self, Append, Appended, Ballot, Balloted, Installed, Snapshot, Transfer, Transferred},
 };

@@ -1,7 +1,7 @@
 //! Repeats a heartbeat while the follower waits for its disk.
 //!
 //! A follower answers a heartbeat only when it has synced the entries that came before it, and openraft sends the next heartbeat
-//! only after that answer, or after [`PATIENCE`](crate::runtime::PATIENCE). Without repetitions, followers whose disks stall for a
+//! only after that answer, or after [`PATIENCE`](crate::consensus::runtime::PATIENCE). Without repetitions, followers whose disks stall for a
 //! second would hear nothing, and would elect another leader.
 //!
 //! A heartbeat is repeated only if the follower promptly says that it still follows, for which it needs no disk. If the network

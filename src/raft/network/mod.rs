@@ -1,5 +1,5 @@
 //! The network between the nodes of a cluster, from the caller's side. The other side is
-//! [`super::peer`].
+//! [`crate::peer`].
 //!
 //! [`identity`] is who this node is and how every call says so, [`peers`] keeps the connections, [`member_addresses`] knows which
 //! process is a member, [`adapter`] is what openraft calls, `pipeline` keeps several appends under way, and [`snapshot`]
@@ -7,7 +7,8 @@
 //! again. Only `heartbeat` repeats a message, while its answer is late.
 
 pub mod adapter;
-mod follows;
+pub(crate) mod attempts;
+mod confirm;
 mod heartbeat;
 pub mod identity;
 pub mod member_addresses;
@@ -17,7 +18,7 @@ mod pipeline;
 pub mod snapshot;
 
 pub use adapter::{PeerConnection, PeerNetwork};
-pub use follows::Follows;
+pub use confirm::Follows;
 pub use identity::Identity;
 pub use peers::{Lane, Peers};
 

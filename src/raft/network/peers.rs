@@ -24,15 +24,13 @@ use meshstore_platform::net::{self, ChannelOptions, Net};
 use tonic::{Code, Status, service::interceptor::InterceptedService, transport::Channel};
 
 use super::{
+    attempts::Attempts,
     identity::{Identity, Introduction},
     member_addresses::Places,
 };
 use crate::{
-    attempts::Attempts,
-    followers::Followers,
-    freshness::Freshness,
-    members::Members,
-    space::Space,
+    consensus::members::Members,
+    monitor::{followers::Followers, freshness::Freshness, space::Space},
     types::{Member, NodeId},
     wire,
 };

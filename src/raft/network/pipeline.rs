@@ -32,11 +32,11 @@ use tokio::{
 use tonic::{Code, Response, Streaming};
 
 use super::{
+    Peers,
     adapter::{Aside, PeerConnection, Result, append_limit, unreachable},
     pacing::{self, Pacing},
 };
 use crate::{
-    network::Peers,
     types::{LogId, NodeId, TypeConfig},
     wire::{Append, Appended},
 };
@@ -55,7 +55,7 @@ pub(super) struct Sent {
     pub(super) call: u64,
     pub(super) bytes: u64,
     pub(super) at: Instant,
-    /// When it was made, on the clock of [`Followers`](crate::followers::Followers).
+    /// When it was made, on the clock of [`Followers`](crate::monitor::followers::Followers).
     pub(super) made: Duration,
     previous: Option<LogId>,
     last: Option<LogId>,

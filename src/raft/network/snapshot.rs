@@ -22,10 +22,10 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     adapter::unreachable,
+    attempts::Attempts,
     peers::{Client, said},
 };
 use crate::{
-    attempts::Attempts,
     types::{TypeConfig, Vote},
     wire::{self, Installed, SnapshotHead, SnapshotMeta},
 };

@@ -17,8 +17,7 @@ use super::{
     malformed,
 };
 use crate::{
-    freshness::Lead,
-    space::Level,
+    monitor::{freshness::Lead, space::Level},
     types::TypeConfig,
     wire::{self, Append, Appended},
 };

@@ -13,8 +13,8 @@ use openraft::{
 
 use super::{Consensus, SnapshotReceiver};
 use crate::{
+    consensus::vote_hold::VoteHold,
     types::{LogId, Runtime, StoredVote, TypeConfig, Vote, position_of},
-    vote_hold::VoteHold,
     wire::{Append, Appended, Ballot, Balloted, Installed, Snapshot, SnapshotMeta, Transfer, Transferred},
 };
 

@@ -1,4 +1,4 @@
-//! The gRPC service that the other nodes of the cluster call. The calling side is [`super::network`].
+//! The gRPC service that the other nodes of the cluster call. The calling side is [`crate::network`].
 //!
 //! Every call has passed the gate ([`check`]) when it gets here. A handler decodes the request, hands it to openraft, and
 //! encodes the answer. A node whose Raft has stopped answers `UNAVAILABLE`, after which the caller tries again.
@@ -35,18 +35,16 @@ use tokio::sync::{Semaphore, watch};
 use tonic::{Request, Response, Status, Streaming};
 pub use unformed::Unformed;
 
-use super::{
-    attempts::Attempts,
-    freshness::Freshness,
+use crate::{
+    monitor::{freshness::Freshness, space::Space},
     network::{
+        attempts::Attempts,
         identity::{Identity, from_hex, hex},
         snapshot::served,
     },
-    space::Space,
-    types::{Member, NodeId, TypeConfig, Vote},
+    types::{Member, NodeId, TypeConfig, Vote, position_of},
     wire::{self, Append, Appended, Ballot, Balloted, Installed, SnapshotMeta, Transfer, Transferred},
 };
-use crate::types::position_of;
 
 /// Snapshots that may be sent at once to peers that ask.
 const FETCHES: usize = 2;

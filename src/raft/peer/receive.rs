@@ -18,7 +18,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::malformed;
 use crate::{
-    attempts::Attempts,
+    network::attempts::Attempts,
     types::{NodeId, position_of},
     wire::{self, SnapshotHead},
 };

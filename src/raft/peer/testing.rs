@@ -317,8 +317,8 @@ impl FakeNode {
         let address = listener.local_address().unwrap().to_string();
         let raft = Fake::default();
         let parts = PeerParts {
-            freshness: Arc::new(crate::freshness::Freshness::new(Environment::real().clock)),
-            space: Arc::new(crate::space::Space::new(Environment::real().clock, "data".as_ref())),
+            freshness: Arc::new(crate::monitor::freshness::Freshness::new(Environment::real().clock)),
+            space: Arc::new(crate::monitor::space::Space::new(Environment::real().clock, "data".as_ref())),
             identity: identity.clone(),
             consensus: raft.clone(),
             standing: standing.clone(),

@@ -239,7 +239,7 @@ async fn what_is_sent_ends_with_the_answers() {
 /// A stream of which one append is answered, and what gives it more.
 async fn begun(
     peer: &mut PeerConnection<Scripted>,
-) -> (mpsc::UnboundedSender<Append>, super::super::pipeline::Answers<'_>) {
+) -> (mpsc::UnboundedSender<Append>, crate::network::pipeline::Answers<'_>) {
     let (give, input, _) = given();
     let mut answers = peer.stream_append(input, option()).await.unwrap();
     give.send(append_at(3)).unwrap();

@@ -13,10 +13,11 @@ use openraft::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::{consensus::Consensus, types::TypeConfig};
+use super::Consensus;
+use crate::types::TypeConfig;
 
 /// Why openraft has refused such a write. It is certain not to be in the log.
-pub(super) const NO_QUORUM: &str = "this node is leader, but no quorum answers it in time";
+pub(crate) const NO_QUORUM: &str = "this node is leader, but no quorum answers it in time";
 /// Writes wait until the quorum has been silent for this many of the longest election timeouts.
 const TIMEOUTS: u32 = 4;
 

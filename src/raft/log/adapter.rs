@@ -14,10 +14,8 @@ use openraft::{
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
 };
 
-use crate::{
-    log::Log,
-    types::{LogEntry, LogId, StoredVote, TypeConfig, Vote, log_id_of, position_of},
-};
+use super::Log;
+use crate::types::{LogEntry, LogId, StoredVote, TypeConfig, Vote, log_id_of, position_of};
 
 /// [`Log`] behind openraft's traits. Its clones, and the readers it gives away, are handles on the same log.
 #[derive(Clone)]

@@ -20,7 +20,7 @@ pub struct Progress {
 }
 
 /// Publishes progress to those who wait for it.
-pub(super) struct Told {
+pub(crate) struct Told {
     progress: watch::Sender<Progress>,
     /// The revision at which locks and their queues changed last. A watch of its own, so that those who wait for a lock are
     /// woken only by changes of locks, however busy the store is.
@@ -28,20 +28,20 @@ pub(super) struct Told {
 }
 
 impl Told {
-    pub(super) fn new(progress: Progress) -> Self {
+    pub(crate) fn new(progress: Progress) -> Self {
         Self { progress: watch::Sender::new(progress), locks: watch::Sender::new(0) }
     }
 
-    pub(super) fn progress(&self) -> watch::Receiver<Progress> {
+    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
     }
 
-    pub(super) fn locks(&self) -> watch::Receiver<u64> {
+    pub(crate) fn locks(&self) -> watch::Receiver<u64> {
         self.locks.subscribe()
     }
 
     /// Tells everybody how far the state is.
-    pub(super) fn tell(&self, progress: Progress, meta: &Meta) {
+    pub(crate) fn tell(&self, progress: Progress, meta: &Meta) {
         self.progress.send_replace(progress);
         let scope = meta.scopes.get(&ScopeId::new(keyspace::LOCKS, keyspace::NO_SCOPE));
         let revision = scope.map_or(0, |scope| scope.account.last_revision);

@@ -1,6 +1,12 @@
 //! The handle on this node's running Raft. Its interface is free of openraft's types, so the modules above do not depend on
 //! them.
 
+pub(crate) mod leader_transfer;
+pub mod members;
+pub mod quorum_wait;
+pub mod runtime;
+pub mod vote_hold;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -23,16 +29,16 @@ use openraft::{
     impls::OneshotResponder,
 };
 
-use super::{
-    followers::Followers,
-    freshness::{Lead, whole_ms},
-    log_store::LogStore,
+use self::{quorum_wait::NO_QUORUM, runtime::PATIENCE, vote_hold::VoteHold};
+use crate::{
+    log::adapter::LogStore,
+    monitor::{
+        followers::Followers,
+        freshness::{Lead, whole_ms},
+    },
     network::PeerNetwork,
-    quorum_wait::NO_QUORUM,
-    runtime::PATIENCE,
     state_machine::{Machine, SnapshotData},
     types::{Command, CommittedLeaderId, LogId, Member, NodeId, Position, Runtime, TypeConfig, position_of},
-    vote_hold::VoteHold,
 };
 
 /// openraft with our types.
@@ -59,7 +65,7 @@ pub struct Consensus {
     followers: Arc<Followers>,
     hold: VoteHold,
     /// The last term in which this node has asked another to take the lead.
-    pub(super) offered: Arc<AtomicU64>,
+    pub(crate) offered: Arc<AtomicU64>,
 }
 
 /// Who leads, as far as this node knows.
@@ -247,7 +253,7 @@ impl Consensus {
     /// position.
     ///
     /// A node that has heard of a leader votes for no other for the longest election timeout, and after a restart for the
-    /// shortest ([`super::vote_hold`]). So within the shortest, counted from when a quorum last followed this node, nobody else
+    /// shortest ([`self::vote_hold`]). So within the shortest, counted from when a quorum last followed this node, nobody else
     /// can have been elected and have committed anything. A tenth is left for clocks that run at different rates.
     pub fn leased_index(&self, applied: impl FnOnce() -> Position) -> Option<u64> {
         let lease = Duration::from_millis(self.raft.config().election_timeout_min) * 9 / 10;
@@ -414,7 +420,7 @@ fn matched(replication: &BTreeMap<NodeId, Option<LogId>>) -> BTreeMap<NodeId, u6
 /// See [`Consensus::watch`].
 pub struct MetricsWatch(openraft::type_config::alias::WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>);
 
-pub(super) fn not_leading(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {
+pub(crate) fn not_leading(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {
     let leader = forward.and_then(|forward| forward.leader_node.as_ref()).map(|member| member.client_address.clone());
     let lacks_quorum = forward.is_some_and(|forward| forward.reason == ForwardReason::LeaseExpired);
     let reason = if lacks_quorum { NO_QUORUM } else { "this node is not the leader" };
@@ -423,7 +429,8 @@ pub(super) fn not_leading(forward: Option<&ForwardToLeader<TypeConfig>>) -> Erro
 
 #[cfg(test)]
 mod tests {
-    use super::{super::types::log_id_of, *};
+    use super::*;
+    use crate::types::log_id_of;
 
     #[test]
     fn who_was_never_heard_from_has_matched_nothing() {

@@ -11,14 +11,14 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::types::NodeId;
+use crate::types::NodeId;
 
 /// How long attempts may fail without a warning, as they do at an ordinary start.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The attempts under way, by node.
 #[derive(Default)]
-pub(super) struct Attempts(Mutex<BTreeMap<NodeId, Attempt>>);
+pub(crate) struct Attempts(Mutex<BTreeMap<NodeId, Attempt>>);
 
 struct Attempt {
     since: Instant,
@@ -32,7 +32,7 @@ impl Attempts {
     }
 
     /// An attempt begins. Returns whether it is the first since one succeeded.
-    pub(super) fn begin(&self, node: NodeId) -> bool {
+    pub(crate) fn begin(&self, node: NodeId) -> bool {
         let mut open = self.open();
         let is_first = !open.contains_key(&node);
         open.entry(node).or_insert_with(|| Attempt { since: Instant::now(), told: false });
@@ -40,7 +40,7 @@ impl Attempts {
     }
 
     /// An attempt has failed. Returns whether to warn now.
-    pub(super) fn fail(&self, node: NodeId) -> bool {
+    pub(crate) fn fail(&self, node: NodeId) -> bool {
         let mut open = self.open();
         let Some(attempt) = open.get_mut(&node) else { return false };
         let warns = !attempt.told && attempt.since.elapsed() >= PATIENCE;
@@ -49,7 +49,7 @@ impl Attempts {
     }
 
     /// An attempt has succeeded, or no more are wanted.
-    pub(super) fn end(&self, node: NodeId) {
+    pub(crate) fn end(&self, node: NodeId) {
         self.open().remove(&node);
     }
 }

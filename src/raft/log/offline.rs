@@ -3,10 +3,11 @@
 use std::{path::Path, sync::Arc};
 
 use meshstore_api::{error::Fault, limits, model::Position};
-use meshstore_platform::{Environment, read_only_disk::Untouched};
+use meshstore_platform::{Environment, disk::read_only::Untouched};
 
-use super::{
-    log::{self, Log},
+use super::Log;
+use crate::{
+    log,
     types::{NodeId, StoredMembers, StoredVote},
 };
 
@@ -33,7 +34,7 @@ pub fn members(log: &Log, from: u64) -> Result<Option<StoredMembers>, Fault> {
             return Ok(found);
         }
         next += entries.len() as u64;
-        found = entries.iter().filter_map(super::types::LogEntry::members).next_back().or(found);
+        found = entries.iter().filter_map(crate::types::LogEntry::members).next_back().or(found);
     }
 }
 

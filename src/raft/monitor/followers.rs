@@ -16,7 +16,7 @@ use std::{
 
 use meshstore_platform::Clock;
 
-use super::types::NodeId;
+use crate::types::NodeId;
 
 /// See the module's text.
 pub struct Followers {

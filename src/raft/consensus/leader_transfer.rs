@@ -8,8 +8,8 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use openraft::{RaftMetrics, RaftState, ServerState};
 
-use super::{
-    consensus::{Consensus, Leadership},
+use super::{Consensus, Leadership};
+use crate::{
     types::{NodeId, StoredVote, TypeConfig},
     wire::Ballot,
 };
@@ -18,7 +18,7 @@ use super::{
 const HAND_OVER: Duration = Duration::from_secs(3);
 
 impl Consensus {
-    /// On the leader: [`furthest_voter`](super::consensus::RaftStatus::furthest_voter). If no eligible voter is known to be close
+    /// On the leader: [`furthest_voter`](super::RaftStatus::furthest_voter). If no eligible voter is known to be close
     /// it waits a while: a leader that was just elected has yet to learn how much of the log the others have.
     pub async fn voter_to_lead(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let mut watch = self.watch();

@@ -14,7 +14,7 @@ use std::{
 use meshstore_api::proto::v1;
 use meshstore_platform::Clock;
 
-use super::types::NodeId;
+use crate::types::NodeId;
 
 /// Older reports are ignored.
 const FRESH: Duration = Duration::from_secs(3);

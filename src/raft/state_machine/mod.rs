@@ -5,6 +5,8 @@
 //! [`Progress`] how far the state is. So a client that has its answer finds the revision of its write readable.
 
 mod adapter;
+pub(crate) mod progress;
+pub mod snapshot;
 
 use std::{
     collections::BTreeSet,
@@ -35,17 +37,17 @@ use openraft::{
 };
 use tokio::sync::watch;
 
-pub use super::progress::Progress;
-use super::{
-    divergence::Checks,
+use self::progress::Told;
+use crate::{
+    monitor::divergence::Checks,
     network::snapshot::{SnapshotReader, SnapshotSource},
-    progress::Told,
     types::{
         Applied, Command, CommittedLeaderId, LogEntry, LogId, Member, NodeId, StoredMembers, StoredMembership,
         StoredMembershipAt, log_id_of, membership_at_from_stored, membership_at_to_stored, membership_from_stored,
         position_of,
     },
 };
+pub use progress::Progress;
 
 /// openraft's snapshot of our files.
 pub type Snapshot = RaftSnapshot<CommittedLeaderId, NodeId, Member, SnapshotData>;

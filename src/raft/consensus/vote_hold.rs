@@ -1,7 +1,7 @@
 //! Votes after a restart.
 //!
 //! A node that has heard of a leader votes for no other for a while. The leader counts on that when it answers reads without
-//! asking a quorum ([`Consensus::leased_index`](super::consensus::Consensus::leased_index)). But a node that restarts does not
+//! asking a quorum ([`Consensus::leased_index`](super::Consensus::leased_index)). But a node that restarts does not
 //! know when it last heard of its leader. So it votes for nobody for the shortest election timeout. There is one exception, so
 //! that a cluster whose nodes all restart loses no time: if the leader itself asks for votes, it leads no longer.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::{
+use crate::{
     types::{NodeId, StoredVote},
     wire::Ballot,
 };

@@ -20,7 +20,7 @@ use tonic::Streaming;
 
 use super::{Peers, peers::Lane};
 use crate::{
-    runtime::PATIENCE,
+    consensus::runtime::PATIENCE,
     types::{Member, NodeId},
     wire,
 };

@@ -24,10 +24,9 @@ use super::{
     *,
 };
 use crate::{
-    freshness::Freshness,
-    members::Members,
+    consensus::members::Members,
+    monitor::{freshness::Freshness, space::Space},
     peer::testing::{FakeNode, bind},
-    space::Space,
     types::{
         Command, LogEntry, Member, Membership, Position, StoredMembership, StoredVote, TypeConfig, Vote, log_id_of,
     },

@@ -7,10 +7,10 @@ use meshstore_api::error::Fault;
 use meshstore_store as storage;
 use meshstore_store::{Incoming, Store};
 
-use super::{
+use super::SnapshotData;
+use crate::{
     network::snapshot::{SnapshotReader, SnapshotSource},
     peer::{SnapshotReceiver, SnapshotSink},
-    state_machine::SnapshotData,
     types::position_of,
     wire::SnapshotHead,
 };

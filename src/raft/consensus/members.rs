@@ -13,10 +13,8 @@ use openraft::{
     errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError},
 };
 
-use super::{
-    consensus::{Consensus, not_leading},
-    types::{Member, NodeId, TypeConfig},
-};
+use super::{Consensus, not_leading};
+use crate::types::{Member, NodeId, TypeConfig};
 
 /// The members as of the newest membership in this node's log, which may not be committed yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -15,14 +15,14 @@ use meshstore_core::{Meta, integrity::Accounts};
 use meshstore_platform::disk::File;
 use meshstore_raft::{
     network::snapshot,
-    snapshot::Pieces,
+    state_machine::snapshot::Pieces,
     types::{NodeId, StoredMembershipAt},
 };
 use meshstore_store as storage;
 use meshstore_store::{Checkpoint, codec};
 use tokio::time::Instant;
 
-use super::{Node, peers, status};
+use crate::{Node, monitor::status, peers};
 
 /// What is in a backup.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl Contents {
     }
 
     /// The contents of a state. Errors: a newer program wrote it, or it is damaged.
-    pub(super) fn of(cluster: u128, checkpoint: &Checkpoint) -> std::result::Result<Self, Fault> {
+    pub(crate) fn of(cluster: u128, checkpoint: &Checkpoint) -> std::result::Result<Self, Fault> {
         let meta = Meta::decode(&checkpoint.meta)?;
         if meta.state_hash() != checkpoint.state_hash {
             return Err(Fault::damage("the hash of the state differs from its recorded hash"));

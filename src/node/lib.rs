@@ -7,39 +7,17 @@
 //! The first fault stops the node, and so does a worker that ends unasked. A broken node answers nobody, and does not hand
 //! over.
 
-mod address_check;
 pub mod backup;
-mod clock;
-mod confirm;
-mod divergence;
-mod elections;
-mod examine;
-mod fault;
-mod health;
 pub mod identity;
-mod ids;
 mod jobs;
-mod leader_jobs;
-mod lease_reads;
-mod measures;
+mod lifecycle;
 mod members;
-mod open;
-mod pages;
+mod monitor;
 mod peers;
-mod propose;
-mod propose_at_leader;
-mod raft_log;
 mod read;
-mod read_index;
 pub mod recover;
-mod repair;
-mod request;
-mod sessions;
-mod space;
-mod spans;
-mod start;
-mod status;
 mod watch;
+mod write;
 
 use std::{
     sync::{
@@ -50,10 +28,9 @@ use std::{
 };
 
 use arc_swap::ArcSwapOption;
-pub use fault::Faults;
-pub use health::{Leader, Vitals};
-pub use leader_jobs::Decide;
-pub use measures::{Counts, Measures};
+pub use jobs::leader::Decide;
+pub use lifecycle::fault::Faults;
+pub use lifecycle::start::{Parts, Running, start};
 pub use members::{Asked, Listed, ListedMember, NewAddresses, RemovedMember};
 use meshstore_api::{
     error::{Error, Result},
@@ -75,19 +52,22 @@ use meshstore_raft::{
 };
 use meshstore_store as storage;
 use meshstore_store::StoreStatus;
-pub use pages::PagedViews;
-pub use propose::check_encoded;
-pub use request::{Permit, Request};
-pub use start::{Parts, Running, start};
-pub use status::{MemberStatus, Status};
+pub use monitor::health::{Leader, Vitals};
+pub use monitor::metrics::{Counts, Measures};
+pub use monitor::status::{MemberStatus, Status};
+pub use read::pages::PagedViews;
 use tokio::{sync, task::JoinHandle, time::Instant};
 pub use watch::{Group, Hub, Look, Piece, WatchCounts, Watcher, is_of_another};
+pub use write::proposer::check_encoded;
+pub use write::request::{Permit, Request};
 
 use self::{
-    clock::LogClock,
-    elections::Elections,
-    propose::{Answered, Proposer},
-    read_index::ReadIndex,
+    monitor::elections::Elections,
+    read::read_index::ReadIndex,
+    write::{
+        log_clock::LogClock,
+        proposer::{Answered, Proposer},
+    },
 };
 
 /// The principal of a node's own proposals.
@@ -125,15 +105,15 @@ struct Shared {
     log_clock: Arc<LogClock>,
     measures: Arc<Measures>,
     faults: Faults,
-    places: space::Places,
-    divergence: divergence::Divergence,
+    places: monitor::disk_space::Places,
+    divergence: monitor::divergence::Divergence,
     membership: members::Membership,
-    ids: ids::Ids,
+    ids: write::ids::Ids,
     /// On the leader: why writes are refused because of the other nodes' disks.
     refusing: ArcSwapOption<String>,
     elections: Elections,
     /// What a doctor is told of the configuration.
-    configured: examine::Configured,
+    configured: monitor::doctor::Configured,
     /// Whether this process has started on an empty directory.
     began_empty: bool,
     stopping: AtomicBool,
@@ -168,7 +148,7 @@ impl Shared {
         self.check_state()?;
         let budget = deadline.saturating_duration_since(Instant::now());
         let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-        let span = spans::start("propose");
+        let span = monitor::spans::start("propose");
         let answer = proposer.ok_or_else(stopping)?.propose(proposal, term, deadline, budget).await;
         if let Some(span) = span {
             self.trace_proposal(&span, &answer);

@@ -11,21 +11,19 @@ use meshstore_api::{
 use meshstore_platform::{Environment, net};
 use meshstore_raft::{
     consensus::Consensus,
-    freshness::Freshness,
+    monitor::{freshness::Freshness, space::Space},
     network::Peers,
     peer::{
         Addresses, Admission, Caller, Group, IdentityLayer, Joined, Newcomer, PeerParts, PeerService, Process,
         ReadIndexSource, Scribe, SnapshotStock, Standing, Stocked, Unformed,
     },
-    snapshot::Receiver,
-    space::Space,
-    state_machine::Machine,
+    state_machine::{Machine, snapshot::Receiver},
     types::{Member, NodeId},
 };
 use tokio::{sync::watch, task::JoinHandle};
 use tonic::{service::Routes, transport::Server};
 
-use super::{Node, Shared, fault::Faults, identity::Directory, read_index::ReadIndex};
+use crate::{Node, Shared, identity::Directory, lifecycle::fault::Faults, read::read_index::ReadIndex};
 
 /// A silent peer connection is probed this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -34,14 +32,14 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const FLUSH: Duration = Duration::from_secs(30);
 
 /// A running peer listener.
-pub(super) struct PeerListener {
+pub(crate) struct PeerListener {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl PeerListener {
     /// Serves these routes to peers that pass the gate. `stop` is told when the listener is closed.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         environment: &Environment,
         address: &str,
         (gate, routes): (IdentityLayer, Routes),
@@ -72,7 +70,7 @@ impl PeerListener {
     }
 
     /// Closes the listener. Does not wait for connections to end, since peers keep them open.
-    pub(super) async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.stop.send_replace(true);
         self.task.abort();
         // The error says that the task was cancelled.
@@ -161,7 +159,7 @@ impl ReadIndexSource for LeaderReads {
 }
 
 /// The gate and the service of a directory that belongs to no cluster yet.
-pub(super) fn unformed(
+pub(crate) fn unformed(
     environment: &Environment,
     directory: &Arc<Directory>,
     freshness: &Arc<Freshness>,
@@ -231,7 +229,7 @@ impl SnapshotStock for OwnSnapshots {
 
 /// Waits until the files reach up to an index, and flushes if necessary. Errors: what this node does instead, to complete a
 /// sentence.
-pub(super) async fn flushed_up_to(machine: &Machine, index: u64) -> std::result::Result<(), String> {
+pub(crate) async fn flushed_up_to(machine: &Machine, index: u64) -> std::result::Result<(), String> {
     let mut flushed = machine.store().flushed();
     let reaches = |position: &Option<Position>| position.is_some_and(|position| position.index >= index);
     if !reaches(&flushed.borrow()) {
@@ -248,7 +246,7 @@ pub(super) async fn flushed_up_to(machine: &Machine, index: u64) -> std::result:
 
 /// The gate and the service of a running node; `calls` are the client services, for the calls that other nodes
 /// pass on.
-pub(super) fn formed(
+pub(crate) fn formed(
     node: &Node,
     calls: Routes,
     addresses: Addresses,
@@ -280,12 +278,12 @@ pub(super) fn formed(
 }
 
 /// How a follower asks the leader.
-pub(super) struct AskOverPeers {
-    pub(super) peers: Arc<Peers>,
-    pub(super) limit: Duration,
+pub(crate) struct AskOverPeers {
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) limit: Duration,
 }
 
-impl super::read_index::AskLeader for AskOverPeers {
+impl crate::read::read_index::AskLeader for AskOverPeers {
     fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Answer<u64>> {
         let peers = Arc::clone(&self.peers);
         let limit = self.limit;

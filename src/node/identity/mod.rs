@@ -5,6 +5,7 @@
 //! was wiped has forgotten how it voted, so it must not come back under its old id. [`bootstrap`] is how a new cluster is formed,
 //! and how a wiped node is noticed; [`join`] how a new node becomes a member.
 
+pub(crate) mod address_check;
 pub mod bootstrap;
 mod join;
 mod recognise;
@@ -34,7 +35,7 @@ pub use recognise::recognise;
 pub use replace_data::Held;
 use serde::{Deserialize, Serialize};
 
-use super::RESERVE;
+use crate::RESERVE;
 
 /// The layout of data directories that this program writes, and the newest that it reads.
 const FORMAT: u32 = 1;

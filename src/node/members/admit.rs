@@ -26,10 +26,11 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use super::{
-    Node, OWN_DEADLINE, Record, Wish, check_answer,
+    Node, OWN_DEADLINE, Record, Wish,
+    change::{address, goes_on},
+    check_answer,
     rules::{self, Admitted},
 };
-use crate::members::change::{address, goes_on};
 
 /// A request to let a node in.
 pub(super) struct Entry {

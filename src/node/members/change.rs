@@ -8,8 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use meshstore_api::error::{Error, Result};
 use meshstore_platform::config::Address;
 use meshstore_raft::{
-    consensus::Leadership,
-    members::Members,
+    consensus::{Leadership, members::Members},
     types::{Member, NodeId},
 };
 use tokio::time::Instant;

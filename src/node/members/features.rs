@@ -196,7 +196,7 @@ impl Node {
         let is_founder = self.shared.began_empty && self.shared.consensus.has_first_members();
         !is_founder
             && !self.has_reached(features::MOMENTS)
-            && self.shared.machine.with_state(|_, meta| crate::status::keyspaces(meta).iter().any(is_data))
+            && self.shared.machine.with_state(|_, meta| crate::monitor::status::keyspaces(meta).iter().any(is_data))
     }
 
     /// Raises the level if every member has said that it knows it. For features that can wait.

@@ -45,8 +45,7 @@ use meshstore_api::{
 };
 use meshstore_platform::net::{self, ChannelOptions};
 use meshstore_raft::{
-    consensus::Leadership,
-    members::Members,
+    consensus::{Leadership, members::Members},
     network::{
         Lane,
         identity::{from_hex, hex},
@@ -62,7 +61,7 @@ use tokio::{
 };
 
 use self::record::{Found, Record, Records, Wish};
-use super::{Node, OWN_DEADLINE, identity};
+use crate::{Node, OWN_DEADLINE, identity};
 
 /// The shortest time between two updates of the members, however often the state changes.
 const FOLLOW: Duration = Duration::from_millis(50);
@@ -71,7 +70,7 @@ const QUESTION: Duration = Duration::from_secs(1);
 
 /// What a node keeps in memory about the membership.
 #[derive(Default)]
-pub(super) struct Membership {
+pub(crate) struct Membership {
     /// Held while this node, as the leader, changes it.
     changing: Arc<Mutex<()>>,
     /// The directories of the nodes that were removed, as far as that is committed.
@@ -84,7 +83,7 @@ pub(super) struct Membership {
 
 impl Membership {
     /// The directories of those that were removed.
-    pub(super) fn removed(&self) -> Arc<BTreeMap<NodeId, u128>> {
+    pub(crate) fn removed(&self) -> Arc<BTreeMap<NodeId, u128>> {
         self.removed.load_full()
     }
 }
@@ -167,7 +166,7 @@ impl Node {
         join_all(questions).await.into_iter().collect()
     }
 
-    pub(super) async fn ask_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
+    pub(crate) async fn ask_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
         let channel = self.shared.network.channel(id, member, Lane::Liveness).map_err(|error| error.to_string())?;
         let answer = tokio::time::timeout(QUESTION, identity::identify(channel)).await;
         let answer = answer.map_err(|_| "does not answer")??;
@@ -183,7 +182,7 @@ impl Node {
     }
 
     /// Asks whoever is at an address who it is. Errors: what is wrong.
-    pub(super) async fn ask_at(
+    pub(crate) async fn ask_at(
         &self,
         peer_address: &str,
     ) -> Result<(IdentifyResponse, tonic::transport::Channel), String> {
@@ -214,7 +213,7 @@ fn check_answer(answer: &IdentifyResponse, id: NodeId, directory: u128) -> Resul
 }
 
 /// Keeps up to date who is a member, where each is, and who was removed.
-pub(super) async fn follow(node: Node) {
+pub(crate) async fn follow(node: Node) {
     let shared = &node.shared;
     let mut progress = shared.machine.progress();
     let mut watch = shared.consensus.watch();

@@ -14,8 +14,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join;
 use meshstore_api::error::{Error, Result};
 use meshstore_raft::{
-    consensus::Leadership,
-    members::Members,
+    consensus::{Leadership, members::Members},
     network::member_addresses::{Moved, process_at},
     peer::{Joined, Newcomer},
     types::{Member, NodeId},

@@ -10,10 +10,8 @@ use meshstore_raft::{
     types::NodeId,
 };
 
-use super::{
-    super::{Node, Shared, identity},
-    rules,
-};
+use super::rules;
+use crate::{Node, Shared, identity};
 
 /// How often a node that hears of no leader asks whether it was removed. A timer, since nobody tells it.
 const NOTICE: Duration = Duration::from_secs(1);

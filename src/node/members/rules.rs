@@ -7,7 +7,7 @@ use meshstore_api::{
     model::kind,
 };
 use meshstore_raft::{
-    members::Members,
+    consensus::members::Members,
     network::identity::hex,
     peer::Newcomer,
     types::{Member, NodeId},
@@ -193,7 +193,8 @@ fn list<'a>(ids: impl Iterator<Item = &'a NodeId>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::record::Found, *};
+    use super::*;
+    use crate::members::record::Found;
 
     fn member(node: NodeId) -> Member {
         Member { peer_address: format!("p{node}:1"), client_address: format!("c{node}:1"), directory: u128::from(node) }

@@ -3,7 +3,7 @@
 //!
 //! [`survey`] compares what survived, and changes nothing. [`apply`] makes the first node of a new cluster from a survivor,
 //! [`restore`] from a backup, and [`rehearse`] finds out whether a backup can be restored. To put a directory aside there is
-//! [`Held::set_aside`](super::identity::Held::set_aside).
+//! [`Held::set_aside`](crate::identity::Held::set_aside).
 
 mod rehearse;
 mod restore;

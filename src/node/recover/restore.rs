@@ -9,7 +9,7 @@
 //! nobody is left to ask. Or it comes from a backup ([`restore`]), which has no log.
 //!
 //! The new files are made beside the existing ones, which stay as they are, and one rename switches to them
-//! ([`Held`](super::super::identity::Held)).
+//! ([`Held`](crate::identity::Held)).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,10 +21,9 @@ use meshstore_api::{error::Fault, limits, model::Position};
 use meshstore_core::{View, integrity::Accounts};
 use meshstore_platform::{Environment, config::Config};
 use meshstore_raft::{
-    divergence::Checks,
-    log::Log,
+    log::{Log, offline},
+    monitor::divergence::Checks,
     network::identity::hex,
-    offline,
     state_machine::Machine,
     types::{Member, NodeId, StoredMembers},
 };
@@ -37,10 +36,9 @@ use crate::{
     Faults, LOG, STORAGE,
     backup::{Contents, Kept},
     identity::Held,
+    lifecycle::{open::engine, start::supervise},
     members,
-    open::engine,
     read::NodeView,
-    start::supervise,
 };
 
 /// The result of [`apply`].

@@ -15,14 +15,13 @@ use meshstore_api::{error::Fault, model::Position};
 use meshstore_core::integrity::Accounts;
 use meshstore_platform::Environment;
 use meshstore_raft::{
-    log::Log,
+    log::{Log, offline},
     network::identity::hex,
-    offline,
     types::{NodeId, StoredMembers, StoredMembershipAt, StoredVote},
 };
 use meshstore_store::{Archive, codec};
 
-use crate::{LOG, STORAGE, divergence, identity::Held, repair};
+use crate::{LOG, STORAGE, identity::Held, lifecycle::repair, monitor::divergence};
 
 /// One data directory, as it was found.
 #[derive(Clone, Debug, Default)]

@@ -9,9 +9,9 @@
 //! has moved on, and it is told so. Watchers who are told the same share the encoded messages ([`shared`]). After a start the
 //! ring is filled again, as the log behind the newest run is replayed; an installed snapshot empties it.
 
-mod rests;
+mod message_cache;
 mod ring;
-mod shared;
+mod throttle;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,12 +33,12 @@ use meshstore_core::{Commit, Meta, View};
 use meshstore_raft::state_machine::Observer;
 use tokio::sync::Notify;
 
-use self::{rests::Rests, ring::Ring, shared::Shared};
 pub use self::{
+    message_cache::Piece,
     ring::{Group, Look, is_of_another},
-    shared::Piece,
 };
-use super::{Node, read::Blind};
+use self::{message_cache::Shared, ring::Ring, throttle::Rests};
+use crate::{Node, read::Blind};
 
 /// When a caller should try again for which there was no room, in milliseconds.
 const RETRY_AFTER_MS: u64 = 1_000;
@@ -88,7 +88,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Hub {
     /// An empty hub, which keeps this many bytes of changes.
-    pub(super) fn new(bytes: usize, beside: Option<Arc<dyn Observer>>) -> Arc<Self> {
+    pub(crate) fn new(bytes: usize, beside: Option<Arc<dyn Observer>>) -> Arc<Self> {
         Arc::new(Self {
             kept: Mutex::new(Kept { ring: Ring::new(bytes), touched: BTreeSet::new() }),
             shared: Mutex::default(),
@@ -104,7 +104,7 @@ impl Hub {
     }
 
     /// Wakes watchers for as long as the node lives.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut rests = Rests::default();
         loop {
             match rests.next_due() {

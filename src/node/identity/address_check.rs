@@ -1,0 +1,264 @@
+//! Whether this node runs at the address that the members have recorded.
+//!
+//! A data directory may turn up at another address: the machine was replaced, a volume was mounted on another one,
+//! `cluster.toml` was changed. Or it is a copy, and the original still runs. Only one of the two may count, since otherwise
+//! one could vote again where the other has voted. So a node that is started at another address than the recorded one does
+//! not stand for election, and nobody dials it, until this is settled:
+//!
+//! 1. It asks at the recorded address. If another process answers with the same data directory, this one is the copy, and
+//!    stops. If its own process answers, the address is translated on the way, and all is well.
+//! 2. If nobody answers there for a while the node has moved, and asks a member to record its new address (`members::moved`).
+//!    If the original comes back later, at its old address, then that one is the copy.
+//! 3. A node that is the only voter needs nobody's consent. With an even number of voters this node may stand for election,
+//!    too: a majority that includes it has so many of the others that those left, even with a copy of this node, are no
+//!    majority.
+//!
+//! A node at its recorded address starts without asking anybody. If it then hears of no leader it asks whether another
+//! process has become the node in the meantime.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::PoisonError,
+    time::Duration,
+};
+
+use meshstore_api::{
+    error::Fault,
+    proto::v1::{JoinRequest, JoinResponse, peer_client::PeerClient},
+};
+use meshstore_platform::{
+    config::Config,
+    net::{self, ChannelOptions},
+};
+use meshstore_raft::{
+    consensus::members::Members,
+    network::{
+        identity::{from_hex, hex},
+        member_addresses::{Moved, process_at},
+        peers::Client,
+    },
+    types::{Member, NodeId},
+};
+use tokio::time::Instant;
+
+use super::{Address, PAUSE, Waiting};
+use crate::{
+    Node, identity,
+    members::{self, SILENCE_MS},
+};
+
+/// If nobody answers at the recorded address for this long, the node has moved. An original that is started at the same time
+/// as its copy needs a while before it answers.
+const LEFT: Duration = Duration::from_secs(3);
+/// How often a node at its recorded address checks whether it hears a leader. A timer, since nothing tells it.
+const LOOK: Duration = Duration::from_secs(1);
+/// How long a leader may take to record an address.
+const DECISION: Duration = Duration::from_secs(15);
+
+/// Where this node runs, and where it may find the others.
+struct Place {
+    own: Address,
+    /// The nodes of `cluster.toml`.
+    configured: BTreeMap<NodeId, Address>,
+    /// Whether the operator says that all nodes are at the addresses of `cluster.toml`, whatever the log says.
+    all_moved: bool,
+}
+
+/// What the members say of this node's address.
+enum Told {
+    /// They reach this process.
+    Reached,
+    /// Another process runs there with its data directory.
+    CopyOf(String),
+    /// Nothing yet, and why.
+    Later(String),
+}
+
+/// Lets a node stand for election: at once if it runs at its recorded address, otherwise as soon as that is settled. Raft
+/// must be running, and must have been told not to stand for election.
+///
+/// Errors: Raft has stopped.
+pub(crate) async fn begin(node: &Node, config: &Config, configured: BTreeMap<NodeId, Address>) -> Result<(), Fault> {
+    let shared = &node.shared;
+    let own = Address { peer: config.node.peer.to_string(), client: config.node.client.to_string() };
+    let recorded = shared.consensus.recovered_members().await?;
+    let settled = recorded.all.get(&shared.node_id).is_none_or(|recorded| recorded.peer_address == own.peer);
+    let place = Place { own, configured, all_moved: config.moved };
+    if place.all_moved {
+        shared.network.set_moved(place.moved(&recorded.all));
+    }
+    // From now on, callers are compared with these members.
+    shared.network.set_members(recorded);
+    shared.consensus.set_stands_for_election(settled && shared.consensus.hold().is_over());
+    let keeping = tokio::spawn(place.keep(node.clone(), settled));
+    shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(keeping);
+    Ok(())
+}
+
+impl Place {
+    async fn keep(self, node: Node, mut settled: bool) {
+        let mut waiting = Waiting::default();
+        let began = Instant::now();
+        let consensus = &node.shared.consensus;
+        if !consensus.hold().is_over() {
+            // Who may not vote for others yet may not vote for itself either.
+            consensus.hold().ended().await;
+            consensus.set_stands_for_election(settled);
+        }
+        loop {
+            let looked = if settled {
+                tokio::time::sleep(LOOK).await;
+                if node.age_ms() <= SILENCE_MS {
+                    continue;
+                }
+                self.check_replaced(&node).await
+            } else {
+                self.settle(&node, began, &mut waiting).await
+            };
+            match looked {
+                Ok(true) if !settled => {
+                    settled = true;
+                    node.shared.consensus.set_stands_for_election(true);
+                    tracing::info!(address = self.own.peer, "the cluster has accepted this node at its address");
+                }
+                Ok(true) => {}
+                Ok(false) => tokio::time::sleep(PAUSE).await,
+                Err(fault) => return node.shared.faults.report(fault),
+            }
+        }
+    }
+
+    /// Whether the node may count at this address. Errors: it is a copy.
+    async fn settle(&self, node: &Node, began: Instant, waiting: &mut Waiting) -> Result<bool, Fault> {
+        let shared = &node.shared;
+        let members = shared.consensus.members();
+        let Some(recorded) = members.all.get(&shared.node_id) else { return Ok(true) };
+        // A leader that is heard has dialled this very process.
+        let reached = shared.network.freshness().has_heard() || node.leads().is_some();
+        if reached || recorded.peer_address == self.own.peer {
+            return Ok(true);
+        }
+        let identity = shared.directory.identity();
+        let net = &shared.environment.net;
+        match process_at(net, &recorded.peer_address, shared.node_id, identity.directory()).await {
+            Some(process) if process == identity.process() => return Ok(true),
+            Some(_) => return Err(copy(node, &recorded.peer_address)),
+            None => {}
+        }
+        let alone = members.voters.len() == 1 && members.voters.contains(&shared.node_id);
+        if alone || self.all_moved {
+            self.take_place(node, recorded);
+            return Ok(true);
+        }
+        if began.elapsed() < LEFT {
+            return Ok(false);
+        }
+        let problem = match self.ask_members(node, &members).await {
+            Told::Reached => return Ok(true),
+            Told::CopyOf(address) => return Err(copy(node, &address)),
+            Told::Later(problem) => problem,
+        };
+        if members.voters.len().is_multiple_of(2) {
+            self.take_place(node, recorded);
+            shared.consensus.set_stands_for_election(true);
+        }
+        waiting.on(format_args!(
+            "the members to record that node {} has moved to {} from {}; {problem}. If there is a leader, run: {}. If \
+             so many nodes have moved that there is no leader, start each once with --moved",
+            shared.node_id,
+            self.own.peer,
+            recorded.peer_address,
+            members::update_command(shared.node_id, &self.own.peer, &self.own.client)
+        ));
+        Ok(false)
+    }
+
+    /// Whether this process still is the node, if it hears of no leader. Errors: another process is.
+    async fn check_replaced(&self, node: &Node) -> Result<bool, Fault> {
+        let members = node.shared.consensus.members();
+        if !members.all.contains_key(&node.shared.node_id) {
+            return Ok(true);
+        }
+        match self.ask_members(node, &members).await {
+            Told::CopyOf(address) => Err(copy(node, &address)),
+            Told::Reached | Told::Later(_) => Ok(true),
+        }
+    }
+
+    /// Uses this node's new address from now on. If it comes to lead, it has the address recorded.
+    fn take_place(&self, node: &Node, recorded: &Member) {
+        let moved = Moved { from: recorded.peer_address.clone(), to: member(&self.own, recorded) };
+        node.shared.network.set_moved(BTreeMap::from([(node.shared.node_id, moved)]));
+    }
+
+    /// The members that have another address in `cluster.toml` than in the log.
+    fn moved(&self, recorded: &BTreeMap<NodeId, Member>) -> BTreeMap<NodeId, Moved> {
+        let moved = recorded.iter().filter_map(|(id, before)| {
+            let to = member(self.configured.get(id)?, before);
+            (to.peer_address != before.peer_address).then(|| (*id, Moved { from: before.peer_address.clone(), to }))
+        });
+        moved.collect()
+    }
+
+    /// Tells the members where this node is, and follows their answers to the leader.
+    async fn ask_members(&self, node: &Node, members: &Members) -> Told {
+        let own = node.shared.node_id;
+        let recorded = members.all.iter().map(|(id, member)| (*id, member.peer_address.clone()));
+        let configured = self.configured.iter().map(|(id, address)| (*id, address.peer.clone()));
+        let others = configured.chain(recorded).filter(|(id, _)| *id != own);
+        let mut open: Vec<String> = others.map(|(_, address)| address).collect();
+        let mut asked = BTreeSet::new();
+        let mut problems = Vec::new();
+        while let Some(address) = open.pop() {
+            if !asked.insert(address.clone()) {
+                continue;
+            }
+            match self.ask(node, &address).await {
+                Ok(JoinResponse { runs_at, .. }) if !runs_at.is_empty() => return Told::CopyOf(runs_at),
+                Ok(JoinResponse { cluster, .. }) if !cluster.is_empty() => return Told::Reached,
+                Ok(JoinResponse { leader_peer_address, .. }) => open.push(leader_peer_address),
+                Err(problem) => problems.push(format!("{address}: {problem}")),
+            }
+        }
+        Told::Later(problems.join("; "))
+    }
+
+    async fn ask(&self, node: &Node, address: &str) -> Result<JoinResponse, String> {
+        let identity = node.shared.directory.identity();
+        let net = &node.shared.environment.net;
+        let channel = net::channel(net, address, &ChannelOptions::default()).map_err(|error| error.to_string())?;
+        let answer = identity::identify(channel.clone()).await?;
+        let directory = from_hex(&answer.directory).filter(|_| from_hex(&answer.cluster) == identity.cluster());
+        let directory = directory.ok_or("belongs to another cluster")?;
+        let introduction = identity.introduce(answer.node_id, Some(directory));
+        let mut client: Client = PeerClient::with_interceptor(channel, introduction);
+        let request = JoinRequest {
+            node_id: identity.node(),
+            directory: hex(identity.directory()),
+            peer_address: self.own.peer.clone(),
+            client_address: self.own.client.clone(),
+            learner: false,
+        };
+        match tokio::time::timeout(DECISION, client.join(request)).await {
+            Ok(Ok(answer)) => Ok(answer.into_inner()),
+            Ok(Err(status)) => Err(status.message().to_owned()),
+            Err(_) => Err("does not answer".into()),
+        }
+    }
+}
+
+fn member(address: &Address, before: &Member) -> Member {
+    Member { peer_address: address.peer.clone(), client_address: address.client.clone(), directory: before.directory }
+}
+
+/// The fault of a process that runs with a copy of a node's data directory.
+fn copy(node: &Node, address: &str) -> Fault {
+    let directory = node.shared.directory.path().display();
+    let id = node.shared.node_id;
+    Fault::new(format!(
+        "{directory} is a copy: node {id} runs at {address} with the same data directory, but only one of the two may \
+         run; to turn the copy into a separate cluster with all its data, run: meshstore recover apply --data \
+         {directory} --config NEW-CLUSTER.toml --confirm {}",
+        node.shared.cluster().map(hex).unwrap_or_default()
+    ))
+}

@@ -1,0 +1,206 @@
+//! Background jobs of a node: they let records expire in time, freeze the memtable, and tell the log and Raft what has
+//! reached the disk.
+
+pub(crate) mod leader;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use meshstore_api::{error::Fault, model::proposal::Action};
+use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_raft::{consensus::Leadership, state_machine::Observer, types::NodeId};
+
+use crate::{
+    Shared,
+    identity::{self, Address},
+    lifecycle::fault::Faults,
+};
+
+/// How often the age of the memtable is checked. A timer, because an idle node applies nothing that could trigger the check.
+const FREEZE_CHECK: Duration = Duration::from_secs(1);
+/// How long a leader waits at most before it checks again whether a record is due.
+const EXPIRY_CHECK: Duration = Duration::from_secs(1);
+/// How long it waits after a refused proposal.
+const EXPIRY_RETRY: Duration = Duration::from_millis(100);
+/// How much longer than usual the log may get for a member that is behind, in bytes. The size of the files that the member
+/// may be sent is added to it.
+const AWAITED_BYTES: u64 = 1 << 30;
+/// How often it is checked whether that member still is behind.
+const AWAITED_CHECK: Duration = Duration::from_millis(200);
+
+/// Notes in the directory that something was applied: from then on an empty log means that the log was lost.
+pub(crate) async fn remember_start(shared: Arc<Shared>) {
+    let mut progress = shared.machine.progress();
+    if progress.wait_for(|progress| progress.position.index > 0).await.is_ok()
+        && let Err(fault) = shared.directory.set_started()
+    {
+        shared.faults.report(fault);
+    }
+}
+
+/// Freezes the memtable when it is old enough, and drops the views that were kept for next pages for long enough.
+pub(crate) async fn freeze(shared: Arc<Shared>) {
+    let mut ticks = tokio::time::interval(FREEZE_CHECK);
+    loop {
+        ticks.tick().await;
+        shared.machine.freeze_if_due();
+        shared.pages.expire();
+    }
+}
+
+/// After every flush: allows the log to be purged up to there, and tells Raft that it has a newer snapshot. Raft is told only
+/// when each member that answers has the entries that would then be purged, unless the log gets too long. Otherwise a member
+/// that installs a snapshot, which takes long for large data, would find that the log behind it is gone, need another
+/// snapshot, and so on.
+pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
+    let mut flushed = shared.machine.store().flushed();
+    let answers_within = shared.elections.max * 2;
+    // How much had been written to the log when the wait for a member began.
+    let mut waiting = None;
+    loop {
+        let position = *flushed.borrow_and_update();
+        if let Some(position) = position {
+            if sabotage::on(Sabotage::PurgeEarly) {
+                let applied = shared.machine.progress().borrow().position;
+                shared.log.set_purge_floor(applied);
+                let _ = shared.log.purge(applied).await;
+            }
+            shared.log.set_purge_floor(position);
+            let written = shared.log.statistics().bytes;
+            let files = shared.machine.store().status();
+            let most = AWAITED_BYTES + files.base_bytes + files.run_bytes;
+            let is_behind = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
+            waiting = is_behind.then(|| waiting.unwrap_or(written)).filter(|before| written < before + most);
+            if waiting.is_none() {
+                shared.consensus.snapshot_advanced().await;
+                if let Some(index) = shared.log.excess(shared.places.keep_bytes) {
+                    shared.consensus.purge(index, answers_within).await;
+                }
+            }
+        }
+        tokio::select! {
+            changed = flushed.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                shared.measures.flushed(shared.environment.clock.monotonic());
+            }
+            () = tokio::time::sleep(AWAITED_CHECK), if waiting.is_some() => {}
+        }
+    }
+}
+
+/// Starts the log clock when this node has become the leader and has applied its first own entry. Keeps it running while a
+/// quorum answers.
+pub(crate) async fn keep_clock(shared: Arc<Shared>) {
+    let mut progress = shared.machine.progress();
+    loop {
+        let leadership = shared.consensus.leadership();
+        let leads = if let Leadership::Me { term } = leadership {
+            // The time is read first: if the process stands still between the two, the answer seems older than it is, and log time
+            // is slow, never fast.
+            let now = shared.environment.clock.monotonic();
+            let age = shared.consensus.quorum_age_ms();
+            shared.log_clock.start(term, &progress.borrow_and_update(), now);
+            if let Some(heard) = age.and_then(|age| now.checked_sub(Duration::from_millis(age))) {
+                shared.log_clock.hear(term, heard);
+            }
+            true
+        } else {
+            progress.borrow_and_update();
+            false
+        };
+        let stopped = if leads {
+            tokio::time::sleep(shared.log_clock.rhythm()).await;
+            progress.has_changed().is_err()
+        } else {
+            // It may learn that it leads only after it has applied its first entry.
+            matches!(tokio::time::timeout(EXPIRY_CHECK, progress.changed()).await, Ok(Err(_)))
+        };
+        if stopped {
+            return;
+        }
+    }
+}
+
+/// On the leader: proposes a tick when a record is due, so that it expires even if nobody writes.
+pub(crate) async fn expire(shared: Arc<Shared>) {
+    let mut progress = shared.machine.progress();
+    loop {
+        let due = progress.borrow_and_update().next_expiry_ms;
+        let wait = match (due, shared.consensus.leadership()) {
+            (Some(due), Leadership::Me { term }) => {
+                let now = shared.log_clock.now_ms(term, shared.environment.clock.monotonic());
+                if now < due {
+                    Duration::from_millis(due - now).min(EXPIRY_CHECK)
+                } else if shared.propose_own(Action::Tick).await.is_ok() {
+                    continue;
+                } else {
+                    // A node that has lost the lead may be refused before it knows that.
+                    EXPIRY_RETRY
+                }
+            }
+            _ => EXPIRY_CHECK,
+        };
+        // A change in the meantime may have an earlier expiry.
+        if let Ok(Err(_)) = tokio::time::timeout(wait, progress.changed()).await {
+            return;
+        }
+    }
+}
+
+/// Stops a node whose data directory belongs to another cluster. It is known to be in the right one if it leads now, or hears
+/// a leader; a stored vote from before a restart does not count.
+pub(crate) async fn recognise(shared: Arc<Shared>, nodes: BTreeMap<NodeId, Address>) {
+    let in_place = || {
+        let leads = matches!(shared.consensus.leadership(), Leadership::Me { .. });
+        leads || shared.network.freshness().has_heard()
+    };
+    if let Err(fault) = identity::recognise(&shared.directory, &shared.environment.net, &nodes, in_place).await {
+        shared.faults.report(fault);
+    }
+}
+
+/// Logs who leads, when that changes.
+pub(crate) async fn watch_lead(shared: Arc<Shared>) {
+    let mut watch = shared.consensus.watch();
+    let mut before = Leadership::Unknown;
+    loop {
+        let leadership = shared.consensus.leadership();
+        if leadership != before {
+            match &leadership {
+                Leadership::Me { term } => {
+                    tracing::info!(term, "this node leads");
+                    shared.watches.leads(*term);
+                }
+                Leadership::Other { id, .. } => tracing::info!(leader = id, "another node leads"),
+                Leadership::Unknown => tracing::info!("no leader is known"),
+            }
+            before = leadership;
+        }
+        if shared.consensus.changed(&mut watch).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Reports a fault if Raft has stopped by itself.
+pub(crate) async fn watch_raft(shared: Arc<Shared>) {
+    let mut watch = shared.consensus.watch();
+    loop {
+        if let Err(fault) = shared.consensus.check_running() {
+            return shared.faults.report(fault);
+        }
+        if shared.consensus.changed(&mut watch).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// A worker that ends with a fault, or without having been told to, stops the node.
+pub(crate) async fn watch_worker(name: &'static str, running: meshstore_platform::executor::Running, faults: Faults) {
+    match running.await {
+        Ok(Ok(())) => {}
+        Ok(Err(fault)) => faults.report(fault),
+        Err(_) => faults.report(Fault::new(format!("the {name} thread ended unexpectedly (see the log for a panic)"))),
+    }
+}

@@ -1,0 +1,263 @@
+//! Gets a node's storage from a peer, if it is damaged or lost while log and vote are whole.
+//!
+//! This happens before Raft starts, and before a peer can reach the node. So while the node lacks what it once acknowledged
+//! it votes for nobody, acknowledges nothing and is counted for nothing. It may keep its id, because nothing that it promised
+//! is forgotten: its vote is in the log, and so is every entry that it acknowledged and that is not purged.
+//!
+//! What was purged (up to a position P) was only in the lost storage. The snapshot of any member holds committed entries and
+//! nothing else, up to some position S, so it may replace the state of every node. If S reaches P, snapshot and log together
+//! hold everything that this node ever acknowledged, and it takes part as before. A snapshot that does not reach P is
+//! refused: between it and the log entries would be missing, which this node may have helped to commit. If the log has an
+//! entry of another term at S, that entry and all behind it were never committed, and are dropped.
+//!
+//! That the state is lost is found by comparing P with the last checkpoint, not by a mark, so after a crash at any point the
+//! repair is repeated. The damaged files stay in place until the snapshot is received wholly and verified; then they are
+//! renamed. Nothing is deleted.
+//!
+//! Damage in the log, the vote or the identity is never repaired: the node might vote twice.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use meshstore_api::{
+    error::Fault,
+    limits,
+    model::Position,
+    proto::v1::{FetchSnapshotRequest, peer_client::PeerClient},
+};
+use meshstore_core::integrity::Accounts;
+use meshstore_platform::{
+    Disk, Environment,
+    net::{self, ChannelOptions},
+};
+use meshstore_raft::{
+    log::{Log, offline},
+    network::{
+        identity::{from_hex, hex},
+        peers::{Client, said},
+    },
+    peer::receive::{self, SnapshotSink},
+    types::{Member, NodeId, StoredMembershipAt},
+    wire::{self, SnapshotHead},
+};
+use meshstore_store::{Archive, Checkpoint, Prepared, ReceiveError, Replacement, codec};
+use tonic::transport::Channel;
+
+use crate::identity::{Address, Directory, PAUSE, check_membership, identify};
+
+/// How long a peer may take to begin with a snapshot: it may have to flush first.
+const BEGIN: Duration = Duration::from_secs(60);
+
+/// What a repair works with.
+pub(crate) struct Repair<'a> {
+    pub(crate) environment: &'a Environment,
+    pub(crate) directory: &'a Arc<Directory>,
+    pub(crate) log: &'a Log,
+    /// The nodes to ask: see [`with_members`].
+    pub(crate) nodes: Vec<(NodeId, Address)>,
+    /// Where the storage is.
+    pub(crate) storage: PathBuf,
+    pub(crate) cluster: u128,
+}
+
+/// The nodes of `cluster.toml`, and the members as the files here know them. A node that has joined may be missing in
+/// `cluster.toml`, and for one that has moved either address may be right.
+///
+/// Errors: the log is damaged.
+pub(crate) fn with_members(
+    configured: BTreeMap<NodeId, Address>,
+    disk: &Arc<dyn Disk>,
+    (log, storage): (&Log, &Path),
+) -> Result<Vec<(NodeId, Address)>, Fault> {
+    // Something in the storage is damaged, but perhaps not its manifest, which also has the members.
+    let stored = Archive::open(disk, storage).ok().flatten();
+    let stored: Option<StoredMembershipAt> =
+        stored.and_then(|files| codec::decode_payload(&files.checkpoint().membership).ok());
+    let stored = || stored.unwrap_or_default().membership;
+    let members = offline::members(log, 0)?.unwrap_or_else(stored).members;
+    let address = |member: Member| Address { peer: member.peer_address, client: member.client_address };
+    let members = members.into_iter().map(|(id, member)| (id, address(member)));
+    let others: Vec<_> = members.filter(|(id, address)| configured.get(id) != Some(address)).collect();
+    Ok(configured.into_iter().chain(others).collect())
+}
+
+/// Whether the log begins later than the state ends, so that the entries in between are lost here.
+pub(crate) fn is_behind(log: &Log, checkpoint: Option<&Checkpoint>) -> bool {
+    let reached = checkpoint.map(|checkpoint| checkpoint.position.index);
+    log.purged().is_some_and(|purged| reached.is_none_or(|reached| reached < purged.index))
+}
+
+/// The fault of a state that ends before the log begins, if no other reason is known.
+pub(crate) fn lost(log: &Log, storage: &Path) -> Fault {
+    let purged = log.purged().unwrap_or_default();
+    Fault::damage(format!("the state in {} is lost: it ends before {purged}, where the log begins", storage.display()))
+}
+
+/// Drops the log's entries if, at the position of a checkpoint, they differ from the committed history in it.
+pub(crate) fn reconcile(log: &Log, checkpoint: &Checkpoint) -> Result<(), Fault> {
+    let position = checkpoint.position;
+    let Some(found) = log.position_at(position.index).filter(|found| *found != position) else { return Ok(()) };
+    tracing::warn!(%position, %found, "the log differs from the committed state at an entry: that entry and all later \
+                                       ones were never committed");
+    log.truncate_after(log.purged())
+}
+
+impl Repair<'_> {
+    /// Fetches a snapshot that reaches up to the log, and replaces the storage with it. Waits for peers that do not answer.
+    ///
+    /// Errors: `fault`, with advice, if no peer can help; a failure of this disk.
+    pub(crate) async fn run(self, fault: Fault) -> Result<(), Fault> {
+        let own = self.directory.identity().node();
+        let others: Vec<&(NodeId, Address)> = self.nodes.iter().filter(|(id, _)| *id != own).collect();
+        if others.is_empty() {
+            return Err(fault.with_advice(alone()));
+        }
+        let least = self.log.purged().unwrap_or_default();
+        tracing::error!(%fault, %least, "the storage is damaged but the log is intact: fetching a snapshot from a \
+                                         peer before Raft starts");
+        let mut told = String::new();
+        loop {
+            let mut problems = Vec::new();
+            let mut hopeless = 0;
+            for (node, address) in others.iter().copied() {
+                match self.fetch(*node, address, least).await? {
+                    Ok(prepared) => return self.put_in_place(*node, prepared).await,
+                    Err(Problem::Nothing(why)) => {
+                        hopeless += 1;
+                        problems.push(format!("node {node} at {} {why}", address.peer));
+                    }
+                    Err(Problem::NotNow(why)) => problems.push(format!("node {node} at {} {why}", address.peer)),
+                }
+            }
+            let problems = problems.join("; ");
+            if hopeless == others.len() {
+                return Err(fault.with_advice(format_args!("no peer can provide the data ({problems}); {}", alone())));
+            }
+            if problems != told {
+                tracing::warn!("waiting for a peer with a snapshot that reaches {least}: {problems}");
+                told = problems;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn put_in_place(&self, from: NodeId, prepared: Prepared) -> Result<(), Fault> {
+        let position = prepared.checkpoint().position;
+        let pairs = prepared.pairs();
+        let executor = self.environment.executor.as_ref();
+        let put = move || prepared.put_in_place();
+        let aside = meshstore_platform::executor::run_blocking(executor, "storage-replace", put).await?;
+        let aside = aside.map(|path| path.display().to_string()).unwrap_or_default();
+        tracing::warn!(from, %position, pairs, aside, "restored the storage from a peer's snapshot; the damaged files \
+                                                       are set aside");
+        Ok(())
+    }
+
+    /// Asks one peer. An outer error ends the repair, an inner one says why this peer did not help.
+    async fn fetch(
+        &self,
+        node: NodeId,
+        address: &Address,
+        least: Position,
+    ) -> Result<Result<Prepared, Problem>, Fault> {
+        let named = |error: std::io::Error| Fault::new(format!("node {node} at {}: {error}", address.peer));
+        let channel = net::channel(&self.environment.net, &address.peer, &ChannelOptions::default()).map_err(named)?;
+        let directory = match self.recognise(node, channel.clone()).await? {
+            Ok(directory) => directory,
+            Err(problem) => return Ok(Err(problem)),
+        };
+        let introduction = self.directory.identity().introduce(node, Some(directory));
+        let client: Client = PeerClient::with_interceptor(channel, introduction);
+        let mut client = client.max_decoding_message_size(limits::PEER_DECODE_BYTES);
+        let request = FetchSnapshotRequest { least_index: least.index };
+        let stream = match tokio::time::timeout(BEGIN, client.fetch_snapshot(request)).await {
+            Ok(Ok(stream)) => stream.into_inner(),
+            Ok(Err(status)) => return Ok(Err(Problem::NotNow(format!("answers {}", said(&status))))),
+            Err(_) => return Ok(Err(Problem::NotNow("does not begin to send its snapshot".into()))),
+        };
+        let replacement = Replacement::begin(self.environment, &self.storage, self.cluster, Arc::new(Accounts))?;
+        let failed = Arc::<std::sync::Mutex<Option<Fault>>>::default();
+        let sink = Sink { replacement, least, failed: Arc::clone(&failed) };
+        let received = receive::into_sink(stream, wire::open_fetched, sink, self.environment.executor.as_ref()).await;
+        if let Some(fault) = failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take() {
+            return Err(fault);
+        }
+        Ok(received
+            .map_err(|status| Problem::NotNow(format!("sent no snapshot that can be used: {}", status.message()))))
+    }
+
+    /// The data directory of a peer, if it belongs to this cluster.
+    async fn recognise(&self, node: NodeId, channel: Channel) -> Result<Result<u128, Problem>, Fault> {
+        let answer = match identify(channel).await {
+            Ok(answer) => answer,
+            Err(problem) => return Ok(Err(Problem::NotNow(problem))),
+        };
+        check_membership(self.directory, &answer)?;
+        let cluster = from_hex(&answer.cluster);
+        let directory = from_hex(&answer.directory).filter(|_| answer.node_id == node);
+        Ok(match (cluster, directory) {
+            (Some(cluster), Some(_)) if cluster != self.cluster => {
+                Err(Problem::Nothing(format!("belongs to cluster {}, not to {}", hex(cluster), hex(self.cluster))))
+            }
+            (_, Some(_)) if answer.empty => Err(Problem::Nothing("is empty itself".into())),
+            (Some(_), Some(directory)) => Ok(directory),
+            (None, Some(_)) => Err(Problem::Nothing("belongs to no cluster".into())),
+            (_, None) => Err(Problem::Nothing(format!("does not run there: node {} answers instead", answer.node_id))),
+        })
+    }
+}
+
+/// Why a peer did not help.
+enum Problem {
+    /// It may help later.
+    NotNow(String),
+    /// It has nothing that could help.
+    Nothing(String),
+}
+
+fn alone() -> &'static str {
+    "restore the named file from a copy, or bring the node back as a new one (`meshstore recover node --help`); if it \
+     was the only node with the data, what the damaged files held is lost"
+}
+
+/// Receives a snapshot into a replacement of the storage.
+struct Sink {
+    replacement: Replacement,
+    least: Position,
+    /// Set if this disk has failed, and not what was sent.
+    failed: Arc<std::sync::Mutex<Option<Fault>>>,
+}
+
+impl Sink {
+    fn note(failed: &std::sync::Mutex<Option<Fault>>, fault: Fault) -> Fault {
+        *failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(fault.clone());
+        fault
+    }
+}
+
+impl SnapshotSink for Sink {
+    type Data = Prepared;
+
+    fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+        self.replacement.push(bytes).map_err(|fault| Self::note(&self.failed, fault))
+    }
+
+    fn finish(self, _: &SnapshotHead) -> Result<Prepared, Fault> {
+        let prepared = self.replacement.finish().map_err(|error| match error {
+            ReceiveError::Refused(why) => Fault::new(why),
+            ReceiveError::Fault(fault) => Self::note(&self.failed, fault),
+        })?;
+        let position = prepared.checkpoint().position;
+        if position.index < self.least.index {
+            return Err(Fault::new(format!(
+                "it reaches only {position}, but the log here begins after {}",
+                self.least
+            )));
+        }
+        Ok(prepared)
+    }
+}

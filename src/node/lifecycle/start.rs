@@ -1,0 +1,368 @@
+//! Starting and stopping a node, in the order that makes both safe.
+//!
+//! Start: the directory is locked and identified first; a new one finds its cluster before it writes anything
+//! that names one; the log is recovered before storage, because storage holds nothing that the log has not made
+//! durable; Raft is recovered from both before a peer can reach it. Stop runs the other way: leadership is handed
+//! over, what is in flight is finished, Raft stops, storage and log are closed with their clean marks.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    time::Duration,
+};
+
+use meshstore_api::{error::Fault, limits};
+use meshstore_core::cache::Cache;
+use meshstore_platform::{
+    Environment, Signal,
+    config::{self, Config},
+    disk::reserve::Reserve,
+};
+use meshstore_raft::{
+    consensus::{Consensus, Timing},
+    log::{Log, adapter::LogStore},
+    monitor::{divergence::Checks, freshness::Freshness, space::Space},
+    network::{PeerNetwork, Peers},
+    peer::Addresses,
+    state_machine::{Machine, Observer},
+    types::NodeId,
+};
+use meshstore_store as storage;
+use meshstore_store::NamedWorker;
+use tokio::{sync::watch, task::JoinHandle};
+use tonic::service::Routes;
+
+use super::{
+    fault::Faults,
+    open::{cannot_come_back, open_log, open_or_repair},
+};
+use crate::{
+    LOG, Node, RESERVE, STORAGE, Shared,
+    identity::{self, Directory, Formed, Joining, address_check, form_cluster, join_cluster},
+    jobs, members,
+    monitor::{
+        disk_space, divergence, doctor,
+        elections::{self, Elections},
+        metrics::Measures,
+    },
+    peers::{self, AskOverPeers, PeerListener},
+    read::{
+        confirm::Confirm,
+        lease::{self, LeaseReads},
+        pages::PagedViews,
+        read_index::{ReadIndex, Rounds},
+    },
+    watch::Hub,
+    write::{log_clock::LogClock, proposer::Proposer},
+};
+
+/// How long a node that stops waits for what is in flight.
+const FINISH: Duration = Duration::from_secs(5);
+
+/// What a node is started with, beside its configuration.
+pub struct Parts {
+    /// Files, time, chance, network.
+    pub environment: Environment,
+    /// Is told what transactions change.
+    pub observer: Option<Arc<dyn Observer>>,
+    /// Where faults are reported.
+    pub faults: Faults,
+    /// The client services of a node, for the calls that other nodes pass on to it.
+    pub calls: Box<dyn FnOnce(&Node) -> Routes + Send>,
+}
+
+/// A started node, with what must be told when it stops.
+pub struct Running {
+    /// The node.
+    pub node: Node,
+    packer: JoinHandle<()>,
+    listener: PeerListener,
+}
+
+/// Starts a node on the current runtime. May wait for the other nodes of a new cluster as long as it takes.
+///
+/// Errors: the directory cannot be used, is damaged, or is not this node's; an address is taken; the cluster does
+/// not know this directory.
+pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
+    let (Parts { environment, observer, faults, calls }, reserve) = with_reserve(parts, &config);
+    let directory = Directory::open(&environment, &config.data_dir, config.node.id);
+    let directory = Arc::new(directory.map_err(cannot_come_back)?);
+    let log = open_log(&environment, &config, &faults)?;
+    let places = places(&config, &log, reserve);
+    let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
+    directory.identity().run_as(freshness.process());
+    let formed = form(&environment, &config, &directory, &log, &freshness, &faults).await?;
+    let began_empty = log.last().is_none() && log.vote().is_none();
+
+    let (store, workers) = open_or_repair(&environment, &config, &directory, &formed, &log).await?;
+    workers.into_iter().for_each(|worker| supervise(&environment, &faults, worker));
+    let report = faults.clone();
+    let checks = Checks::new(config.cluster.raft.check_entries);
+    let report = Arc::new(move |fault| report.report(fault));
+    let watches = Hub::new(config.cluster.limits.watch_bytes, observer);
+    let observer: Arc<dyn Observer> = Arc::<Hub>::clone(&watches);
+    let machine = Machine::open(environment.clone(), store, checks, Some(observer), report)?;
+    machine.with_state(|_, meta| watches.skipped(meta));
+    let room = Arc::new(Space::new(Arc::clone(&environment.clock), &config.data_dir));
+    let network = Peers::new(Arc::clone(&environment.net), directory.identity(), Arc::clone(&freshness), room);
+    let replay = Consensus::build(
+        config.node.id,
+        (&config.cluster.name, timing(&config.cluster.raft)),
+        random_seed(&environment),
+        LogStore::new(log.clone()),
+        machine.clone(),
+        PeerNetwork::new(&environment, Arc::clone(&network)).paced_by(log.clone()),
+    );
+    // The replay may wait for a worker of the store that has ended with a fault.
+    let consensus = faults.unless_reported(replay).await?;
+    let asked = consensus.clone();
+    let progress = machine.progress();
+    freshness.set_lead(move || asked.lead(|| progress.borrow().position));
+
+    let log_clock = Arc::new(LogClock::new(config.cluster.raft.election_max));
+    let measures = Measures::begin(&environment);
+    let clock = Arc::clone(&environment.clock);
+    let (proposer, packer) = Proposer::new(consensus.clone(), clock, (Arc::clone(&log_clock), Arc::clone(&measures)));
+    let shared = Arc::new(Shared {
+        node_id: config.node.id,
+        directory,
+        machine,
+        consensus,
+        log,
+        proposer: Mutex::new(Some(proposer)),
+        read_index: ReadIndex::default(),
+        pages: PagedViews::default(),
+        cache: Cache::new(limits::SEARCH_CACHE_BYTES),
+        watches,
+        network,
+        log_clock,
+        measures,
+        faults,
+        places,
+        divergence: Default::default(),
+        membership: Default::default(),
+        ids: Default::default(),
+        refusing: Default::default(),
+        elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
+        configured: doctor::Configured::of(&config),
+        began_empty,
+        stopping: false.into(),
+        tasks: Mutex::default(),
+        environment,
+    });
+    let node = Node { shared: Arc::clone(&shared) };
+    node.check_known_features().map_err(|fault| shared.faults.first().unwrap_or(fault))?;
+    watch_space(&shared);
+    let listener = listen(&node, calls(&node), &config).await?;
+    run_raft(&node, &config, formed).await?;
+    let packer = tokio::spawn(packer.run());
+    start_jobs(&node, &config);
+    Ok(Running { node, packer, listener })
+}
+
+/// Starts Raft, and begins the cluster if this node founded it.
+async fn run_raft(node: &Node, config: &Config, formed: Formed) -> Result<(), Fault> {
+    let Shared { consensus, environment, .. } = &*node.shared;
+    // It stands for election only when it is known to run at its recorded address.
+    consensus.set_stands_for_election(false);
+    consensus.run(random_seed(environment)).await;
+    address_check::begin(node, config, addresses(config)).await?;
+    match formed {
+        Formed::Initialise { members, .. } => consensus.initialise(members).await,
+        Formed::Adopted { .. } => Ok(()),
+    }
+}
+
+/// Opens the peer listener of a running node.
+async fn listen(node: &Node, calls: Routes, config: &Config) -> Result<PeerListener, Fault> {
+    let (stop, closed) = watch::channel(false);
+    let served = peers::formed(node, calls, own_addresses(config), closed);
+    let environment = &node.shared.environment;
+    let faults = node.shared.faults.clone();
+    PeerListener::start(environment, &config.node.peer.to_string(), served, stop, faults).await
+}
+
+/// Gives the node's disk a reserve, which its writes may use when the disk is full.
+fn with_reserve(parts: Parts, config: &Config) -> (Parts, Arc<Reserve>) {
+    let file = config.data_dir.join(RESERVE);
+    let bytes = config.cluster.storage.reserve_bytes;
+    let reserve = Arc::new(Reserve::new(parts.environment.disk, file, bytes));
+    let environment = Environment { disk: Arc::<Reserve>::clone(&reserve), ..parts.environment };
+    (Parts { environment, ..parts }, reserve)
+}
+
+/// The places in which space is measured. Fills up the reserve first, before anything else needs that space.
+fn places(config: &Config, log: &Log, held: Arc<Reserve>) -> disk_space::Places {
+    disk_space::refill(&held);
+    disk_space::Places {
+        held,
+        storage: config.data_dir.join(STORAGE),
+        log: config.data_dir.join(LOG),
+        segment_bytes: log.segment_bytes(),
+        keep_bytes: config.cluster.raft.keep_bytes,
+        reserve: config.cluster.storage.reserve_bytes,
+    }
+}
+
+/// Measures the disk space once, so that it is known before anybody asks, and starts the worker that goes on measuring.
+fn watch_space(shared: &Arc<Shared>) {
+    disk_space::measure(shared);
+    let gauge = Box::new(disk_space::Gauge(Arc::downgrade(shared)));
+    supervise(&shared.environment, &shared.faults, ("disk-space", gauge, Signal::default()));
+}
+
+fn random_seed(environment: &Environment) -> u64 {
+    // The low half of 128 random bits.
+    u64::try_from(environment.clock.random() & u128::from(u64::MAX)).unwrap_or_default()
+}
+
+fn timing(raft: &config::Raft) -> Timing {
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    Timing {
+        heartbeat_ms: ms(raft.heartbeat),
+        election_min_ms: ms(raft.election_min),
+        election_max_ms: ms(raft.election_max),
+        keep_entries: raft.keep_entries,
+    }
+}
+
+/// Starts a worker whose fault, or unexpected end, stops the node.
+pub(crate) fn supervise(environment: &Environment, faults: &Faults, (name, worker, signal): NamedWorker) {
+    let running = environment.executor.start(name, worker, signal);
+    tokio::spawn(jobs::watch_worker(name, running, faults.clone()));
+}
+
+/// Finds the cluster that the directory belongs to. An empty directory founds or joins one; meanwhile the peer listener is
+/// open, so that the other nodes can ask.
+async fn form(
+    environment: &Environment,
+    config: &Config,
+    directory: &Arc<Directory>,
+    log: &Log,
+    freshness: &Arc<Freshness>,
+    faults: &Faults,
+) -> Result<Formed, Fault> {
+    let empty = log.last().is_none() && log.purged().is_none() && log.vote().is_none();
+    if empty && storage::holds_data(environment, &config.data_dir.join(STORAGE))? {
+        return Err(identity::lost_log(directory));
+    }
+    let nodes = addresses(config);
+    let Addresses { peer, client, .. } = own_addresses(config);
+    let own = identity::Address { peer, client };
+    let members = join_addresses(config);
+    let joining = Joining { directory, net: &environment.net, members, own, learner: config.learner };
+    if !empty {
+        joining.check_place().await?;
+        return form_cluster(directory, &environment.net, &nodes, empty).await;
+    }
+    let (stop, closed) = watch::channel(false);
+    let served = peers::unformed(environment, directory, freshness, own_addresses(config), closed);
+    let address = config.node.peer.to_string();
+    let listener = PeerListener::start(environment, &address, served, stop, faults.clone()).await?;
+    let formed = if config.join.is_empty() {
+        form_cluster(directory, &environment.net, &nodes, empty).await
+    } else {
+        join_cluster(joining).await
+    };
+    listener.stop().await;
+    directory.check()?;
+    formed
+}
+
+fn own_addresses(config: &Config) -> Addresses {
+    let peer = config.node.peer.to_string();
+    let client = config.node.client.to_string();
+    Addresses { peer, client, console_url: config.console_url(&config.node) }
+}
+
+fn join_addresses(config: &Config) -> Vec<String> {
+    config.join.iter().map(ToString::to_string).collect()
+}
+
+/// The nodes of `cluster.toml`.
+pub(crate) fn addresses(config: &Config) -> BTreeMap<NodeId, identity::Address> {
+    let address = |node: &config::Node| {
+        (node.id, identity::Address { peer: node.peer.to_string(), client: node.client.to_string() })
+    };
+    config.cluster.nodes.iter().map(address).collect()
+}
+
+fn start_jobs(node: &Node, config: &Config) {
+    let shared = &node.shared;
+    let limit = config.cluster.raft.election_max * 2;
+    let ask = Arc::new(AskOverPeers { peers: Arc::clone(&shared.network), limit });
+    let consensus = shared.consensus.clone();
+    let measures = Arc::clone(&shared.measures);
+    let lease = LeaseReads::new(shared.machine.progress());
+    let confirm = Confirm::new(Arc::clone(&shared.network), shared.log.clone(), shared.machine.progress());
+    let rounds = Rounds { consensus, ask, confirm, lease: Arc::clone(&lease), limit, measures };
+    let mut tasks = shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+    if config.cluster.raft.lease_reads {
+        tasks.push(tokio::spawn(lease::allow(node.clone(), lease)));
+    }
+    tasks.push(tokio::spawn(shared.read_index.clone().run(rounds)));
+    tasks.push(tokio::spawn(Arc::clone(&shared.watches).run()));
+    tasks.push(tokio::spawn(jobs::remember_start(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::freeze(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::advance_snapshot(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::keep_clock(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::expire(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::recognise(Arc::clone(shared), addresses(config))));
+    let storage = config.data_dir.join(STORAGE);
+    tasks.push(tokio::spawn(divergence::compare(Arc::clone(shared))));
+    tasks.push(tokio::spawn(divergence::leave(Arc::clone(shared), storage)));
+    tasks.push(tokio::spawn(jobs::watch_lead(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::watch_raft(Arc::clone(shared))));
+    tasks.push(tokio::spawn(elections::watch_distance(Arc::clone(shared))));
+    tasks.push(tokio::spawn(disk_space::keep_room(Arc::clone(shared))));
+    let nodes = addresses(config).into_iter().filter(|(id, _)| *id != shared.node_id).map(|(_, address)| address.peer);
+    let places = nodes.chain(join_addresses(config)).collect();
+    tasks.push(tokio::spawn(members::follow(node.clone())));
+    tasks.push(tokio::spawn(members::keep(node.clone())));
+    tasks.push(tokio::spawn(members::hear(node.clone())));
+    tasks.push(tokio::spawn(members::notice_removal(node.clone(), places)));
+}
+
+impl Running {
+    /// If this node leads, hands the lead to the voter with the most complete log, and waits until that has taken over.
+    pub async fn hand_over(&self) {
+        let shared = &self.node.shared;
+        if let Some(to) = shared.consensus.voter_to_lead(|id| id != shared.node_id).await {
+            tracing::info!(to, "handing over the lead");
+            shared.consensus.hand_over(to).await;
+        }
+    }
+
+    /// Finishes what is in flight, then stops everything and closes the files with their clean marks.
+    pub async fn stop(self) -> Result<(), Fault> {
+        let shared = self.node.shared;
+        shared.stopping.store(true, Ordering::Release);
+        // The packer ends when all proposers are dropped and nothing is in flight.
+        drop(shared.proposer.lock().unwrap_or_else(PoisonError::into_inner).take());
+        if tokio::time::timeout(FINISH, self.packer).await.is_err() {
+            tracing::warn!("some writes were still in flight when the node stopped");
+        }
+        let tasks = std::mem::take(&mut *shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        for task in &tasks {
+            task.abort();
+        }
+        // Each ends with its current step. None may still run when Raft stops, since it would take that for a fault.
+        for task in tasks {
+            let _ = task.await;
+        }
+        shared.read_index.close();
+        // Raft first finishes a purge that it has begun, which may have to wait until this job raises the purge floor.
+        let floor = tokio::spawn(jobs::advance_snapshot(Arc::clone(&shared)));
+        self.listener.stop().await;
+        shared.pages.clear();
+        shared.consensus.shutdown().await;
+        floor.abort();
+        shared.machine.rest();
+        shared.machine.store().close().await;
+        shared.log.close().await?;
+        // Explicitly, since somebody may still have a handle on this node. Its calls are refused.
+        shared.directory.unlock();
+        tracing::info!("stopped");
+        shared.faults.first().map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,198 @@
+//! What a node does when replicas differ ([`meshstore_raft::checks`] finds that).
+//!
+//! The leader asks the voters for the hash of their state at each index that is due, and writes the majority's into the log.
+//! A node with another hash stops serving at once, hands over if it leads, marks its storage, and restarts. The mark counts
+//! as damage, so the storage is fetched from a peer before Raft starts ([`crate::lifecycle::repair`]). If no majority agrees the leader
+//! raises an alarm, and nobody rebuilds: there is nothing to rebuild from.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use meshstore_api::{
+    error::{Error, Fault, Result},
+    model::{
+        Outcome,
+        proposal::Action,
+        transaction::{Operation, Put, Transaction},
+    },
+};
+use meshstore_platform::{Disk, disk::OpenMode, executor};
+use meshstore_raft::{
+    consensus::Leadership,
+    monitor::divergence::{Check, Checks, Diverged, Verdict, judge},
+    network::identity::hex,
+    types::{Member, NodeId},
+};
+
+use crate::{OWN_DEADLINE, Shared};
+
+/// How long to wait before voters that have not applied the index yet are asked again. A timer, since they tell nobody.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long one question may take.
+const QUESTION: Duration = Duration::from_secs(2);
+/// The file that marks the storage of a replica that has diverged. It says why.
+pub(crate) const MARK: &str = "DIVERGED";
+
+/// What this node knows of replicas that differ.
+#[derive(Default)]
+pub(crate) struct Divergence {
+    /// On the leader: that the replicas differ, and no majority agrees.
+    alarm: Mutex<Option<String>>,
+    /// On the leader: the nodes that agreed with the majority the last time.
+    right: Mutex<Vec<NodeId>>,
+}
+
+/// The fault of a storage that is marked; `None` if it is not.
+pub(crate) fn marked(disk: &dyn Disk, storage: &Path) -> std::result::Result<Option<Fault>, Fault> {
+    let path = storage.join(MARK);
+    let there = disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?;
+    Ok(there.then(|| {
+        Fault::damage(format!("the state in {} differs from that of the majority of the replicas", storage.display()))
+    }))
+}
+
+fn mark(disk: &dyn Disk, storage: &Path, why: &str) -> std::result::Result<(), Fault> {
+    let path = storage.join(MARK);
+    let failed = |error: std::io::Error| Fault::io("writing", &path, &error);
+    let file = disk.open(&path, OpenMode::Create).map_err(failed)?;
+    file.write_all_at(why.as_bytes(), 0).map_err(failed)?;
+    file.sync().map_err(failed)?;
+    disk.sync_dir(storage).map_err(failed)
+}
+
+/// On the leader: finds the majority's hash, index by index.
+pub(crate) async fn compare(shared: Arc<Shared>) {
+    let mut progress = shared.machine.progress();
+    let mut done = 0;
+    loop {
+        let applied = progress.borrow_and_update().position.index;
+        let due = shared.machine.checks().last_due(applied).filter(|due| *due > done);
+        match (due, shared.consensus.leadership()) {
+            (Some(index), Leadership::Me { .. }) => {
+                compare_at(&shared, index).await;
+                done = index;
+                continue;
+            }
+            // Whoever leads at that index does it.
+            (Some(index), _) => done = index,
+            (None, _) => {}
+        }
+        if progress.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn compare_at(shared: &Shared, index: u64) {
+    let mut answers: BTreeMap<NodeId, u128> = BTreeMap::new();
+    loop {
+        let Ok(status) = shared.consensus.status() else { return };
+        let voters: Vec<(NodeId, Member)> =
+            status.members.into_iter().filter(|(.., voter)| *voter).map(|(id, member, _)| (id, member)).collect();
+        let Some(own) = shared.machine.checks().noted(index) else { return };
+        for (id, member) in voters.iter().filter(|(id, _)| !answers.contains_key(id)).collect::<Vec<_>>() {
+            let answer = match *id == shared.node_id {
+                true => Some(own),
+                false => shared.network.state_hash(*id, member, index, QUESTION).await,
+            };
+            answers.extend(answer.map(|hash| (*id, hash)));
+        }
+        match judge(voters.len(), answers.values().copied()) {
+            Verdict::Agreed(hash) => return shared.agree(Check { index, hash }, &answers).await,
+            Verdict::Split => return shared.split(index, &answers),
+            Verdict::Open => {}
+        }
+        let overtaken = |applied| shared.machine.checks().last_due(applied).is_some_and(|due| due > index);
+        let leads = matches!(shared.consensus.leadership(), Leadership::Me { .. });
+        if !leads || overtaken(shared.machine.progress().borrow().position.index) {
+            return;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// If this node has diverged: ends it, so that it is rebuilt.
+pub(crate) async fn leave(shared: Arc<Shared>, storage: PathBuf) {
+    let mut diverged = shared.machine.checks().diverged();
+    let Ok(found) = diverged.wait_for(Option::is_some).await.map(|found| *found) else { return };
+    let Some(found) = found else { return };
+    let why = told(shared.node_id, &found);
+    tracing::error!("{why}");
+    if matches!(shared.consensus.leadership(), Leadership::Me { .. }) {
+        let right = shared.divergence.right.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(to) = right.into_iter().find(|id| *id != shared.node_id) {
+            tracing::info!(to, "handing over the lead");
+            shared.consensus.hand_over(to).await;
+        }
+    }
+    let disk = Arc::clone(&shared.environment.disk);
+    let text = why.clone();
+    let marked = move || mark(&*disk, &storage, &text);
+    match executor::run_blocking(shared.environment.executor.as_ref(), "mark-diverged", marked).await {
+        Ok(()) => {
+            shared.faults.report(Fault::rebuild(format!("{why}; the node restarts and fetches the state from a peer")))
+        }
+        Err(fault) => shared.faults.report(fault),
+    }
+}
+
+fn told(node: NodeId, Diverged { index, own, agreed }: &Diverged) -> String {
+    let own = hex(*own);
+    let agreed = hex(*agreed);
+    format!(
+        "the state of node {node} differs from the majority's at log index {index} (its hash is {own}, not {agreed})"
+    )
+}
+
+impl Shared {
+    async fn agree(&self, check: Check, answers: &BTreeMap<NodeId, u128>) {
+        let right: Vec<NodeId> = answers.iter().filter(|(_, hash)| **hash == check.hash).map(|(id, _)| *id).collect();
+        *self.divergence.right.lock().unwrap_or_else(PoisonError::into_inner) = right;
+        self.raise(None);
+        let put = Operation::Put { key: Checks::key(), put: Put::value(Checks::value(&check)) };
+        let agreed = self.propose_own(Action::Transact(Transaction::blind(vec![put]))).await;
+        if let Err(error) = agreed.map(|_: Outcome| ()) {
+            // Not tried again: the next index will show the same.
+            tracing::debug!(%error, index = check.index, "the agreed hash could not be written within {OWN_DEADLINE:?}");
+        }
+    }
+
+    fn split(&self, index: u64, answers: &BTreeMap<NodeId, u128>) {
+        let told: Vec<String> = answers.iter().map(|(id, hash)| format!("node {id} has {}", hex(*hash))).collect();
+        self.raise(Some(format!(
+            "the replicas differ at log index {index}, and no majority agrees ({}), so no node is rebuilt; compare \
+             them with `meshstore recover plan` and restore the data from the right one",
+            told.join(", ")
+        )));
+    }
+
+    fn raise(&self, alarm: Option<String>) {
+        let mut before = self.divergence.alarm.lock().unwrap_or_else(PoisonError::into_inner);
+        match (&*before, &alarm) {
+            (_, Some(text)) if before.as_ref() != Some(text) => tracing::error!("{text}"),
+            (Some(_), None) => tracing::info!("the replicas agree again"),
+            _ => {}
+        }
+        *before = alarm;
+    }
+
+    /// What is wrong with this node's state, or, on the leader, with that of the cluster.
+    pub(crate) fn divergence(&self) -> Option<String> {
+        match &*self.machine.checks().diverged().borrow() {
+            Some(found) => Some(told(self.node_id, found)),
+            None => self.divergence.alarm.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+        }
+    }
+
+    /// Errors: `Unavailable` if the state here is known to be wrong. Nothing is answered from it.
+    pub(crate) fn check_state(&self) -> Result<()> {
+        match &*self.machine.checks().diverged().borrow() {
+            None => Ok(()),
+            Some(found) => Err(Error::Unavailable { reason: told(self.node_id, found), leader: None }),
+        }
+    }
+}

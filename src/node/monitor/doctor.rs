@@ -1,0 +1,98 @@
+//! What a node can tell a doctor about itself and its machine. It only measures; `meshstore doctor` judges.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::join_all;
+use meshstore_api::{
+    model::features,
+    proto::v1::{ExamineResponse, RoundTrip},
+};
+use meshstore_platform::{
+    config::{Address, Cluster, Config},
+    net,
+};
+use meshstore_raft::types::{Member, NodeId};
+use tokio::time::Instant;
+
+use crate::Node;
+
+/// Each member is asked this often. The quickest answer counts, since the first may wait for a connection.
+const ROUNDS: usize = 3;
+
+/// The parts of the configuration that a doctor asks about.
+pub(crate) struct Configured {
+    settings: BTreeMap<String, String>,
+    /// The addresses for which the certificate of this node must be valid.
+    tls_addresses: Vec<Address>,
+}
+
+impl Configured {
+    pub(crate) fn of(config: &Config) -> Self {
+        Self { settings: settings(&config.cluster), tls_addresses: config.tls_addresses() }
+    }
+}
+
+impl Node {
+    /// Measures the round trips to the other members, and reports them with the node's clock, disk, limits and settings.
+    pub async fn examine(&self) -> ExamineResponse {
+        let received_at_ms = self.wall_ms();
+        let others = self.shared.consensus.members().all.into_iter().filter(|(id, _)| *id != self.id());
+        let round_trips = join_all(others.map(|(id, member)| self.round_trip(id, member))).await;
+        let vitals = self.vitals();
+        let syncs = self.log_syncs();
+        let configured = &self.shared.configured;
+        ExamineResponse {
+            received_at_ms,
+            round_trips,
+            syncs: syncs.count(),
+            sync_median_us: microseconds(syncs.quantile(50)),
+            sync_p99_us: microseconds(syncs.quantile(99)),
+            open_files_limit: net::file_limit(),
+            not_ready: vitals.check(self.shared.elections).err().unwrap_or_default(),
+            settings: configured.settings.clone().into_iter().collect(),
+            certificate_expires_at_ms: self.certificate_expires_at_ms(),
+            session_checks_off: !self.has_reached(features::REQUESTS) && self.may_go_back(),
+            tls: self.shared.environment.net.security().map(|security| security.report(&configured.tls_addresses)),
+            answered_at_ms: self.wall_ms(),
+        }
+    }
+
+    /// When this node's certificate expires, in milliseconds since 1970; `None` without TLS.
+    pub fn certificate_expires_at_ms(&self) -> Option<u64> {
+        self.shared.environment.net.certificate_expires_at_ms()
+    }
+
+    async fn round_trip(&self, node_id: NodeId, member: Member) -> RoundTrip {
+        let mut quickest = Duration::MAX;
+        for _ in 0..ROUNDS {
+            let began = Instant::now();
+            match self.ask_member(node_id, &member).await {
+                Ok(_) => quickest = quickest.min(began.elapsed()),
+                Err(problem) => return RoundTrip { node_id, problem, ..RoundTrip::default() },
+            }
+        }
+        // Certificates and host names are checked only when a connection opens, and the one above may be months old.
+        let reconnect_problem = self.ask_at(&member.peer_address).await.err().unwrap_or_default();
+        RoundTrip { node_id, microseconds: microseconds(quickest), problem: String::new(), reconnect_problem }
+    }
+}
+
+fn microseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The settings that must be equal on all nodes, by their names in `cluster.toml`.
+fn settings(Cluster { raft, audit, backup, .. }: &Cluster) -> BTreeMap<String, String> {
+    let ms = |time: Duration| time.as_millis().to_string();
+    let all = [
+        ("heartbeat_ms", ms(raft.heartbeat)),
+        ("election_min_ms", ms(raft.election_min)),
+        ("election_max_ms", ms(raft.election_max)),
+        ("lease_reads", raft.lease_reads.to_string()),
+        ("check_entries", raft.check_entries.to_string()),
+        ("[audit] on", audit.on.to_string()),
+        ("[audit] keep_days", (audit.keep_ms / 86_400_000).to_string()),
+        ("[backup]", if backup.is_some() { "present" } else { "missing" }.to_owned()),
+    ];
+    all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}

@@ -1,0 +1,82 @@
+//! The election timeouts of `cluster.toml`, and how far apart nodes may be with them.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::Shared;
+
+/// How often it is checked whether the other nodes are too far away.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// `election_min_ms` and `election_max_ms`. A follower asks for votes when it has heard nothing for `max` plus a random time
+/// between the two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Elections {
+    /// The shortest time in which a candidate must have its votes.
+    pub min: Duration,
+    /// How long a node that has heard of a leader votes for no other.
+    pub max: Duration,
+}
+
+impl Elections {
+    /// How long after a quorum has followed a leader no other can be elected.
+    pub(crate) fn reign(self) -> Duration {
+        self.max + self.min
+    }
+
+    /// Why elections are late or fail if a quorum takes this long to answer, and what to write into `cluster.toml`; `None` if
+    /// all is well.
+    pub(crate) fn too_short_for(self, distance: Duration) -> Option<String> {
+        if distance <= self.min {
+            return None;
+        }
+        let takes_ms = distance.as_millis();
+        let min_ms = self.min.as_millis();
+        let wanted_ms = (takes_ms * 3 / 2).next_multiple_of(50);
+        let wanted_max_ms = (wanted_ms * 5 / 3).next_multiple_of(50);
+        Some(format!(
+            "a quorum answers this node only after {takes_ms} ms, which is longer than election_min_ms = {min_ms}: \
+             set election_min_ms = {wanted_ms} and election_max_ms = {wanted_max_ms} in cluster.toml on all nodes"
+        ))
+    }
+}
+
+impl Shared {
+    /// Why the election timeouts are too short for the distance of the other nodes, if they are.
+    pub(crate) fn too_far(&self) -> Option<String> {
+        self.consensus.quorum_distance().and_then(|distance| self.elections.too_short_for(distance))
+    }
+}
+
+/// Logs a warning when the other nodes become too far away.
+pub(crate) async fn watch_distance(shared: Arc<Shared>) {
+    let mut looks = tokio::time::interval(LOOK);
+    let mut seen = false;
+    let mut said = false;
+    loop {
+        looks.tick().await;
+        let too_far = shared.too_far();
+        // Only if seen twice, since the first answers wait for a connection to be opened.
+        if let Some(reason) = too_far.as_ref().filter(|_| seen && !said) {
+            tracing::warn!("elections may fail: {reason}");
+            said = true;
+        }
+        seen = too_far.is_some();
+        said &= seen;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_said_which_setting_is_too_small_and_what_would_do() {
+        let ms = Duration::from_millis;
+        let shipped = Elections { min: ms(300), max: ms(500) };
+        assert_eq!(shipped.too_short_for(ms(250)), None);
+        let said = shipped.too_short_for(ms(420)).unwrap();
+        assert!(said.contains("after 420 ms, which is longer than election_min_ms = 300"), "{said}");
+        assert!(said.contains("set election_min_ms = 650 and election_max_ms = 1100 in cluster.toml"), "{said}");
+        assert_eq!(Elections { min: ms(650), max: ms(1_100) }.too_short_for(ms(420)), None);
+    }
+}

@@ -1,0 +1,271 @@
+//! Whether a node makes progress, and if not, what stands still: what `/readyz` and gRPC's health service say.
+//!
+//! That a process answers proves little. So a node is judged by what moves only while it works: whether it hears its leader,
+//! or as the leader its quorum; the index that it applies; the syncs of its log. [`Vitals::check`] is the rule, a pure
+//! function of what was measured. Each reason says what to look for.
+
+use std::{sync::PoisonError, time::Duration};
+
+use meshstore_raft::{consensus::Leadership, monitor::space::Level};
+
+use super::elections::Elections;
+use crate::Node;
+
+/// A follower is ready if it has heard of its cluster within this many of the longest election timeouts: an election fits
+/// into that time, and calls wait meanwhile. A leader is ready as long as no other can be elected; after that, calls to it
+/// may never come to an end.
+const READY_ELECTIONS: u32 = 10;
+/// How long apply may stand still or be far behind, and how long one write and sync of the log may take.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How many committed entries may wait to be applied. A busy node applies as many in a second or two.
+const BEHIND: u64 = 20_000;
+
+/// What was measured of a node at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Vitals {
+    /// Whether the state here differs from the majority's.
+    pub diverged: bool,
+    /// Who leads, as far as this node knows.
+    pub leader: Leader,
+    /// How old what is applied here may be, in milliseconds: of a leader, since it last heard a quorum; `u64::MAX` if
+    /// nothing was heard.
+    pub age_ms: u64,
+    /// Committed entries that are not applied.
+    pub behind: u64,
+    /// How long there has been something to apply while nothing was applied.
+    pub stuck: Duration,
+    /// How long too many of them have been waiting.
+    pub lagging: Duration,
+    /// How long the log has been writing and syncing, if it is.
+    pub syncing: Option<Duration>,
+    /// Why this leader refuses what grows the data.
+    pub writes_refused: Option<String>,
+    /// The disk, if it is short or full.
+    pub disk: Option<String>,
+    /// Why the election timeouts are too short for the distance of the other nodes.
+    pub too_far: Option<String>,
+}
+
+/// Who leads, as far as a node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leader {
+    /// It leads.
+    Me,
+    /// Another does.
+    Other(u64),
+    /// There is no leader, or the node does not know it.
+    Unknown,
+}
+
+impl Vitals {
+    /// Whether calls will be answered. Errors: why not.
+    pub fn check(&self, elections: Elections) -> Result<(), String> {
+        let with_distance = |reason: String| match &self.too_far {
+            Some(too_far) => format!("{reason}; {too_far}"),
+            None => reason,
+        };
+        if self.diverged {
+            return Err("its state differs from the majority's".into());
+        }
+        if self.leader == Leader::Unknown {
+            return Err(with_distance("no leader is known: an election is under way, or no quorum is reached".into()));
+        }
+        if let Some(syncing) = self.syncing.filter(|syncing| *syncing >= PATIENCE) {
+            let seconds = syncing.as_secs();
+            return Err(format!("the disk does not respond: a write to the log has not finished for {seconds} s"));
+        }
+        let behind = self.behind;
+        if self.stuck >= PATIENCE {
+            let seconds = self.stuck.as_secs();
+            return Err(format!(
+                "applying the log is stuck: nothing was applied for {seconds} s, and {behind} committed entries are waiting"
+            ));
+        }
+        if self.lagging >= PATIENCE {
+            let seconds = self.lagging.as_secs();
+            return Err(format!(
+                "applying the log is behind: {behind} committed entries are waiting, and it has been more than \
+                 {BEHIND} for {seconds} s"
+            ));
+        }
+        let silence = match self.leader {
+            Leader::Me => elections.reign(),
+            _ => elections.max * READY_ELECTIONS,
+        };
+        match (self.leader, self.age_ms) {
+            (_, age_ms) if u128::from(age_ms) <= silence.as_millis() => Ok(()),
+            // The leader that a stored vote names may be long gone.
+            (Leader::Me | Leader::Unknown, _) => {
+                Err(with_distance("this node is leader, but no quorum answers it in time".into()))
+            }
+            (Leader::Other(id), u64::MAX) => Err(format!("node {id}, the last known leader, has sent nothing yet")),
+            (Leader::Other(id), age_ms) => {
+                Err(format!("the newest data from node {id}, the last known leader, is {age_ms} ms old"))
+            }
+        }
+    }
+
+    /// What a ready node refuses, or soon will. It stays ready: it answers reads and deletes, which a load balancer that took
+    /// it out would take away, too.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let refused = self.writes_refused.as_ref().map(|why| format!("writes that grow the data are refused: {why}"));
+        let disk = self.disk.as_ref().map(|disk| format!("the disk of this node is {disk}"));
+        let too_far = self.too_far.as_ref().map(|too_far| format!("elections may fail: {too_far}"));
+        refused.into_iter().chain(disk).chain(too_far)
+    }
+}
+
+/// How apply has moved, as seen each time that somebody asked.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pace {
+    /// The applied index when somebody last asked.
+    applied: Option<u64>,
+    /// When apply was last seen to have moved, or to have nothing to do.
+    moved: Duration,
+    /// When it was last seen not to be far behind.
+    near: Duration,
+}
+
+impl Pace {
+    /// Notes what is seen now. Returns how long apply has stood still, and how long it has been far behind.
+    fn see(&mut self, now: Duration, applied: u64, committed: u64) -> (Duration, Duration) {
+        let behind = committed.saturating_sub(applied);
+        // An installed snapshot may set it back to where it was, which is a move as well.
+        if behind == 0 || self.applied != Some(applied) {
+            self.moved = now;
+        }
+        if behind <= BEHIND || self.applied.is_none() {
+            self.near = now;
+        }
+        self.applied = Some(applied);
+        (now.saturating_sub(self.moved), now.saturating_sub(self.near))
+    }
+}
+
+impl Node {
+    /// Whether calls to this node will be answered now. Errors: why not.
+    pub fn check_ready(&self) -> Result<Vitals, String> {
+        let vitals = self.vitals();
+        vitals.check(self.shared.elections).map(|()| vitals)
+    }
+
+    /// What is measured now. Has to be called regularly: a standstill is counted from the first call that saw it.
+    pub fn vitals(&self) -> Vitals {
+        let shared = &self.shared;
+        let now = shared.environment.clock.monotonic();
+        let committed = shared.consensus.status().map_or(0, |status| status.committed_index);
+        let applied = shared.machine.progress().borrow().position.index;
+        let (stuck, lagging) =
+            shared.measures.pace.lock().unwrap_or_else(PoisonError::into_inner).see(now, applied, committed);
+        let leader = match self.leadership() {
+            Leadership::Me { .. } => Leader::Me,
+            Leadership::Other { id, .. } => Leader::Other(id),
+            Leadership::Unknown => Leader::Unknown,
+        };
+        Vitals {
+            diverged: self.has_diverged(),
+            leader,
+            age_ms: match leader {
+                Leader::Me => shared.network.freshness().lead().map_or(u64::MAX, |lead| lead.quorum_age_ms),
+                Leader::Other(_) | Leader::Unknown => self.age_ms(),
+            },
+            behind: committed.saturating_sub(applied),
+            stuck,
+            lagging,
+            syncing: shared.log.busy_since().map(|since| now.saturating_sub(since)),
+            writes_refused: shared.writes_refused(),
+            disk: shared.network.space().own().and_then(|room| match room.level {
+                Level::Ample => None,
+                Level::Short => Some(format!("short of space: {room}")),
+                Level::Full => Some(format!("full, so the node accepts no more entries: {room}")),
+            }),
+            too_far: shared.too_far(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn well() -> Vitals {
+        Vitals {
+            diverged: false,
+            leader: Leader::Me,
+            age_ms: 40,
+            behind: 0,
+            stuck: Duration::ZERO,
+            lagging: Duration::ZERO,
+            syncing: None,
+            writes_refused: None,
+            disk: None,
+            too_far: None,
+        }
+    }
+
+    #[test]
+    fn a_node_is_ready_while_it_makes_progress_and_says_what_stands_still() {
+        let s = Duration::from_secs;
+        let follower = |age_ms| Vitals { leader: Leader::Other(2), age_ms, ..well() };
+        let cases = [
+            ("", well()),
+            ("", follower(4_000)),
+            ("", Vitals { age_ms: 700, ..well() }),
+            ("", Vitals { behind: 1_000_000, stuck: s(4), lagging: s(4), ..well() }),
+            ("", Vitals { syncing: Some(s(4)), ..well() }),
+            ("", Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..well() }),
+            ("differs from the majority", Vitals { diverged: true, ..well() }),
+            ("no leader is known", Vitals { leader: Leader::Unknown, ..well() }),
+            ("no quorum answers it", Vitals { age_ms: 701, ..well() }),
+            (
+                "no quorum answers it in time; too far",
+                Vitals { age_ms: 701, too_far: Some("too far".into()), ..well() },
+            ),
+            (
+                "no quorum is reached; too far",
+                Vitals { leader: Leader::Unknown, too_far: Some("too far".into()), ..well() },
+            ),
+            ("", Vitals { too_far: Some("too far".into()), ..well() }),
+            ("no quorum answers it", Vitals { age_ms: u64::MAX, ..well() }),
+            ("the last known leader, is 4001 ms old", follower(4_001)),
+            ("node 2, the last known leader, has sent nothing yet", follower(u64::MAX)),
+            (
+                "the disk does not respond: a write to the log has not finished for 6 s",
+                Vitals { syncing: Some(s(6)), ..well() },
+            ),
+            (
+                "nothing was applied for 5 s, and 3 committed entries are waiting",
+                Vitals { behind: 3, stuck: s(5), ..well() },
+            ),
+            ("applying the log is behind: 30000 committed entries", Vitals { behind: 30_000, lagging: s(9), ..well() }),
+        ];
+        for (reason, vitals) in cases {
+            let elections = Elections { min: Duration::from_millis(300), max: Duration::from_millis(400) };
+            let said = vitals.check(elections).err().unwrap_or_default();
+            assert!(said.contains(reason) && said.is_empty() == reason.is_empty(), "{said:?} of {vitals:?}");
+        }
+    }
+
+    #[test]
+    fn what_a_ready_node_refuses_is_said() {
+        assert_eq!(well().warnings().count(), 0);
+        let full = Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..well() };
+        let said: Vec<String> = full.warnings().collect();
+        assert_eq!(said, ["writes that grow the data are refused: no room", "the disk of this node is full"]);
+    }
+
+    #[test]
+    fn apply_stands_still_from_when_it_was_first_seen_to() {
+        let s = Duration::from_secs;
+        let mut pace = Pace::default();
+        assert_eq!(pace.see(s(100), 10, 10), (s(0), s(0)), "nothing is to be done, however long");
+        assert_eq!(pace.see(s(200), 10, 10), (s(0), s(0)));
+        assert_eq!(pace.see(s(201), 10, 11), (s(1), s(0)));
+        assert_eq!(pace.see(s(205), 10, 500), (s(5), s(0)));
+        assert_eq!(pace.see(s(206), 11, 500), (s(0), s(0)), "it moves");
+        let far = BEHIND + 100;
+        assert_eq!(pace.see(s(208), 20, far), (s(0), s(2)), "it moves, but too slowly");
+        assert_eq!(pace.see(s(214), 21, far), (s(0), s(8)));
+        assert_eq!(pace.see(s(215), 200, far), (s(0), s(0)));
+    }
+}

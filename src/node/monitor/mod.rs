@@ -1,0 +1,11 @@
+//! What a node observes of itself and of its cluster: reports for operators ([`status`], [`health`], [`metrics`], [`spans`],
+//! [`doctor`]), and the alarms that it raises ([`disk_space`], [`divergence`], [`elections`]).
+
+pub(crate) mod disk_space;
+pub(crate) mod divergence;
+pub(crate) mod doctor;
+pub(crate) mod elections;
+pub(crate) mod health;
+pub(crate) mod metrics;
+pub(crate) mod spans;
+pub(crate) mod status;

@@ -1,0 +1,48 @@
+//! Linearizable reads under the leader's lease: without asking a quorum. The setting `lease_reads` turns them on.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use meshstore_api::model::features;
+use meshstore_raft::{consensus::Consensus, state_machine::Progress};
+use tokio::{sync::watch, time::Instant};
+
+use crate::{Node, OWN_DEADLINE};
+
+/// How often it is checked whether every member votes as such reads need it. A timer, since nobody tells that one was upgraded.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Whether reads may be answered under the lease.
+pub(crate) struct LeaseReads {
+    allowed: AtomicBool,
+    progress: watch::Receiver<Progress>,
+}
+
+impl LeaseReads {
+    /// Not allowed yet.
+    pub(crate) fn new(progress: watch::Receiver<Progress>) -> Arc<Self> {
+        Arc::new(Self { allowed: AtomicBool::new(false), progress })
+    }
+
+    /// The read index under the lease; `None` if a quorum must be asked.
+    pub(crate) fn index(&self, consensus: &Consensus) -> Option<u64> {
+        let applied = || self.progress.borrow().position;
+        self.allowed.load(Ordering::Acquire).then(|| consensus.leased_index(applied)).flatten()
+    }
+}
+
+/// Allows reads under the lease as soon as every member votes as they need it.
+pub(crate) async fn allow(node: Node, reads: Arc<LeaseReads>) {
+    while !node.has_reached(features::LEASE_READS) {
+        if node.leads().is_some() {
+            node.reach_if_known(features::LEASE_READS, Instant::now() + OWN_DEADLINE).await;
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    reads.allowed.store(true, Ordering::Release);
+}

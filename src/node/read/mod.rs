@@ -1,0 +1,330 @@
+//! Reads: views of one revision that are as fresh as their callers ask.
+
+pub(crate) mod confirm;
+pub(crate) mod lease;
+pub(crate) mod pages;
+pub(crate) mod raft_log;
+pub(crate) mod read_index;
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use meshstore_api::{
+    error::{Error, Fault, Result},
+    model::{ReadMode, ReadStamp, ScopeId},
+};
+use meshstore_core::{
+    View,
+    cache::ScopeCache,
+    scope::{Account, Scope},
+    view::Source,
+};
+use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_raft::state_machine::Progress;
+use meshstore_store as storage;
+use meshstore_store::ViewError;
+use tokio::{sync::watch, time::Instant};
+
+use crate::{Node, OWN_DEADLINE, lifecycle::fault::Faults, monitor::spans, stopping};
+
+/// A node that waits until it can be read tries again after this time, if nothing wakes it earlier.
+const READ_RETRY: Duration = Duration::from_millis(50);
+
+/// How often opening a view is tried again, if a merge has just passed its revision.
+const VIEW_ATTEMPTS: usize = 5;
+
+impl Node {
+    /// A view that is as fresh as `mode` asks, of `revision` if one is named (the next page of a list), else of
+    /// the newest revision here.
+    ///
+    /// Errors: `Unavailable` if no leader confirms a linearizable read; `TooStale`; `ViewTooOld` if the named
+    /// revision is no longer kept; `DeadlineExceeded`.
+    pub async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
+        let shared = &self.shared;
+        shared.check_running()?;
+        shared.check_state()?;
+        shared.measures.count_read(mode);
+        let budget = deadline.saturating_duration_since(Instant::now());
+        let mut progress = shared.machine.progress();
+        let age_ms = match mode {
+            ReadMode::Linearizable if sabotage::on(Sabotage::StaleRead) => 0,
+            ReadMode::Linearizable => {
+                let _span = spans::start("wait for the read index");
+                let index = tokio::time::timeout_at(deadline, shared.read_index.get()).await;
+                let index = index.map_err(|_| read_deadline(budget))??;
+                applied(&mut progress, |progress| progress.position.index >= index, (deadline, budget)).await?;
+                0
+            }
+            ReadMode::AtLeast(least) => {
+                applied(&mut progress, |progress| progress.revision >= least, (deadline, budget)).await?;
+                self.age_ms()
+            }
+            ReadMode::Stale(max_age) => {
+                let age_ms = self.age_ms();
+                let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
+                if age_ms > max_age_ms {
+                    return Err(Error::TooStale { age_ms, max_age_ms });
+                }
+                age_ms
+            }
+        };
+        if let Some(revision) = revision {
+            applied(&mut progress, |progress| progress.revision >= revision, (deadline, budget)).await?;
+        }
+        let view = self.view(revision, Some((deadline, budget)))?;
+        // That the state is wrong may have become known while this read waited.
+        shared.check_state()?;
+        let stamp = ReadStamp { revision: view.revision(), age_ms };
+        Ok((view, stamp))
+    }
+
+    /// Keeps the revision of a view readable for a minute, for the next page of a list.
+    pub fn keep_for_pages(&self, view: &View) {
+        // An error is ignored here, since the next page reports it.
+        if let Ok(kept) = self.shared.machine.store().view(view.revision()) {
+            self.shared.pages.keep(view.revision(), kept);
+        }
+    }
+
+    /// The revision of the newest state here, and what it counts for each of these scopes; `None` for one that does not
+    /// exist.
+    pub fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+        self.shared.machine.with_state(|_, meta| {
+            let account = |scope| meta.scopes.get(scope).map(|scope| scope.account);
+            (meta.revision, wanted.iter().map(account).collect())
+        })
+    }
+
+    /// The highest number that was given to a scope, and these scopes in the newest state here; `None` for one that does not
+    /// exist.
+    pub fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
+        self.shared.machine.with_state(|_, meta| {
+            (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
+        })
+    }
+
+    /// How old the data here may be, in milliseconds; `u64::MAX` if this node has not heard from a leader.
+    pub fn age_ms(&self) -> u64 {
+        let freshness = self.shared.network.freshness();
+        if self.leads().is_none() {
+            return freshness.age_ms(self.applied_index());
+        }
+        let Some(lead) = freshness.lead() else { return u64::MAX };
+        let applied = self.applied_index();
+        // Asked in any case, since that also clears away the moments that are covered.
+        let age_ms = freshness.age_ms(applied);
+        if applied >= lead.applied_index { lead.quorum_age_ms } else { age_ms }
+    }
+
+    /// On the leader: waits until it has applied all that its followers may have shown. Asks nobody, so another may lead already
+    /// and have more. Returns the term in which it leads: if an entry of that term is committed later, there was no other.
+    ///
+    /// Errors: `DeadlineExceeded`; `Unavailable` when the node stops.
+    pub async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        let term = self.leads();
+        let applied_index = self.applied_index();
+        let committed = self.shared.consensus.commit_index(applied_index);
+        if applied_index < committed {
+            let budget = deadline.saturating_duration_since(Instant::now());
+            let mut progress = self.shared.machine.progress();
+            applied(&mut progress, |progress| progress.position.index >= committed, (deadline, budget)).await?;
+        }
+        Ok(term)
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.shared.machine.progress().borrow().position.index
+    }
+
+    /// Waits until a linearizable read succeeds here, as long as that takes. Errors: `Unavailable` when the node stops.
+    pub async fn can_be_read(&self) -> Result<()> {
+        let mut watch = self.shared.consensus.watch();
+        // Not decided by the log: it may say that this node was elected, but before a restart.
+        while self.read(ReadMode::Linearizable, None, Instant::now() + OWN_DEADLINE).await.is_err() {
+            self.shared.check_running()?;
+            let changed = tokio::time::timeout(READ_RETRY, self.shared.consensus.changed(&mut watch)).await;
+            changed.unwrap_or(Ok(())).map_err(|_| stopping())?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn view(&self, named: Option<u64>, until: Option<(Instant, Duration)>) -> Result<View> {
+        let store = self.shared.machine.store();
+        let mut attempts = 0;
+        loop {
+            let revision = named.unwrap_or_else(|| self.shared.machine.progress().borrow().revision);
+            match store.view(revision) {
+                Ok(view) => {
+                    let faults = self.shared.faults.clone();
+                    let node = Arc::downgrade(&self.shared);
+                    let source = NodeView { view, faults, node, until };
+                    return Ok(View::new(revision, Box::new(source)));
+                }
+                // The newest revision moved on, and a merge began, in between.
+                Err(ViewError::TooOld { .. }) if named.is_none() && attempts < VIEW_ATTEMPTS => attempts += 1,
+                Err(error) => return Err(answer(error, &self.shared.faults)),
+            }
+        }
+    }
+
+    /// A view of the newest state here, which may be behind. For decisions that are guarded when they are proposed.
+    ///
+    /// Errors: `Unavailable` if the node is stopping, or its state is known to be wrong.
+    pub fn view_at_hand(&self) -> Result<View> {
+        self.shared.check_running()?;
+        self.shared.check_state()?;
+        self.view(None, None)
+    }
+
+    /// As [`Node::view_at_hand`], but reads from it fail with `DeadlineExceeded` after the deadline.
+    pub fn view_at_hand_until(&self, deadline: Instant) -> Result<View> {
+        self.shared.check_running()?;
+        self.shared.check_state()?;
+        self.view(None, Some((deadline, deadline.saturating_duration_since(Instant::now()))))
+    }
+}
+
+pub(crate) fn unavailable(reason: &str) -> Error {
+    Error::Unavailable { reason: reason.into(), leader: None }
+}
+
+fn read_deadline(budget: Duration) -> Error {
+    Error::DeadlineExceeded {
+        deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
+        waiting_for: "a quorum to confirm the leader".into(),
+        may_have_applied: false,
+    }
+}
+
+/// Waits until enough of the log is applied here.
+async fn applied(
+    progress: &mut watch::Receiver<Progress>,
+    enough: impl Fn(&Progress) -> bool,
+    (deadline, budget): (Instant, Duration),
+) -> Result<Progress> {
+    match tokio::time::timeout_at(deadline, progress.wait_for(|progress| enough(progress))).await {
+        Ok(Ok(reached)) => Ok(*reached),
+        Ok(Err(_)) => Err(unavailable("the node is stopping")),
+        Err(_) => Err(Error::DeadlineExceeded {
+            deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
+            waiting_for: "this node to apply the writes that the read must show".into(),
+            may_have_applied: false,
+        }),
+    }
+}
+
+/// A storage view as a source for the views of the state.
+pub(crate) struct NodeView {
+    pub(crate) view: storage::View,
+    pub(crate) faults: Faults,
+    /// The running node, which has the cache. Weak, since the node keeps views, too.
+    pub(crate) node: Weak<crate::Shared>,
+    /// The deadline of the call, after which reads fail, and how much time the call had.
+    pub(crate) until: Option<(Instant, Duration)>,
+}
+
+impl NodeView {
+    fn answer<T>(&self, read: std::result::Result<T, ViewError>) -> Result<T> {
+        self.check()?;
+        read.map_err(|error| answer(error, &self.faults))
+    }
+}
+
+impl Source for NodeView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.answer(self.view.get(key))
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        self.answer(self.view.range(start, end, limit))
+    }
+
+    fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        self.answer(self.view.range_back(start, end, limit))
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        self.faults.report(fault);
+        unavailable("the node is stopping")
+    }
+
+    fn check(&self) -> Result<()> {
+        if let Some((_, budget)) = self.until.filter(|(deadline, _)| Instant::now() >= *deadline) {
+            return Err(Error::DeadlineExceeded {
+                deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
+                waiting_for: "the search to finish; narrow the query, or allow more time".into(),
+                may_have_applied: false,
+            });
+        }
+        Ok(())
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        let node = self.node.upgrade()?;
+        let newest = node.machine.with_state(|_, meta| meta.scopes.get(&scope).map(|scope| scope.account))?;
+        node.cache.of(scope, newest, self.view.revision())
+    }
+}
+
+/// A source without data. Layers use it that get their records elsewhere, and may have to report that one is broken.
+pub(crate) struct Blind(pub(crate) Faults);
+
+impl Source for Blind {
+    fn get(&self, _: &[u8]) -> Result<Option<Bytes>> {
+        Ok(None)
+    }
+
+    fn range(&self, _: &[u8], _: Option<&[u8]>, _: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        Ok(Vec::new())
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        self.0.report(fault);
+        unavailable("the node is stopping")
+    }
+}
+
+/// The error for the reader. A fault is also reported to the node.
+pub(crate) fn answer(error: ViewError, faults: &Faults) -> Error {
+    match error {
+        ViewError::TooOld { revision, oldest } => Error::ViewTooOld { revision, oldest },
+        ViewError::Fault(fault) => {
+            faults.report(fault);
+            unavailable("the node is stopping")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meshstore_core::integrity::Accounts;
+    use meshstore_platform::Environment;
+    use meshstore_store::{EngineKind, Options, Store};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn what_nobody_waits_for_any_more_is_not_read() {
+        let directory = tempfile::TempDir::new().unwrap();
+        let options = Options { engine: EngineKind::Memory, ..Options::new(directory.path(), 1) };
+        let durable = watch::channel(0).1;
+        let (store, _workers) = Store::open(&Environment::real(), options, Arc::new(Accounts), durable).unwrap();
+        store.write(1, vec![(Bytes::from_static(b"key"), Some(Bytes::from_static(b"value")))]);
+        let budget = Duration::from_secs(2);
+        let until = Some((Instant::now() + budget, budget));
+        let source = NodeView { view: store.view(1).unwrap(), faults: Faults::default(), node: Weak::new(), until };
+        assert!(source.get(b"key").unwrap().is_some());
+        assert_eq!(source.range(b"a", None, 10).unwrap().len(), 1);
+        tokio::time::advance(budget).await;
+        for error in [source.get(b"key").unwrap_err(), source.range(b"a", None, 10).unwrap_err()] {
+            let Error::DeadlineExceeded { deadline_ms: 2_000, may_have_applied: false, .. } = error else {
+                panic!("{error}")
+            };
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The read index: what a linearizable read must show.
+//!
+//! A linearizable read must show all that any call showed or wrote that ended before it began, on whichever node. So it needs the
+//! leader's commit index; what the leader has applied may be less than a follower has shown.
+//!
+//! The leader confirms its index by a round to a quorum, a follower asks the leader. One round serves all reads that arrived before
+//! it *started*; later ones wait for the next. A round costs each node the same, however many reads it serves. So after a round
+//! that served several, the next one waits a moment for most of those readers. A single reader never waits, and makes its round
+//! itself, in its own task.
+//!
+//! Where [reads under the lease](super::lease) are allowed, the leader needs no round.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use meshstore_api::error::Result;
+use meshstore_platform::sabotage::{self, Sabotage};
+use meshstore_raft::{
+    consensus::{Consensus, Leadership},
+    types::{Member, NodeId},
+};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
+
+use super::{confirm::Confirm, lease::LeaseReads, unavailable};
+use crate::monitor::metrics::Measures;
+
+/// How long a round waits for more reads at most.
+const GATHERING: Duration = Duration::from_millis(1);
+
+/// How a follower asks the leader for a read index.
+pub(crate) trait AskLeader: Send + Sync + 'static {
+    /// The leader's answer to a ReadIndex call.
+    fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Result<u64>>;
+}
+
+/// Collects reads that wait for a read index. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct ReadIndex {
+    waiting: Arc<Mutex<Waiting>>,
+    wake: Arc<Notify>,
+    /// Set when the node runs.
+    rounds: Arc<OnceLock<Rounds>>,
+}
+
+/// The reads that wait for the next round.
+#[derive(Default)]
+struct Waiting {
+    reads: Vec<oneshot::Sender<Result<u64>>>,
+    /// When so many reads wait, the next round begins at once.
+    wanted: usize,
+    /// Whether a round is under way.
+    under_way: bool,
+    /// Whether the node has stopped, so that there are no more rounds.
+    closed: bool,
+}
+
+/// Makes rounds.
+pub(crate) struct Rounds {
+    pub(crate) consensus: Consensus,
+    pub(crate) ask: Arc<dyn AskLeader>,
+    pub(crate) confirm: Confirm,
+    pub(crate) lease: Arc<LeaseReads>,
+    /// How long a round may take.
+    pub(crate) limit: Duration,
+    pub(crate) measures: Arc<Measures>,
+}
+
+/// A round that is under way, until this is dropped.
+struct UnderWay<'r>(&'r ReadIndex);
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        let mut waiting = self.0.waiting();
+        waiting.under_way = false;
+        if !waiting.reads.is_empty() {
+            self.0.wake.notify_one();
+        }
+    }
+}
+
+impl ReadIndex {
+    /// Waits for the next round, and returns its index.
+    pub(crate) async fn get(&self) -> Result<u64> {
+        if let Some(rounds) = self.rounds.get() {
+            if let Some(index) = rounds.lease.index(&rounds.consensus) {
+                return Ok(index);
+            }
+            if let Some(_under_way) = self.begin_alone() {
+                // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
+                return rounds.make().boxed().await;
+            }
+        }
+        let (sender, answer) = oneshot::channel();
+        let enough = {
+            let mut waiting = self.waiting();
+            if waiting.closed {
+                return Err(unavailable("the node is stopping"));
+            }
+            waiting.reads.push(sender);
+            waiting.reads.len() >= waiting.wanted
+        };
+        if enough {
+            self.wake.notify_one();
+        }
+        answer.await.unwrap_or_else(|_| Err(unavailable("the node is stopping")))
+    }
+
+    /// Begins a round for a single read, if nobody else waits or is expected, and no round is under way.
+    fn begin_alone(&self) -> Option<UnderWay<'_>> {
+        let mut waiting = self.waiting();
+        if waiting.closed || waiting.under_way || !waiting.reads.is_empty() || waiting.wanted > 1 {
+            return None;
+        }
+        waiting.under_way = true;
+        Some(UnderWay(self))
+    }
+
+    /// Fails the reads that wait, and all that come later: the node stops.
+    pub(crate) fn close(&self) {
+        let mut waiting = self.waiting();
+        (waiting.closed, waiting.reads) = (true, Vec::new());
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for reads, and until no round is under way. Returns the reads that the next round serves, and begins it. If the last
+    /// round served several reads (`last`), this waits a moment until three of four expected ones are there. Expected are as
+    /// many as that round served, and those that have come since.
+    async fn gather(&self, last: usize) -> (Vec<oneshot::Sender<Result<u64>>>, UnderWay<'_>) {
+        if last > 1 {
+            let until = Instant::now() + GATHERING;
+            let wanted = {
+                let mut waiting = self.waiting();
+                waiting.wanted = (last + waiting.reads.len()) * 3 / 4;
+                waiting.wanted
+            };
+            while self.waiting().reads.len() < wanted {
+                if tokio::time::timeout_at(until, self.wake.notified()).await.is_err() {
+                    break;
+                }
+            }
+        }
+        loop {
+            {
+                let mut waiting = self.waiting();
+                waiting.wanted = 0;
+                if !waiting.reads.is_empty() && !waiting.under_way {
+                    waiting.under_way = true;
+                    return (std::mem::take(&mut waiting.reads), UnderWay(self));
+                }
+            }
+            self.wake.notified().await;
+        }
+    }
+
+    /// Makes rounds for as long as the node lives.
+    pub(crate) async fn run(self, rounds: Rounds) {
+        let rounds = self.rounds.get_or_init(|| rounds);
+        let mut last = 0;
+        loop {
+            let (reads, under_way) = self.gather(last).await;
+            last = reads.len();
+            let index = rounds.make().await;
+            drop(under_way);
+            for read in reads {
+                // Fails if the caller has given up.
+                let _ = read.send(index.clone());
+            }
+        }
+    }
+}
+
+impl Rounds {
+    async fn make(&self) -> Result<u64> {
+        let began = Instant::now();
+        let round = tokio::time::timeout(self.limit, self.index()).await;
+        self.measures.read_index.note(began.elapsed());
+        round.unwrap_or_else(|_| Err(unavailable("no quorum confirmed the leader in time")))
+    }
+
+    async fn index(&self) -> Result<u64> {
+        match self.consensus.leadership() {
+            Leadership::Me { .. } if sabotage::on(Sabotage::NoReadIndex) => Ok(0),
+            Leadership::Me { term } => match self.confirm.index(&self.consensus, term).await {
+                Some(index) => Ok(index),
+                None => self.consensus.read_index().await,
+            },
+            Leadership::Other { id, member } => self.ask.read_index(id, member).await,
+            Leadership::Unknown => Err(unavailable("no leader is known; an election may be under way")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_round_for_several_the_next_waits_a_moment_for_most_of_them() {
+        let reads = ReadIndex::default();
+        let come = async |count: usize| {
+            for _ in 0..count {
+                let reads = reads.clone();
+                tokio::spawn(async move { reads.get().await });
+            }
+            tokio::task::yield_now().await;
+        };
+        let began = Instant::now();
+        come(1).await;
+        assert_eq!(reads.gather(0).await.0.len(), 1);
+        come(1).await;
+        assert_eq!(reads.gather(1).await.0.len(), 1, "who reads alone does not wait");
+        come(6).await;
+        let ((waiting, _), ()) = tokio::join!(reads.gather(10), async {
+            come(5).await;
+            come(1).await;
+        });
+        assert_eq!((waiting.len(), began.elapsed()), (12, Duration::ZERO), "the twelfth of sixteen ends the wait");
+        come(1).await;
+        assert_eq!((reads.gather(10).await.0.len(), began.elapsed()), (1, GATHERING));
+        let ((waiting, _), ()) = tokio::join!(reads.gather(10), async {
+            tokio::time::sleep(2 * GATHERING).await;
+            come(1).await;
+        });
+        assert_eq!(waiting.len(), 1, "nobody came in time, and who comes later is served at once");
+    }
+}

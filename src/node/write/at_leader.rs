@@ -1,0 +1,44 @@
+//! What a node writes on its own behalf, whoever leads. Only a leader can propose, so other nodes send it their transactions.
+//!
+//! Peers trust each other with the log, since each of them may come to lead. So the leader checks only that such a
+//! transaction can be applied.
+
+use futures_util::future::BoxFuture;
+use meshstore_api::{
+    error::{Error, Result},
+    model::{Outcome, transaction::Transaction},
+};
+use meshstore_raft::{consensus::Leadership, peer::Scribe};
+use tokio::time::Instant;
+
+use crate::{Node, OWN_DEADLINE, Request};
+
+impl Node {
+    /// Asks the leader to propose a transaction for this node.
+    ///
+    /// Errors: `Refused` or `InvalidArgument`, if it will never be applied. After any other it may have been.
+    pub async fn propose_at_leader(&self, transaction: Transaction, deadline: Instant) -> Result<()> {
+        match self.leadership() {
+            Leadership::Me { .. } => self.propose_for_node(transaction, deadline).await,
+            Leadership::Other { id, member } => {
+                let time = deadline.saturating_duration_since(Instant::now());
+                self.shared.network.write(id, &member, &transaction, time).await
+            }
+            Leadership::Unknown => Err(Error::Unavailable { reason: "no leader is known".into(), leader: None }),
+        }
+    }
+
+    async fn propose_for_node(&self, transaction: Transaction, deadline: Instant) -> Result<()> {
+        match self.propose(Request::own(vec![], transaction), deadline).await? {
+            Outcome::Applied { .. } | Outcome::AppliedEarlier { .. } => Ok(()),
+            Outcome::Refused { refusal, .. } => Err(Error::Refused(refusal.to_string())),
+            outcome => Err(Error::Unavailable { reason: format!("{outcome:?}"), leader: None }),
+        }
+    }
+}
+
+impl Scribe for Node {
+    fn write(&self, transaction: Transaction) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.propose_for_node(transaction, Instant::now() + OWN_DEADLINE))
+    }
+}

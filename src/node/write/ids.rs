@@ -1,0 +1,35 @@
+//! Ids that sort in the order in which they were given. Within one millisecond they count up, since random ones would be
+//! shuffled.
+
+use std::sync::{Mutex, PoisonError};
+
+/// The random bits of an id: as many as it has room for, without the highest, so that counting up never overflows.
+const CHANCE: u128 = (1 << 79) - 1;
+
+/// The time and the number of the last id.
+#[derive(Default)]
+pub(crate) struct Ids(Mutex<(u64, u128)>);
+
+impl Ids {
+    /// The next id, from the time of day and random bits. If the clock goes back, the last time is used until the clock has
+    /// passed it.
+    pub(crate) fn next(&self, (ms, chance): (u64, u128)) -> (u64, u128) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = if ms > last.0 { (ms, chance & CHANCE) } else { (last.0, last.1 + 1) };
+        *last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_grow_within_a_millisecond_and_when_the_clock_goes_back() {
+        let ids = Ids::default();
+        let given: Vec<_> =
+            [(5, 9), (5, 1), (5, u128::MAX), (4, 0), (6, u128::MAX), (6, 0)].map(|parts| ids.next(parts)).into();
+        assert_eq!(given[..4], [(5, 9), (5, 10), (5, 11), (5, 12)]);
+        assert!(given.is_sorted() && given[5].1 < 1 << 80);
+    }
+}

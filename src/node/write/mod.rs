@@ -1,0 +1,10 @@
+//! The path of a write: a [`request`] becomes a proposal, and the [`proposer`] packs proposals into log entries.
+//!
+//! Apply must be deterministic, so the leader decides [time](log_clock) and [`ids`] before an entry is written.
+
+pub(crate) mod at_leader;
+pub(crate) mod ids;
+pub(crate) mod log_clock;
+pub(crate) mod proposer;
+pub(crate) mod request;
+pub(crate) mod sessions;

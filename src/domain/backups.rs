@@ -17,6 +17,8 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)] // Released name.
+pub use self::{Backup as Made, Failures as Failed};
 use super::Write;
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::CLUSTER_BACKUPS, keyspace::NO_SCOPE);
@@ -29,7 +31,7 @@ pub const CLAIM_MS: u64 = 30_000;
 const TRIAL_MS: u64 = 600_000;
 /// How long the first backup may keep failing before an alarm is raised, in milliseconds. It is due as soon as backups are
 /// configured.
-const FIRST_MS: u64 = 600_000;
+const FIRST_BACKUP_GRACE_MS: u64 = 600_000;
 /// Delay after the first failure, in milliseconds. It doubles with each further failure, up to the interval between two backups.
 const RETRY_MS: u64 = 60_000;
 
@@ -43,17 +45,17 @@ pub struct Ledger {
     /// How many backups were made.
     pub made: u64,
     /// The last backup.
-    pub last: Option<Made>,
+    pub last: Option<Backup>,
     /// Failures since the last backup.
-    pub failed: Option<Failed>,
+    pub failed: Option<Failures>,
     /// The last trial restore.
     pub trial: Option<Trial>,
 }
 
 /// A backup. Frozen as a part of [`Ledger`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Made {
-    /// Place and name.
+pub struct Backup {
+    /// Location and name.
     pub backup: String,
     /// When it was started.
     pub at_ms: u64,
@@ -69,7 +71,7 @@ pub struct Made {
 
 /// Failed attempts to make a backup. Frozen as a part of [`Ledger`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failed {
+pub struct Failures {
     /// How many failed in a row.
     pub times: u64,
     /// When the last one failed.
@@ -83,7 +85,7 @@ pub struct Failed {
 /// A trial restore of a backup. Frozen as a part of [`Ledger`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
-    /// Place and name of the backup.
+    /// Location and name of the backup.
     pub backup: String,
     /// How many backups had been made by then.
     pub made: u64,
@@ -128,17 +130,17 @@ impl Ledger {
     /// Reads the ledger; `None` if no backup was ever scheduled.
     pub fn read(view: &View) -> Result<Option<Self>> {
         let Some(record) = view.record(&SCOPE.key(LEDGER))? else { return Ok(None) };
-        let broken = |error| view.fault(Fault::bug(format!("the record of backups cannot be read: {error}")));
-        codec::decode(Kind::BackupLedger, &record.value).map(Some).map_err(broken)
+        let corrupt = |error| view.fault(Fault::bug(format!("the record of backups cannot be read: {error}")));
+        codec::decode(Kind::BackupLedger, &record.value).map(Some).map_err(corrupt)
     }
 
     /// The task that is due now. One in `trial_every` backups is restored on trial (0: none).
     pub fn due(&self, now_ms: u64, trial_every: u64) -> Option<Due> {
-        let waits = self.failed.as_ref().is_some_and(|failed| {
+        let is_backing_off = self.failed.as_ref().is_some_and(|failed| {
             let doubled = RETRY_MS.saturating_mul(1 << (failed.times.clamp(1, 20) - 1));
             is_within(now_ms, failed.at_ms, doubled.min(self.every_ms))
         });
-        if waits {
+        if is_backing_off {
             return None;
         }
         let Some(last) = &self.last else { return Some(Due::Backup) };
@@ -146,8 +148,8 @@ impl Ledger {
         // must not block backups for ever.
         let late = !is_within(now_ms, last.at_ms, self.every_ms.saturating_mul(2).max(TRIAL_MS));
         let untried = self.made - self.trial.as_ref().map_or(0, |trial| trial.made.min(self.made));
-        let lacking = self.trial.as_ref().is_none_or(Trial::was_hindered);
-        if !late && trial_every > 0 && untried > 0 && (lacking || untried >= trial_every) {
+        let has_no_verdict = self.trial.as_ref().is_none_or(Trial::was_hindered);
+        if !late && trial_every > 0 && untried > 0 && (has_no_verdict || untried >= trial_every) {
             return Some(Due::Trial);
         }
         (!is_within(now_ms, last.at_ms, self.every_ms)).then_some(Due::Backup)
@@ -161,7 +163,9 @@ impl Ledger {
         let every = self.every_ms / 60_000;
         let late_ms = self.every_ms.saturating_mul(2);
         let late = match (&self.last, &self.failed) {
-            (None, Some(_)) if age_ms > late_ms.min(FIRST_MS) => Some(format!("no backup was made in {age} min")),
+            (None, Some(_)) if age_ms > late_ms.min(FIRST_BACKUP_GRACE_MS) => {
+                Some(format!("no backup was made in {age} min"))
+            }
             (None, _) if age_ms > late_ms => Some(format!("no backup was made in {age} min")),
             (Some(_), _) if age_ms > late_ms => Some(format!("the last backup is {age} min old")),
             _ => None,
@@ -171,12 +175,12 @@ impl Ledger {
             return Some(format!("{late}; one should be made every {every} min{}", why.unwrap_or_default()));
         }
         let trial = self.trial.as_ref()?;
-        let said = match (trial.has_failed(), trial.was_hindered()) {
+        let verdict = match (trial.has_failed(), trial.was_hindered()) {
             (true, _) => "could not be restored in a trial",
             (_, true) => "could not be tried, so it is not known whether it can be restored",
             _ => return None,
         };
-        Some(format!("{} {said}: {}", trial.backup, trial.problem))
+        Some(format!("{} {verdict}: {}", trial.backup, trial.problem))
     }
 }
 
@@ -196,7 +200,7 @@ fn put_claim(node: u64) -> Operation {
 }
 
 /// Guards that the claim is still the one taken at revision `token`.
-fn is_held(token: u64) -> Compare {
+fn claim_guard(token: u64) -> Compare {
     Compare::Number { key: claim_key(), field: NumberField::CreateRevision, relation: Relation::Equal, to: token }
 }
 
@@ -209,14 +213,14 @@ pub fn claim(view: &View, node: u64) -> Result<Option<Write>> {
 
 /// Renews the claim that has this token.
 pub fn renew(node: u64, token: u64) -> Write {
-    Write::guarded(vec![is_held(token)], vec![put_claim(node)])
+    Write::guarded(vec![claim_guard(token)], vec![put_claim(node)])
 }
 
 /// Writes the ledger and releases the claim that has this token.
 pub fn finish(token: u64, ledger: &Ledger) -> Write {
     let put = Put::value(codec::encode(Kind::BackupLedger, ledger));
     let operations = vec![Operation::Put { key: SCOPE.key(LEDGER), put }, Operation::Delete { key: claim_key() }];
-    Write::guarded(vec![is_held(token)], operations)
+    Write::guarded(vec![claim_guard(token)], operations)
 }
 
 #[cfg(test)]
@@ -226,14 +230,14 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn ledger() -> Ledger {
-        let last = Made { backup: "b".into(), at_ms: 100 * HOUR_MS, node: 1, ..Made::default() };
+        let last = Backup { backup: "b".into(), at_ms: 100 * HOUR_MS, node: 1, ..Backup::default() };
         Ledger { every_ms: 24 * HOUR_MS, since_ms: 1, made: 1, last: Some(last), ..Ledger::default() }
     }
 
     #[test]
     fn the_ledger_says_what_is_due() {
         let tried = |made| Some(Trial { made, ..Trial::default() });
-        let failed = |times, at| Some(Failed { times, at_ms: at * HOUR_MS, ..Failed::default() });
+        let failed = |times, at| Some(Failures { times, at_ms: at * HOUR_MS, ..Failures::default() });
         assert_eq!(Ledger { every_ms: 1, ..Ledger::default() }.due(7, 0), Some(Due::Backup), "the first at once");
         assert_eq!(ledger().due(101 * HOUR_MS, 0), None);
         assert_eq!(ledger().due(101 * HOUR_MS, 7), Some(Due::Trial), "the first is tried");
@@ -251,28 +255,29 @@ mod tests {
     #[test]
     fn what_is_late_or_cannot_be_restored_is_an_alarm() {
         assert_eq!(ledger().alarm(148 * HOUR_MS), None);
-        let late = Ledger { failed: Some(Failed { node: 2, why: "no room".into(), ..Failed::default() }), ..ledger() };
-        let said = late.alarm(149 * HOUR_MS).unwrap();
-        assert_eq!(said, "the last backup is 2940 min old; one should be made every 1440 min: node 2: no room");
+        let late =
+            Ledger { failed: Some(Failures { node: 2, why: "no room".into(), ..Failures::default() }), ..ledger() };
+        let verdict = late.alarm(149 * HOUR_MS).unwrap();
+        assert_eq!(verdict, "the last backup is 2940 min old; one should be made every 1440 min: node 2: no room");
         let tried = |restored| Trial { backup: "b".into(), problem: "why".into(), restored, ..Trial::default() };
-        let said = |restored| Ledger { trial: Some(tried(restored)), ..ledger() }.alarm(101 * HOUR_MS).unwrap();
-        assert_eq!(said(true), "b could not be restored in a trial: why");
-        assert_eq!(said(false), "b could not be tried, so it is not known whether it can be restored: why");
+        let verdict = |restored| Ledger { trial: Some(tried(restored)), ..ledger() }.alarm(101 * HOUR_MS).unwrap();
+        assert_eq!(verdict(true), "b could not be restored in a trial: why");
+        assert_eq!(verdict(false), "b could not be tried, so it is not known whether it can be restored: why");
     }
 
     #[test]
     fn the_first_backup_is_late_soon_if_it_fails() {
-        let failed = Some(Failed { node: 1, why: "node 3 does not answer".into(), ..Failed::default() });
+        let failed = Some(Failures { node: 1, why: "node 3 does not answer".into(), ..Failures::default() });
         let none = Ledger { last: None, made: 0, ..ledger() };
         assert_eq!((none.alarm(11 * 60_000), none.alarm(49 * HOUR_MS).is_some()), (None, true));
         let none = Ledger { failed, ..none };
         assert_eq!(none.alarm(9 * 60_000), None);
-        let said = "no backup was made in 10 min; one should be made every 1440 min: node 1: node 3 does not answer";
-        assert_eq!(none.alarm(10 * 60_000 + 2).unwrap(), said);
+        let verdict = "no backup was made in 10 min; one should be made every 1440 min: node 1: node 3 does not answer";
+        assert_eq!(none.alarm(10 * 60_000 + 2).unwrap(), verdict);
     }
 
     #[test]
-    fn what_could_not_be_tried_is_tried_with_the_next() {
+    fn a_hindered_trial_is_repeated_after_the_next_backup() {
         let trial = Some(Trial { made: 1, problem: "no room".into(), ..Trial::default() });
         assert_eq!(Ledger { trial: trial.clone(), ..ledger() }.due(101 * HOUR_MS, 7), None);
         assert_eq!(Ledger { trial, made: 2, ..ledger() }.due(101 * HOUR_MS, 7), Some(Due::Trial));
@@ -284,8 +289,8 @@ mod tests {
             every_ms: 1,
             since_ms: 2,
             made: 3,
-            last: Some(Made { backup: "b".into(), at_ms: 4, took_ms: 5, revision: 6, bytes: 7, node: 8 }),
-            failed: Some(Failed { times: 9, at_ms: 10, node: 11, why: "w".into() }),
+            last: Some(Backup { backup: "b".into(), at_ms: 4, took_ms: 5, revision: 6, bytes: 7, node: 8 }),
+            failed: Some(Failures { times: 9, at_ms: 10, node: 11, why: "w".into() }),
             trial: Some(Trial { backup: "t".into(), made: 12, at_ms: 13, restored: true, problem: "p".into() }),
         };
         let payload =

@@ -9,26 +9,26 @@ use meshstore_api::{
 /// wait.
 const FULL_RETRY_AFTER_MS: u64 = limits::DEADLINE_MAX_MS;
 
-/// Checks that a name has 1 to `most` bytes. Errors: `InvalidArgument` naming `field`.
-pub(super) fn check_name(field: &str, name: &str, most: usize) -> Result<()> {
+/// Checks that a name has 1 to `max` bytes. Errors: `InvalidArgument` naming `field`.
+pub(super) fn check_name(field: &str, name: &str, max: usize) -> Result<()> {
     match name.len() {
         0 => Err(Error::invalid(field, "", "must not be empty")),
-        length if length > most => Err(too_long(field, name, length, most)),
+        length if length > max => Err(too_long(field, name, length, max)),
         _ => Ok(()),
     }
 }
 
-/// Checks that a list has at most `most` items. Errors: `InvalidArgument` naming `field`.
-pub(super) fn check_count(field: &str, count: usize, most: usize) -> Result<()> {
-    if count <= most { Ok(()) } else { Err(Error::invalid(field, format!("{count} items"), format!("at most {most}"))) }
+/// Checks that a list has at most `max` items. Errors: `InvalidArgument` naming `field`.
+pub(super) fn check_count(field: &str, count: usize, max: usize) -> Result<()> {
+    if count <= max { Ok(()) } else { Err(Error::invalid(field, format!("{count} items"), format!("at most {max}"))) }
 }
 
-/// Checks that a list has 1 to `most` items. Errors: `InvalidArgument` naming `field`.
-pub(super) fn check_some(field: &str, count: usize, most: usize) -> Result<()> {
+/// Checks that a list has 1 to `max` items. Errors: `InvalidArgument` naming `field`.
+pub(super) fn check_some(field: &str, count: usize, max: usize) -> Result<()> {
     if count == 0 {
         Err(Error::invalid(field, "", "there must be at least one"))
     } else {
-        check_count(field, count, most)
+        check_count(field, count, max)
     }
 }
 
@@ -37,12 +37,12 @@ pub(super) fn check_size(field: &str, bytes: usize) -> Result<()> {
     check_length(field, bytes, limits::VALUE_BYTES)
 }
 
-/// The error for a write that does not fit. `bounds`: the limits, each with its unit; 0 means unlimited. `cure`: what the caller
+/// The error for a write that does not fit. `bounds`: the limits, each with its unit; 0 means unlimited. `remedy`: what the caller
 /// can do.
-pub(super) fn full(holder: &str, bounds: [(u64, &str); 2], cure: &str) -> Error {
-    let bounds = bounds.iter().filter(|(most, _)| *most > 0).map(|(most, what)| format!("{most} {what}"));
+pub(super) fn full(container: &str, bounds: [(u64, &str); 2], remedy: &str) -> Error {
+    let bounds = bounds.iter().filter(|(max, _)| *max > 0).map(|(max, unit)| format!("{max} {unit}"));
     let bounds = bounds.collect::<Vec<_>>().join(" and ");
-    let reason = format!("storage capacity exceeded: {holder} holds at most {bounds}; {cure}");
+    let reason = format!("storage capacity exceeded: {container} holds at most {bounds}; {remedy}");
     Error::ResourceExhausted { reason, retry_after_ms: FULL_RETRY_AFTER_MS }
 }
 
@@ -55,13 +55,13 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a text or value has at most `most` bytes. Errors: `InvalidArgument` naming `field`.
-pub(super) fn check_length(field: &str, bytes: usize, most: usize) -> Result<()> {
-    if bytes > most { Err(too_long(field, "", bytes, most)) } else { Ok(()) }
+/// Checks that a text or value has at most `max` bytes. Errors: `InvalidArgument` naming `field`.
+pub(super) fn check_length(field: &str, bytes: usize, max: usize) -> Result<()> {
+    if bytes > max { Err(too_long(field, "", bytes, max)) } else { Ok(()) }
 }
 
-fn too_long(field: &str, value: &str, bytes: usize, most: usize) -> Error {
-    Error::invalid(field, value, format!("must be at most {most} bytes long, is {bytes}"))
+fn too_long(field: &str, value: &str, bytes: usize, max: usize) -> Error {
+    Error::invalid(field, value, format!("must be at most {max} bytes long, is {bytes}"))
 }
 
 /// A value with the metadata of its record.

@@ -42,15 +42,15 @@ pub fn append(group: &str, entry: LogEntry) -> Result<Write> {
     let LogEntry { term, index, entry_json } = entry;
     let key = entry_key(group, index, term)?;
     json::check("entry_json", &entry_json)?;
-    let there = Error::Refused(format!(
+    let duplicate = Error::Refused(format!(
         "the log of group {group:?} already has an entry with term {term} and index {index}; delete it first to replace it"
     ));
-    Ok(Write::if_missing(key.clone(), vec![Operation::Put { key, put: Put::value(entry_json) }], there))
+    Ok(Write::if_missing(key.clone(), vec![Operation::Put { key, put: Put::value(entry_json) }], duplicate))
 }
 
 /// Reads the entry at an index: the one of `term`, or of the highest term if `None`. Errors: `InvalidArgument`, `NotFound`.
 pub fn get(view: &View, group: &str, index: u64, term: Option<u64>) -> Result<StoredEntry> {
-    let prefix = in_group(group)?;
+    let prefix = group_prefix(group)?;
     let found = match term {
         Some(_) => {
             let key = key(&prefix, index, term);
@@ -59,7 +59,7 @@ pub fn get(view: &View, group: &str, index: u64, term: Option<u64>) -> Result<St
         None => {
             let start = [prefix.as_slice(), &index.to_be_bytes()].concat();
             let end = prefix_end(&start);
-            last(view, start, end.as_deref())?
+            last_record(view, start, end.as_deref())?
         }
     };
     let Some((key, record)) = found else {
@@ -69,20 +69,20 @@ pub fn get(view: &View, group: &str, index: u64, term: Option<u64>) -> Result<St
         };
         return Err(Error::NotFound { kind: kind::LOG_ENTRY, name });
     };
-    open(view, &prefix, &key, &record)
+    decode(view, &prefix, &key, &record)
 }
 
 /// The last record of a range. The range holds the terms of one index, so reading all of it is cheap.
-fn last(view: &View, mut start: Vec<u8>, end: Option<&[u8]>) -> Result<Option<(Key, Record)>> {
+fn last_record(view: &View, mut start: Vec<u8>, end: Option<&[u8]>) -> Result<Option<(Key, Record)>> {
     let mut last = None;
     loop {
         let mut page = view.records(SCOPE, &start, end, limits::PAGE_MAX)?;
-        let whole = page.len() < limits::PAGE_MAX;
+        let is_last_page = page.len() < limits::PAGE_MAX;
         if let Some(newest) = page.pop() {
             start = successor(&newest.0.user_bytes());
             last = Some(newest);
         }
-        if whole {
+        if is_last_page {
             return Ok(last);
         }
     }
@@ -98,7 +98,7 @@ pub struct List {
 /// Requests a page of the entries in a range of indexes. Errors: `InvalidArgument`.
 pub fn list(group: &str, indexes: impl Into<IndexRange>, page: &PageRequest) -> Result<List> {
     let indexes = indexes.into();
-    let prefix = in_group(group)?;
+    let prefix = group_prefix(group)?;
     let (start, end) = bounds(&prefix, indexes);
     let range = Range { start, end: end.map(Into::into) };
     let selection = (group, indexes.first(), indexes.last().unwrap_or(0));
@@ -116,7 +116,7 @@ impl List {
     pub fn read(&self, view: &View) -> Result<Page<StoredEntry>> {
         self.walk.read(view, records(view, SCOPE), |position, (key, record): (Key, Record)| {
             let size = position.len() + record.value.len();
-            Ok((open(view, &self.prefix, &key, &record)?, size))
+            Ok((decode(view, &self.prefix, &key, &record)?, size))
         })
     }
 }
@@ -151,22 +151,22 @@ fn application_key() -> Key {
 
 /// The key of an entry. Errors: `InvalidArgument`.
 pub(super) fn entry_key(group: &str, index: u64, term: u64) -> Result<Key> {
-    Ok(key(&in_group(group)?, index, Some(term)))
+    Ok(key(&group_prefix(group)?, index, Some(term)))
 }
 
 /// The name of an entry for error messages.
 pub(super) fn name_of(key: &Key) -> String {
     let bytes = key.user_bytes();
-    let named = unescape(&bytes).and_then(|(group, numbers)| {
+    let name = unescape(&bytes).and_then(|(group, numbers)| {
         let (index, _) = numbers.split_first_chunk::<8>()?;
         Some(format!("entry {} of log {}", u64::from_be_bytes(*index), String::from_utf8_lossy(&group)))
     });
-    named.unwrap_or_else(|| "the last entry of the application".into())
+    name.unwrap_or_else(|| "the last entry of the application".into())
 }
 
 /// The range of keys that holds these entries. Errors: `InvalidArgument`.
 pub(super) fn extent(group: &str, indexes: IndexRange) -> Result<(Key, Bytes)> {
-    let (start, end) = bounds(&in_group(group)?, indexes);
+    let (start, end) = bounds(&group_prefix(group)?, indexes);
     let end = match end {
         Some(end) => SCOPE.key(&end).as_bytes().clone(),
         None => prefix_end(&SCOPE.prefix()).unwrap_or_default(),
@@ -175,7 +175,7 @@ pub(super) fn extent(group: &str, indexes: IndexRange) -> Result<(Key, Bytes)> {
 }
 
 /// The key prefix of a group's entries. Errors: `InvalidArgument`.
-fn in_group(group: &str) -> Result<Vec<u8>> {
+fn group_prefix(group: &str) -> Result<Vec<u8>> {
     check_name("group", group, limits::ID_BYTES)?;
     let mut prefix = Vec::with_capacity(group.len() + 2);
     escape(&mut prefix, group.as_bytes());
@@ -190,19 +190,19 @@ fn key(prefix: &[u8], index: u64, term: Option<u64>) -> Key {
 fn bounds(prefix: &[u8], indexes: IndexRange) -> (Vec<u8>, Option<Vec<u8>>) {
     let at = |index: u64| [prefix, &index.to_be_bytes()].concat();
     let end = match indexes.end().checked_add(1) {
-        Some(behind) => Some(at(behind)),
+        Some(next) => Some(at(next)),
         None => prefix_end(prefix).map(|end| end.to_vec()),
     };
     (at(indexes.first()), end)
 }
 
-fn open(view: &View, prefix: &[u8], key: &Key, record: &Record) -> Result<StoredEntry> {
-    let broken = || view.fault(Fault::bug(format!("{key} is not the key of a log entry, or its value is not text")));
+fn decode(view: &View, prefix: &[u8], key: &Key, record: &Record) -> Result<StoredEntry> {
+    let corrupt = || view.fault(Fault::bug(format!("{key} is not the key of a log entry, or its value is not text")));
     let bytes = key.user_bytes();
     let numbers = bytes.strip_prefix(prefix).and_then(|rest| rest.split_first_chunk::<8>());
-    let (index, term) = numbers.ok_or_else(broken)?;
-    let term: [u8; 8] = term.try_into().map_err(|_| broken())?;
-    let entry_json = String::from_utf8(record.value.to_vec()).map_err(|_| broken())?;
+    let (index, term) = numbers.ok_or_else(corrupt)?;
+    let term: [u8; 8] = term.try_into().map_err(|_| corrupt())?;
+    let entry_json = String::from_utf8(record.value.to_vec()).map_err(|_| corrupt())?;
     let entry = LogEntry { term: u64::from_be_bytes(term), index: u64::from_be_bytes(*index), entry_json };
     Ok(stored(record, entry))
 }
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_the_application_is_known_again() {
+    fn application_entries_are_recognised() {
         let proposal = |write: Write| Proposal {
             principal: String::new(),
             call: None,

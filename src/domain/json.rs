@@ -95,9 +95,9 @@ pub fn check_depth(field: &str, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a text is one JSON object of at most `most` bytes. Errors: `InvalidArgument` naming `field`.
-pub fn check_object(field: &str, text: &str, most: usize) -> Result<()> {
-    check_length(field, text.len(), most)?;
+/// Checks that a text is one JSON object of at most `max` bytes. Errors: `InvalidArgument` naming `field`.
+pub fn check_object(field: &str, text: &str, max: usize) -> Result<()> {
+    check_length(field, text.len(), max)?;
     check(field, text)?;
     members(field, text).map(drop)
 }
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn space_says_nothing_outside_of_texts() {
+    fn whitespace_outside_strings_is_ignored() {
         assert!(is_same(r#"{"a": [1, 2],"b" : "x y"}"#, r#"{"a":[1,2],"b":"x y"}"#));
         assert!(!is_same(r#"{"a":"x y"}"#, r#"{"a":"xy"}"#));
         assert!(!is_same(r#"{"a":"\" ","b":1}"#, r#"{"a":"\"","b":1}"#));
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_some_programs_cannot_read_is_told() {
+    fn unportable_json_is_reported() {
         for text in
             [r#"{"a":[1e308,-0.5,9007199254740993,null,true,"\ud83d\ude00"]}"#, "123456789012345678901234567890"]
         {
@@ -254,8 +254,8 @@ mod tests {
         for text in [r#"{"a":"\ud800"}"#, r#"{"a":"\udc00x"}"#, r#"{"a":[{"\ud800":1}]}"#, r#"{"n":1e400}"#, "[-1e309]"]
         {
             assert_eq!(check("d", text), Ok(()), "{text}");
-            let told = check_readable("d", text).unwrap_err().to_string();
-            assert!(told.starts_with("invalid d: must be JSON that all programs can read: "), "{told}");
+            let message = check_readable("d", text).unwrap_err().to_string();
+            assert!(message.starts_with("invalid d: must be JSON that all programs can read: "), "{message}");
         }
     }
 

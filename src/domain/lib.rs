@@ -8,11 +8,10 @@
 //! The log holds the transaction that a layer made of a call, never the call itself. So any release may change a layer's rules:
 //! replaying old log entries still gives what was decided then. JSON that is stored is checked and then kept byte for byte.
 
-pub mod yaml;
-
 pub mod audit;
 pub mod backups;
 mod check;
+mod compat;
 pub mod consensus_log;
 pub mod documents;
 pub mod json;
@@ -30,9 +29,12 @@ mod search;
 pub mod topology;
 pub mod transaction;
 pub mod watch;
+pub mod yaml;
 
 #[doc(hidden)] // Released name.
 pub use self::AffectedCollection as Reached;
+#[doc(hidden)] // Released name.
+pub use self::WriteResult as Decided;
 use documents::write::{ANOTHER, document_id};
 pub use list::page_limit;
 use meshstore_api::{
@@ -55,10 +57,11 @@ pub struct Write {
     pub guards: Vec<Compare>,
     /// How to translate the outcome for the caller.
     pub meaning: Meaning,
-    /// How many records the write attaches to which leases. [`lease::noted`] must update the counters of these leases before the
-    /// write is proposed.
+    /// How many records the write attaches to which leases. [`lease::update_counters`] must update the counters of these leases
+    /// before the write is proposed.
     pub attached: lease::Attachments,
-    /// The collections that the write changes, beginning with the one that was called on. Empty if it cannot reach any other.
+    /// The collections that the write changes, beginning with the one named in the request. Empty if the write cannot affect any
+    /// other.
     pub reached: Vec<AffectedCollection>,
 }
 
@@ -76,7 +79,7 @@ pub struct AffectedCollection {
 /// What the outcome of a transaction means to the caller who asked for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meaning {
-    /// The error if a compare did not hold. `None`: that is no error, and [`Decided::succeeded`] is false.
+    /// The error if a compare did not hold. `None`: that is no error, and [`WriteResult::succeeded`] is false.
     unmet: Option<Error>,
     /// The error if a scope has no room for the write.
     full: Option<Error>,
@@ -84,7 +87,7 @@ pub struct Meaning {
     taken: Vec<(u32, String)>,
     /// Scopes of documents whose ids the caller may not see. Refusals leave these ids out.
     hidden: Vec<u32>,
-    /// The scope of the documents that the caller deletes. He may see the ids of those that he deletes, even if the scope is
+    /// The scope of the documents that the caller deletes. The ids of the deleted documents are visible even if the scope is
     /// hidden.
     deleted_from: Option<u32>,
 }
@@ -119,9 +122,7 @@ impl Write {
         let transaction = Transaction { compares, then: operations, otherwise: vec![] };
         Self { transaction, meaning: Meaning::unmet(missing), ..Self::default() }
     }
-}
 
-impl Write {
     /// Sets the error that is returned if a scope has no room for the write.
     #[must_use]
     pub fn if_full(mut self, full: Error) -> Self {
@@ -145,8 +146,8 @@ impl Write {
     pub fn audited(mut self, entry: &Entry) -> Self {
         let operations = &mut self.transaction.then;
         operations.push(audit::record(match self.reached.split_first() {
-            None => vec![Entry { count: audit::changed(operations), ..entry.clone() }],
-            Some((first, others)) => audit::reached(entry, first, others),
+            None => vec![Entry { count: audit::count_changes(operations), ..entry.clone() }],
+            Some((first, others)) => audit::entries_per_collection(entry, first, others),
         }));
         self
     }
@@ -160,7 +161,7 @@ impl Write {
         for operation in &mut self.transaction.then {
             if let Operation::Put { put, .. } = operation {
                 let bytes = put.value.len();
-                self.attached.attach(lease, ("value", bytes), put)?;
+                self.attached.attach(lease, "value", bytes, put)?;
             }
         }
         Ok(self)
@@ -169,7 +170,7 @@ impl Write {
 
 /// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Decided {
+pub struct WriteResult {
     /// The revision that contains the change.
     pub revision: u64,
     /// Whether all compares held.
@@ -182,26 +183,26 @@ impl Meaning {
     }
 
     /// The id of a document; `None` if the caller may not see it.
-    fn id(&self, key: &Key) -> Option<String> {
-        let is_told = !self.hidden.contains(&key.scope().scope);
-        is_told.then(|| document_id(key))
+    fn visible_id(&self, key: &Key) -> Option<String> {
+        let is_visible = !self.hidden.contains(&key.scope().scope);
+        is_visible.then(|| document_id(key))
     }
 
-    fn refused(&self, refusal: &Refusal) -> Error {
+    fn refusal_error(&self, refusal: &Refusal) -> Error {
         if let Refusal::UniqueTaken { scope, owner, .. } = refusal
             && let Some((_, label)) = self.taken.iter().find(|(taken, _)| taken == scope)
         {
-            return documents::write::taken(self.id(owner).as_deref().unwrap_or(ANOTHER), label);
+            return documents::write::taken(self.visible_id(owner).as_deref().unwrap_or(ANOTHER), label);
         }
         let are_documents = |keys: [&Key; 2]| keys.iter().all(|key| key.scope().keyspace == keyspace::DOCUMENTS);
         match refusal {
             Refusal::Restricted { key, referrer } if are_documents([key, referrer]) => {
                 let is_own = self.deleted_from == Some(key.scope().scope);
-                let id = if is_own { Some(document_id(key)) } else { self.id(key) };
-                documents::write::held(id.as_deref(), self.id(referrer).as_deref())
+                let id = if is_own { Some(document_id(key)) } else { self.visible_id(key) };
+                documents::write::held(id.as_deref(), self.visible_id(referrer).as_deref())
             }
             Refusal::MissingReference { referrer, missing } if are_documents([referrer, missing]) => {
-                Error::Refused(match (self.id(referrer), self.id(missing)) {
+                Error::Refused(match (self.visible_id(referrer), self.visible_id(missing)) {
                     (Some(id), Some(other)) => {
                         format!("the document {id} refers to {other}, which no longer exists")
                     }
@@ -213,7 +214,7 @@ impl Meaning {
                             number for each call, and repeat it only for retries of the same call";
                 Error::invalid("attempt.sequence", sequence.to_string(), rule)
             }
-            _ => Error::Refused(refusal::described(refusal)),
+            _ => Error::Refused(refusal::describe(refusal)),
         }
     }
 
@@ -221,19 +222,19 @@ impl Meaning {
     ///
     /// Errors: the layer's own error for compares that did not hold; `Conflict`, `Refused` or `SessionExpired` as the store
     /// answered. After an error nothing was changed.
-    pub fn of(self, outcome: Outcome, session: Option<u64>) -> Result<Decided> {
+    pub fn translate(self, outcome: Outcome, session: Option<u64>) -> Result<WriteResult> {
         match outcome {
             Outcome::Applied { revision, succeeded, .. } | Outcome::AppliedEarlier { revision, succeeded } => {
                 match self.unmet {
                     Some(unmet) if !succeeded => Err(unmet),
-                    _ => Ok(Decided { revision, succeeded }),
+                    _ => Ok(WriteResult { revision, succeeded }),
                 }
             }
             Outcome::Raced => Err(Error::Conflict("data that the change depended on".into())),
             Outcome::Refused { refusal: Refusal::ScopeFull(_), .. } if self.full.is_some() => {
                 Err(self.full.unwrap_or_else(|| Error::Refused(String::new())))
             }
-            Outcome::Refused { refusal, .. } => Err(self.refused(&refusal)),
+            Outcome::Refused { refusal, .. } => Err(self.refusal_error(&refusal)),
             Outcome::SessionExpired => Err(Error::SessionExpired { session: session.unwrap_or_default() }),
         }
     }
@@ -245,17 +246,17 @@ mod tests {
 
     use super::*;
 
-    fn meaning(outcome: Outcome) -> Result<Decided> {
+    fn meaning(outcome: Outcome) -> Result<WriteResult> {
         let key = ScopeId::new(0x11, 0).key(b"k");
         let missing = Error::NotFound { kind: "state", name: "k".into() };
-        Write::if_exists(key, vec![], missing).meaning.of(outcome, Some(7))
+        Write::if_exists(key, vec![], missing).meaning.translate(outcome, Some(7))
     }
 
     #[test]
     fn every_outcome_has_its_meaning() {
         let applied = |succeeded| Outcome::Applied { revision: 3, succeeded, results: vec![] };
         let missing = Error::NotFound { kind: "state", name: "k".into() };
-        let done = Ok(Decided { revision: 3, succeeded: true });
+        let done = Ok(WriteResult { revision: 3, succeeded: true });
         assert_eq!(meaning(applied(true)), done);
         assert_eq!(meaning(applied(false)), Err(missing.clone()));
         assert_eq!(meaning(Outcome::AppliedEarlier { revision: 3, succeeded: true }), done);
@@ -266,8 +267,8 @@ mod tests {
         let used = Outcome::Refused { revision: 3, refusal: Refusal::NumberUsed { sequence: 4 } };
         assert!(matches!(meaning(used), Err(Error::InvalidArgument { field, .. }) if field == "attempt.sequence"));
         assert_eq!(meaning(Outcome::SessionExpired), Err(Error::SessionExpired { session: 7 }));
-        assert_eq!(Write::always(vec![]).meaning.of(applied(true), None), done);
+        assert_eq!(Write::always(vec![]).meaning.translate(applied(true), None), done);
         let compared = Write::compared(vec![], vec![]).meaning;
-        assert_eq!(compared.of(applied(false), None), Ok(Decided { revision: 3, succeeded: false }));
+        assert_eq!(compared.translate(applied(false), None), Ok(WriteResult { revision: 3, succeeded: false }));
     }
 }

@@ -1,4 +1,4 @@
-//! Lists: the pages of an ordered range, all of one revision.
+//! Pagination: the pages of an ordered range, all of one revision.
 //!
 //! A cursor contains the revision of the list and the position where the page ended. So nothing is held open between two calls,
 //! and later pages do not show writes made in between. If a list is left alone for long, its revision may no longer be readable
@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// How many records are read at once. While a page is built, at most this many values of the largest size are in memory besides
 /// it.
-const CHUNK: usize = 32;
+const READ_BATCH: usize = 32;
 
 /// The page size for a requested `limit`; 0: the default. Errors: `InvalidArgument`.
 pub fn page_limit(limit: u32) -> Result<usize> {
@@ -70,10 +70,13 @@ pub(super) fn fingerprint(keyspace: Keyspace, query: &impl Serialize) -> u64 {
 }
 
 /// A record and its position in a list.
-type Found = (Bytes, (Key, Record));
+type PositionedRecord = (Bytes, (Key, Record));
 
 /// The `fetch` function of a list that shows the records of a scope.
-pub(super) fn records(view: &View, scope: ScopeId) -> impl Fn(&[u8], Option<&[u8]>, usize) -> Result<Vec<Found>> + '_ {
+pub(super) fn records(
+    view: &View,
+    scope: ScopeId,
+) -> impl Fn(&[u8], Option<&[u8]>, usize) -> Result<Vec<PositionedRecord>> + '_ {
     move |start, end, limit| {
         let records = view.records(scope, start, end, limit)?;
         Ok(records.into_iter().map(|(key, record)| (key.user_bytes(), (key, record))).collect())
@@ -126,21 +129,21 @@ impl Walk {
                 return Ok(self.page(view, items, None));
             }
             // One more than fits on the page, to find out whether there is another page.
-            let wanted = if sparse { CHUNK } else { (self.limit - items.len() + 1).min(CHUNK) };
-            let chunk = fetch(&start, self.range.end.as_deref(), wanted)?;
-            let ended = chunk.len() < wanted;
+            let batch_size = if sparse { READ_BATCH } else { (self.limit - items.len() + 1).min(READ_BATCH) };
+            let chunk = fetch(&start, self.range.end.as_deref(), batch_size)?;
+            let ended = chunk.len() < batch_size;
             if let Some((position, _)) = chunk.last() {
                 start = successor(position);
             }
             for (position, source) in chunk {
-                let Some((one, size)) = item(&position, source)? else {
+                let Some((next, size)) = item(&position, source)? else {
                     sparse = true;
                     continue;
                 };
                 if items.len() == self.limit || (!items.is_empty() && bytes + size > limits::LIST_BYTES) {
                     return Ok(self.page(view, items, Some(last)));
                 }
-                items.push(one);
+                items.push(next);
                 bytes += size;
                 last = position;
             }
@@ -274,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_selects_and_only_it() {
+    fn a_prefix_selects_exactly_its_keys() {
         let mut pairs = Pairs::default();
         for key in ["a", "a/", "a/1", "a/1/2", "a0", "b", "\u{10ffff}", "\u{10ffff}x"] {
             pairs.put(config::save(key, "1".into()).unwrap());

@@ -6,12 +6,12 @@
 //! holders, for each fenced write.) A token that was lost never becomes valid again, so no delayed attempt can be executed later.
 //!
 //! Callers who have to wait get a place in the queue: a record after the lock's, whose key contains the revision that made it, so
-//! the order is fair. When the lock becomes free, the first in the queue takes it, by a transaction that creates the lock's
-//! record and deletes the place. Nobody can overtake him, since everybody reads the queue first and is guarded on it. Lock and
-//! place reference their lease, so a client that disappears loses both.
+//! the order is fair. When the lock becomes free, the first in the queue takes it, by a transaction that creates the lock's record
+//! and deletes the place. Nobody can overtake it, since everybody reads the queue first and is guarded on it. Lock and place
+//! reference their lease, so a client that disappears loses both.
 //!
 //! In each queue a lease has either one place or the lock, never more, because the keys attached to the lease are guarded during
-//! the decision ([`lease::counted`]). So it is safe to ask again. That is how a client continues to wait after a lost answer or a
+//! the decision ([`lease::recount`]). So it is safe to ask again. That is how a client continues to wait after a lost answer or a
 //! change of leader, and why acquiring needs no session.
 //!
 //! There is no separate interface for elections: standing, leading, resigning and following are the same as waiting, holding,
@@ -34,6 +34,8 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)] // Released name.
+pub use self::ClaimStatus as Standing;
 use super::{
     Write,
     check::{check_length, check_name},
@@ -43,13 +45,13 @@ use super::{
 /// The scope of locks and their queues.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::LOCKS, keyspace::NO_SCOPE);
 /// Length of what follows the name in the key of a place: revision and ordinal.
-const PLACE_BYTES: usize = 12;
+const WAITER_SUFFIX_BYTES: usize = 12;
 /// Longer queues are reported with this length.
-const COUNTED: usize = 1_000;
+const MAX_COUNTED_WAITERS: usize = 1_000;
 
 /// A lock or a place in its queue. Frozen (kind `Lock`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct StoredLock {
     lease: u64,
     /// The principal that asked for it.
     principal: String,
@@ -71,7 +73,7 @@ pub struct Claim {
 
 /// The result of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ClaimStatus {
     /// The lease holds the lock already, with this token.
     Holds(u64),
     /// The lease gets the lock by the write that was decided. The token will be the revision of that write.
@@ -80,101 +82,101 @@ pub enum Standing {
     Waits,
 }
 
-fn in_name(name: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(name.len() + 2 + PLACE_BYTES);
+fn key_prefix(name: &str) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(name.len() + 2 + WAITER_SUFFIX_BYTES);
     key::escape(&mut bytes, name.as_bytes());
     bytes
 }
 
 fn lock_key(name: &str) -> Key {
-    SCOPE.key(&in_name(name))
+    SCOPE.key(&key_prefix(name))
 }
 
 /// The range of the queue.
-fn queue(name: &str) -> (Vec<u8>, Option<Bytes>) {
-    let bytes = in_name(name);
+fn queue_range(name: &str) -> (Vec<u8>, Option<Bytes>) {
+    let bytes = key_prefix(name);
     let end = prefix_end(&bytes);
     (successor(&bytes), end)
 }
 
-/// What a key of this keyspace means to the lease that owns its record.
-pub(super) fn named(key: &Key) -> Option<AttachedKey> {
+/// Describes a lock or queue entry for the list of a lease's attached keys.
+pub(super) fn attached_key(key: &Key) -> Option<AttachedKey> {
     let bytes = key.user_bytes();
     let (name, rest) = key::unescape(&bytes)?;
     let name = String::from_utf8(name).ok()?;
     Some(if rest.is_empty() { AttachedKey::Lock(name) } else { AttachedKey::WaitsFor(name) })
 }
 
-fn check_lock(name: &str) -> Result<()> {
+fn check_lock_name(name: &str) -> Result<()> {
     check_name("name", name, limits::ID_BYTES)
 }
 
-fn open(view: &View, key: &Key, record: &Record) -> Result<Stored> {
-    let broken = |error| view.fault(Fault::bug(format!("the lock {key} cannot be read: {error}")));
-    codec::decode(Kind::Lock, &record.value).map_err(broken)
+fn decode(view: &View, key: &Key, record: &Record) -> Result<StoredLock> {
+    let corrupt = |error| view.fault(Fault::bug(format!("the lock {key} cannot be read: {error}")));
+    codec::decode(Kind::Lock, &record.value).map_err(corrupt)
 }
 
-fn put(key: Key, stored: &Stored) -> Operation {
+fn put(key: Key, stored: &StoredLock) -> Operation {
     let references = vec![lease::reference(stored.lease)];
     Operation::Put { key, put: Put { references, ..Put::value(codec::encode(Kind::Lock, stored)) } }
 }
 
 /// The first place in the queue.
-fn first(view: &View, name: &str) -> Result<Option<Key>> {
-    let (start, end) = queue(name);
+fn first_waiter(view: &View, name: &str) -> Result<Option<Key>> {
+    let (start, end) = queue_range(name);
     Ok(view.records(SCOPE, &start, end.as_deref(), 1)?.pop().map(|(key, _)| key))
 }
 
 /// The place of a lease in the queue.
-fn place(view: &View, name: &str, lease: u64) -> Result<Option<Key>> {
+fn find_waiter(view: &View, name: &str, lease: u64) -> Result<Option<Key>> {
     let prefix = lock_key(name);
-    let is_place = |key: &Key| key.as_bytes().starts_with(prefix.as_bytes()) && *key != prefix;
-    Ok(lease::keys(view, lease)?.into_iter().find(is_place))
+    let is_waiter = |key: &Key| key.as_bytes().starts_with(prefix.as_bytes()) && *key != prefix;
+    Ok(lease::keys(view, lease)?.into_iter().find(is_waiter))
 }
 
 /// Decides on a claim: takes the lock, takes a place in its queue, or finds that there is nothing to do but wait.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the lease; `Refused` if too many keys are attached to the lease.
-pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Write>, Standing)> {
+pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Write>, ClaimStatus)> {
     let Claim { name, lease, value, only_if_free } = claim;
-    check_lock(name)?;
+    check_lock_name(name)?;
     check_length("value", value.len(), limits::LEASED_VALUE_BYTES)?;
     lease::check_exists(view, *lease)?;
     let key = lock_key(name);
-    let held = view.record(&key)?;
-    if let Some(record) = &held
-        && open(view, &key, record)?.lease == *lease
+    let current = view.record(&key)?;
+    if let Some(record) = &current
+        && decode(view, &key, record)?.lease == *lease
     {
-        return Ok((None, Standing::Holds(record.create_revision)));
+        return Ok((None, ClaimStatus::Holds(record.create_revision)));
     }
-    let stored = Stored { lease: *lease, principal: principal.into(), value: value.clone() };
-    let first = first(view, name)?;
-    let place = place(view, name, *lease)?;
+    let stored = StoredLock { lease: *lease, principal: principal.into(), value: value.clone() };
+    let first = first_waiter(view, name)?;
+    let waiter = find_waiter(view, name, *lease)?;
     let free = Compare::Exists { key: key.clone(), exists: false };
-    Ok(match (held.is_none(), first, place) {
-        (true, Some(first), Some(place)) if first == place => {
-            let waited = view.record(&place)?.map(|record| open(view, &place, &record)).transpose()?;
-            let guards = vec![free, Compare::Exists { key: place.clone(), exists: true }];
+    Ok(match (current.is_none(), first, waiter) {
+        (true, Some(first), Some(waiter)) if first == waiter => {
+            let queued = view.record(&waiter)?.map(|record| decode(view, &waiter, &record)).transpose()?;
+            let guards = vec![free, Compare::Exists { key: waiter.clone(), exists: true }];
             // The lock replaces the place, so the number of keys attached to the lease stays the same.
-            let operations = vec![put(key, &waited.unwrap_or(stored)), Operation::Delete { key: place }];
-            (Some(Write::guarded(guards, operations)), Standing::Takes)
+            let operations = vec![put(key, &queued.unwrap_or(stored)), Operation::Delete { key: waiter }];
+            (Some(Write::guarded(guards, operations)), ClaimStatus::Takes)
         }
         (true, None, _) => {
-            let (mut guards, load) = lease::counted(view, *lease, 1)?;
-            let (start, end) = queue(name);
+            let (mut guards, counter) = lease::recount(view, *lease, 1)?;
+            let (start, end) = queue_range(name);
             let start = SCOPE.key(&start);
             let end = end.map_or_else(Bytes::new, |end| SCOPE.key(&end).as_bytes().clone());
             guards.extend([free, Compare::Unchanged { start, end, count: 0, since: view.revision() }]);
-            (Some(Write::guarded(guards, vec![put(key, &stored), load])), Standing::Takes)
+            (Some(Write::guarded(guards, vec![put(key, &stored), counter])), ClaimStatus::Takes)
         }
-        (_, _, Some(_)) => (None, Standing::Waits),
-        (_, _, None) if *only_if_free => (None, Standing::Waits),
+        (_, _, Some(_)) => (None, ClaimStatus::Waits),
+        (_, _, None) if *only_if_free => (None, ClaimStatus::Waits),
         (_, _, None) => {
-            let (guards, load) = lease::counted(view, *lease, 1)?;
+            let (guards, counter) = lease::recount(view, *lease, 1)?;
             let Operation::Put { key: prefix, put } = put(key, &stored) else {
                 return Err(view.fault(Fault::bug("a lock is not put")));
             };
-            (Some(Write::guarded(guards, vec![Operation::PutStamped { prefix, put }, load])), Standing::Waits)
+            (Some(Write::guarded(guards, vec![Operation::PutStamped { prefix, put }, counter])), ClaimStatus::Waits)
         }
     })
 }
@@ -183,31 +185,31 @@ pub fn acquire(view: &View, principal: &str, claim: &Claim) -> Result<(Option<Wr
 pub fn is_due(view: &View, Claim { name, lease, .. }: &Claim) -> Result<bool> {
     let key = lock_key(name);
     match view.record(&key)? {
-        Some(record) if open(view, &key, &record)?.lease == *lease => Ok(true),
+        Some(record) if decode(view, &key, &record)?.lease == *lease => Ok(true),
         Some(_) => Ok(lease::check_exists(view, *lease).is_err()),
-        None => match first(view, name)? {
+        None => match first_waiter(view, name)? {
             None => Ok(true),
-            Some(first) => Ok(place(view, name, *lease)?.is_none_or(|place| place == first)),
+            Some(first) => Ok(find_waiter(view, name, *lease)?.is_none_or(|waiter| waiter == first)),
         },
     }
 }
 
-/// Releases a lock, and leaves its queue. `end_lease`: ends the lease instead, with everything attached to it. This takes the
-/// lock from another: the holder learns of it at his next keep-alive, and no call that he has under way can bring the lock back.
+/// Releases a lock, and leaves its queue. `end_lease`: ends the lease instead, with everything attached to it. This breaks another
+/// client's lock: the holder learns of it at its next keep-alive, and none of its calls in flight can bring the lock back.
 ///
 /// Errors: `InvalidArgument`; `NotFound` if the lease neither holds the lock nor waits for it.
 pub fn release(view: &View, name: &str, lease: u64, end_lease: bool) -> Result<Write> {
-    check_lock(name)?;
+    check_lock_name(name)?;
     let key = lock_key(name);
     let mut guards = vec![];
     let mut operations = vec![];
     if let Some(record) = view.record(&key)?
-        && open(view, &key, &record)?.lease == lease
+        && decode(view, &key, &record)?.lease == lease
     {
         guards.push(Compare::written_at(key.clone(), record.mod_revision));
         operations.push(Operation::Delete { key });
     }
-    if let Some(key) = place(view, name, lease)? {
+    if let Some(key) = find_waiter(view, name, lease)? {
         guards.push(Compare::Exists { key: key.clone(), exists: true });
         operations.push(Operation::Delete { key });
     }
@@ -223,17 +225,17 @@ pub fn release(view: &View, name: &str, lease: u64, end_lease: bool) -> Result<W
 
 /// The holder of a lock, and the length of its queue. Errors: `InvalidArgument`.
 pub fn show(view: &View, name: &str) -> Result<(Option<Holder>, u64)> {
-    let (start, end) = queue(name);
-    let waiting = view.records(SCOPE, &start, end.as_deref(), COUNTED)?.len() as u64;
+    let (start, end) = queue_range(name);
+    let waiting = view.records(SCOPE, &start, end.as_deref(), MAX_COUNTED_WAITERS)?.len() as u64;
     Ok((holder(view, name)?, waiting))
 }
 
 /// The holder of a lock. Errors: `InvalidArgument`.
 pub fn holder(view: &View, name: &str) -> Result<Option<Holder>> {
-    check_lock(name)?;
+    check_lock_name(name)?;
     let key = lock_key(name);
     let Some(record) = view.record(&key)? else { return Ok(None) };
-    let Stored { lease, principal, value } = open(view, &key, &record)?;
+    let StoredLock { lease, principal, value } = decode(view, &key, &record)?;
     Ok(Some(Holder { token: record.create_revision, lease, principal, value, since_ms: record.created_at_ms }))
 }
 
@@ -266,36 +268,36 @@ mod tests {
     fn pairs() -> Pairs {
         let mut pairs = Pairs::default();
         let view = pairs.view(1);
-        pairs.put(lease::grant(&view, "ada", (7, true), 60_000).unwrap());
+        pairs.put(lease::create(&view, "ada", 7, true, 60_000).unwrap());
         pairs
     }
 
     #[test]
     fn a_lock_has_exactly_these_bytes() {
-        let (write, standing) = acquire(&pairs().view(1), "ada", &claim(7, true)).unwrap();
-        assert_eq!(standing, Standing::Takes);
+        let (write, status) = acquire(&pairs().view(1), "ada", &claim(7, true)).unwrap();
+        assert_eq!(status, ClaimStatus::Takes);
         let write = write.unwrap();
         let Some(Operation::Put { key, put }) = write.transaction.then.first() else { panic!("{write:?}") };
         assert_eq!(key.as_bytes().as_ref(), b"\x51\0\0\0\0n\0\x01");
         assert_eq!(put.value.as_ref(), b"MS\x3e\x01\0\x07\0\0\0\x30\xe5\x57\xf1\x07\x03ada\x01v");
         assert_eq!(put.references, [lease::reference(7)]);
-        let place = SCOPE.key(b"n\0\x01\0\0\0\0\0\0\0\x05\0\0\0\0");
-        assert_eq!(named(key), Some(AttachedKey::Lock("n".into())));
-        assert_eq!(named(&place), Some(AttachedKey::WaitsFor("n".into())));
-        let (start, end) = queue("n");
+        let waiter = SCOPE.key(b"n\0\x01\0\0\0\0\0\0\0\x05\0\0\0\0");
+        assert_eq!(attached_key(key), Some(AttachedKey::Lock("n".into())));
+        assert_eq!(attached_key(&waiter), Some(AttachedKey::WaitsFor("n".into())));
+        let (start, end) = queue_range("n");
         let inside = |key: &Key| key.user_bytes() >= start && end.as_ref().is_some_and(|end| key.user_bytes() < *end);
-        assert!(inside(&place) && !inside(key) && !inside(&lock_key("n\0")) && !inside(&lock_key("o")));
+        assert!(inside(&waiter) && !inside(key) && !inside(&lock_key("n\0")) && !inside(&lock_key("o")));
     }
 
     #[test]
-    fn a_lock_that_others_hold_is_waited_for_or_let_be() {
+    fn a_claim_on_a_held_lock_queues_or_gives_up() {
         let mut pairs = pairs();
-        let stored = Stored { lease: 8, principal: "bob".into(), value: Bytes::new() };
+        let stored = StoredLock { lease: 8, principal: "bob".into(), value: Bytes::new() };
         pairs.put(Write::always(vec![put(lock_key("n"), &stored)]));
         let view = pairs.view(5);
-        assert_eq!(acquire(&view, "ada", &claim(7, true)), Ok((None, Standing::Waits)));
-        let (write, standing) = acquire(&view, "ada", &claim(7, false)).unwrap();
-        assert_eq!(standing, Standing::Waits);
+        assert_eq!(acquire(&view, "ada", &claim(7, true)), Ok((None, ClaimStatus::Waits)));
+        let (write, status) = acquire(&view, "ada", &claim(7, false)).unwrap();
+        assert_eq!(status, ClaimStatus::Waits);
         let then = write.unwrap().transaction.then;
         assert!(
             matches!(then.first(), Some(Operation::PutStamped { prefix, .. }) if *prefix == lock_key("n")),
@@ -314,7 +316,7 @@ mod tests {
         let fence = |token| Fence { lock: "n".into(), token };
         let fenced = |token, newest| Err(Error::Fenced { lock: "n".into(), token, newest });
         assert_eq!(check_fence(&pairs.view(5), &fence(3)), fenced(3, 0));
-        let stored = Stored { lease: 7, principal: "ada".into(), value: Bytes::new() };
+        let stored = StoredLock { lease: 7, principal: "ada".into(), value: Bytes::new() };
         pairs.put(Write::always(vec![put(lock_key("n"), &stored)]));
         assert_eq!(check_fence(&pairs.view(5), &fence(3)), Ok(()));
         assert_eq!(check_fence(&pairs.view(5), &fence(2)), fenced(2, 3));

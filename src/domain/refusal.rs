@@ -1,4 +1,4 @@
-//! Says the core's refusals in words that callers know.
+//! Translates the core's refusals into error messages for callers.
 //!
 //! The core knows only keys and the numbers of scopes, and a [`Refusal`] displays those: that is for logs. Callers get the names
 //! that they gave, and the value of the limit that they met. Layers that know more, such as the name of an index, answer before
@@ -7,29 +7,33 @@
 use meshstore_api::model::{Key, Refusal, key::unescape, keyspace};
 use meshstore_core::constants::{ANSWER_BYTES, DELETES, REPLACED_BYTES, SESSIONS};
 
+#[doc(hidden)] // Released name.
+pub use self::describe as described;
 use crate::{consensus_log, lease};
 
-/// Why a transaction was refused, for its caller.
-pub fn described(refusal: &Refusal) -> String {
+/// The error message for a refused transaction.
+pub fn describe(refusal: &Refusal) -> String {
     match refusal {
         Refusal::KeyWrittenTwice(key) => {
-            format!("{} is written twice in one transaction; keep only one of the changes", record(key))
+            format!("{} is written twice in one transaction; keep only one of the changes", describe_key(key))
         }
-        Refusal::UniqueTaken { owner, .. } => format!("a value that must be unique is taken by {}", record(owner)),
+        Refusal::UniqueTaken { owner, .. } => {
+            format!("a value that must be unique is taken by {}", describe_key(owner))
+        }
         Refusal::MissingReference { referrer, missing } => {
-            format!("{} refers to {}, which does not exist", record(referrer), record(missing))
+            format!("{} refers to {}, which does not exist", describe_key(referrer), describe_key(missing))
         }
         Refusal::Restricted { key, referrer } => {
-            format!("{} cannot be deleted: {} refers to it", record(key), record(referrer))
+            format!("{} cannot be deleted: {} refers to it", describe_key(key), describe_key(referrer))
         }
         Refusal::TooManyReferrers(key) => format!(
             "deleting {} would delete too many records at once: one transaction deletes at most {DELETES}, with all that \
              depends on them; delete them in parts",
-            record(key)
+            describe_key(key)
         ),
-        Refusal::NotANumber(key) => format!("{} is not a number", record(key)),
+        Refusal::NotANumber(key) => format!("{} is not a number", describe_key(key)),
         Refusal::OutOfBounds { key, current } => {
-            format!("{} would leave its allowed range (it is now {current})", record(key))
+            format!("{} would leave its allowed range (it is now {current})", describe_key(key))
         }
         Refusal::NoSuchScope(_) => "the namespace, collection or index no longer exists".into(),
         Refusal::ScopeNotNew(_) => "others have just created a namespace, collection or index; try again".into(),
@@ -59,7 +63,7 @@ pub fn described(refusal: &Refusal) -> String {
 }
 
 /// What users call the record with this key. Reads nothing.
-pub(crate) fn record(key: &Key) -> String {
+pub(crate) fn describe_key(key: &Key) -> String {
     let bytes = key.user_bytes();
     let name = String::from_utf8_lossy(&bytes);
     if let Some(id) = lease::id_of_key(key) {
@@ -89,7 +93,7 @@ pub(crate) fn record(key: &Key) -> String {
         keyspace::SECURITY => "a role, grant or quota".into(),
         keyspace::NAMESPACE_INDEXES | keyspace::COLLECTION_INDEXES => "an index".into(),
         keyspace::MIGRATIONS => "a migration".into(),
-        // Not everybody may know which one.
+        // The name is left out, since the caller may not be allowed to see it.
         keyspace::COLLECTIONS => "a collection".into(),
         keyspace::DOCUMENTS => "a document".into(),
         keyspace::GRANTS => "a grant on a collection".into(),
@@ -126,15 +130,15 @@ mod tests {
                 Refusal::NotWritable(key()),
                 Refusal::MalformedRange(key()),
             ] {
-                let told = described(&refusal);
-                assert!(["777", "0x", "\\", "/", "scope"].iter().all(|part| !told.contains(part)), "{told}");
+                let message = describe(&refusal);
+                assert!(["777", "0x", "\\", "/", "scope"].iter().all(|part| !message.contains(part)), "{message}");
             }
         }
     }
 
     #[test]
     fn records_have_the_names_that_callers_gave() {
-        let named = |keyspace, bytes: &[u8]| record(&ScopeId::new(keyspace, 0).key(bytes));
+        let named = |keyspace, bytes: &[u8]| describe_key(&ScopeId::new(keyspace, 0).key(bytes));
         assert_eq!(named(keyspace::STATE, "Zürich".as_bytes()), "state Zürich");
         assert_eq!(named(keyspace::LEASES, &42u64.to_be_bytes()), "lease 42");
         assert_eq!(named(keyspace::LOCKS, b"nightly\0\x01\0\0\0\x07"), "the lock nightly");
@@ -149,7 +153,7 @@ mod tests {
             (Refusal::AnswerTooLarge, "8 MiB"),
             (Refusal::TooManyBytes, "64 MiB"),
         ] {
-            assert!(described(&refusal).contains(limit), "{refusal}");
+            assert!(describe(&refusal).contains(limit), "{refusal}");
         }
     }
 }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 /// The state of the numbering. Frozen (kind `ScopeNumbers`, version 1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct StoredNumbering {
     /// The number of the newest scope.
     last: u32,
     /// How many scopes exist.
@@ -28,7 +28,7 @@ struct Stored {
 /// The numbering, while a transaction creates and drops scopes.
 #[derive(Clone)]
 pub(super) struct Scopes {
-    stored: Stored,
+    stored: StoredNumbering,
     revision: u64,
 }
 
@@ -36,24 +36,27 @@ impl Scopes {
     /// Reads the numbering from a view.
     pub(super) fn read(view: &View) -> Result<Self> {
         let Some(record) = view.record(&key())? else {
-            return Ok(Self { stored: Stored { last: keyspace::FIRST_DYNAMIC_SCOPE - 1, live: 0 }, revision: 0 });
+            return Ok(Self {
+                stored: StoredNumbering { last: keyspace::FIRST_DYNAMIC_SCOPE - 1, live: 0 },
+                revision: 0,
+            });
         };
         let stored = codec::decode(Kind::ScopeNumbers, &record.value);
-        let broken = |error| view.fault(Fault::bug(format!("the record {} cannot be read: {error}", key())));
-        Ok(Self { stored: stored.map_err(broken)?, revision: record.mod_revision })
+        let corrupt = |error| view.fault(Fault::bug(format!("the record {} cannot be read: {error}", key())));
+        Ok(Self { stored: stored.map_err(corrupt)?, revision: record.mod_revision })
     }
 
     /// Assigns the number of a new scope. Errors: `Refused` if there are too many.
     pub(super) fn create(&mut self) -> Result<u32> {
-        let Stored { last, live } = self.stored;
+        let StoredNumbering { last, live } = self.stored;
         if live >= limits::SCOPES || last == u32::MAX {
-            let most = limits::SCOPES / 2;
+            let max = limits::SCOPES / 2;
             return Err(Error::Refused(format!(
-                "there are too many namespaces, collections and indexes; at most {most} namespaces are possible; \
+                "there are too many namespaces, collections and indexes; at most {max} namespaces are possible; \
                  delete some first"
             )));
         }
-        self.stored = Stored { last: last + 1, live: live + 1 };
+        self.stored = StoredNumbering { last: last + 1, live: live + 1 };
         Ok(last + 1)
     }
 

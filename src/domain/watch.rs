@@ -1,8 +1,8 @@
-//! Translates committed transactions into what a watcher is told.
+//! Translates committed transactions into the change events of a watch.
 //!
-//! A [`Lens`] turns the changed records of a commit into changes of values, documents and so on, in the order of the records. It
-//! also reads the current content in parts. The scopes in which a namespace or collection is stored may change under its name, so
-//! the lens follows the record that says where they are.
+//! A [`Subscription`] turns the changed records of a commit into changes of values, documents and so on, in the order of the
+//! records. It also reads the current content in parts. The scopes in which a namespace or collection is stored may change under
+//! its name, so the subscription follows the record that says where they are.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -16,21 +16,23 @@ use meshstore_api::{
         watch::{Change, Keys, Target},
     },
 };
-use meshstore_core as state;
+
 use meshstore_core::{Commit, View};
 
+#[doc(hidden)] // Released name.
+pub use self::{Subscription as Lens, TopologyReplay as Past};
 use super::{
     documents::{access::Actor, watch as documents},
-    kv::watch::Values,
+    kv::watch::WatchedNamespace,
     list::successor,
-    mesh::watch::{self as mesh, Watched},
+    mesh::watch::{self as mesh, Versions, WatchedTable},
     topology::history,
 };
 
 /// How many records are read at once.
-const CHUNK: usize = 32;
+const READ_BATCH: usize = 32;
 /// Most records that are examined for one part.
-const PART: usize = limits::PAGE_MAX;
+const MAX_EXAMINED: usize = limits::PAGE_MAX;
 
 /// The keys that are watched.
 #[derive(Clone, Debug)]
@@ -66,18 +68,18 @@ impl Filter {
         let mut start = start.max(from.to_vec());
         let mut part = Part::default();
         let mut bytes = 0;
-        let mut looked_at = 0;
+        let mut examined = 0;
         loop {
-            let records = view.records(scope, &start, end.as_deref(), CHUNK)?;
-            let ended = records.len() < CHUNK;
+            let records = view.records(scope, &start, end.as_deref(), READ_BATCH)?;
+            let ended = records.len() < READ_BATCH;
             for (key, record) in records {
                 start = successor(&key.user_bytes());
                 if let Some(change) = open(key, record)? {
                     bytes += change.bytes();
                     part.changes.push(change);
                 }
-                looked_at += 1;
-                if bytes >= limits::PAGE_BYTES || looked_at >= PART {
+                examined += 1;
+                if bytes >= limits::PAGE_BYTES || examined >= MAX_EXAMINED {
                     part.next = Some(start);
                     return Ok(part);
                 }
@@ -89,7 +91,7 @@ impl Filter {
     }
 }
 
-/// A part of the current content.
+/// A page of the initial snapshot of a watch.
 #[derive(Debug, Default)]
 pub struct Part {
     /// The records, as changes.
@@ -100,15 +102,15 @@ pub struct Part {
 
 #[derive(Debug)]
 enum Source {
-    Values(Box<Values>),
+    Values(Box<WatchedNamespace>),
     Documents(Box<documents::Watched>),
-    Table(Watched),
+    Table(WatchedTable),
     History,
 }
 
-/// What a watcher sees; see the module's text.
+/// The target of a watch, with the state that is needed to turn commits into its change events.
 #[derive(Debug)]
-pub struct Lens {
+pub struct Subscription {
     source: Source,
     name: Arc<str>,
     filter: Filter,
@@ -116,21 +118,22 @@ pub struct Lens {
     moved: bool,
 }
 
-impl Lens {
-    /// A lens on `target`. `previous`: also reports the state before each change. `actor`: who watches documents. Errors:
+impl Subscription {
+    /// Subscribes to `target`. `previous`: also reports the state before each change. `actor`: who watches documents. Errors:
     /// `InvalidArgument`.
     pub fn open(actor: &Actor, target: Target, previous: bool) -> Result<Self> {
-        // The derived texts show every field, and quote what callers have given. Who watches matters only for documents.
-        let who = matches!(target, Target::Documents { .. }).then_some(actor);
-        let name = format!("{target:?} {previous} {who:?}").into();
-        let table = |watched: Watched, keys: Keys| {
+        // The `Debug` output is unambiguous: it shows every field and quotes the caller's strings. The actor matters only for
+        // documents.
+        let watcher = matches!(target, Target::Documents { .. }).then_some(actor);
+        let name = format!("{target:?} {previous} {watcher:?}").into();
+        let table = |watched: WatchedTable, keys: Keys| {
             watched.check(&keys)?;
             Ok::<_, Error>((Source::Table(watched), keys))
         };
         let (source, keys) = match target {
             Target::Values { namespace, keys, attributes } => {
                 check_prefix(&keys)?;
-                (Source::Values(Box::new(Values::open(&namespace, &keys, attributes)?)), keys)
+                (Source::Values(Box::new(WatchedNamespace::open(&namespace, &keys, attributes)?)), keys)
             }
             Target::Messages(keys) => table(mesh::MESSAGES, keys)?,
             Target::State(keys) => table(mesh::STATE, keys)?,
@@ -146,7 +149,7 @@ impl Lens {
         Ok(Self { source, name, filter: Filter(keys), previous, moved: false })
     }
 
-    /// Names what it sees. Lenses with the same name translate a transaction into the same changes.
+    /// Identifies what is watched. Subscriptions with the same name translate a commit into the same changes.
     pub fn name(&self) -> &Arc<str> {
         &self.name
     }
@@ -167,9 +170,9 @@ impl Lens {
     }
 
     /// The scope of the records that say where the target is stored, if that can change.
-    pub fn home(&self) -> Option<ScopeId> {
+    pub fn definition_scope(&self) -> Option<ScopeId> {
         match &self.source {
-            Source::Values(values) => Some(values.home()),
+            Source::Values(values) => Some(values.definition_scope()),
             Source::Documents(documents) => Some(documents.home()),
             Source::Table(_) | Source::History => None,
         }
@@ -188,43 +191,43 @@ impl Lens {
         std::mem::take(&mut self.moved)
     }
 
-    /// Takes from a view where the target is stored.
-    pub fn stand(&mut self, view: &View) -> Result<()> {
+    /// Looks up in a view which scopes hold the target.
+    pub fn resolve(&mut self, view: &View) -> Result<()> {
         match &mut self.source {
-            Source::Values(values) => values.stand(view),
+            Source::Values(values) => values.resolve(view),
             Source::Documents(documents) => documents.stand(view),
             Source::Table(_) | Source::History => Ok(()),
         }
     }
 
-    /// If a transaction changes where the target is stored, goes to the place from before it and returns true. Faults are
+    /// If a commit changes which scopes hold the target, switches to the scopes from before it and returns true. Faults are
     /// reported to `view`.
-    pub fn stand_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
+    pub fn resolve_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         match &mut self.source {
-            Source::Values(values) => values.stand_before(view, commit),
+            Source::Values(values) => values.resolve_before(view, commit),
             Source::Documents(documents) => documents.stand_before(view, commit),
             Source::Table(_) | Source::History => Ok(false),
         }
     }
 
     /// The changes of a transaction, beginning at change number `from`, as many as fit into a message. Also returns where to
-    /// continue, if there are more. Afterwards the lens has the state behind these changes. Faults are reported to `view`.
+    /// continue, if there are more. The subscription advances past these changes. Faults are reported to `view`.
     pub fn changes(&mut self, view: &View, commit: &Commit, from: usize) -> Result<(Vec<Change>, Option<usize>)> {
-        let mut told = Vec::new();
+        let mut changes = Vec::new();
         let mut bytes = 0;
         for (at, change) in commit.changes.iter().enumerate().skip(from) {
             // Dropped scopes are ignored: the record of their namespace or collection changes in the same transaction.
-            let state::Change::Record { key, old, new } = change else { continue };
+            let meshstore_core::Change::Record { key, old, new } = change else { continue };
             if !self.selects(key, commit) {
                 continue;
             }
             if bytes >= limits::PAGE_BYTES {
-                return Ok((told, Some(at)));
+                return Ok((changes, Some(at)));
             }
-            let opened = match &mut self.source {
+            let decoded = match &mut self.source {
                 Source::Values(values) => {
-                    self.moved |= key.scope() == values.home();
-                    values.open_change(view, (key, old, new), (commit, self.previous))?
+                    self.moved |= key.scope() == values.definition_scope();
+                    values.decode_change(view, key, old, new, commit, self.previous)?
                 }
                 Source::Documents(documents) => {
                     self.moved |= documents.depends_on(key);
@@ -232,19 +235,19 @@ impl Lens {
                 }
                 Source::Table(table) => {
                     let before = old.as_ref().filter(|_| self.previous).cloned();
-                    Some(table.open_change(view, key, [new.clone(), before])?)
+                    Some(table.decode_change(view, key, Versions { now: new.clone(), before })?)
                 }
                 Source::History => {
                     let entry = new.as_ref().map(|record| history::entry(view, key, record)).transpose()?;
                     entry.map(Change::Topology)
                 }
             };
-            if let Some(change) = opened {
+            if let Some(change) = decoded {
                 bytes += change.bytes();
-                told.push(change);
+                changes.push(change);
             }
         }
-        Ok((told, None))
+        Ok((changes, None))
     }
 
     /// Whether a changed record may concern the watcher.
@@ -278,36 +281,36 @@ fn check_prefix(keys: &Keys) -> Result<()> {
 
 /// The topology's history after a revision, transaction by transaction.
 #[derive(Debug)]
-pub struct Past {
+pub struct TopologyReplay {
     /// Where to continue reading.
     next: Vec<u8>,
     /// Entries that were read but not returned yet.
-    read: VecDeque<HistoryEntry>,
+    buffered: VecDeque<HistoryEntry>,
 }
 
-impl Past {
+impl TopologyReplay {
     /// Begins after a revision.
     pub fn after(revision: u64) -> Self {
-        Self { next: history::after(revision), read: VecDeque::new() }
+        Self { next: history::after(revision), buffered: VecDeque::new() }
     }
 
     /// The next transaction: its revision and entries; `None` if the view has no more.
     pub fn next(&mut self, view: &View) -> Result<Option<(u64, Vec<Change>)>> {
-        let mut told = Vec::new();
-        let mut of = None;
+        let mut changes = Vec::new();
+        let mut revision = None;
         loop {
-            if self.read.is_empty() {
-                for (position, entry) in history::behind(view, &self.next)? {
+            if self.buffered.is_empty() {
+                for (position, entry) in history::read_from(view, &self.next)? {
                     self.next = successor(&position);
-                    self.read.push_back(entry);
+                    self.buffered.push_back(entry);
                 }
             }
-            match self.read.pop_front_if(|entry| of.is_none_or(|of| of == entry.revision)) {
+            match self.buffered.pop_front_if(|entry| revision.is_none_or(|revision| revision == entry.revision)) {
                 Some(entry) => {
-                    of = Some(entry.revision);
-                    told.push(Change::Topology(entry));
+                    revision = Some(entry.revision);
+                    changes.push(Change::Topology(entry));
                 }
-                None => return Ok(of.map(|of| (of, told))),
+                None => return Ok(revision.map(|revision| (revision, changes))),
             }
         }
     }

@@ -13,25 +13,25 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{
-    super::{
-        check,
-        list::{Cursor, fingerprint, page_limit, successor},
-    },
-    RECORDS, SEALS, entries, place, position,
-    seal::StoredSeal,
+use super::{POSITION_BYTES, RECORDS, SEALS, decode_position, encode_position, entries, seal::StoredSeal};
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::audit_list as list;
+use crate::{
+    check,
+    list::{Cursor, fingerprint, page_limit, successor},
 };
 
 /// Most entries that are examined for one page.
-const LOOKED_AT: usize = 50_000;
+const MAX_EXAMINED: usize = 50_000;
 /// How many records are read at once.
-const AT_ONCE: usize = 100;
+const READ_BATCH: usize = 100;
 /// Longest text in a filter, in bytes.
 const NAME_BYTES: usize = 512;
 /// How far the clocks of nodes may differ, in milliseconds.
-const CLOCKS_MS: u64 = 3_600_000;
+const MAX_CLOCK_SKEW_MS: u64 = 3_600_000;
 /// Approximate size of an entry on a page, without its filter and collection.
-const AROUND: usize = 256;
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 /// A request for a page of the trail.
 #[derive(Debug)]
@@ -41,11 +41,11 @@ pub struct List {
     limit: usize,
     after: Option<Cursor>,
     /// Whether the newest entries come first.
-    back: bool,
+    newest_first: bool,
 }
 
 /// Requests a page of the trail. Errors: `InvalidArgument`.
-pub fn list(filter: AuditFilter, (page, back): (&PageRequest, bool)) -> Result<List> {
+pub fn request(filter: AuditFilter, page: &PageRequest, newest_first: bool) -> Result<List> {
     let AuditFilter { since_ms, until_ms, service, principal, collection, operation, outcome } = &filter;
     let names = [("service", service), ("principal", principal), ("collection", collection), ("operation", operation)];
     for (field, text) in names {
@@ -54,16 +54,17 @@ pub fn list(filter: AuditFilter, (page, back): (&PageRequest, bool)) -> Result<L
     if !operation.is_empty() && !is_operation(operation) {
         return Err(Error::invalid("operation", operation, format!("must be one of {}", OPERATIONS.join(", "))));
     }
-    if let (Some(since), Some(until)) = (since_ms, until_ms)
+    if let Some(since) = since_ms
+        && let Some(until) = until_ms
         && until <= since
     {
         return Err(Error::invalid("until_ms", until.to_string(), format!("must be later than since_ms, {since}")));
     }
-    let query = (since_ms, until_ms, service, collection, operation, outcome, principal, back);
+    let query = (since_ms, until_ms, service, collection, operation, outcome, principal, newest_first);
     let fingerprint = fingerprint(keyspace::AUDIT, &query);
     let limit = page_limit(page.limit)?;
     let after = Cursor::parse(&page.cursor, fingerprint)?;
-    Ok(List { filter, fingerprint, limit, after, back })
+    Ok(List { filter, fingerprint, limit, after, newest_first })
 }
 
 impl List {
@@ -80,37 +81,37 @@ impl List {
             cursor.check_revision(view)?;
             after = cursor.position.to_vec();
         }
-        if self.back {
-            return self.read_back(view, self.after.is_some().then_some(after));
+        if self.newest_first {
+            return self.read_backward(view, self.after.is_some().then_some(after));
         }
         // A position consists of the record's key and the number of the entry in the record.
-        let mut start = after.get(..12).unwrap_or_default().to_vec();
+        let mut start = after.get(..POSITION_BYTES).unwrap_or_default().to_vec();
         let mut items = Vec::new();
         let mut bytes = 0;
-        let mut looked_at = 0;
+        let mut examined = 0;
         loop {
-            start = self.skip(view, start)?;
-            let records = view.records(RECORDS, &start, None, AT_ONCE)?;
-            let ended = records.len() < AT_ONCE;
+            start = self.skip_sealed_ranges(view, start)?;
+            let records = view.records(RECORDS, &start, None, READ_BATCH)?;
+            let ended = records.len() < READ_BATCH;
             for (key, record) in records {
-                let (recorded, ordinal) = place(&key.user_bytes());
+                let (recorded, ordinal) = decode_position(&key.user_bytes());
                 start = successor(&key.user_bytes());
                 for (part, entry) in (0..).zip(entries(&key, &record)) {
-                    let here = [position((recorded, ordinal)), u32::to_be_bytes(part).to_vec()].concat();
-                    looked_at += 1;
-                    if here <= after || !self.filter.selects(&entry) {
+                    let position = [encode_position(recorded, ordinal), u32::to_be_bytes(part).to_vec()].concat();
+                    examined += 1;
+                    if position <= after || !self.filter.selects(&entry) {
                         continue;
                     }
                     if items.len() == self.limit || bytes >= limits::PAGE_BYTES {
                         return Ok(self.page(view, items, Some(after)));
                     }
-                    bytes += entry.filter.len() + entry.collection.len() + AROUND;
+                    bytes += entry.filter.len() + entry.collection.len() + ENTRY_OVERHEAD_BYTES;
                     items.push(Audited { recorded, ordinal, part, entry });
-                    after = here;
+                    after = position;
                 }
-                if looked_at >= LOOKED_AT {
-                    let behind = [position((recorded, ordinal)), vec![0xFF; 4]].concat();
-                    return Ok(self.page(view, items, Some(behind)));
+                if examined >= MAX_EXAMINED {
+                    let record_end = [encode_position(recorded, ordinal), vec![0xFF; 4]].concat();
+                    return Ok(self.page(view, items, Some(record_end)));
                 }
             }
             if ended {
@@ -120,38 +121,42 @@ impl List {
     }
 
     /// Reads a page backwards, beginning with the newest entry. `before`: where the previous page ended.
-    fn read_back(&self, view: &View, mut before: Option<Vec<u8>>) -> Result<Page<Audited>> {
-        let mut end = before.as_ref().map(|before| successor(before.get(..12).unwrap_or_default()));
+    fn read_backward(&self, view: &View, mut before: Option<Vec<u8>>) -> Result<Page<Audited>> {
+        let mut end = before.as_ref().map(|before| successor(before.get(..POSITION_BYTES).unwrap_or_default()));
         let mut items = Vec::new();
         let mut bytes = 0;
-        let mut looked_at = 0;
+        let mut examined = 0;
         loop {
-            let records = view.records_back(RECORDS, &[], end.as_deref(), AT_ONCE)?;
-            let ended = records.len() < AT_ONCE;
+            let records = view.records_back(RECORDS, &[], end.as_deref(), READ_BATCH)?;
+            let ended = records.len() < READ_BATCH;
             for (key, record) in records {
                 // An entry is never later than its record, apart from differences between clocks.
-                if self.filter.since_ms.is_some_and(|since| record.created_at_ms.saturating_add(CLOCKS_MS) < since) {
+                if self
+                    .filter
+                    .since_ms
+                    .is_some_and(|since| record.created_at_ms.saturating_add(MAX_CLOCK_SKEW_MS) < since)
+                {
                     return Ok(self.page(view, items, None));
                 }
-                let (recorded, ordinal) = place(&key.user_bytes());
+                let (recorded, ordinal) = decode_position(&key.user_bytes());
                 end = Some(key.user_bytes().to_vec());
                 let parts: Vec<_> = (0..).zip(entries(&key, &record)).collect();
                 for (part, entry) in parts.into_iter().rev() {
-                    let here = [position((recorded, ordinal)), u32::to_be_bytes(part).to_vec()].concat();
-                    looked_at += 1;
-                    if before.as_ref().is_some_and(|before| here >= *before) || !self.filter.selects(&entry) {
+                    let position = [encode_position(recorded, ordinal), u32::to_be_bytes(part).to_vec()].concat();
+                    examined += 1;
+                    if before.as_ref().is_some_and(|before| position >= *before) || !self.filter.selects(&entry) {
                         continue;
                     }
                     if items.len() == self.limit || bytes >= limits::PAGE_BYTES {
                         return Ok(self.page(view, items, before));
                     }
-                    bytes += entry.filter.len() + entry.collection.len() + AROUND;
+                    bytes += entry.filter.len() + entry.collection.len() + ENTRY_OVERHEAD_BYTES;
                     items.push(Audited { recorded, ordinal, part, entry });
-                    before = Some(here);
+                    before = Some(position);
                 }
-                if looked_at >= LOOKED_AT {
-                    let first = [position((recorded, ordinal)), vec![0; 4]].concat();
-                    return Ok(self.page(view, items, Some(first)));
+                if examined >= MAX_EXAMINED {
+                    let record_start = [encode_position(recorded, ordinal), vec![0; 4]].concat();
+                    return Ok(self.page(view, items, Some(record_start)));
                 }
             }
             if ended {
@@ -161,17 +166,17 @@ impl List {
     }
 
     /// Skips sealed ranges that cannot match because of their time. Returns where to continue.
-    fn skip(&self, view: &View, mut start: Vec<u8>) -> Result<Vec<u8>> {
+    fn skip_sealed_ranges(&self, view: &View, mut start: Vec<u8>) -> Result<Vec<u8>> {
         if self.filter.since_ms.is_none() && self.filter.until_ms.is_none() {
             return Ok(start);
         }
-        let mut at_once = 1;
+        let mut batch_size = 1;
         loop {
-            let seals = view.records(SEALS, &start, None, at_once)?;
-            let ended = seals.len() < at_once;
+            let seals = view.records(SEALS, &start, None, batch_size)?;
+            let ended = seals.len() < batch_size;
             for (key, record) in seals {
                 // A damaged seal says nothing about times.
-                let Some(seal) = StoredSeal::open(&record) else { return Ok(start) };
+                let Some(seal) = StoredSeal::decode(&record) else { return Ok(start) };
                 if self.filter.meets(seal.times()) {
                     return Ok(start);
                 }
@@ -180,7 +185,7 @@ impl List {
             if ended {
                 return Ok(start);
             }
-            at_once = AT_ONCE;
+            batch_size = READ_BATCH;
         }
     }
 

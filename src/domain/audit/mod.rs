@@ -1,9 +1,9 @@
 //! The audit trail: who did what, with which data, and with what result.
 //!
-//! *The record of a change is written by the transaction of the change* ([`Write::audited`](super::Write::audited)). So neither
-//! can exist without the other, whatever fails, and a repeated attempt is recorded once. The core makes the record's key from
-//! the revision, so concurrent writers do not conflict. Calls that change nothing (reads, refusals) are gathered by
-//! `server/operations/audit.rs`, and many of them share one record ([`gathered`]).
+//! *The record of a change is written by the transaction of the change* ([`Write::audited`](super::Write::audited)). So neither can
+//! exist without the other, whatever fails, and a repeated attempt is recorded once. The core makes the record's key from the
+//! revision, so concurrent writers do not conflict. Calls that change nothing (reads, refusals) are gathered by the server, and
+//! many of them share one record ([`record_batch`]).
 //!
 //! [`seal`] protects the records against tampering and deletes old ones, [`verify`] checks the trail against its seals, and
 //! [`list`] shows it.
@@ -28,16 +28,20 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+#[doc(hidden)] // Released name.
+pub use self::{record_batch as gathered, strip_result as without, truncate as cut};
 use super::AffectedCollection;
 
 const RECORDS: ScopeId = ScopeId::new(keyspace::AUDIT, NO_SCOPE);
 const SEALS: ScopeId = ScopeId::new(keyspace::AUDIT_SEALS, NO_SCOPE);
 const MARKS: ScopeId = ScopeId::new(keyspace::AUDIT_MARKS, NO_SCOPE);
 
+/// Length of the position of a record: its revision and ordinal.
+const POSITION_BYTES: usize = 12;
 /// Longest text of an entry, in bytes. Longer ones are cut.
 const TEXT_BYTES: usize = 512;
 /// Most entries in one record.
-const TOGETHER: usize = 128;
+const ENTRIES_PER_RECORD: usize = 128;
 
 /// A record of the trail. Frozen (kind `AuditRecord`, version 1).
 #[derive(Serialize, Deserialize)]
@@ -46,7 +50,7 @@ struct StoredRecord {
 }
 
 /// Cuts a text to the length that entries may have.
-pub fn cut(text: &str) -> String {
+pub fn truncate(text: &str) -> String {
     shortened(text, TEXT_BYTES)
 }
 
@@ -57,7 +61,7 @@ pub(super) fn record(entries: Vec<Entry>) -> Operation {
 }
 
 /// How many documents, collections and values a transaction changes.
-pub(super) fn changed(operations: &[Operation]) -> u64 {
+pub(super) fn count_changes(operations: &[Operation]) -> u64 {
     let counts = |operation: &&Operation| match operation {
         Operation::Put { key, .. } | Operation::Delete { key } => {
             matches!(key.scope().keyspace, keyspace::DOCUMENTS | keyspace::COLLECTIONS | keyspace::VALUES)
@@ -68,12 +72,16 @@ pub(super) fn changed(operations: &[Operation]) -> u64 {
     operations.iter().filter(counts).count().max(1) as u64
 }
 
-/// The entries of a change to several collections, each with its own count. The first collection is the one that was called on;
+/// The entries of a change to several collections, each with its own count. The first collection is the one named in the request;
 /// the others are changed because of references.
-pub(super) fn reached(entry: &Entry, first: &AffectedCollection, others: &[AffectedCollection]) -> Vec<Entry> {
+pub(super) fn entries_per_collection(
+    entry: &Entry,
+    first: &AffectedCollection,
+    others: &[AffectedCollection],
+) -> Vec<Entry> {
     let other = |AffectedCollection { collection, count, allowed_by }: &AffectedCollection| Entry {
-        collection: cut(collection),
-        filter: cut(&json!({ "with": first.collection }).to_string()),
+        collection: truncate(collection),
+        filter: truncate(&json!({ "with": first.collection }).to_string()),
         count: *count,
         allowed_by: (*allowed_by).into(),
         ..entry.clone()
@@ -83,7 +91,7 @@ pub(super) fn reached(entry: &Entry, first: &AffectedCollection, others: &[Affec
 }
 
 /// Removes the result of the audit record, which is the last one, from an outcome.
-pub fn without(mut outcome: Outcome) -> Outcome {
+pub fn strip_result(mut outcome: Outcome) -> Outcome {
     if let Outcome::Applied { results, .. } = &mut outcome {
         results.pop_if(|last| matches!(last, OperationResult::Put { key, .. } if key.scope() == RECORDS));
     }
@@ -94,10 +102,11 @@ pub fn without(mut outcome: Outcome) -> Outcome {
 ///
 /// `number` must be greater than in all earlier groups of this node. The transaction stores it in a mark of the node, and does
 /// nothing if the mark has reached it already.
-pub fn gathered(node: u64, number: u128, entries: &[Entry]) -> Transaction {
+pub fn record_batch(node: u64, number: u128, entries: &[Entry]) -> Transaction {
     let key = MARKS.key(&node.to_be_bytes());
     let to = Bytes::copy_from_slice(&number.to_be_bytes());
-    let mut operations: Vec<Operation> = entries.chunks(TOGETHER).map(|some| record(some.to_vec())).collect();
+    let mut operations: Vec<Operation> =
+        entries.chunks(ENTRIES_PER_RECORD).map(|chunk| record(chunk.to_vec())).collect();
     operations.push(Operation::Put { key: key.clone(), put: Put::value(to.clone()) });
     // A comparison with a missing record is false, so the first group is written, too.
     let compares = vec![Compare::Value { key, relation: Relation::GreaterOrEqual, to }];
@@ -110,7 +119,7 @@ fn entries(key: &Key, record: &Record) -> Vec<Entry> {
     let stored = codec::decode(Kind::AuditRecord, &record.value);
     let unreadable = || Entry { operation: "unreadable".into(), ..Entry::default() };
     let mut entries = stored.map_or_else(|_| vec![unreadable()], |StoredRecord { entries }| entries);
-    let (revision, _) = place(&key.user_bytes());
+    let (revision, _) = decode_position(&key.user_bytes());
     for entry in &mut entries {
         if entry.at_ms == 0 {
             entry.at_ms = record.created_at_ms;
@@ -126,15 +135,15 @@ fn entries(key: &Key, record: &Record) -> Vec<Entry> {
 }
 
 /// The revision and ordinal in the key of a record or seal.
-fn place(position: &[u8]) -> (u64, u32) {
+fn decode_position(position: &[u8]) -> (u64, u32) {
     let Some((revision, rest)) = position.split_first_chunk::<8>() else { return (0, 0) };
     let ordinal = rest.first_chunk::<4>().copied().unwrap_or_default();
     (u64::from_be_bytes(*revision), u32::from_be_bytes(ordinal))
 }
 
-/// The reverse of [`place`].
-fn position((revision, ordinal): (u64, u32)) -> Vec<u8> {
-    let mut position = Vec::with_capacity(12);
+/// The key of a record or seal within its scope.
+fn encode_position(revision: u64, ordinal: u32) -> Vec<u8> {
+    let mut position = Vec::with_capacity(POSITION_BYTES);
     position.put_u64(revision);
     position.put_u32(ordinal);
     position

@@ -29,16 +29,17 @@ use meshstore_store::codec::{self, Kind};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use super::{super::list::successor, MARKS, RECORDS, SEALS, entries, place, position};
+use super::{MARKS, RECORDS, SEALS, decode_position, encode_position, entries};
+use crate::list::successor;
 
 /// Most records that a seal covers.
-const COVERED: usize = 1_000;
+const MAX_RECORDS: usize = 1_000;
 /// A seal covers no further records once they have this size in bytes, since they are deleted in one transaction.
-const COVERED_BYTES: usize = 4 << 20;
+const MAX_RECORD_BYTES: usize = 4 << 20;
 /// How many records are read at once.
-const AT_ONCE: usize = 100;
+const READ_BATCH: usize = 100;
 /// How long new records are gathered before they are sealed, and how often old ones are looked for, in milliseconds.
-const REST_MS: u64 = 1_000;
+const PAUSE_MS: u64 = 1_000;
 
 /// The marks of the last seal and of the last deleted range. Each contains the key of a seal.
 pub(super) const SEALED: &[u8] = b"sealed";
@@ -61,19 +62,19 @@ pub(super) struct StoredSeal {
     /// The hash of all fields above and of this seal's key.
     hash: Hash,
     /// Checksums of the records; empty once these are deleted.
-    pub(super) records: Vec<Sum>,
+    pub(super) records: Vec<Checksum>,
     pub(super) dropped: bool,
 }
 
 /// The position of a record, and the first bytes of its hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Sum {
+pub(super) struct Checksum {
     pub(super) revision: u64,
     pub(super) ordinal: u32,
     pub(super) sum: [u8; 8],
 }
 
-fn finished(context: Context) -> Hash {
+fn finish_hash(context: Context) -> Hash {
     let mut hash = Hash::default();
     hash.copy_from_slice(context.finish().as_ref());
     hash
@@ -82,16 +83,16 @@ fn finished(context: Context) -> Hash {
 fn hash(parts: &[&[u8]]) -> Hash {
     let mut context = Context::new(&SHA256);
     parts.iter().for_each(|part| context.update(part));
-    finished(context)
+    finish_hash(context)
 }
 
 /// Hashes records in their order.
-pub(super) struct Content {
+pub(super) struct ContentHasher {
     all: Context,
-    pub(super) records: Vec<Sum>,
+    pub(super) records: Vec<Checksum>,
 }
 
-impl Content {
+impl ContentHasher {
     pub(super) fn new() -> Self {
         Self { all: Context::new(&SHA256), records: Vec::new() }
     }
@@ -100,20 +101,20 @@ impl Content {
         let position = key.user_bytes();
         let hash = hash(&[&position, &record.created_at_ms.to_be_bytes(), &record.value]);
         self.all.update(&hash);
-        let (revision, ordinal) = place(&position);
+        let (revision, ordinal) = decode_position(&position);
         let mut sum = [0; 8];
         sum.copy_from_slice(hash.first_chunk::<8>().unwrap_or(&[0; 8]));
-        self.records.push(Sum { revision, ordinal, sum });
+        self.records.push(Checksum { revision, ordinal, sum });
     }
 
     pub(super) fn hash(&self) -> Hash {
-        finished(self.all.clone())
+        finish_hash(self.all.clone())
     }
 }
 
 impl StoredSeal {
     /// Decodes a seal; `None` if the record is damaged.
-    pub(super) fn open(record: &Record) -> Option<Self> {
+    pub(super) fn decode(record: &Record) -> Option<Self> {
         codec::decode(Kind::AuditSeal, &record.value).ok()
     }
 
@@ -123,9 +124,9 @@ impl StoredSeal {
     }
 
     /// Computes the hash that the seal must have.
-    pub(super) fn hashed(&self, at: &[u8]) -> Hash {
+    pub(super) fn compute_hash(&self, position: &[u8]) -> Hash {
         let numbers = [self.from_ms, self.until_ms, self.operations].map(u64::to_be_bytes).concat();
-        hash(&[&self.previous_hash, &self.previous, at, &numbers, &self.content])
+        hash(&[&self.previous_hash, &self.previous, position, &numbers, &self.content])
     }
 
     /// The hash that the seal contains.
@@ -133,13 +134,13 @@ impl StoredSeal {
         &self.hash
     }
 
-    fn put(&self, at: &[u8]) -> Operation {
-        Operation::Put { key: SEALS.key(at), put: Put::value(codec::encode(Kind::AuditSeal, self)) }
+    fn put(&self, position: &[u8]) -> Operation {
+        Operation::Put { key: SEALS.key(position), put: Put::value(codec::encode(Kind::AuditSeal, self)) }
     }
 }
 
 /// The content of a mark, and the guard that it has not changed.
-fn mark(view: &View, name: &[u8]) -> Result<(Bytes, Compare)> {
+fn read_mark(view: &View, name: &[u8]) -> Result<(Bytes, Compare)> {
     let key = MARKS.key(name);
     let record = view.record(&key)?;
     let revision = record.as_ref().map_or(0, |record| record.mod_revision);
@@ -148,11 +149,11 @@ fn mark(view: &View, name: &[u8]) -> Result<(Bytes, Compare)> {
 
 /// The key of the last seal according to the mark; empty if there is none.
 pub(super) fn last(view: &View) -> Result<Bytes> {
-    Ok(mark(view, SEALED)?.0)
+    Ok(read_mark(view, SEALED)?.0)
 }
 
 /// The operation that moves a mark.
-fn moved(name: &[u8], to: &[u8]) -> Operation {
+fn put_mark(name: &[u8], to: &[u8]) -> Operation {
     Operation::Put { key: MARKS.key(name), put: Put::value(to.to_vec()) }
 }
 
@@ -162,79 +163,91 @@ pub struct Seals {
     /// All records up to this revision are sealed.
     sealed: Option<u64>,
     /// Whether to wait for more records before the next seal.
-    rests: bool,
+    pause_next: bool,
 }
 
-/// A transaction with its guards, and whether the seal is full.
-type Taken = (Vec<Compare>, Transaction, bool);
+/// The write of a new seal.
+struct SealWrite {
+    guards: Vec<Compare>,
+    transaction: Transaction,
+    /// Whether the seal reached its size limit, so that more records may be waiting.
+    is_full: bool,
+}
 
 impl Seals {
     /// Makes the sweep with the configured rules.
     pub fn new(rules: Rules) -> Self {
-        Self { rules, sealed: None, rests: false }
+        Self { rules, sealed: None, pause_next: false }
     }
 
     /// Seals the next records, if there are any.
-    fn seal(view: &View) -> Result<Option<Taken>> {
-        let (previous, guard) = mark(view, SEALED)?;
-        let before = view.record(&SEALS.key(&previous))?.as_ref().and_then(StoredSeal::open);
+    fn seal(view: &View) -> Result<Option<SealWrite>> {
+        let (previous, guard) = read_mark(view, SEALED)?;
+        let before = view.record(&SEALS.key(&previous))?.as_ref().and_then(StoredSeal::decode);
         // If the previous seal is missing, verification will report that. New records are sealed all the same.
         let previous_hash = before.map(|seal| seal.hash).unwrap_or_default();
-        let mut content = Content::new();
+        let mut content = ContentHasher::new();
         let mut bytes = 0;
         let mut start = successor(&previous);
         let mut operations = 0;
         let mut from_ms = u64::MAX;
         let mut until_ms = 0;
         let mut ended = false;
-        while !ended && content.records.len() < COVERED && bytes < COVERED_BYTES {
-            let records = view.records(RECORDS, &start, None, AT_ONCE)?;
-            ended = records.len() < AT_ONCE;
+        while !ended && content.records.len() < MAX_RECORDS && bytes < MAX_RECORD_BYTES {
+            let records = view.records(RECORDS, &start, None, READ_BATCH)?;
+            ended = records.len() < READ_BATCH;
             for (key, record) in records {
                 content.add(&key, &record);
                 bytes += record.value.len();
                 start = successor(&key.user_bytes());
                 for entry in entries(&key, &record) {
                     operations += 1;
-                    (from_ms, until_ms) = (from_ms.min(entry.at_ms), until_ms.max(entry.at_ms));
+                    from_ms = from_ms.min(entry.at_ms);
+                    until_ms = until_ms.max(entry.at_ms);
                 }
             }
         }
         let Some(last) = content.records.last() else { return Ok(None) };
-        let at = position((last.revision, last.ordinal));
-        let (hash, content, records) = (Hash::default(), content.hash(), content.records);
+        let position = encode_position(last.revision, last.ordinal);
+
         let mut seal = StoredSeal {
             previous,
             previous_hash,
             from_ms,
             until_ms,
             operations,
-            content,
-            hash,
-            records,
+            content: content.hash(),
+            hash: Hash::default(),
+            records: content.records,
             dropped: false,
         };
-        seal.hash = seal.hashed(&at);
-        Ok(Some((vec![guard], Transaction::blind(vec![seal.put(&at), moved(SEALED, &at)]), !ended)))
+        seal.hash = seal.compute_hash(&position);
+        let transaction = Transaction::blind(vec![seal.put(&position), put_mark(SEALED, &position)]);
+        Ok(Some(SealWrite { guards: vec![guard], transaction, is_full: !ended }))
     }
 
     /// Deletes the oldest range if it is too old, or if the trail is too large.
     fn drop_oldest(&self, view: &View, wall_ms: u64, bytes: u64) -> Result<Option<(Vec<Compare>, Transaction)>> {
-        let (dropped, guard) = mark(view, DROPPED)?;
+        let (dropped, guard) = read_mark(view, DROPPED)?;
         let Some((key, record)) = view.records(SEALS, &successor(&dropped), None, 1)?.pop() else { return Ok(None) };
-        let Some(seal) = StoredSeal::open(&record) else { return Ok(None) };
+        let Some(seal) = StoredSeal::decode(&record) else { return Ok(None) };
         // The age is that of the seal, whose time is the leader's. The entries have the times of their nodes, whose clocks may be
         // wrong.
-        let aged = record.created_at_ms.saturating_add(self.rules.keep_ms) <= wall_ms;
-        if !aged && bytes <= self.rules.keep_bytes {
+        let is_expired = record.created_at_ms.saturating_add(self.rules.keep_ms) <= wall_ms;
+        if !is_expired && bytes <= self.rules.keep_bytes {
             return Ok(None);
         }
-        let at = key.user_bytes();
-        tracing::debug!(revision = place(&at).0, operations = seal.operations, "operations that are no longer kept");
+        let position = key.user_bytes();
+        tracing::debug!(
+            revision = decode_position(&position).0,
+            operations = seal.operations,
+            "operations that are no longer kept"
+        );
         let start = RECORDS.key(&successor(&dropped));
-        let end = RECORDS.key(&successor(&at)).as_bytes().clone();
-        let bare = StoredSeal { records: vec![], dropped: true, ..seal };
-        let operations = vec![Operation::DeleteRange { start, end }, bare.put(&at), moved(DROPPED, &at)];
+        let end = RECORDS.key(&successor(&position)).as_bytes().clone();
+        let emptied = StoredSeal { records: vec![], dropped: true, ..seal };
+        let operations =
+            vec![Operation::DeleteRange { start, end }, emptied.put(&position), put_mark(DROPPED, &position)];
         let guards = vec![guard, Compare::written_at(key, record.mod_revision)];
         Ok(Some((guards, Transaction::blind(operations))))
     }
@@ -242,28 +255,29 @@ impl Seals {
 
 impl Sweep for Seals {
     fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
-        if std::mem::take(&mut self.rests) {
-            return Ok(Step::Rest(REST_MS));
+        if std::mem::take(&mut self.pause_next) {
+            return Ok(Step::Rest(PAUSE_MS));
         }
         let account = (sight.account)(RECORDS);
         if account.count == 0 {
-            return Ok(Step::Rest(REST_MS));
+            return Ok(Step::Rest(PAUSE_MS));
         }
         let view = (sight.view)()?;
         if self.sealed.is_none_or(|sealed| account.last_revision > sealed) {
-            if let Some((guards, transaction, full)) = Self::seal(&view)? {
-                self.rests = !full;
+            if let Some(SealWrite { guards, transaction, is_full }) = Self::seal(&view)? {
+                self.pause_next = !is_full;
                 return Ok(Step::Propose(guards, transaction));
             }
             self.sealed = Some(view.revision());
         }
         Ok(match self.drop_oldest(&view, sight.wall_ms, account.bytes)? {
             Some((guards, transaction)) => Step::Propose(guards, transaction),
-            None => Step::Rest(REST_MS),
+            None => Step::Rest(PAUSE_MS),
         })
     }
 
     fn begin_anew(&mut self) {
-        (self.sealed, self.rests) = (None, false);
+        self.sealed = None;
+        self.pause_next = false;
     }
 }

@@ -3,7 +3,7 @@
 use meshstore_api::{
     Error,
     model::{
-        audit::{AuditFilter, Audited, Outcome as Became, Reads, Rules, Verified},
+        audit::{AuditFilter, Audited, Outcome as AuditOutcome, Reads, Rules, Verified},
         mesh::PageRequest,
     },
 };
@@ -13,7 +13,7 @@ use meshstore_core::{
     sweep::{Sight, Step, Sweep},
 };
 
-use super::{list::list, seal::Seals, *};
+use super::{list::request, seal::Seals, *};
 use crate::{Write, mesh::testing::Pairs};
 
 const DAY_MS: u64 = 86_400_000;
@@ -32,7 +32,7 @@ impl Store {
         let mut ordinals = 0..;
         let stamped = operations.into_iter().map(|operation| match operation {
             Operation::PutStamped { prefix, put } => {
-                let key = prefix.scope().key(&position((self.revision, ordinals.next().unwrap())));
+                let key = prefix.scope().key(&encode_position(self.revision, ordinals.next().unwrap()));
                 Operation::Put { key, put }
             }
             other => other,
@@ -45,7 +45,7 @@ impl Store {
     }
 
     /// Runs the sweep until it has nothing left to do.
-    fn keep_house(&mut self, wall_ms: u64) {
+    fn run_sweep(&mut self, wall_ms: u64) {
         let rules = Rules { on: true, reads: Reads::Batched, keep_ms: DAY_MS, keep_bytes: 1_000 };
         let mut seals = Seals::new(rules);
         let mut rests = 0;
@@ -76,17 +76,17 @@ impl Store {
 
     fn list(&self, filter: AuditFilter) -> Vec<Audited> {
         let listed = self.list_from(filter.clone(), false);
-        let mut back = self.list_from(filter, true);
-        back.reverse();
-        assert_eq!(back, listed, "the same from its end");
+        let mut reversed = self.list_from(filter, true);
+        reversed.reverse();
+        assert_eq!(reversed, listed, "the same from its end");
         listed
     }
 
-    fn list_from(&self, filter: AuditFilter, back: bool) -> Vec<Audited> {
+    fn list_from(&self, filter: AuditFilter, newest_first: bool) -> Vec<Audited> {
         let mut all = Vec::new();
         let mut page = PageRequest { limit: 7, cursor: String::new() };
         loop {
-            let found = list(filter.clone(), (&page, back)).unwrap().read(&self.view()).unwrap();
+            let found = request(filter.clone(), &page, newest_first).unwrap().read(&self.view()).unwrap();
             all.extend(found.items);
             if found.next_cursor.is_empty() {
                 return all;
@@ -115,8 +115,8 @@ fn trail() -> Store {
     for n in 1..4 {
         store.apply(vec![record(vec![entry(n)])]);
     }
-    store.apply(gathered(2, 1, &(4..154).map(entry).collect::<Vec<_>>()).otherwise);
-    store.keep_house(0);
+    store.apply(record_batch(2, 1, &(4..154).map(entry).collect::<Vec<_>>()).otherwise);
+    store.run_sweep(0);
     store.apply(vec![record(vec![entry(200)])]);
     store
 }
@@ -128,14 +128,14 @@ fn what_is_stored_has_exactly_these_bytes() {
         operation: "o".into(),
         count: 3,
         request: 5,
-        outcome: Became::Denied,
+        outcome: AuditOutcome::Denied,
         ..Entry::default()
     };
     let Operation::PutStamped { prefix, put } = record(vec![entry]) else { panic!() };
     assert_eq!(prefix.as_bytes().as_ref(), [0x70, 0, 0, 0, 0]);
     assert_eq!(put.value[..9], [0x4D, 0x53, 76, 1, 0, 14, 0, 0, 0]);
     assert_eq!(put.value[13..], [1, 0, 1, b's', 0, 1, b'o', 0, 0, 3, 0, 5, 0, 1]);
-    let transaction = gathered(2, 7, &[]);
+    let transaction = record_batch(2, 7, &[]);
     let Some(Operation::Put { key, put }) = transaction.otherwise.first() else { panic!() };
     assert_eq!(key.as_bytes().as_ref(), [0x72, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
     assert_eq!(put.value.as_ref(), 7u128.to_be_bytes());
@@ -145,7 +145,7 @@ fn what_is_stored_has_exactly_these_bytes() {
 fn a_seal_has_exactly_these_bytes() {
     let mut store = Store::default();
     store.apply(vec![record(vec![entry(1)])]);
-    store.keep_house(0);
+    store.run_sweep(0);
     let (key, seal) = store.view().records(SEALS, b"", None, 1).unwrap().pop().unwrap();
     assert_eq!(key.as_bytes().as_ref(), [0x71, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0]);
     assert_eq!(seal.value[..4], [0x4D, 0x53, 77, 1]);
@@ -158,7 +158,7 @@ fn a_seal_has_exactly_these_bytes() {
 }
 
 #[test]
-fn a_write_says_how_much_it_changes_and_its_outcome_does_not_say_that_it_was_written_down() {
+fn an_audited_write_counts_its_changes_and_hides_the_audit_result() {
     let document = |id: &str| Operation::Delete { key: ScopeId::new(keyspace::DOCUMENTS, 1_024).key(id.as_bytes()) };
     for (operations, count) in [(vec![document("a"), document("b")], 2), (vec![], 1)] {
         let write = Write::always(operations).audited(&Entry::default());
@@ -167,21 +167,21 @@ fn a_write_says_how_much_it_changes_and_its_outcome_does_not_say_that_it_was_wri
         assert_eq!(stored.entries[0].count, count);
     }
     let written = OperationResult::Put { key: RECORDS.key(b"1"), version: 1 };
-    let of = |results| Outcome::Applied { revision: 1, succeeded: true, results };
+    let outcome = |results| Outcome::Applied { revision: 1, succeeded: true, results };
     let deleted = OperationResult::Deleted(1);
-    assert_eq!(without(of(vec![deleted.clone(), written])), of(vec![deleted.clone()]));
-    assert_eq!(without(of(vec![deleted.clone()])), of(vec![deleted]));
+    assert_eq!(strip_result(outcome(vec![deleted.clone(), written])), outcome(vec![deleted.clone()]));
+    assert_eq!(strip_result(outcome(vec![deleted.clone()])), outcome(vec![deleted]));
 }
 
 #[test]
 fn a_long_text_is_cut_between_characters() {
-    assert_eq!(cut("{}"), "{}");
-    let long = cut(&"ä".repeat(400));
+    assert_eq!(truncate("{}"), "{}");
+    let long = truncate(&"ä".repeat(400));
     assert!(long.len() <= TEXT_BYTES && long.ends_with("ä…"), "{long}");
 }
 
 #[test]
-fn operations_are_listed_by_what_they_are() {
+fn entries_are_filtered() {
     let store = trail();
     let all = store.list(AuditFilter::default());
     assert_eq!(all.iter().map(|one| one.entry.count).collect::<Vec<_>>(), (1..154).chain([200]).collect::<Vec<_>>());
@@ -191,18 +191,18 @@ fn operations_are_listed_by_what_they_are() {
     assert_eq!(count(AuditFilter { service: "shop".into(), ..AuditFilter::default() }), 77);
     assert_eq!(count(AuditFilter { principal: "service/shop".into(), ..AuditFilter::default() }), 77);
     assert_eq!(count(AuditFilter { collection: "shop".into(), ..AuditFilter::default() }), 0);
-    assert_eq!(count(AuditFilter { outcome: Some(Became::Denied), ..AuditFilter::default() }), 0);
+    assert_eq!(count(AuditFilter { outcome: Some(AuditOutcome::Denied), ..AuditFilter::default() }), 0);
     for (since, until, found) in [(Some(2_000), Some(5_000), 3), (Some(153_001), None, 1), (None, Some(1_000), 0)] {
         assert_eq!(count(AuditFilter { since_ms: since, until_ms: until, ..AuditFilter::default() }), found);
     }
     assert_eq!(count(AuditFilter { operation: "find".into(), ..AuditFilter::default() }), 154);
     assert_eq!(count(AuditFilter { operation: "insert".into(), ..AuditFilter::default() }), 0);
     let unknown = AuditFilter { operation: "deleted".into(), ..AuditFilter::default() };
-    let wrong = list(unknown, (&PageRequest::default(), false)).map(|_| ()).unwrap_err().to_string();
-    assert!(wrong.contains("find-and-update, replace, delete"), "{wrong}");
+    let error = request(unknown, &PageRequest::default(), false).map(|_| ()).unwrap_err().to_string();
+    assert!(error.contains("find-and-update, replace, delete"), "{error}");
     let backwards = AuditFilter { since_ms: Some(2), until_ms: Some(2), ..AuditFilter::default() };
-    let wrong = list(backwards, (&PageRequest::default(), false)).map(|_| ());
-    assert!(matches!(wrong, Err(Error::InvalidArgument { field, .. }) if field == "until_ms"));
+    let error = request(backwards, &PageRequest::default(), false).map(|_| ());
+    assert!(matches!(error, Err(Error::InvalidArgument { field, .. }) if field == "until_ms"));
 }
 
 #[test]
@@ -218,13 +218,13 @@ fn a_trail_that_nobody_touched_is_whole() {
 
 #[test]
 fn what_was_altered_removed_or_added_is_named() {
-    let key = |revision| RECORDS.key(&position((revision, 0)));
+    let key = |revision| RECORDS.key(&encode_position(revision, 0));
     let other = |revision| {
         let Operation::PutStamped { put, .. } = record(vec![Entry { count: 9, ..entry(2) }]) else { panic!() };
         Operation::Put { key: key(revision), put }
     };
     let garbage = Operation::Put { key: key(3), put: Put::value("?") };
-    let added = RECORDS.key(&position((2, 5)));
+    let added = RECORDS.key(&encode_position(2, 5));
     let Operation::Put { put, .. } = other(2) else { panic!() };
     for (tampering, flaws) in [
         (other(2), vec!["2.0: was altered; it now says: (find shop.orders)"]),
@@ -236,7 +236,7 @@ fn what_was_altered_removed_or_added_is_named() {
         store.pairs.apply(vec![tampering]);
         assert_eq!(store.flaws(), flaws);
         // Records and seals that are added later are not affected.
-        store.keep_house(0);
+        store.run_sweep(0);
         assert_eq!(store.flaws(), flaws);
     }
 }
@@ -244,16 +244,16 @@ fn what_was_altered_removed_or_added_is_named() {
 #[test]
 fn a_seal_that_was_removed_or_made_anew_is_noticed() {
     let mut store = trail();
-    store.keep_house(0);
+    store.run_sweep(0);
     store.apply(vec![record(vec![entry(201)])]);
-    store.keep_house(0);
+    store.run_sweep(0);
     assert_eq!(store.verify().seals, 3);
     let seals = store.view().records(SEALS, b"", None, 9).unwrap();
     for (at, (key, _)) in seals.iter().enumerate() {
         let mut store = Store { pairs: store.pairs.clone(), ..store };
         store.pairs.apply(vec![Operation::Delete { key: key.clone() }]);
         let flaws = store.flaws();
-        let (revision, ordinal) = place(&key.user_bytes());
+        let (revision, ordinal) = decode_position(&key.user_bytes());
         assert!(
             flaws.len() == 1 && flaws[0].starts_with(&format!("{revision}.{ordinal}: its seal")),
             "{at}: {flaws:?}"
@@ -265,17 +265,17 @@ fn a_seal_that_was_removed_or_made_anew_is_noticed() {
 fn what_is_too_old_or_too_much_goes_and_the_rest_can_be_verified() {
     // In this store every record has the time 10, whatever its entries say.
     let mut store = trail();
-    store.keep_house(DAY_MS + 9);
+    store.run_sweep(DAY_MS + 9);
     let found = store.verify();
     assert_eq!((found.seals, found.operations, found.dropped, found.flaws.len()), (2, 154, 0, 0), "{found:?}");
-    store.keep_house(DAY_MS + 10);
+    store.run_sweep(DAY_MS + 10);
     store.apply(vec![record(vec![entry(201)])]);
-    store.keep_house(0);
+    store.run_sweep(0);
     let found = store.verify();
     assert_eq!((found.seals, found.operations, found.dropped, found.flaws.len()), (3, 1, 154, 0), "{found:?}");
     assert_eq!(store.list(AuditFilter::default()).len(), 1);
     store.bytes = 1_001;
-    store.keep_house(0);
+    store.run_sweep(0);
     let found = store.verify();
     assert_eq!((found.operations, found.dropped, found.flaws.len()), (0, 155, 0), "{found:?}");
 }

@@ -41,7 +41,7 @@ use crate::{check, json};
 
 /// A value as it is stored. Frozen (kind `StoredValue`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct StoredValue {
     format: Format,
     /// The principal that wrote it.
     principal: String,
@@ -56,21 +56,21 @@ enum Format {
 }
 
 /// Encodes a value for its record.
-fn seal(value: Value, principal: &str) -> Bytes {
+fn encode(value: Value, principal: &str) -> Bytes {
     let (format, data) = match value {
         Value::Json(text) => (Format::Json, text.into()),
         Value::Bytes(bytes) => (Format::Bytes, bytes),
     };
-    codec::encode(Kind::StoredValue, &Stored { format, principal: principal.into(), data })
+    codec::encode(Kind::StoredValue, &StoredValue { format, principal: principal.into(), data })
 }
 
 /// Decodes a value and its metadata, without attributes.
-fn open(view: &View, key: String, record: &Record) -> Result<Entry> {
-    let broken =
+fn decode(view: &View, key: String, record: &Record) -> Result<Entry> {
+    let corrupt =
         |error: &dyn std::fmt::Display| view.fault(Fault::bug(format!("the value {key:?} is broken: {error}")));
-    let stored: Stored = codec::decode(Kind::StoredValue, &record.value).map_err(|error| broken(&error))?;
+    let stored: StoredValue = codec::decode(Kind::StoredValue, &record.value).map_err(|error| corrupt(&error))?;
     let value = match stored.format {
-        Format::Json => Value::Json(String::from_utf8(stored.data.into()).map_err(|error| broken(&error))?),
+        Format::Json => Value::Json(String::from_utf8(stored.data.into()).map_err(|error| corrupt(&error))?),
         Format::Bytes => Value::Bytes(stored.data),
     };
     let metadata = Metadata {
@@ -89,24 +89,24 @@ fn open(view: &View, key: String, record: &Record) -> Result<Entry> {
 
 /// The JSON text of a stored value, for queries; `None` if the value is bytes.
 fn text(view: &View, record: &Record) -> Result<Option<Bytes>> {
-    let broken = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
-    let Stored { format, data, .. } = codec::decode(Kind::StoredValue, &record.value).map_err(broken)?;
+    let corrupt = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
+    let StoredValue { format, data, .. } = codec::decode(Kind::StoredValue, &record.value).map_err(corrupt)?;
     Ok(matches!(format, Format::Json).then_some(data))
 }
 
 /// Adds the attributes to an entry. `None`: the value has no record of attributes.
 fn with_attributes(view: &View, mut entry: Entry, attributes: Option<&Record>) -> Result<Entry> {
     let metadata = &mut entry.metadata;
-    metadata.attributes = Some(attributes.map_or(Ok("{}".into()), |record| attributes_of(view, record))?);
+    metadata.attributes = Some(attributes.map_or(Ok("{}".into()), |record| decode_attributes(view, record))?);
     metadata.attributes_revision = attributes.map_or(0, |record| record.mod_revision);
     metadata.updated_at_ms = attributes.map_or(0, |record| record.updated_at_ms).max(metadata.updated_at_ms);
     Ok(entry)
 }
 
 /// The attributes as a JSON text. It was checked when they were written.
-fn attributes_of(view: &View, record: &Record) -> Result<String> {
-    let broken = |error| view.fault(Fault::bug(format!("stored attributes are not UTF-8: {error}")));
-    String::from_utf8(record.value.to_vec()).map_err(broken)
+fn decode_attributes(view: &View, record: &Record) -> Result<String> {
+    let corrupt = |error| view.fault(Fault::bug(format!("stored attributes are not UTF-8: {error}")));
+    String::from_utf8(record.value.to_vec()).map_err(corrupt)
 }
 
 /// The key of a value or a namespace as a text. Bytes that are not UTF-8, which only [`raw`] writes, become U+FFFD.
@@ -132,12 +132,12 @@ fn check_value(value: &Value) -> Result<()> {
 }
 
 /// The name of a value in messages.
-fn named(namespace: &str, key: &str) -> String {
+fn display_name(namespace: &str, key: &str) -> String {
     format!("{key} in namespace {namespace}")
 }
 
 fn missing(namespace: &str, key: &str) -> Error {
-    Error::NotFound { kind: kind::VALUE, name: named(namespace, key) }
+    Error::NotFound { kind: kind::VALUE, name: display_name(namespace, key) }
 }
 
 /// Guards that a record has not changed since it was read.

@@ -23,25 +23,24 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    super::{
-        Write, json,
-        list::{Range, Walk, successor},
-        scopes::Scopes,
-    },
     index::{self, Definition},
     key_text,
 };
-use crate::check;
+use crate::{
+    Write, check, json,
+    list::{Range, Walk, successor},
+    scopes::Scopes,
+};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::NAMESPACES, NO_SCOPE);
 /// The limit for older versions of a value, which is also the core's.
-const HISTORY: u32 = 64;
+const MAX_HISTORY: u32 = 64;
 /// How many namespaces are read at once.
-const CHUNK: usize = 64;
+const READ_BATCH: usize = 64;
 /// Most operations of a transaction that clears all namespaces.
-const CLEARED: usize = limits::LAYER_OPERATIONS - 8;
+const MAX_CLEAR_OPERATIONS: usize = limits::LAYER_OPERATIONS - 8;
 /// The prefix of a principal's own namespace.
-const PRINCIPAL: &str = "principal://";
+const PRINCIPAL_PREFIX: &str = "principal://";
 
 /// The record of a namespace without indexes. Frozen (kind `Namespace`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +82,7 @@ pub fn check_name(name: &str) -> Result<&str> {
         return Ok(DEFAULT_NAMESPACE);
     }
     check::check_length("namespace", name.len(), limits::ID_BYTES)?;
-    let rest = name.strip_prefix(PRINCIPAL).unwrap_or(name);
+    let rest = name.strip_prefix(PRINCIPAL_PREFIX).unwrap_or(name);
     if rest.is_empty() || rest.contains(['/', ':', '*']) || rest.chars().any(char::is_control) {
         let rule = "must not contain / : * or control characters, except in the form principal://{id}";
         return Err(Error::invalid("namespace", name, rule));
@@ -107,15 +106,15 @@ fn missing(name: &str) -> Error {
     Error::NotFound { kind: kind::NAMESPACE, name: name.into() }
 }
 
-pub(super) fn open(view: &View, name: &str, record: Record) -> Result<Namespace> {
-    let broken = |error| view.fault(Fault::bug(format!("the namespace {name:?} cannot be read: {error}")));
-    let envelope = codec::open(&record.value, Kind::Namespace, 2).map_err(broken)?;
+pub(super) fn decode(view: &View, name: &str, record: Record) -> Result<Namespace> {
+    let corrupt = |error| view.fault(Fault::bug(format!("the namespace {name:?} cannot be read: {error}")));
+    let envelope = codec::open(&record.value, Kind::Namespace, 2).map_err(corrupt)?;
     let IndexedNamespace { namespace: stored, since, indexes } = match envelope.version {
         1 => {
-            let namespace = codec::decode_payload(envelope.payload).map_err(broken)?;
+            let namespace = codec::decode_payload(envelope.payload).map_err(corrupt)?;
             IndexedNamespace { namespace, since: 0, indexes: vec![] }
         }
-        _ => codec::decode_payload(envelope.payload).map_err(broken)?,
+        _ => codec::decode_payload(envelope.payload).map_err(corrupt)?,
     };
     if let Some(unknown) = indexes.iter().find(|index| !index.is_known()) {
         return Err(view.fault(Fault::bug(format!("{:?} has an index of unknown fields: {unknown:?}", name))));
@@ -135,7 +134,7 @@ impl Namespace {
     /// Reads a namespace; `None` if it has no record. Errors: `InvalidArgument`.
     pub(crate) fn find(view: &View, name: &str) -> Result<Option<Self>> {
         let name = check_name(name)?;
-        view.record(&record_key(name))?.map(|record| open(view, name, record)).transpose()
+        view.record(&record_key(name))?.map(|record| decode(view, name, record)).transpose()
     }
 
     /// Like [`find`](Self::find), but a missing namespace is an error: `NotFound`. Only the default namespace may have no record
@@ -149,12 +148,12 @@ impl Namespace {
     }
 
     /// Reads a namespace that must have a record. Errors: `InvalidArgument`; `NotFound`.
-    pub(super) fn written(view: &View, name: &str) -> Result<Self> {
+    pub(super) fn require(view: &View, name: &str) -> Result<Self> {
         Self::find(view, name)?.ok_or_else(|| missing(name))
     }
 
-    /// The same namespace under a name that it did not have before.
-    pub(super) fn called(&self, name: &str) -> Self {
+    /// A copy with a new name. Its history counts as beginning with the write that stores it.
+    pub(super) fn renamed(&self, name: &str) -> Self {
         Self { name: name.into(), since: 0, ..self.clone() }
     }
 
@@ -184,8 +183,8 @@ impl Namespace {
         if self.since > 0 { self.since } else { self.record.as_ref().map_or(0, |record| record.mod_revision) }
     }
 
-    /// The same namespace with other indexes.
-    pub(super) fn reindexed(self, indexes: Vec<Definition>) -> Self {
+    /// Replaces the index definitions, and keeps the revision from which the history is complete.
+    pub(super) fn with_indexes(self, indexes: Vec<Definition>) -> Self {
         Self { since: self.since(), indexes, ..self }
     }
 
@@ -249,7 +248,7 @@ impl Namespace {
     }
 
     /// The namespace as callers see it, without its size and indexes.
-    fn shown(&self) -> kv::Namespace {
+    fn describe(&self) -> kv::Namespace {
         let StoredNamespace { metadata: value, settings, .. } = self.stored.clone();
         let metadata = match &self.record {
             Some(record) => check::stored(record, value),
@@ -261,8 +260,8 @@ impl Namespace {
     }
 
     /// The namespace as callers see it, without its size.
-    fn shown_of(&self, view: &View) -> Result<kv::Namespace> {
-        Ok(kv::Namespace { indexes: index::all(view, self)?, ..self.shown() })
+    fn describe_with_indexes(&self, view: &View) -> Result<kv::Namespace> {
+        Ok(kv::Namespace { indexes: index::all(view, self)?, ..self.describe() })
     }
 }
 
@@ -297,8 +296,8 @@ pub(super) fn for_writing(view: &View, name: &str) -> Result<Creation> {
 }
 
 fn check_settings(settings: NamespaceSettings) -> Result<NamespaceSettings> {
-    if settings.history > HISTORY {
-        return Err(Error::invalid("history", settings.history.to_string(), format!("must be at most {HISTORY}")));
+    if settings.history > MAX_HISTORY {
+        return Err(Error::invalid("history", settings.history.to_string(), format!("must be at most {MAX_HISTORY}")));
     }
     Ok(settings)
 }
@@ -351,7 +350,7 @@ pub fn delete(view: &View, name: &str, recursive: bool) -> Result<Write> {
     if check_name(name)? == DEFAULT_NAMESPACE {
         return Err(Error::invalid("namespace", DEFAULT_NAMESPACE, "the default namespace cannot be deleted"));
     }
-    let namespace = Namespace::written(view, name)?;
+    let namespace = Namespace::require(view, name)?;
     let mut scopes = Scopes::read(view)?;
     let mut guards = vec![namespace.guard(), scopes.guard()];
     if !recursive {
@@ -397,14 +396,14 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
             let mut start = Vec::new();
             let mut any = false;
             loop {
-                let records = view.records(SCOPE, &start, None, CHUNK)?;
-                let ended = records.len() < CHUNK;
+                let records = view.records(SCOPE, &start, None, READ_BATCH)?;
+                let ended = records.len() < READ_BATCH;
                 for (key, record) in records {
                     start = successor(&key.user_bytes());
                     any = true;
-                    if clear(open(view, &super::key_text(&key), record)?)? > CLEARED {
+                    if clear(decode(view, &key_text(&key), record)?)? > MAX_CLEAR_OPERATIONS {
                         let text = format!(
-                            "there are too many namespaces to clear at once: it would take more than {CLEARED} \
+                            "there are too many namespaces to clear at once: it would take more than {MAX_CLEAR_OPERATIONS} \
                              operations, the limit for one transaction; clear them one by one"
                         );
                         return Err(Error::Refused(text));
@@ -427,30 +426,30 @@ pub fn clear(view: &View, name: Option<&str>) -> Result<Option<Write>> {
 /// `NotFound`.
 pub fn show(view: &View, name: &str) -> Result<(kv::Namespace, Option<ScopeId>)> {
     match Namespace::existing(view, name)? {
-        None => Ok(unwritten()),
-        Some(found) => Ok((found.shown_of(view)?, Some(found.values()))),
+        None => Ok(empty_default()),
+        Some(found) => Ok((found.describe_with_indexes(view)?, Some(found.values()))),
     }
 }
 
 /// The default namespace before it is first written.
-fn unwritten() -> (kv::Namespace, Option<ScopeId>) {
+fn empty_default() -> (kv::Namespace, Option<ScopeId>) {
     let settings = NamespaceSettings::default();
     let stored = StoredNamespace { values: 0, attributes: 0, metadata: "{}".into(), settings };
     let name = DEFAULT_NAMESPACE.into();
-    (Namespace { name, stored, indexes: vec![], since: 0, record: None }.shown(), None)
+    (Namespace { name, stored, indexes: vec![], since: 0, record: None }.describe(), None)
 }
 
 /// The names of the namespaces whose values have these scopes. Scopes of dropped namespaces are left out.
-pub(crate) fn names_of(view: &View, mut wanted: BTreeSet<ScopeId>) -> Result<BTreeMap<ScopeId, String>> {
+pub(crate) fn names_of(view: &View, mut scopes: BTreeSet<ScopeId>) -> Result<BTreeMap<ScopeId, String>> {
     let mut names = BTreeMap::new();
     let mut start = Vec::new();
-    while !wanted.is_empty() {
-        let records = view.records(SCOPE, &start, None, CHUNK)?;
-        let ended = records.len() < CHUNK;
+    while !scopes.is_empty() {
+        let records = view.records(SCOPE, &start, None, READ_BATCH)?;
+        let ended = records.len() < READ_BATCH;
         for (key, record) in records {
             start = successor(&key.user_bytes());
-            let namespace = open(view, &super::key_text(&key), record)?;
-            if wanted.remove(&namespace.values()) {
+            let namespace = decode(view, &key_text(&key), record)?;
+            if scopes.remove(&namespace.values()) {
                 names.insert(namespace.values(), namespace.name);
             }
         }
@@ -462,7 +461,7 @@ pub(crate) fn names_of(view: &View, mut wanted: BTreeSet<ScopeId>) -> Result<BTr
 }
 
 /// A namespace and its position in the list; no record: the default one before it is first written.
-type Found = (Bytes, (Key, Option<Record>));
+type PositionedRecord = (Bytes, (Key, Option<Record>));
 
 /// A request for a page of namespaces.
 #[derive(Debug)]
@@ -488,7 +487,7 @@ impl List {
         self.walk.revision()
     }
 
-    /// Reads the page; see [`show`](super::show) for its items. Errors: `InvalidArgument` for a cursor that this store did not
+    /// Reads the page; see [`show`] for its items. Errors: `InvalidArgument` for a cursor that this store did not
     /// make.
     pub fn read(&self, view: &View) -> Result<Page<(kv::Namespace, Option<ScopeId>)>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| records(view, start, end, limit);
@@ -497,26 +496,26 @@ impl List {
             if !self.glob.matches(&name) {
                 return Ok(None);
             }
-            let shown = match record {
+            let (namespace, scope) = match record {
                 Some(record) => {
-                    let found = open(view, &name, record)?;
-                    (found.shown_of(view)?, Some(found.values()))
+                    let found = decode(view, &name, record)?;
+                    (found.describe_with_indexes(view)?, Some(found.values()))
                 }
-                None => unwritten(),
+                None => empty_default(),
             };
-            let indexes = shown.0.indexes.len() * (limits::INDEX_FIELDS * limits::FIELD_BYTES + limits::ID_BYTES);
-            let size = shown.0.metadata.value.len() + limits::ID_BYTES + indexes;
-            Ok(Some((shown, size)))
+            let indexes = namespace.indexes.len() * (limits::INDEX_FIELDS * limits::FIELD_BYTES + limits::ID_BYTES);
+            let size = namespace.metadata.value.len() + limits::ID_BYTES + indexes;
+            Ok(Some(((namespace, scope), size)))
         })
     }
 
-    /// Counts what is on all pages together.
+    /// Counts the matching namespaces on all pages.
     pub fn count(&self, view: &View) -> Result<u64> {
         let mut count = 0;
         let Range { mut start, end } = range(&self.glob);
         loop {
-            let found = records(view, &start, end.as_deref(), CHUNK)?;
-            let ended = found.len() < CHUNK;
+            let found = records(view, &start, end.as_deref(), READ_BATCH)?;
+            let ended = found.len() < READ_BATCH;
             for (position, (key, _)) in found {
                 count += u64::from(self.glob.matches(&key_text(&key)));
                 start = successor(&position);
@@ -528,22 +527,22 @@ impl List {
     }
 }
 
-/// Where the names that match a pattern are.
+/// The key range that contains all names that match a pattern.
 fn range(glob: &Glob) -> Range {
     let start = glob.prefix().as_bytes().to_vec();
     Range { end: prefix_end(&start), start }
 }
 
 /// Up to `limit` namespaces from `start` to before `end`. The default one has no record before it is first written.
-fn records(view: &View, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<Found>> {
+fn records(view: &View, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<PositionedRecord>> {
     let name = DEFAULT_NAMESPACE.as_bytes();
     let default = SCOPE.key(DEFAULT_NAMESPACE.as_bytes());
     let mut records: Vec<(Key, Option<Record>)> =
         view.records(SCOPE, start, end, limit)?.into_iter().map(|(key, record)| (key, Some(record))).collect();
-    let behind = records.last().filter(|_| records.len() == limit).is_some_and(|(last, _)| *last < default);
+    let is_past_page = records.last().filter(|_| records.len() == limit).is_some_and(|(last, _)| *last < default);
     if start <= name
         && end.is_none_or(|end| name < end)
-        && !behind
+        && !is_past_page
         && let Err(at) = records.binary_search_by(|(key, _)| key.cmp(&default))
     {
         records.insert(at, (default, None));

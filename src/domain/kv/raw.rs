@@ -19,9 +19,8 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
 use super::{
-    Stored, index,
+    StoredValue, encode, index,
     namespace::{self, Creation, Namespace, for_writing},
-    seal,
 };
 use crate::{Write, lease};
 
@@ -29,7 +28,7 @@ use crate::{Write, lease};
 pub struct Raw(Creation);
 
 impl Raw {
-    /// Errors: `Refused` if the namespace is new, and there are too many.
+    /// Opens a namespace for writing. Errors: `Refused` if the namespace is new, and there are too many.
     pub fn open(view: &View, name: &str) -> Result<Self> {
         for_writing(view, name).map(Self)
     }
@@ -44,7 +43,7 @@ impl Raw {
         let value = Value::Bytes(value);
         let entries = index::entries(&self.0.namespace, &value);
         let references = (lease != 0).then(|| lease::reference(lease)).into_iter().collect();
-        let put = Put { entries, references, ..Put::value(seal(value, principal)) };
+        let put = Put { entries, references, ..Put::value(encode(value, principal)) };
         Operation::Put { key: self.scope().key(key), put }
     }
 
@@ -58,7 +57,7 @@ impl Raw {
         let leases: BTreeSet<u64> = references.filter_map(|reference| lease::id_of_key(&reference.key)).collect();
         let mut all = self.0.operations.clone();
         for id in leases {
-            let (more, operation) = lease::weighed(view, id, &operations)?;
+            let (more, operation) = lease::count_by_weight(view, id, &operations)?;
             guards.extend(more);
             all.push(operation);
         }
@@ -78,15 +77,15 @@ pub fn is_record_of(name: &str, key: &Key) -> bool {
     key.scope().keyspace == keyspace::NAMESPACES && key.user_bytes() == name
 }
 
-/// The scope of the values that such a record names.
+/// The scope of a namespace's values, according to its record.
 pub fn scope_in(view: &View, name: &str, record: &Record) -> Result<ScopeId> {
-    Ok(namespace::open(view, name, record.clone())?.values())
+    Ok(namespace::decode(view, name, record.clone())?.values())
 }
 
 /// The bytes of a stored value; for JSON, its text.
 pub fn value(view: &View, record: &Record) -> Result<Bytes> {
-    let broken = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
-    Ok(codec::decode::<Stored>(Kind::StoredValue, &record.value).map_err(broken)?.data)
+    let corrupt = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
+    Ok(codec::decode::<StoredValue>(Kind::StoredValue, &record.value).map_err(corrupt)?.data)
 }
 
 /// The lease to which a value is attached.

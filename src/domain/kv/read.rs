@@ -14,38 +14,43 @@ use meshstore_api::{
 use meshstore_core::{View, view::Version};
 
 use super::{
-    super::list::{Range, Walk, successor},
-    check_key, missing,
+    check_key, decode, missing,
     namespace::{Namespace, check_name, name_of},
-    open, with_attributes,
+    with_attributes,
 };
-use crate::check;
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::kv_get as get;
+use crate::{
+    check,
+    list::{Range, Walk, successor},
+};
 
 /// Reads a value: the newest version, or with `as_of` the one that was current at that revision. `attributes`: also reads the
 /// attributes.
 ///
 /// Errors: `InvalidArgument`, also if the revision is too old to tell; `NotFound`.
-pub fn get(view: &View, namespace: &str, key: &str, (attributes, as_of): (bool, Option<u64>)) -> Result<Entry> {
+pub fn get_entry(view: &View, namespace: &str, key: &str, attributes: bool, as_of: Option<u64>) -> Result<Entry> {
     check_key(key)?;
     // Uncommitted writes of a transaction belong to no revision.
     let committed = as_of.map(|_| view.committed());
     let view = committed.as_ref().unwrap_or(view);
     let found = Namespace::existing(view, namespace)?;
-    let absent = || missing(name_of(found.as_ref()), key);
-    let namespace = found.as_ref().ok_or_else(absent)?;
+    let not_found = || missing(name_of(found.as_ref()), key);
+    let namespace = found.as_ref().ok_or_else(not_found)?;
     let record_key = namespace.value_key(key);
     let record = match as_of {
         Some(revision) => as_of_revision(view, namespace, &record_key, revision)?,
         None => view.record(&record_key)?,
     };
-    let record = record.ok_or_else(absent)?;
-    let entry = open(view, key.into(), &record)?;
+    let record = record.ok_or_else(not_found)?;
+    let entry = decode(view, key.into(), &record)?;
     if !attributes {
         return Ok(entry);
     }
     let attributes_key = namespace.attributes_key(key);
     let attributes = match as_of {
-        Some(revision) => attributes_as_of(view, namespace, &attributes_key, (&record, revision))?,
+        Some(revision) => attributes_as_of(view, namespace, &attributes_key, &record, revision)?,
         None => view.record(&attributes_key)?,
     };
     with_attributes(view, entry, attributes.as_ref())
@@ -57,33 +62,35 @@ fn attributes_as_of(
     view: &View,
     namespace: &Namespace,
     key: &Key,
-    (value, revision): (&Record, u64),
+    value: &Record,
+    revision: u64,
 ) -> Result<Option<Record>> {
     let mut all = view.versions(key)?.into_iter().filter_map(Version::record).collect::<Vec<_>>();
-    let may_lack = all.len() >= namespace.history() || revision < namespace.since();
+    let may_be_incomplete = all.len() >= namespace.history() || revision < namespace.since();
     all.extend(view.record(key)?);
-    let of_value = |record: &Record| record.create_revision >= value.create_revision;
-    if let Some(at) = all.iter().rposition(|record| of_value(record) && record.mod_revision <= revision) {
+    let belongs_to_value = |record: &Record| record.create_revision >= value.create_revision;
+    if let Some(at) = all.iter().rposition(|record| belongs_to_value(record) && record.mod_revision <= revision) {
         return Ok(Some(all.swap_remove(at)));
     }
     // No version from then is stored. The value had no attributes then if its attributes are known from their first version on,
     // or if nothing can be missing from the history.
-    let lives =
-        view.record(&namespace.value_key_of(key))?.is_some_and(|now| now.create_revision == value.create_revision);
-    let first = all.iter().find(|record| of_value(record));
-    match lives {
+    let value_exists = view
+        .record(&namespace.value_key_of(key))?
+        .is_some_and(|current| current.create_revision == value.create_revision);
+    let first = all.iter().find(|record| belongs_to_value(record));
+    match value_exists {
         true if first.is_none_or(|first| first.version == 1) => Ok(None),
-        false if !may_lack => Ok(None),
+        false if !may_be_incomplete => Ok(None),
         _ => Err(too_old(namespace, revision)),
     }
 }
 
 fn too_old(namespace: &Namespace, revision: u64) -> Error {
-    let kept = match namespace.history() {
+    let reason = match namespace.history() {
         0 => "the namespace keeps no older versions".into(),
-        most => format!("the namespace keeps {most} older versions"),
+        max => format!("the namespace keeps {max} older versions"),
     };
-    Error::invalid("as_of_revision", revision.to_string(), format!("is too old: {kept}"))
+    Error::invalid("as_of_revision", revision.to_string(), format!("is too old: {reason}"))
 }
 
 /// The record as it was at a revision. Errors: `InvalidArgument` for a future revision, or if the history does not reach back
@@ -93,9 +100,9 @@ fn as_of_revision(view: &View, namespace: &Namespace, key: &Key, revision: u64) 
         let rule = format!("must be at most {}, the current revision", view.revision());
         return Err(Error::invalid("as_of_revision", revision.to_string(), rule));
     }
-    let now = view.record(key)?;
-    if revision == view.revision() || now.as_ref().is_some_and(|now| now.mod_revision <= revision) {
-        return Ok(now);
+    let current = view.record(key)?;
+    if revision == view.revision() || current.as_ref().is_some_and(|current| current.mod_revision <= revision) {
+        return Ok(current);
     }
     let versions = view.versions(key)?;
     match versions.iter().rfind(|version| version.revision() <= revision) {
@@ -106,9 +113,9 @@ fn as_of_revision(view: &View, namespace: &Namespace, key: &Key, revision: u64) 
     // No version that old is stored. There was no value then if the oldest stored version is a creation and no version was
     // discarded.
     let records: Vec<Record> = versions.into_iter().filter_map(Version::record).collect();
-    let first = records.first().or(now.as_ref());
-    let may_lack = records.len() >= namespace.history() || revision < namespace.since();
-    if may_lack || first.is_some_and(|first| first.version > 1) {
+    let first = records.first().or(current.as_ref());
+    let may_be_incomplete = records.len() >= namespace.history() || revision < namespace.since();
+    if may_be_incomplete || first.is_some_and(|first| first.version > 1) {
         return Err(too_old(namespace, revision));
     }
     Ok(None)
@@ -124,36 +131,36 @@ pub fn history(
 ) -> Result<(Vec<kv::Version>, Option<u64>)> {
     check_key(key)?;
     let found = Namespace::existing(view, namespace)?;
-    let absent = || missing(name_of(found.as_ref()), key);
-    let namespace = found.as_ref().ok_or_else(absent)?;
+    let not_found = || missing(name_of(found.as_ref()), key);
+    let namespace = found.as_ref().ok_or_else(not_found)?;
     let record_key = namespace.value_key(key);
-    let now = view.record(&record_key)?.map(Version::Record);
-    let all: Vec<Version> = now.into_iter().chain(view.versions(&record_key)?.into_iter().rev()).collect();
+    let current = view.record(&record_key)?.map(Version::Record);
+    let all: Vec<Version> = current.into_iter().chain(view.versions(&record_key)?.into_iter().rev()).collect();
     if all.is_empty() {
-        return Err(absent());
+        return Err(not_found());
     }
-    let mut shown = Vec::new();
+    let mut page = Vec::new();
     let mut bytes = 0;
     let mut last = None;
     for version in all.into_iter().filter(|version| before.is_none_or(|before| version.revision() < before)) {
         if bytes >= limits::PAGE_BYTES {
-            return Ok((shown, last));
+            return Ok((page, last));
         }
         last = Some(version.revision());
-        shown.push(match version {
+        page.push(match version {
             Version::Record(record) => {
                 bytes += record.value.len();
-                kv::Version::Value(open(view, key.into(), &record)?)
+                kv::Version::Value(decode(view, key.into(), &record)?)
             }
             Version::Deleted { revision, at_ms } => kv::Version::Deleted { revision, at_ms },
         });
     }
-    Ok((shown, None))
+    Ok((page, None))
 }
 
 /// The metadata of a value, including attributes. Errors: `InvalidArgument`, `NotFound`.
 pub fn metadata(view: &View, namespace: &str, key: &str) -> Result<Metadata> {
-    get(view, namespace, key, (true, None)).map(|entry| entry.metadata)
+    get_entry(view, namespace, key, true, None).map(|entry| entry.metadata)
 }
 
 /// Whether a value exists. Errors: `InvalidArgument`; `NotFound` for the namespace.
@@ -177,27 +184,27 @@ pub fn get_many(
     }
     let Some(found) = Namespace::existing(view, namespace)? else { return Ok((vec![], keys)) };
     let mut entries = Vec::new();
-    let mut absent = Vec::new();
+    let mut not_found = Vec::new();
     let mut bytes = 0;
     for key in keys {
         let Some(record) = view.record(&found.value_key(&key))? else {
-            absent.push(key);
+            not_found.push(key);
             continue;
         };
-        let mut entry = open(view, key, &record)?;
+        let mut entry = decode(view, key, &record)?;
         if attributes {
             let record = view.record(&found.attributes_key(&entry.key))?;
             entry = with_attributes(view, entry, record.as_ref())?;
         }
         bytes += entry.key.len() + entry.value.len() + entry.metadata.attributes.as_ref().map_or(0, String::len);
         if bytes > limits::MANY_BYTES {
-            let most = limits::MANY_BYTES >> 20;
-            let rule = format!("their values are too large for one answer, which holds {most} MiB; ask for fewer");
+            let max = limits::MANY_BYTES >> 20;
+            let rule = format!("their values are too large for one answer, which holds {max} MiB; ask for fewer");
             return Err(Error::invalid("keys", "", rule));
         }
         entries.push(entry);
     }
-    Ok((entries, absent))
+    Ok((entries, not_found))
 }
 
 /// The scope of a namespace's values; `None` if the default namespace was never written. Errors: `InvalidArgument`, `NotFound`.
@@ -207,14 +214,14 @@ pub fn values_of(view: &View, namespace: &str) -> Result<Option<ScopeId>> {
 
 /// Counts the values of a scope by reading them.
 pub fn count(view: &View, scope: ScopeId) -> Result<u64> {
-    const CHUNK: usize = 64;
+    const READ_BATCH: usize = 64;
     let mut count = 0;
     let mut start = Vec::new();
     loop {
-        let records = view.records(scope, &start, None, CHUNK)?;
+        let records = view.records(scope, &start, None, READ_BATCH)?;
         count += records.len() as u64;
         match records.last() {
-            Some((last, _)) if records.len() == CHUNK => start = successor(&last.user_bytes()),
+            Some((last, _)) if records.len() == READ_BATCH => start = successor(&last.user_bytes()),
             _ => return Ok(count),
         }
     }
@@ -228,7 +235,7 @@ pub struct List {
     walk: Walk,
     offset: u64,
     /// Whether the limit is 0, so that the page is empty.
-    none: bool,
+    zero_limit: bool,
 }
 
 /// Requests a page of keys. Errors: `InvalidArgument`.
@@ -247,7 +254,7 @@ pub fn list(namespace: &str, filter: &KeyFilter) -> Result<List> {
     let range = Range { end: prefix_end(prefix.as_bytes()), start: prefix.into() };
     let page = PageRequest { limit: limit.unwrap_or_default(), cursor: cursor.clone() };
     let walk = Walk::open(keyspace::VALUES, &(&namespace, pattern), range, &page)?;
-    Ok(List { namespace, glob, walk, offset: *offset, none: *limit == Some(0) })
+    Ok(List { namespace, glob, walk, offset: *offset, zero_limit: *limit == Some(0) })
 }
 
 impl List {
@@ -260,21 +267,21 @@ impl List {
     pub fn read(&self, view: &View) -> Result<Page<String>> {
         let empty = Page { items: vec![], next_cursor: String::new(), revision: view.revision() };
         let Some(namespace) = Namespace::existing(view, &self.namespace)? else { return Ok(empty) };
-        if self.none {
+        if self.zero_limit {
             return Ok(empty);
         }
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| {
             let records = view.records(namespace.values(), start, end, limit)?;
             Ok(records.into_iter().map(|(key, _)| (key.user_bytes(), key)).collect())
         };
-        let mut left_out = self.offset;
+        let mut to_skip = self.offset;
         self.walk.read_some(view, fetch, |_, key| {
             let key = super::key_text(&key);
             if !self.glob.matches(&key) {
                 return Ok(None);
             }
-            if left_out > 0 {
-                left_out -= 1;
+            if to_skip > 0 {
+                to_skip -= 1;
                 return Ok(None);
             }
             let size = key.len();

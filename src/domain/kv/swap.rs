@@ -18,13 +18,13 @@ pub fn swap(view: &View, name: &str, other: &str) -> Result<Write> {
     if check_name(name)? == check_name(other)? {
         return Err(Error::invalid("other", other, "must be another namespace"));
     }
-    let one = Namespace::written(view, name)?;
-    let two = Namespace::written(view, other)?;
+    let one = Namespace::require(view, name)?;
+    let two = Namespace::require(view, other)?;
     let guards = vec![one.guard(), two.guard()];
     let mut operations = vec![];
-    for namespace in [one.called(two.name()), two.called(one.name())] {
+    for namespace in [one.renamed(two.name()), two.renamed(one.name())] {
         operations.push(namespace.put());
-        operations.extend(build::moved(view, &namespace)?);
+        operations.extend(build::rename_progress(view, &namespace)?);
     }
     Ok(Write::guarded(guards, operations))
 }

@@ -12,13 +12,13 @@ use meshstore_api::{
         watch::{Change, Keys, NamespaceEvent},
     },
 };
-use meshstore_core as state;
+
 use meshstore_core::{Commit, View};
 
 use super::{
-    check_key,
+    check_key, decode,
     namespace::{self, Namespace, check_name, record_key},
-    open, with_attributes,
+    with_attributes,
 };
 use crate::watch::{Filter, Part};
 
@@ -26,60 +26,60 @@ const NAMESPACES: ScopeId = ScopeId::new(keyspace::NAMESPACES, NO_SCOPE);
 
 /// A watched namespace, as of the watch's position.
 #[derive(Debug)]
-pub(crate) struct Values {
+pub(crate) struct WatchedNamespace {
     name: String,
     /// The key of the namespace's record.
     record: Key,
     attributes: bool,
-    now: Option<Namespace>,
+    current: Option<Namespace>,
 }
 
 /// A record before and after a transaction.
-type Pair<'a> = (&'a Option<Record>, &'a Option<Record>);
+type OldAndNew<'a> = (&'a Option<Record>, &'a Option<Record>);
 
-impl Values {
-    /// Errors: `InvalidArgument` for a malformed name or key.
+impl WatchedNamespace {
+    /// Prepares a watch on a namespace. Errors: `InvalidArgument` for a malformed name or key.
     pub(crate) fn open(name: &str, keys: &Keys, attributes: bool) -> Result<Self> {
         if let Keys::One(key) = keys {
             check_key(key)?;
         }
         let name = check_name(name)?;
-        Ok(Self { name: name.into(), record: record_key(name), attributes, now: None })
+        Ok(Self { name: name.into(), record: record_key(name), attributes, current: None })
     }
 
     /// The scope of the records that say where values are stored.
-    pub(crate) fn home(&self) -> ScopeId {
+    pub(crate) fn definition_scope(&self) -> ScopeId {
         NAMESPACES
     }
 
     pub(crate) fn scopes(&self) -> Vec<ScopeId> {
         let mut scopes = vec![NAMESPACES];
-        scopes.extend(self.now.as_ref().map(Namespace::values));
-        scopes.extend(self.now.as_ref().filter(|_| self.attributes).map(Namespace::attributes));
+        scopes.extend(self.current.as_ref().map(Namespace::values));
+        scopes.extend(self.current.as_ref().filter(|_| self.attributes).map(Namespace::attributes));
         scopes
     }
 
     /// Takes the namespace's state from a view.
-    pub(crate) fn stand(&mut self, view: &View) -> Result<()> {
-        self.now = Namespace::find(view, &self.name)?;
+    pub(crate) fn resolve(&mut self, view: &View) -> Result<()> {
+        self.current = Namespace::find(view, &self.name)?;
         Ok(())
     }
 
     /// If a transaction changes the namespace's record, takes the state from before it and returns true.
-    pub(crate) fn stand_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
+    pub(crate) fn resolve_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         for change in &commit.changes {
-            if let state::Change::Record { key, old, .. } = change
+            if let meshstore_core::Change::Record { key, old, .. } = change
                 && *key == self.record
             {
-                self.now = self.opened(view, old)?;
+                self.current = self.decode_namespace(view, old)?;
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn opened(&self, view: &View, record: &Option<Record>) -> Result<Option<Namespace>> {
-        record.clone().map(|record| namespace::open(view, &self.name, record)).transpose()
+    fn decode_namespace(&self, view: &View, record: &Option<Record>) -> Result<Option<Namespace>> {
+        record.clone().map(|record| namespace::decode(view, &self.name, record)).transpose()
     }
 
     /// Whether a changed record may concern the watcher. A change of attributes is reported with the value if the transaction
@@ -88,7 +88,7 @@ impl Values {
         if *key == self.record {
             return true;
         }
-        let Some(now) = &self.now else { return false };
+        let Some(now) = &self.current else { return false };
         let name = key.user_bytes();
         if key.scope() == now.values() {
             return filter.selects(&name);
@@ -96,40 +96,44 @@ impl Values {
         self.attributes
             && key.scope() == now.attributes()
             && filter.selects(&name)
-            && changed(commit, &now.values().key(&name)).is_none()
+            && find_change(commit, &now.values().key(&name)).is_none()
     }
 
-    /// Translates the change of a record into what the watcher is told. If the namespace itself changes, the watch follows it.
-    pub(crate) fn open_change(
+    /// Translates the change of a record into a change event. If the namespace itself changes, the watch follows it.
+    pub(crate) fn decode_change(
         &mut self,
         view: &View,
-        (key, old, new): (&Key, &Option<Record>, &Option<Record>),
-        (commit, previous): (&Commit, bool),
+        key: &Key,
+        old: &Option<Record>,
+        new: &Option<Record>,
+        commit: &Commit,
+        previous: bool,
     ) -> Result<Option<Change>> {
         if *key == self.record {
-            return self.moves(view, (old, new), commit);
+            return self.follow_namespace(view, old, new, commit);
         }
-        let Some(now) = &self.now else { return Ok(None) };
+        let Some(now) = &self.current else { return Ok(None) };
         let before = if previous { old } else { &None };
         let name = super::key_text(key);
         if key.scope() == now.values() {
             let attributes = now.attributes().key(&key.user_bytes());
-            let attributes = changed(commit, &attributes).filter(|_| self.attributes);
-            let entry = |record: &Option<Record>, of: fn(Pair<'_>) -> Option<&Record>| -> Result<Option<Entry>> {
-                let Some(record) = record else { return Ok(None) };
-                let entry = open(view, name.clone(), record)?;
-                // The transaction changed the attributes as well, so both their states are known.
-                Ok(Some(match attributes {
-                    Some(sides) => with_attributes(view, entry, of(sides))?,
-                    None => entry,
-                }))
-            };
+            let attributes = find_change(commit, &attributes).filter(|_| self.attributes);
+            let entry =
+                |record: &Option<Record>, side: fn(OldAndNew<'_>) -> Option<&Record>| -> Result<Option<Entry>> {
+                    let Some(record) = record else { return Ok(None) };
+                    let entry = decode(view, name.clone(), record)?;
+                    // The transaction changed the attributes as well, so both their states are known.
+                    Ok(Some(match attributes {
+                        Some(sides) => with_attributes(view, entry, side(sides))?,
+                        None => entry,
+                    }))
+                };
             let now = entry(new, |(_, new)| new.as_ref())?;
             let before = entry(before, |(old, _)| old.as_ref())?;
             return Ok(Some(Change::Value { key: name, now, before }));
         }
         let text =
-            |record: &Option<Record>| record.as_ref().map(|record| super::attributes_of(view, record)).transpose();
+            |record: &Option<Record>| record.as_ref().map(|record| super::decode_attributes(view, record)).transpose();
         let now = text(new)?;
         let before = text(before)?;
         Ok(Some(Change::Attributes { key: name, now, before, revision: commit.revision }))
@@ -139,12 +143,19 @@ impl Values {
     ///
     /// Errors: `NoLongerCovered` if the name was given to another namespace by a swap. No change describes the content of that
     /// one, so the watcher has to read it.
-    fn moves(&mut self, view: &View, (old, new): Pair<'_>, commit: &Commit) -> Result<Option<Change>> {
-        let old = self.opened(view, old)?;
-        let new = self.opened(view, new)?;
-        if let (Some(old), Some(new)) = (&old, &new)
+    fn follow_namespace(
+        &mut self,
+        view: &View,
+        old: &Option<Record>,
+        new: &Option<Record>,
+        commit: &Commit,
+    ) -> Result<Option<Change>> {
+        let old = self.decode_namespace(view, old)?;
+        let new = self.decode_namespace(view, new)?;
+        if let Some(old) = &old
+            && let Some(new) = &new
             && old.values() != new.values()
-            && !commit.changes.contains(&state::Change::ScopeDropped { scope: old.values() })
+            && !commit.changes.contains(&meshstore_core::Change::ScopeDropped { scope: old.values() })
         {
             let revision = commit.revision;
             return Err(Error::NoLongerCovered { revision: revision.saturating_sub(1), oldest: revision });
@@ -155,15 +166,15 @@ impl Values {
             (Some(old), Some(new)) if old.values() != new.values() => Some(NamespaceEvent::Cleared),
             _ => None,
         };
-        self.now = new;
+        self.current = new;
         Ok(event.map(Change::Namespace))
     }
 
     /// Reads a part of the current values, beginning at a key.
     pub(crate) fn part(&self, view: &View, filter: &Filter, from: &[u8]) -> Result<Part> {
-        let Some(namespace) = &self.now else { return Ok(Part::default()) };
+        let Some(namespace) = &self.current else { return Ok(Part::default()) };
         filter.part(view, namespace.values(), from, |key, record| {
-            let mut entry = open(view, super::key_text(&key), &record)?;
+            let mut entry = decode(view, super::key_text(&key), &record)?;
             if self.attributes {
                 let found = view.record(&namespace.attributes().key(&key.user_bytes()))?;
                 entry = with_attributes(view, entry, found.as_ref())?;
@@ -175,10 +186,10 @@ impl Values {
 
 /// The state of a record before and after a transaction; `None` if the transaction does not change it. The search relies on the
 /// changes being in order of their keys.
-fn changed<'c>(commit: &'c Commit, key: &Key) -> Option<Pair<'c>> {
-    let before = |change: &state::Change| matches!(change, state::Change::Record { key: at, .. } if at < key);
+fn find_change<'c>(commit: &'c Commit, key: &Key) -> Option<OldAndNew<'c>> {
+    let before = |change: &meshstore_core::Change| matches!(change, meshstore_core::Change::Record { key: other, .. } if other < key);
     match commit.changes.get(commit.changes.partition_point(before)) {
-        Some(state::Change::Record { key: at, old, new }) if at == key => Some((old, new)),
+        Some(meshstore_core::Change::Record { key: other, old, new }) if other == key => Some((old, new)),
         _ => None,
     }
 }

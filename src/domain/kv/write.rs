@@ -14,12 +14,14 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    super::{Write, json},
-    attributes_of, check_key, check_value, holds, index, missing, named,
+    check_key, check_value, decode_attributes, display_name, encode, holds, index, missing,
     namespace::{Creation, Namespace, for_writing, name_of},
-    read, seal, unchanged,
+    read, unchanged,
 };
-use crate::{check, lease::Attachments};
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::{kv_restore as restore, kv_set_attributes as set_attributes};
+use crate::{Write, check, json, lease::Attachments};
 
 /// The decision on a request to write values.
 #[derive(Clone, Debug)]
@@ -38,19 +40,19 @@ pub fn set(view: &View, principal: &str, namespace: &str, sets: Vec<Set>, per_ke
     check::check_some("sets", sets.len(), limits::CHANGES)?;
     let Creation { namespace, mut guards, mut operations } = for_writing(view, namespace)?;
     let mut keys = Vec::new();
-    let mut any = false;
+    let mut has_writes = false;
     let mut bytes = 0;
     let mut attached = Attachments::default();
     for set in last_of_each(sets, |set| &set.key) {
         let name = set.key.clone();
         bytes += name.len() + set.value.len();
-        match set_one(view, principal, &namespace, set) {
-            Ok(one) => {
-                any = true;
-                bytes += one.bytes;
-                guards.extend(one.guards);
-                operations.extend(one.operations);
-                attached.join(one.attached);
+        match prepare_set(view, principal, &namespace, set) {
+            Ok(prepared) => {
+                has_writes = true;
+                bytes += prepared.bytes;
+                guards.extend(prepared.guards);
+                operations.extend(prepared.operations);
+                attached.join(prepared.attached);
                 keys.push((name, None));
             }
             Err(error @ Error::InvalidArgument { .. }) if per_key => keys.push((name, Some(error))),
@@ -70,7 +72,7 @@ pub fn set(view: &View, principal: &str, namespace: &str, sets: Vec<Set>, per_ke
             return Err(Error::invalid("sets", "", rule));
         }
     }
-    let write = any.then(|| {
+    let write = has_writes.then(|| {
         let write = Write::guarded(guards, operations).if_full(namespace.full());
         Write { attached, ..write }
     });
@@ -80,14 +82,15 @@ pub fn set(view: &View, principal: &str, namespace: &str, sets: Vec<Set>, per_ke
 /// If a key occurs several times, keeps only its last item. The order is preserved.
 fn last_of_each<T>(items: Vec<T>, key: impl Fn(&T) -> &str) -> Vec<T> {
     let mut last = BTreeMap::new();
-    for (at, item) in items.iter().enumerate() {
-        last.insert(key(item).to_owned(), at);
+    for (position, item) in items.iter().enumerate() {
+        last.insert(key(item).to_owned(), position);
     }
-    let is_last = |at: usize, item: &T| last.get(key(item)) == Some(&at);
-    items.into_iter().enumerate().filter(|(at, item)| is_last(*at, item)).map(|(_, item)| item).collect()
+    let is_last = |position: usize, item: &T| last.get(key(item)) == Some(&position);
+    items.into_iter().enumerate().filter(|(position, item)| is_last(*position, item)).map(|(_, item)| item).collect()
 }
 
-struct One {
+/// The part of a transaction that writes one value.
+struct PreparedSet {
     guards: Vec<Compare>,
     operations: Vec<Operation>,
     attached: Attachments,
@@ -95,40 +98,41 @@ struct One {
     bytes: usize,
 }
 
-fn set_one(view: &View, principal: &str, namespace: &Namespace, set: Set) -> Result<One> {
+fn prepare_set(view: &View, principal: &str, namespace: &Namespace, set: Set) -> Result<PreparedSet> {
     let Set { key: name, value, attributes, overwrite, condition, lease } = set;
     check_key(&name)?;
     check_value(&value)?;
     let key = namespace.value_key(&name);
-    let mut one = One { guards: vec![], operations: vec![], attached: Attachments::default(), bytes: 0 };
+    let mut prepared = PreparedSet { guards: vec![], operations: vec![], attached: Attachments::default(), bytes: 0 };
     if !overwrite || condition.is_some() {
         let record = view.record(&key)?;
         if !overwrite && record.is_some() {
-            return Err(Error::AlreadyExists { kind: kind::VALUE, name: named(namespace.name(), &name) });
+            return Err(Error::AlreadyExists { kind: kind::VALUE, name: display_name(namespace.name(), &name) });
         }
-        check_condition((Some(namespace), &name), condition, record.as_ref())?;
-        one.guards.push(unchanged(&key, record.as_ref()));
+        check_condition(Some(namespace), &name, condition, record.as_ref())?;
+        prepared.guards.push(unchanged(&key, record.as_ref()));
     }
     let entries = index::entries(namespace, &value);
-    one.bytes += entries.iter().map(|entry| entry.key.len()).sum::<usize>();
+    prepared.bytes += entries.iter().map(|entry| entry.key.len()).sum::<usize>();
     let length = value.len();
-    let mut put = Put { entries, ..Put::value(seal(value, principal)) };
+    let mut put = Put { entries, ..Put::value(encode(value, principal)) };
     if let Some(lease) = lease {
-        one.attached.attach(lease, ("value", length), &mut put)?;
+        prepared.attached.attach(lease, "value", length, &mut put)?;
     }
-    one.operations.push(Operation::Put { key: key.clone(), put });
+    prepared.operations.push(Operation::Put { key: key.clone(), put });
     if let Some(attributes) = attributes {
-        let Attributes { bytes, guard, operation, .. } =
-            write_attributes(view, namespace, (&name, key), &attributes, true)?;
-        one.bytes += bytes;
-        one.guards.push(guard);
-        one.operations.push(operation);
+        let PreparedAttributes { bytes, guard, operation, .. } =
+            prepare_attributes(view, namespace, &name, key, &attributes, true)?;
+        prepared.bytes += bytes;
+        prepared.guards.push(guard);
+        prepared.operations.push(operation);
     }
-    Ok(one)
+    Ok(prepared)
 }
 
 fn check_condition(
-    (namespace, name): (Option<&Namespace>, &str),
+    namespace: Option<&Namespace>,
+    name: &str,
     condition: Option<Condition>,
     record: Option<&Record>,
 ) -> Result<()> {
@@ -137,14 +141,14 @@ fn check_condition(
             let found = record.map_or("does not exist".into(), |record| {
                 format!("has version {}, revision {}", record.version, record.mod_revision)
             });
-            Err(Error::ConditionFailed(format!("{} (it {found})", named(name_of(namespace), name))))
+            Err(Error::ConditionFailed(format!("{} (it {found})", display_name(name_of(namespace), name))))
         }
         _ => Ok(()),
     }
 }
 
 /// A prepared write of attributes.
-struct Attributes {
+struct PreparedAttributes {
     /// Whether the value has attributes already.
     replaced: bool,
     bytes: usize,
@@ -154,18 +158,19 @@ struct Attributes {
 }
 
 /// Prepares a write of attributes; with `merge` they are merged with the existing ones.
-fn write_attributes(
+fn prepare_attributes(
     view: &View,
     namespace: &Namespace,
-    (name, value): (&str, Key),
+    name: &str,
+    value: Key,
     attributes: &str,
     merge: bool,
-) -> Result<Attributes> {
+) -> Result<PreparedAttributes> {
     json::check_object("metadata", attributes, limits::ATTRIBUTES_BYTES)?;
     let key = namespace.attributes_key(name);
     let before = view.record(&key)?;
     let text = match &before {
-        Some(before) if merge => json::merge("metadata", &attributes_of(view, before)?, attributes)?,
+        Some(before) if merge => json::merge("metadata", &decode_attributes(view, before)?, attributes)?,
         _ => attributes.to_owned(),
     };
     check::check_length("metadata", text.len(), limits::ATTRIBUTES_BYTES)?;
@@ -173,7 +178,7 @@ fn write_attributes(
     let bytes = text.len();
     let guard = unchanged(&key, before.as_ref());
     let operation = Operation::Put { key, put: Put { references, ..Put::value(text) } };
-    Ok(Attributes { replaced: before.is_some(), bytes, guard, operation })
+    Ok(PreparedAttributes { replaced: before.is_some(), bytes, guard, operation })
 }
 
 impl Sets {
@@ -188,9 +193,9 @@ impl Sets {
     pub fn results(self, outcome: Option<&Outcome>) -> Vec<SetResult> {
         let Self { keys, per_key, .. } = self;
         let result = |key, version, error: String| SetResult { key, version, error };
-        let said = |error: Option<Error>| error.map(|error| error.to_string());
+        let message = |error: Option<Error>| error.map(|error| error.to_string());
         let Some(outcome) = outcome else {
-            return keys.into_iter().map(|(key, error)| result(key, 0, said(error).unwrap_or_default())).collect();
+            return keys.into_iter().map(|(key, error)| result(key, 0, message(error).unwrap_or_default())).collect();
         };
         let Outcome::Applied { results, .. } = outcome else {
             let lost = if per_key { SetResult::LOST } else { "" };
@@ -203,14 +208,14 @@ impl Sets {
             _ => None,
         });
         let written: BTreeMap<_, _> = written.collect();
-        let became = |(key, error): (String, Option<Error>)| match written.get(key.as_bytes()) {
+        let to_result = |(key, error): (String, Option<Error>)| match written.get(key.as_bytes()) {
             Some(version) => result(key, *version, String::new()),
             None => {
-                let error = said(error).unwrap_or_else(|| "the first attempt of this call did not change it".into());
+                let error = message(error).unwrap_or_else(|| "the first attempt of this call did not change it".into());
                 result(key, 0, error)
             }
         };
-        keys.into_iter().map(became).collect()
+        keys.into_iter().map(to_result).collect()
     }
 }
 
@@ -229,17 +234,17 @@ pub struct Deletes {
 pub fn delete(view: &View, namespace: &str, deletions: Vec<Deletion>, per_key: bool) -> Result<Deletes> {
     check::check_some("keys", deletions.len(), limits::CHANGES)?;
     let deletions = distinct(deletions);
-    if let Some(wrong) = deletions.iter().find_map(|deletion| check_key(&deletion.key).err()).filter(|_| !per_key) {
-        return Err(wrong);
+    if let Some(invalid) = deletions.iter().find_map(|deletion| check_key(&deletion.key).err()).filter(|_| !per_key) {
+        return Err(invalid);
     }
     let found = Namespace::existing(view, namespace)?;
     let mut guards: Vec<Compare> = found.iter().map(Namespace::guard).collect();
     let mut keys = Vec::new();
     let mut operations = Vec::new();
     for Deletion { key: name, condition } in deletions {
-        let refused = match may_delete(view, found.as_ref(), (&name, condition), &mut guards) {
+        let refused = match check_deletion(view, found.as_ref(), &name, condition, &mut guards) {
             Err(error @ (Error::InvalidArgument { .. } | Error::ConditionFailed(_))) if per_key => Some(error),
-            may => may.map(|()| None)?,
+            checked => checked.map(|()| None)?,
         };
         if let Some(found) = &found {
             // A refused deletion becomes a no-op, so that results keep the order of the keys. A repeated call relies on that. No
@@ -249,16 +254,17 @@ pub fn delete(view: &View, namespace: &str, deletions: Vec<Deletion>, per_key: b
         }
         keys.push((name, refused));
     }
-    let some = found.is_some() && keys.iter().any(|(_, refused)| refused.is_none());
-    Ok(Deletes { write: some.then(|| Write::guarded(guards, operations)), keys })
+    let has_deletions = found.is_some() && keys.iter().any(|(_, refused)| refused.is_none());
+    Ok(Deletes { write: has_deletions.then(|| Write::guarded(guards, operations)), keys })
 }
 
 /// Checks the condition of a deletion, and adds a guard that the value does not change meanwhile. Errors: `InvalidArgument`;
 /// `ConditionFailed`.
-fn may_delete(
+fn check_deletion(
     view: &View,
     namespace: Option<&Namespace>,
-    (name, condition): (&str, Option<Condition>),
+    name: &str,
+    condition: Option<Condition>,
     guards: &mut Vec<Compare>,
 ) -> Result<()> {
     check_key(name)?;
@@ -268,7 +274,7 @@ fn may_delete(
     let key = namespace.map(|namespace| namespace.value_key(name));
     let record = key.as_ref().map(|key| view.record(key)).transpose()?.flatten();
     guards.extend(key.map(|key| unchanged(&key, record.as_ref())));
-    check_condition((namespace, name), condition, record.as_ref())
+    check_condition(namespace, name, condition, record.as_ref())
 }
 
 fn distinct(mut deletions: Vec<Deletion>) -> Vec<Deletion> {
@@ -304,69 +310,73 @@ impl Deletes {
             return self.keys.into_iter().map(lost).collect();
         }
         let mut results = results.iter();
-        let became = |(key, refused): (String, Option<Error>)| {
+        let to_result = |(key, refused): (String, Option<Error>)| {
             let deleted = matches!(results.next(), Some(OperationResult::Deleted(count)) if *count > 0);
             let error = refused.filter(|_| !deleted).map(|error| error.to_string()).unwrap_or_default();
             DeleteResult { key, deleted, error }
         };
-        self.keys.into_iter().map(became).collect()
+        self.keys.into_iter().map(to_result).collect()
     }
 }
 
 /// Sets the attributes of an existing value. Errors: `InvalidArgument`; `NotFound`; `ConditionFailed` if the attributes were last
 /// changed at another revision than `if_revision`.
-pub fn set_attributes(
+pub fn update_attributes(
     view: &View,
     namespace: &str,
     name: &str,
     attributes: &str,
-    (merge, if_revision): (bool, Option<u64>),
+    merge: bool,
+    if_revision: Option<u64>,
 ) -> Result<Write> {
     check_key(name)?;
     json::check_object("metadata", attributes, limits::ATTRIBUTES_BYTES)?;
     let found = Namespace::existing(view, namespace)?;
-    let absent = || missing(name_of(found.as_ref()), name);
-    let namespace = found.as_ref().ok_or_else(absent)?;
+    let not_found = || missing(name_of(found.as_ref()), name);
+    let namespace = found.as_ref().ok_or_else(not_found)?;
     let key = namespace.value_key(name);
     if view.record(&key)?.is_none() {
-        return Err(absent());
+        return Err(not_found());
     }
     if let Some(expected) = if_revision {
         let revision = view.record(&namespace.attributes_key(name))?.map_or(0, |record| record.mod_revision);
         if revision != expected {
-            let what = format!("the metadata of {} (it has revision {revision})", named(namespace.name(), name));
+            let what = format!("the metadata of {} (it has revision {revision})", display_name(namespace.name(), name));
             return Err(Error::ConditionFailed(what));
         }
     }
     let exists = Compare::Exists { key: key.clone(), exists: true };
-    let Attributes { guard, operation, .. } = write_attributes(view, namespace, (name, key), attributes, merge)?;
+    let PreparedAttributes { guard, operation, .. } =
+        prepare_attributes(view, namespace, name, key, attributes, merge)?;
     Ok(Write::guarded(vec![namespace.guard(), exists, guard], vec![operation]))
 }
 
 /// Restores a value and its attributes to an earlier revision. Errors: `InvalidArgument`, also if that revision is no longer
 /// stored; `NotFound` if there was no value then; `ConditionFailed`.
-pub fn restore(
+pub fn restore_version(
     view: &View,
     principal: &str,
-    (namespace, name): (&str, &str),
-    (revision, condition): (u64, Option<Condition>),
+    namespace: &str,
+    name: &str,
+    revision: u64,
+    condition: Option<Condition>,
 ) -> Result<Write> {
-    let entry = read::get(view, namespace, name, (true, Some(revision)))?;
+    let entry = read::get_entry(view, namespace, name, true, Some(revision))?;
     let namespace = Namespace::existing(view, namespace)?.ok_or_else(|| missing(namespace, name))?;
     let key = namespace.value_key(name);
     let mut guards = vec![namespace.guard()];
     if condition.is_some() {
         let record = view.record(&key)?;
-        check_condition((Some(&namespace), name), condition, record.as_ref())?;
+        check_condition(Some(&namespace), name, condition, record.as_ref())?;
         guards.push(unchanged(&key, record.as_ref()));
     }
     let entries = index::entries(&namespace, &entry.value);
-    let put = Operation::Put { key: key.clone(), put: Put { entries, ..Put::value(seal(entry.value, principal)) } };
+    let put = Operation::Put { key: key.clone(), put: Put { entries, ..Put::value(encode(entry.value, principal)) } };
     let attributes = entry.metadata.attributes.unwrap_or_else(|| "{}".into());
-    let Attributes { replaced, guard, operation, .. } =
-        write_attributes(view, &namespace, (name, key), &attributes, false)?;
-    let wanted = replaced || entry.metadata.attributes_revision > 0;
-    let operations = [put].into_iter().chain(wanted.then_some(operation)).collect();
+    let PreparedAttributes { replaced, guard, operation, .. } =
+        prepare_attributes(view, &namespace, name, key, &attributes, false)?;
+    let needs_attributes = replaced || entry.metadata.attributes_revision > 0;
+    let operations = [put].into_iter().chain(needs_attributes.then_some(operation)).collect();
     guards.push(guard);
     Ok(Write::guarded(guards, operations).if_full(namespace.full()))
 }

@@ -1,4 +1,4 @@
-//! What is attached to a lease: limited, counted, and named.
+//! The records attached to a lease: their limits, their counter, and their names.
 //!
 //! **Why there are limits.** Everything attached must be deleted in one transaction with the lease. The core limits how many
 //! records and bytes one transaction may delete, and lets larger ones expire in parts. A lease that expired in parts could be
@@ -6,11 +6,11 @@
 //! lease below the core's limits, even with the largest attributes and all indexes that a namespace may have. The compiler checks
 //! that below.
 //!
-//! **Counting.** A counter beside each lease holds an upper bound of how many keys are attached. A write that attaches more adds
-//! to it blindly, guarded by there being room. Detaching does not lower the counter, since a blind write does not know what it
+//! **Counting.** A counter beside each lease holds an upper bound of how many keys are attached. A write that attaches more adds to
+//! it blindly, guarded by there being room. Detaching does not lower the counter, since a blind write does not know what it
 //! overwrites. When the counter says that the lease is full, the attached keys are counted and the counter is set to the result,
-//! guarded by its not having changed. Inside an open transaction the keys are always counted, because a blind addition cannot
-//! wait for the commit.
+//! guarded by its not having changed. Inside an interactive transaction the keys are always counted, because a blind addition
+//! cannot wait for the commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,19 +30,19 @@ use meshstore_core::{View, constants};
 use super::{check_exists, key, reference, weight};
 use crate::{Write, kv, lock, query::order::INDEXED_LENGTH};
 
-const LOADS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE);
+const COUNTERS: ScopeId = ScopeId::new(keyspace::LEASE_LOADS, keyspace::NO_SCOPE);
 /// Most records that may refer to a lease, including those left in dropped namespaces, which stay until the lease ends. This
 /// bounds the work of counting.
-const REFERRERS: usize = 8 * limits::LEASE_KEYS;
+const MAX_REFERRERS: usize = 8 * limits::LEASE_KEYS;
 
 // Each value of the storage contract may have a record of attributes. The lease and its counter are deleted, too.
 const _: () = assert!(2 * limits::LEASE_KEYS + 2 <= constants::DELETES);
 /// Overhead of each value: three copies of its key, principals, envelopes, and what the core adds for a record.
-const AROUND_BYTES: usize = 3 * limits::KEY_BYTES + 1_024;
+const OVERHEAD_BYTES: usize = 3 * limits::KEY_BYTES + 1_024;
 /// Size of its entries in all indexes of its namespace, which may also be created later. Escaping can double the bytes of a text.
 const ENTRIES_BYTES: usize = limits::INDEXES * (limits::INDEX_FIELDS * (2 * INDEXED_LENGTH + 8) + 64);
 const _: () = assert!(
-    limits::LEASE_KEYS * (limits::LEASED_VALUE_BYTES + limits::ATTRIBUTES_BYTES + AROUND_BYTES + ENTRIES_BYTES)
+    limits::LEASE_KEYS * (limits::LEASED_VALUE_BYTES + limits::ATTRIBUTES_BYTES + OVERHEAD_BYTES + ENTRIES_BYTES)
         <= constants::REPLACED_BYTES
 );
 
@@ -63,10 +63,10 @@ impl Attachments {
 
     /// Attaches a record that is about to be put to a lease. Errors: `InvalidArgument` if its value, `field` of `bytes` bytes, is
     /// too large for that.
-    pub(crate) fn attach(&mut self, lease: u64, (field, bytes): (&str, usize), put: &mut Put) -> Result<()> {
-        let most = limits::LEASED_VALUE_BYTES;
-        if bytes > most {
-            let rule = format!("must be at most {most} bytes long to be attached to a lease, is {bytes}");
+    pub(crate) fn attach(&mut self, lease: u64, field: &str, bytes: usize, put: &mut Put) -> Result<()> {
+        let max = limits::LEASED_VALUE_BYTES;
+        if bytes > max {
+            let rule = format!("must be at most {max} bytes long to be attached to a lease, is {bytes}");
             return Err(Error::invalid(field, "", rule));
         }
         put.references.push(reference(lease));
@@ -83,17 +83,18 @@ impl Attachments {
 
     /// The guards and operations that update the leases' counters. Errors: `NotFound` for a lease; `Refused` if a lease would
     /// hold too much.
-    fn noted(self, view: &View, writes: &[Operation]) -> Result<(Vec<Compare>, Vec<Operation>)> {
+    fn counter_updates(self, view: &View, writes: &[Operation]) -> Result<(Vec<Compare>, Vec<Operation>)> {
         let mut guards = vec![];
         let mut operations = vec![];
         for (lease, count) in self.0 {
             check_exists(view, lease)?;
-            let room = if view.is_uncommitted() { None } else { room(view, lease, count, limits::LEASE_KEYS)? };
-            let (more, operation) = match room {
-                Some(room) => room,
-                None => recounted(view, lease, writes)?,
+            let increment =
+                if view.is_uncommitted() { None } else { try_increment(view, lease, count, limits::LEASE_KEYS)? };
+            let (counter_guards, operation) = match increment {
+                Some(increment) => increment,
+                None => recount_for_writes(view, lease, writes)?,
             };
-            guards.extend(more);
+            guards.extend(counter_guards);
             operations.push(operation);
         }
         Ok((guards, operations))
@@ -102,30 +103,35 @@ impl Attachments {
 
 /// Adds to a write what updates the counters of the leases that it attaches records to. Errors: `NotFound` for a lease; `Refused`
 /// if a lease would hold too much.
-pub fn noted(view: &View, mut write: Write) -> Result<Write> {
+pub fn update_counters(view: &View, mut write: Write) -> Result<Write> {
     if !write.attached.is_empty() {
         let attached = std::mem::take(&mut write.attached);
-        let (guards, operations) = attached.noted(view, &write.transaction.then)?;
+        let (guards, operations) = attached.counter_updates(view, &write.transaction.then)?;
         write.guards.extend(guards);
         write.transaction.then.extend(operations);
     }
     Ok(write)
 }
 
-fn number(count: usize) -> [u8; 8] {
+fn encode_count(count: usize) -> [u8; 8] {
     (count as u64).to_be_bytes()
 }
 
 /// Adds `more` to the counter blindly, with a guard that it stays within `limit`. `None` if it would not, or if there is no counter
 /// yet.
-pub(super) fn room(view: &View, lease: u64, more: usize, limit: usize) -> Result<Option<(Vec<Compare>, Operation)>> {
-    let key = LOADS.key(&lease.to_be_bytes());
-    let Some(most) = limit.checked_sub(more) else { return Ok(None) };
+pub(super) fn try_increment(
+    view: &View,
+    lease: u64,
+    more: usize,
+    limit: usize,
+) -> Result<Option<(Vec<Compare>, Operation)>> {
+    let key = COUNTERS.key(&lease.to_be_bytes());
+    let Some(max) = limit.checked_sub(more) else { return Ok(None) };
     // The numbers are not negative, so their big-endian bytes have the same order.
-    if view.record(&key)?.is_none_or(|record| record.value.as_ref() > number(most).as_slice()) {
+    if view.record(&key)?.is_none_or(|record| record.value.as_ref() > encode_count(max).as_slice()) {
         return Ok(None);
     }
-    let to = number(most).to_vec().into();
+    let to = encode_count(max).to_vec().into();
     let guard = Compare::Value { key: key.clone(), relation: Relation::LessOrEqual, to };
     let add = Operation::Add {
         key,
@@ -137,7 +143,7 @@ pub(super) fn room(view: &View, lease: u64, more: usize, limit: usize) -> Result
 }
 
 /// Sets the counter to the number of keys that are attached once `writes` are applied. Keys that are attached already count once.
-fn recounted(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
+fn recount_for_writes(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
     let reference = reference(lease);
     let mut added = BTreeSet::new();
     for operation in writes {
@@ -147,46 +153,46 @@ fn recounted(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compa
             added.insert(key);
         }
     }
-    let there = keys(view, lease)?;
-    for key in &there {
+    let attached = keys(view, lease)?;
+    for key in &attached {
         added.remove(key);
     }
     let more = added.len();
-    counted_among(view, lease, there, more)
+    check_and_set_counter(view, lease, attached, more)
 }
 
 /// Sets the counter to what is attached now, and `more`. If another write attaches something to this lease in between, the guard
 /// fails and the call is decided again. So a decision that depends on what is attached is safe, too.
-pub(crate) fn counted(view: &View, lease: u64, more: usize) -> Result<(Vec<Compare>, Operation)> {
-    counted_among(view, lease, keys(view, lease)?, more)
+pub(crate) fn recount(view: &View, lease: u64, more: usize) -> Result<(Vec<Compare>, Operation)> {
+    check_and_set_counter(view, lease, keys(view, lease)?, more)
 }
 
-fn counted_among(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<(Vec<Compare>, Operation)> {
+fn check_and_set_counter(view: &View, lease: u64, all: Vec<Key>, more: usize) -> Result<(Vec<Compare>, Operation)> {
     let refused = |text: String| Err(Error::Refused(format!("{text}: take another lease")));
-    let ever = all.len();
-    if ever + more > REFERRERS {
+    let referrers = all.len();
+    if referrers + more > MAX_REFERRERS {
         return refused(format!(
-            "{ever} keys have been attached to lease {lease}, of {REFERRERS} allowed, including those in namespaces \
+            "{referrers} keys have been attached to lease {lease}, of {MAX_REFERRERS} allowed, including those in namespaces \
              that were cleared or deleted"
         ));
     }
-    let mut there = ever;
-    let oversized = weight::oversized(view, &all)?;
-    if there + more > limits::LEASE_KEYS {
-        there = named_of(view, lease, all)?.len();
+    let mut attached = referrers;
+    let oversized_weight = weight::oversized_weight(view, &all)?;
+    if attached + more > limits::LEASE_KEYS {
+        attached = describe_keys(view, lease, all)?.len();
     }
-    if there + more > limits::LEASE_KEYS {
-        let most = limits::LEASE_KEYS;
-        return refused(format!("at most {most} keys can be attached to a lease, and lease {lease} has {there}"));
+    if attached + more > limits::LEASE_KEYS {
+        let max = limits::LEASE_KEYS;
+        return refused(format!("at most {max} keys can be attached to a lease, and lease {lease} has {attached}"));
     }
-    set_counter(view, lease, there + more + oversized)
+    set_counter(view, lease, attached + more + oversized_weight)
 }
 
 /// Sets the counter, guarded by its not having changed.
 pub(super) fn set_counter(view: &View, lease: u64, count: usize) -> Result<(Vec<Compare>, Operation)> {
-    let key = LOADS.key(&lease.to_be_bytes());
+    let key = COUNTERS.key(&lease.to_be_bytes());
     let revision = view.record(&key)?.map_or(0, |record| record.mod_revision);
-    let put = Put { references: vec![reference(lease)], ..Put::value(number(count).to_vec()) };
+    let put = Put { references: vec![reference(lease)], ..Put::value(encode_count(count).to_vec()) };
     let exists = Compare::Exists { key: self::key(lease), exists: true };
     Ok((vec![exists, Compare::written_at(key.clone(), revision)], Operation::Put { key, put }))
 }
@@ -194,24 +200,24 @@ pub(super) fn set_counter(view: &View, lease: u64, count: usize) -> Result<(Vec<
 /// The keys of all records that refer to a lease, including those in dropped namespaces.
 pub fn keys(view: &View, lease: u64) -> Result<Vec<Key>> {
     // One more for the counter itself, and `LEASE_KEYS` for what was attached since the last count.
-    let mut keys = view.referrers(&key(lease), REFERRERS + limits::LEASE_KEYS + 1)?;
-    keys.retain(|key| key.scope() != LOADS);
+    let mut keys = view.referrers(&key(lease), MAX_REFERRERS + limits::LEASE_KEYS + 1)?;
+    keys.retain(|key| key.scope() != COUNTERS);
     Ok(keys)
 }
 
 /// What is attached to a lease, as its users know it.
-pub(super) fn named(view: &View, lease: u64) -> Result<Vec<AttachedKey>> {
-    named_of(view, lease, keys(view, lease)?)
+pub(super) fn attached_keys(view: &View, lease: u64) -> Result<Vec<AttachedKey>> {
+    describe_keys(view, lease, keys(view, lease)?)
 }
 
-fn named_of(view: &View, lease: u64, keys: Vec<Key>) -> Result<Vec<AttachedKey>> {
+fn describe_keys(view: &View, lease: u64, keys: Vec<Key>) -> Result<Vec<AttachedKey>> {
     let scopes = keys.iter().map(Key::scope).filter(|scope| scope.keyspace == keyspace::VALUES).collect();
     let namespaces = kv::namespace::names_of(view, scopes)?;
-    let mut named = Vec::with_capacity(keys.len());
+    let mut described = Vec::with_capacity(keys.len());
     for key in keys {
-        let broken = || view.fault(Fault::bug(format!("{key} is attached to lease {lease}")));
-        let text = || String::from_utf8(key.user_bytes().into()).map_err(|_| broken());
-        named.push(match key.scope().keyspace {
+        let corrupt = || view.fault(Fault::bug(format!("{key} is attached to lease {lease}")));
+        let text = || String::from_utf8(key.user_bytes().into()).map_err(|_| corrupt());
+        described.push(match key.scope().keyspace {
             keyspace::MESSAGES => AttachedKey::Record(RecordId::Message(text()?)),
             keyspace::STATE => AttachedKey::Record(RecordId::State(text()?)),
             keyspace::NODE_STATE => AttachedKey::Record(RecordId::NodeState(text()?)),
@@ -221,11 +227,11 @@ fn named_of(view: &View, lease: u64, keys: Vec<Key>) -> Result<Vec<AttachedKey>>
                 Some(namespace) => AttachedKey::Value { namespace: namespace.clone(), key: kv::key_text(&key) },
                 None => continue,
             },
-            keyspace::LOCKS => lock::named(&key).ok_or_else(broken)?,
-            _ => return Err(broken()),
+            keyspace::LOCKS => lock::attached_key(&key).ok_or_else(corrupt)?,
+            _ => return Err(corrupt()),
         });
     }
-    Ok(named)
+    Ok(described)
 }
 
 #[cfg(test)]
@@ -236,7 +242,7 @@ mod tests {
     #[test]
     fn a_counter_has_exactly_these_bytes() {
         let view = Pairs::default().view(1);
-        let (guards, load) = counted(&view, 258, 3).unwrap();
+        let (guards, load) = recount(&view, 258, 3).unwrap();
         let Operation::Put { key, put } = load else { panic!("{load:?}") };
         assert_eq!(key.as_bytes().as_ref(), b"\x52\0\0\0\0\0\0\0\0\0\0\x01\x02");
         assert_eq!((put.value.as_ref(), put.references), (&b"\0\0\0\0\0\0\0\x03"[..], vec![reference(258)]));
@@ -253,27 +259,27 @@ mod tests {
         assert!(matches!(value(limits::LEASED_VALUE_BYTES + 1).attached_to(7), Err(Error::InvalidArgument { .. })));
         let not = value(limits::VALUE_BYTES).attached_to(0).unwrap();
         assert!(not.attached.is_empty());
-        assert_eq!(noted(&Pairs::default().view(1), not.clone()), Ok(not));
-        assert_eq!(noted(&Pairs::default().view(1), attached), Err(missing(7)));
+        assert_eq!(update_counters(&Pairs::default().view(1), not.clone()), Ok(not));
+        assert_eq!(update_counters(&Pairs::default().view(1), attached), Err(missing(7)));
     }
 
     #[test]
     fn a_counter_is_added_to_as_long_as_it_says_that_there_is_room() {
         let mut pairs = Pairs::default();
-        let there = |count: usize| Operation::Put {
-            key: LOADS.key(&7u64.to_be_bytes()),
-            put: Put::value(number(count).to_vec()),
+        let attached = |count: usize| Operation::Put {
+            key: COUNTERS.key(&7u64.to_be_bytes()),
+            put: Put::value(encode_count(count).to_vec()),
         };
-        pairs.put(Write::always(vec![there(limits::LEASE_KEYS - 2)]));
+        pairs.put(Write::always(vec![attached(limits::LEASE_KEYS - 2)]));
         let view = pairs.view(1);
-        let (guards, add) = room(&view, 7, 2, limits::LEASE_KEYS).unwrap().unwrap();
+        let (guards, add) = try_increment(&view, 7, 2, limits::LEASE_KEYS).unwrap().unwrap();
         assert!(matches!(add, Operation::Add { delta: 2, min: 0, max: 400, .. }), "{add:?}");
         let Some(Compare::Value { relation: Relation::LessOrEqual, to, .. }) = guards.first() else {
             panic!("{guards:?}")
         };
-        assert_eq!(to.as_ref(), number(limits::LEASE_KEYS - 2));
-        assert_eq!(room(&view, 7, 3, limits::LEASE_KEYS).unwrap(), None);
-        assert_eq!(room(&view, 7, limits::LEASE_KEYS + 1, limits::LEASE_KEYS).unwrap(), None);
-        assert_eq!(room(&view, 8, 1, limits::LEASE_KEYS).unwrap(), None, "nothing is counted yet");
+        assert_eq!(to.as_ref(), encode_count(limits::LEASE_KEYS - 2));
+        assert_eq!(try_increment(&view, 7, 3, limits::LEASE_KEYS).unwrap(), None);
+        assert_eq!(try_increment(&view, 7, limits::LEASE_KEYS + 1, limits::LEASE_KEYS).unwrap(), None);
+        assert_eq!(try_increment(&view, 8, 1, limits::LEASE_KEYS).unwrap(), None, "nothing is counted yet");
     }
 }

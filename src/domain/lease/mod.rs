@@ -7,17 +7,17 @@
 //!
 //! How much may be attached is limited and counted; [`attachments`] says why.
 //!
-//! Lease ids are random. Revisions would be shorter, but a caller may choose an id himself, and could choose a revision that is
-//! still to come.
+//! Lease ids are random. Revisions would be shorter, but a caller may choose the id, and could choose a revision that is still to
+//! come.
 
 mod attachments;
 mod weight;
 
 use std::collections::BTreeSet;
 
-pub(super) use attachments::counted;
-use attachments::named;
-pub use attachments::{Attachments, keys, noted};
+use attachments::attached_keys;
+pub(super) use attachments::recount;
+pub use attachments::{Attachments, keys, update_counters};
 use meshstore_api::{
     Error, Result,
     error::Fault,
@@ -32,21 +32,26 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
-pub(super) use weight::weighed;
+pub(super) use weight::count_by_weight;
 
+#[doc(hidden)] // Released name.
+pub use self::{find_foreign as foreign, generate_id as id_from, update_counters as noted};
 use super::{
     Write,
     check::check_some,
     list::{Range, Walk, records},
 };
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::lease_grant as grant;
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::LEASES, keyspace::NO_SCOPE);
 /// The largest generated id. Numbers up to 2^53 - 1 are exact in every JSON parser.
-const CHOSEN: u64 = (1 << 53) - 1;
+const MAX_GENERATED_ID: u64 = (1 << 53) - 1;
 
 /// The value of a lease's record. Frozen (kind `Lease`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct StoredLease {
     ttl_ms: u64,
     /// The owner, who granted it.
     principal: String,
@@ -66,9 +71,9 @@ fn missing(id: u64) -> Error {
     Error::NotFound { kind: kind::LEASE, name: id.to_string() }
 }
 
-fn open(view: &View, id: u64, record: &Record) -> Result<Stored> {
-    let broken = |error| view.fault(Fault::bug(format!("the lease {id} cannot be read: {error}")));
-    codec::decode(Kind::Lease, &record.value).map_err(broken)
+fn decode(view: &View, id: u64, record: &Record) -> Result<StoredLease> {
+    let corrupt = |error| view.fault(Fault::bug(format!("the lease {id} cannot be read: {error}")));
+    codec::decode(Kind::Lease, &record.value).map_err(corrupt)
 }
 
 /// The reference that attaches a record to a lease.
@@ -87,13 +92,13 @@ fn check_id(field: &str, id: u64) -> Result<()> {
 }
 
 /// Makes a lease id from a random number.
-pub fn id_from(chance: u128) -> u64 {
-    (u64::try_from(chance & u128::from(CHOSEN)).unwrap_or(CHOSEN)).max(1)
+pub fn generate_id(random: u128) -> u64 {
+    (u64::try_from(random & u128::from(MAX_GENERATED_ID)).unwrap_or(MAX_GENERATED_ID)).max(1)
 }
 
-/// Grants a lease. `asked_for`: the caller chose the id. Errors: `InvalidArgument`; `AlreadyExists` if an id that the caller
+/// Grants a lease. `is_explicit_id`: the caller chose the id. Errors: `InvalidArgument`; `AlreadyExists` if an id that the caller
 /// chose is taken; `Conflict` if a generated one is.
-pub fn grant(view: &View, principal: &str, (id, asked_for): (u64, bool), ttl_ms: u64) -> Result<Write> {
+pub fn create(view: &View, principal: &str, id: u64, is_explicit_id: bool, ttl_ms: u64) -> Result<Write> {
     let bounds = limits::LEASE_TTL_MIN_MS..=limits::LEASE_TTL_MAX_MS;
     if !bounds.contains(&ttl_ms) {
         let rule = format!("must be from {} to {} milliseconds", bounds.start(), bounds.end());
@@ -101,16 +106,16 @@ pub fn grant(view: &View, principal: &str, (id, asked_for): (u64, bool), ttl_ms:
     }
     let key = key(id);
     if view.record(&key)?.is_some() {
-        return Err(match asked_for {
+        return Err(match is_explicit_id {
             true => Error::AlreadyExists { kind: kind::LEASE, name: id.to_string() },
             false => Error::Conflict(format!("the lease {id}, which should have been new,")),
         });
     }
     let guard = Compare::Exists { key: key.clone(), exists: false };
-    Ok(Write::guarded(vec![guard], vec![put(key, &Stored { ttl_ms, principal: principal.into() })]))
+    Ok(Write::guarded(vec![guard], vec![put(key, &StoredLease { ttl_ms, principal: principal.into() })]))
 }
 
-fn put(key: Key, stored: &Stored) -> Operation {
+fn put(key: Key, stored: &StoredLease) -> Operation {
     let put = Put { ttl_ms: Some(stored.ttl_ms), ..Put::value(codec::encode(Kind::Lease, stored)) };
     Operation::Put { key, put }
 }
@@ -120,31 +125,31 @@ pub fn keep_alive(view: &View, ids: &[u64]) -> Result<(Write, Kept)> {
     check_some("ids", ids.len(), limits::LEASES)?;
     let mut guards = vec![];
     let mut operations = vec![];
-    let mut answer = Kept::default();
+    let mut response = Kept::default();
     let mut absent = vec![];
     for id in ids.iter().copied().collect::<BTreeSet<_>>() {
         check_id("ids", id)?;
         let key = key(id);
         let Some(record) = view.record(&key)? else {
-            answer.missing.push(id);
+            response.missing.push(id);
             // The lease may have been granted just now and not be in this view yet. The guard then fails, and the call is decided
             // again.
             absent.push(Compare::Exists { key, exists: false });
             continue;
         };
-        let stored = open(view, id, &record)?;
-        answer.kept.push((id, stored.ttl_ms));
+        let stored = decode(view, id, &record)?;
+        response.kept.push((id, stored.ttl_ms));
         // The guard asks for the lease's create revision, so another keep-alive in between does no harm.
         guards.push(unchanged(&key, &record));
         operations.push(put(key, &stored));
     }
-    if answer.kept.is_empty() {
-        let names: Vec<String> = answer.missing.iter().map(u64::to_string).collect();
+    if response.kept.is_empty() {
+        let names: Vec<String> = response.missing.iter().map(u64::to_string).collect();
         return Err(Error::NotFound { kind: kind::LEASE, name: names.join(", ") });
     }
     // These come last, so that each operation has the same position as its guard.
     guards.extend(absent);
-    Ok((Write::guarded(guards, operations), answer))
+    Ok((Write::guarded(guards, operations), response))
 }
 
 /// Revokes a lease, which deletes everything attached to it. Errors: `InvalidArgument`, `NotFound`.
@@ -163,7 +168,7 @@ fn unchanged(key: &Key, record: &Record) -> Compare {
 }
 
 /// Finds a lease of another principal that the write would renew, end or attach something to. Returns its id and owner.
-pub fn foreign(view: &View, principal: &str, write: &Write) -> Result<Option<(u64, String)>> {
+pub fn find_foreign(view: &View, principal: &str, write: &Write) -> Result<Option<(u64, String)>> {
     let mut touched: BTreeSet<u64> = write.attached.leases().collect();
     for operation in &write.transaction.then {
         match operation {
@@ -185,7 +190,7 @@ pub fn foreign(view: &View, principal: &str, write: &Write) -> Result<Option<(u6
     }
     for id in touched {
         if let Some(record) = view.record(&key(id))? {
-            let Stored { principal: owner, .. } = open(view, id, &record)?;
+            let StoredLease { principal: owner, .. } = decode(view, id, &record)?;
             if owner != principal {
                 return Ok(Some((id, owner)));
             }
@@ -194,8 +199,8 @@ pub fn foreign(view: &View, principal: &str, write: &Write) -> Result<Option<(u6
     Ok(None)
 }
 
-fn shown(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease> {
-    let Stored { ttl_ms, principal } = open(view, id, record)?;
+fn to_lease(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease> {
+    let StoredLease { ttl_ms, principal } = decode(view, id, record)?;
     let Record { create_revision, mod_revision, version, .. } = *record;
     Ok(Lease {
         id,
@@ -214,12 +219,12 @@ fn shown(view: &View, id: u64, record: &Record, now_ms: u64) -> Result<Lease> {
 /// may be behind, so the remaining time is never too short.
 pub fn show(view: &View, id: u64, now_ms: u64) -> Result<(Lease, Vec<AttachedKey>)> {
     check_id("id", id)?;
-    Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, named(view, id)?))
+    Ok((find(view, id, now_ms)?.ok_or_else(|| missing(id))?, attached_keys(view, id)?))
 }
 
 /// Like [`show`], without what is attached; `None` if there is no such lease.
 pub fn find(view: &View, id: u64, now_ms: u64) -> Result<Option<Lease>> {
-    view.record(&key(id))?.map(|record| shown(view, id, &record, now_ms)).transpose()
+    view.record(&key(id))?.map(|record| to_lease(view, id, &record, now_ms)).transpose()
 }
 
 /// A request for a page of leases, in order of their ids.
@@ -240,14 +245,14 @@ impl List {
         self.walk.revision()
     }
 
-    /// Reads the page. `now_ms`: log time; `of`: only leases of this principal. Errors: `InvalidArgument` for a cursor that this
+    /// Reads the page. `now_ms`: log time; `owner`: only leases of this principal. Errors: `InvalidArgument` for a cursor that this
     /// store did not make.
-    pub fn read(&self, view: &View, now_ms: u64, of: Option<&str>) -> Result<Page<Lease>> {
+    pub fn read(&self, view: &View, now_ms: u64, owner: Option<&str>) -> Result<Page<Lease>> {
         self.walk.read_some(view, records(view, SCOPE), |_, (key, record): (Key, Record)| {
             let size = record.value.len() + 64;
-            let broken = || view.fault(Fault::damage(format!("{key} is not the key of a lease")));
-            let lease = shown(view, id_of_key(&key).ok_or_else(broken)?, &record, now_ms)?;
-            Ok(of.is_none_or(|of| lease.principal == of).then_some((lease, size)))
+            let corrupt = || view.fault(Fault::damage(format!("{key} is not the key of a lease")));
+            let lease = to_lease(view, id_of_key(&key).ok_or_else(corrupt)?, &record, now_ms)?;
+            Ok(owner.is_none_or(|owner| lease.principal == owner).then_some((lease, size)))
         })
     }
 }
@@ -259,7 +264,7 @@ mod tests {
     #[test]
     fn a_lease_has_exactly_these_bytes() {
         let view = Pairs::default().view(1);
-        let write = grant(&view, "ada", (258, true), 60_000).unwrap();
+        let write = create(&view, "ada", 258, true, 60_000).unwrap();
         let [Operation::Put { key, put }] = write.transaction.then.as_slice() else { panic!("{write:?}") };
         assert_eq!(key.as_bytes().as_ref(), b"\x50\0\0\0\0\0\0\0\0\0\0\x01\x02");
         assert_eq!(put.value.as_ref(), b"MS\x3d\x01\0\x07\0\0\0\xe7\x36\x53\xe8\xfb\x60\xea\x03ada");
@@ -270,14 +275,14 @@ mod tests {
     fn a_lease_is_revoked_only_if_it_is_the_one_that_was_seen() {
         let mut store = Pairs::default();
         assert!(matches!(revoke(&store.view(1), 7), Err(Error::NotFound { .. })), "it may be granted in a moment");
-        store.put(grant(&store.view(1), "ada", (7, true), 60_000).unwrap());
+        store.put(create(&store.view(1), "ada", 7, true, 60_000).unwrap());
         let write = revoke(&store.view(2), 7).unwrap();
         let created = matches!(write.guards[..], [Compare::Number { field: NumberField::CreateRevision, .. }]);
         assert!(created, "{:?}", write.guards);
     }
 
     #[test]
-    fn an_id_that_is_chosen_is_exact_in_json_and_not_nothing() {
-        assert_eq!([0, 1, u128::MAX].map(id_from), [1, 1, (1 << 53) - 1]);
+    fn generated_ids_are_nonzero_and_exact_in_json() {
+        assert_eq!([0, 1, u128::MAX].map(generate_id), [1, 1, (1 << 53) - 1]);
     }
 }

@@ -3,8 +3,8 @@
 //! This uses the counter of [`attachments`](super::attachments), but a key counts as its size in [`limits::ETCD_LEASE_UNIT_BYTES`],
 //! rounded up. So the counter remains an upper bound of the keys, and everything attached can be deleted in one transaction.
 //!
-//! That bound leaves little room for what our own API may add: large attributes, and keys of its own. A lease with too much of
-//! both cannot be revoked, and expires in parts.
+//! The bound leaves little room for what the native API may add to the same lease: large attributes, and more keys. A lease with
+//! too much of both cannot be revoked, and expires in parts.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use meshstore_api::{
 use meshstore_core::{View, constants};
 
 use super::{
-    attachments::{keys, room, set_counter},
+    attachments::{keys, set_counter, try_increment},
     check_exists, reference,
 };
 
@@ -29,9 +29,9 @@ fn weight(key: &Key, value: &[u8]) -> usize {
     (key.as_bytes().len() + value.len()).div_ceil(limits::ETCD_LEASE_UNIT_BYTES)
 }
 
-/// The weight of the values that are too large for our own API to attach. That API adds it when it counts a lease anew, since it
-/// would otherwise count each of them as one key.
-pub(super) fn oversized(view: &View, keys: &[Key]) -> Result<usize> {
+/// The total weight of the values that only etcd's API can attach, because of their size. The native API adds it when it recounts a
+/// lease, since it would otherwise count each of them as one key.
+pub(super) fn oversized_weight(view: &View, keys: &[Key]) -> Result<usize> {
     let mut total = 0;
     let largest = limits::LEASED_VALUE_BYTES + limits::KEY_BYTES;
     for key in keys.iter().filter(|key| key.scope().keyspace == keyspace::VALUES) {
@@ -42,26 +42,26 @@ pub(super) fn oversized(view: &View, keys: &[Key]) -> Result<usize> {
 }
 
 /// The guards and the operation that count what `writes` attach to a lease. Errors: `NotFound`; `Refused` if it would hold too much.
-pub(crate) fn weighed(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
+pub(crate) fn count_by_weight(view: &View, lease: u64, writes: &[Operation]) -> Result<(Vec<Compare>, Operation)> {
     check_exists(view, lease)?;
     let reference = reference(lease);
-    let most = limits::ETCD_LEASE_KEYS;
+    let max = limits::ETCD_LEASE_KEYS;
     let attached = writes.iter().filter_map(|operation| match operation {
         Operation::Put { key, put } if put.references.contains(&reference) => Some((key, weight(key, &put.value))),
         _ => None,
     });
     let attached: BTreeMap<&Key, usize> = attached.collect();
     let mut total = attached.values().sum();
-    if let Some(blindly) = room(view, lease, total, most)? {
-        return Ok(blindly);
+    if let Some(increment) = try_increment(view, lease, total, max)? {
+        return Ok(increment);
     }
     for key in keys(view, lease)?.iter().filter(|key| !attached.contains_key(key)) {
         total += view.record(key)?.map_or(1, |record| weight(key, &record.value));
     }
-    if total > most {
+    if total > max {
         let unit = limits::ETCD_LEASE_UNIT_BYTES >> 10;
         return Err(Error::Refused(format!(
-            "lease {lease:x} is full: it holds {most} keys, and a large one counts once for each {unit} KiB; take another lease"
+            "lease {lease:x} is full: it holds {max} keys, and a large one counts once for each {unit} KiB; take another lease"
         )));
     }
     set_counter(view, lease, total)

@@ -78,7 +78,7 @@ pub(super) fn check(message: &Message) -> Result<Key> {
 /// Reads a message. Errors: `InvalidArgument`, `NotFound`.
 pub fn get(view: &View, id: &str) -> Result<Stored<Message>> {
     let key = TABLE.key(id)?;
-    open(view, &key, &TABLE.get(view, id)?)
+    decode(view, &key, &TABLE.get(view, id)?)
 }
 
 /// The key of a record. Errors: `InvalidArgument`.
@@ -127,24 +127,24 @@ impl List {
             let Some(record) = view.record(&key)? else {
                 return Err(view.fault(Fault::bug(format!("an entry of index {index} names {key}, which is missing"))));
             };
-            Ok((open(view, &key, &record)?, key.as_bytes().len() + record.value.len()))
+            Ok((decode(view, &key, &record)?, key.as_bytes().len() + record.value.len()))
         })
     }
 }
 
 /// Decodes a message from its record.
-pub(super) fn open(view: &View, key: &Key, record: &Record) -> Result<Stored<Message>> {
-    let broken =
+pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Stored<Message>> {
+    let corrupt =
         |what: &dyn std::fmt::Display| view.fault(Fault::new(format!("the message of {key} is damaged: {what}")));
-    let id = String::from_utf8(key.user_bytes().into()).map_err(|error| broken(&error))?;
+    let id = String::from_utf8(key.user_bytes().into()).map_err(|error| corrupt(&error))?;
     let message = if codec::kind(&record.value) == Some(Kind::LargeMessage as u8) {
         let message: StoredLargeMessage =
-            codec::decode(Kind::LargeMessage, &record.value).map_err(|error| broken(&error))?;
+            codec::decode(Kind::LargeMessage, &record.value).map_err(|error| corrupt(&error))?;
         let large = Some(message.content());
         let StoredLargeMessage { from, to, timestamp, .. } = message;
         Message { id, from, to, content: Bytes::new(), timestamp, large }
     } else {
-        let message: StoredMessage = codec::decode(Kind::Message, &record.value).map_err(|error| broken(&error))?;
+        let message: StoredMessage = codec::decode(Kind::Message, &record.value).map_err(|error| corrupt(&error))?;
         let StoredMessage { from, to, content, timestamp } = message;
         Message { id, from, to, content, timestamp, large: None }
     };

@@ -61,19 +61,19 @@ impl Pairs {
     }
 
     fn replace(&mut self, key: &Key, record: Option<Record>) {
-        let place = |entry: &Entry| {
+        let entry_key = |entry: &Entry| {
             let mut position = Vec::new();
             key::escape(&mut position, &entry.key);
             position.extend_from_slice(key.as_bytes());
             ScopeId::new(keyspace::ENTRIES, entry.scope).key(&position).as_bytes().clone()
         };
         for entry in self.record(key).iter().flat_map(|record| &record.entries) {
-            self.0.remove(&place(entry));
+            self.0.remove(&entry_key(entry));
         }
         match record {
             None => drop(self.0.remove(key.as_bytes())),
             Some(record) => {
-                self.0.extend(record.entries.iter().map(|entry| (place(entry), entry.payload.clone())));
+                self.0.extend(record.entries.iter().map(|entry| (entry_key(entry), entry.payload.clone())));
                 self.0.insert(key.as_bytes().clone(), stored::encode(&record));
             }
         }

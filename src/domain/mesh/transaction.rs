@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Most records in all the lists that a transaction requires to be unchanged.
-const LISTED: u64 = 100_000;
+const MAX_LISTED_RECORDS: u64 = 100_000;
 
 /// Makes all changes if all preconditions hold and all given lists are unchanged. Errors: `InvalidArgument` with the place of the
 /// mistake.
@@ -34,28 +34,29 @@ pub fn write(transaction: Transaction) -> Result<Write> {
     check_count("preconditions", preconditions.len() + unchanged.len(), limits::COMPARES)?;
     check_some("changes", changes.len(), limits::CHANGES)?;
     // In longer lists the core does not look at each record.
-    let looked_at = unchanged.iter().map(|(_, listed)| listed.count).filter(|count| *count <= UNCHANGED_KEYS);
-    let listed: u64 = looked_at.sum();
-    if listed > LISTED {
-        let rule =
-            format!("must have at most {LISTED} records in all its lists, because each is checked at the commit");
+    let examined = unchanged.iter().map(|(_, listed)| listed.count).filter(|count| *count <= UNCHANGED_KEYS);
+    let listed: u64 = examined.sum();
+    if listed > MAX_LISTED_RECORDS {
+        let rule = format!(
+            "must have at most {MAX_LISTED_RECORDS} records in all its lists, because each is checked at the commit"
+        );
         return Err(Error::invalid("unchanged", listed.to_string(), rule));
     }
     let compare = |(index, (record, condition)): (usize, (RecordId, Condition))| {
-        compare(&record, condition).map_err(|error| within("preconditions", index, error))
+        compare(&record, condition).map_err(|error| locate_error("preconditions", index, error))
     };
     let mut compares = preconditions.into_iter().enumerate().map(compare).collect::<Result<Vec<_>>>()?;
     for (index, (extent, listed)) in unchanged.into_iter().enumerate() {
-        compares.push(as_listed(&extent, listed).map_err(|error| within("unchanged", index, error))?);
+        compares.push(list_unchanged(&extent, listed).map_err(|error| locate_error("unchanged", index, error))?);
     }
     let mut written = BTreeSet::new();
     let mut attached = Attachments::default();
     let mut operations = Vec::with_capacity(changes.len());
     for (index, change) in changes.into_iter().enumerate() {
-        let made = made_of(change).map_err(|error| within("changes", index, error))?;
-        attached.join(made.attached);
-        compares.extend(made.transaction.compares);
-        for operation in made.transaction.then {
+        let prepared = change_to_write(change).map_err(|error| locate_error("changes", index, error))?;
+        attached.join(prepared.attached);
+        compares.extend(prepared.transaction.compares);
+        for operation in prepared.transaction.then {
             if let Operation::Put { key, .. } | Operation::Delete { key } = &operation
                 && !written.insert(key.clone())
             {
@@ -91,7 +92,7 @@ fn compare(record: &RecordId, condition: Condition) -> Result<Compare> {
 }
 
 /// Compares a list with what the caller has read: as many records, none written since.
-fn as_listed(extent: &Extent, Listed { count, since_revision: since }: Listed) -> Result<Compare> {
+fn list_unchanged(extent: &Extent, Listed { count, since_revision: since }: Listed) -> Result<Compare> {
     let (start, end) = match extent {
         Extent::State(prefix) => state::TABLE.extent(prefix)?,
         Extent::NodeStates => node_state::TABLE.extent("")?,
@@ -105,7 +106,7 @@ fn as_listed(extent: &Extent, Listed { count, since_revision: since }: Listed) -
     Ok(Compare::Unchanged { start, end, count, since })
 }
 
-fn made_of(change: Change) -> Result<Write> {
+fn change_to_write(change: Change) -> Result<Write> {
     Ok(match change {
         Change::StoreMessage(message) => message::store(message)?,
         Change::PutState { key, value } => state::put(&key, value)?,
@@ -119,12 +120,12 @@ fn made_of(change: Change) -> Result<Write> {
         {
             return Err(Error::invalid("lease", "", "cannot be used for log entries and deletions"));
         }
-        Change::Attached { lease, change } => made_of(*change)?.attached_to(lease)?,
+        Change::Attached { lease, change } => change_to_write(*change)?.attached_to(lease)?,
     })
 }
 
 /// Adds to an error which item it concerns.
-fn within(list: &str, index: usize, error: Error) -> Error {
+fn locate_error(list: &str, index: usize, error: Error) -> Error {
     match error {
         Error::InvalidArgument { field, value, rule } => {
             Error::InvalidArgument { field: format!("{list}[{index}].{field}"), value, rule }
@@ -147,7 +148,7 @@ mod tests {
     #[test]
     fn a_transaction_is_what_its_changes_are_one_by_one() {
         let state = |key: &str| RecordId::State(key.into());
-        let made = write(
+        let prepared = write(
             Transaction::default()
                 .require(state("a"), Condition::Version(3))
                 .require(RecordId::Route("r".into()), Condition::Missing)
@@ -159,10 +160,10 @@ mod tests {
         let mut expected = state::put("a", "1".into()).unwrap().transaction.then;
         expected.push(Operation::Delete { key: state::key("b").unwrap() });
         expected.extend(route::save("r", "{}".into()).unwrap().transaction.then);
-        assert_eq!(made.transaction.then, expected);
-        assert_eq!(made.transaction.otherwise, []);
+        assert_eq!(prepared.transaction.then, expected);
+        assert_eq!(prepared.transaction.otherwise, []);
         assert_eq!(
-            made.transaction.compares,
+            prepared.transaction.compares,
             [
                 Compare::Number {
                     key: state::key("a").unwrap(),

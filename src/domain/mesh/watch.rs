@@ -20,61 +20,64 @@ use crate::{
 };
 
 /// Turns the states of a record into a change.
-type Open = fn(&View, &Key, Sides) -> Result<Change>;
+type Decode = fn(&View, &Key, Versions) -> Result<Change>;
 
 /// A record after and before a change.
-pub(crate) type Sides = [Option<Record>; 2];
+pub(crate) struct Versions {
+    pub(crate) now: Option<Record>,
+    pub(crate) before: Option<Record>,
+}
 
 /// A watched table.
 #[derive(Clone, Copy)]
-pub(crate) struct Watched {
+pub(crate) struct WatchedTable {
     table: &'static Table,
-    open: Open,
+    decode: Decode,
 }
 
-impl std::fmt::Debug for Watched {
+impl std::fmt::Debug for WatchedTable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.table.kind)
     }
 }
 
-pub(crate) const MESSAGES: Watched = Watched {
+pub(crate) const MESSAGES: WatchedTable = WatchedTable {
     table: &message::TABLE,
-    open: |view, key, sides| {
-        changed(view, key, sides, |view, record| message::open(view, key, &record)).map(Change::Message)
+    decode: |view, key, versions| {
+        decode_versions(view, key, versions, |view, record| message::decode(view, key, &record)).map(Change::Message)
     },
 };
-pub(crate) const STATE: Watched = Watched {
+pub(crate) const STATE: WatchedTable = WatchedTable {
     table: &state::TABLE,
-    open: |view, key, sides| {
-        let open = |_: &View, record: Record| Ok(stored(&record, record.value.clone()));
-        changed(view, key, sides, open).map(Change::State)
+    decode: |view, key, versions| {
+        let decode = |_: &View, record: Record| Ok(stored(&record, record.value.clone()));
+        decode_versions(view, key, versions, decode).map(Change::State)
     },
 };
-pub(crate) const NODE_STATES: Watched = Watched {
+pub(crate) const NODE_STATES: WatchedTable = WatchedTable {
     table: &node_state::TABLE,
-    open: |view, key, sides| changed(view, key, sides, stored_json).map(Change::NodeState),
+    decode: |view, key, versions| decode_versions(view, key, versions, stored_json).map(Change::NodeState),
 };
-pub(crate) const ROUTES: Watched = Watched {
+pub(crate) const ROUTES: WatchedTable = WatchedTable {
     table: &route::TABLE,
-    open: |view, key, sides| changed(view, key, sides, stored_json).map(Change::Route),
+    decode: |view, key, versions| decode_versions(view, key, versions, stored_json).map(Change::Route),
 };
-pub(crate) const CONFIG: Watched = Watched {
+pub(crate) const CONFIG: WatchedTable = WatchedTable {
     table: &config::TABLE,
-    open: |view, key, sides| changed(view, key, sides, stored_json).map(Change::Config),
+    decode: |view, key, versions| decode_versions(view, key, versions, stored_json).map(Change::Config),
 };
 
-fn changed<T>(
+fn decode_versions<T>(
     view: &View,
     key: &Key,
-    [now, before]: Sides,
-    open: impl Fn(&View, Record) -> Result<Stored<T>>,
+    Versions { now, before }: Versions,
+    decode: impl Fn(&View, Record) -> Result<Stored<T>>,
 ) -> Result<Changed<T>> {
-    let side = |record: Option<Record>| record.map(|record| open(view, record)).transpose();
+    let side = |record: Option<Record>| record.map(|record| decode(view, record)).transpose();
     Ok(Changed { key: table::text(view, "key", key.user_bytes())?, now: side(now)?, before: side(before)? })
 }
 
-impl Watched {
+impl WatchedTable {
     /// Checks that the watched keys can exist. Errors: `InvalidArgument`.
     pub(crate) fn check(self, keys: &Keys) -> Result<()> {
         match keys {
@@ -88,13 +91,15 @@ impl Watched {
         self.table.scope()
     }
 
-    /// Turns a changed record into what the watcher is told.
-    pub(crate) fn open_change(self, view: &View, key: &Key, sides: Sides) -> Result<Change> {
-        (self.open)(view, key, sides)
+    /// Turns a changed record into a change event.
+    pub(crate) fn decode_change(self, view: &View, key: &Key, versions: Versions) -> Result<Change> {
+        (self.decode)(view, key, versions)
     }
 
     /// Reads a part of the current records, beginning at a position.
     pub(crate) fn part(self, view: &View, filter: &Filter, from: &[u8]) -> Result<Part> {
-        filter.part(view, self.scope(), from, |key, record| (self.open)(view, &key, [Some(record), None]).map(Some))
+        filter.part(view, self.scope(), from, |key, record| {
+            (self.decode)(view, &key, Versions { now: Some(record), before: None }).map(Some)
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! Roles and grants, and from them the rules that apply to a principal.
+//! Role-based access control (RBAC): roles, grants, and the rules that follow from them for a principal.
 //!
 //! Both are records. Apply refuses a proposal if they have changed since it was decided (`Guards::security_revision`), and grants
 //! end by the core's expiry. Some roles always exist and are not records, so nobody can lock everybody out by changing them.
@@ -28,6 +28,8 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)] // Released name.
+pub use self::effective_rules as held;
 use super::{
     Write, check,
     list::{Range, Walk, records},
@@ -35,25 +37,25 @@ use super::{
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::SECURITY, NO_SCOPE);
 /// Prefix of the keys of roles.
-const ROLE: &[u8] = b"r";
+const ROLE_PREFIX: &[u8] = b"r";
 /// Prefix of the keys of grants. The grantee follows (escaped), then what was granted.
-const GRANT: &[u8] = b"g";
+const GRANT_PREFIX: &[u8] = b"g";
 
 /// Most roles. They are listed in a single answer.
-const ROLES: usize = 250;
+const MAX_ROLES: usize = 250;
 /// Most bytes of a role: its description and rules.
 const ROLE_BYTES: usize = 8 << 10;
 /// Most grants to one grantee. They are read together.
-const GRANTS: usize = 1_000;
-/// Most of these that were made by the same principal.
-const GRANTS_OF_ONE: usize = 250;
+const MAX_GRANTS: usize = 1_000;
+/// Most grants to one grantee from the same grantor.
+const MAX_GRANTS_PER_GRANTOR: usize = 250;
 /// Longest name of a role, in bytes.
 const NAME_BYTES: usize = 128;
 /// Longest reason of a grant, in bytes.
 const REASON_BYTES: usize = 1_024;
 
 /// Roles that always exist.
-const SYSTEM: [(&str, &str, Permission); 3] = [
+const SYSTEM_ROLES: [(&str, &str, Permission); 3] = [
     ("admin", "everything, the cluster, roles and grants too", Permission::Admin),
     ("reader", "sees all that is stored", Permission::Read),
     ("writer", "changes all that is stored", Permission::Write),
@@ -75,47 +77,45 @@ struct StoredGrant {
 }
 
 fn role_key(name: &str) -> Key {
-    SCOPE.key(&[ROLE, name.as_bytes()].concat())
+    SCOPE.key(&[ROLE_PREFIX, name.as_bytes()].concat())
 }
 
 /// The prefix of the keys of all grants to a grantee.
-fn front(to: &str) -> Vec<u8> {
-    let mut front = GRANT.to_vec();
-    key::escape(&mut front, to.as_bytes());
-    front
+fn grant_prefix(to: &str) -> Vec<u8> {
+    let mut prefix = GRANT_PREFIX.to_vec();
+    key::escape(&mut prefix, to.as_bytes());
+    prefix
 }
 
 fn grant_key(to: &str, granted: &Granted) -> Key {
-    SCOPE.key(&[front(to).as_slice(), granted.to_string().as_bytes()].concat())
-}
-
-fn system_role((name, description, permission): (&str, &str, Permission)) -> Role {
-    let rules = vec![Rule { permission, resource: Resource::everything() }];
-    Role { name: name.into(), description: description.into(), rules, is_system: true }
+    SCOPE.key(&[grant_prefix(to).as_slice(), granted.to_string().as_bytes()].concat())
 }
 
 fn system_roles() -> impl Iterator<Item = Role> {
-    SYSTEM.into_iter().map(system_role)
+    SYSTEM_ROLES.into_iter().map(|(name, description, permission)| {
+        let rules = vec![Rule { permission, resource: Resource::everything() }];
+        Role { name: name.into(), description: description.into(), rules, is_system: true }
+    })
 }
 
-fn open_role(view: &View, key: &Key, record: &Record) -> Result<Role> {
-    let broken = |why: String| view.fault(Fault::bug(format!("the role {key} cannot be read: {why}")));
+fn decode_role(view: &View, key: &Key, record: &Record) -> Result<Role> {
+    let corrupt = |why: String| view.fault(Fault::bug(format!("the role {key} cannot be read: {why}")));
     let StoredRole { description, rules } =
-        codec::decode(Kind::Role, &record.value).map_err(|error| broken(error.to_string()))?;
-    let rules = rules.iter().map(|rule| rule.parse()).collect::<Result<_, _>>().map_err(broken)?;
+        codec::decode(Kind::Role, &record.value).map_err(|error| corrupt(error.to_string()))?;
+    let rules = rules.iter().map(|rule| rule.parse()).collect::<Result<_, _>>().map_err(corrupt)?;
     let bytes = key.user_bytes();
-    let name = String::from_utf8_lossy(bytes.strip_prefix(ROLE).unwrap_or_default()).into_owned();
+    let name = String::from_utf8_lossy(bytes.strip_prefix(ROLE_PREFIX).unwrap_or_default()).into_owned();
     Ok(Role { name, description, rules, is_system: false })
 }
 
-fn open_grant(view: &View, key: &Key, record: &Record) -> Result<PolicyGrant> {
-    let broken = |why: &str| view.fault(Fault::bug(format!("the grant {key} cannot be read: {why}")));
+fn decode_grant(view: &View, key: &Key, record: &Record) -> Result<PolicyGrant> {
+    let corrupt = |why: &str| view.fault(Fault::bug(format!("the grant {key} cannot be read: {why}")));
     let bytes = key.user_bytes();
-    let names = bytes.strip_prefix(GRANT).and_then(key::unescape);
-    let (to, granted) = names.ok_or_else(|| broken("its key is malformed"))?;
-    let granted = String::from_utf8_lossy(granted).parse().map_err(|why: String| broken(&why))?;
+    let names = bytes.strip_prefix(GRANT_PREFIX).and_then(key::unescape);
+    let (to, granted) = names.ok_or_else(|| corrupt("its key is malformed"))?;
+    let granted = String::from_utf8_lossy(granted).parse().map_err(|why: String| corrupt(&why))?;
     let StoredGrant { reason, granted_by, ttl_ms } =
-        codec::decode(Kind::PolicyGrant, &record.value).map_err(|error| broken(&error.to_string()))?;
+        codec::decode(Kind::PolicyGrant, &record.value).map_err(|error| corrupt(&error.to_string()))?;
     let to = String::from_utf8_lossy(&to).into_owned();
     let granted_at_ms = record.updated_at_ms;
     Ok(PolicyGrant { to, granted, reason, granted_by, granted_at_ms, ttl_ms })
@@ -127,14 +127,14 @@ fn role(view: &View, name: &str) -> Result<Option<Role>> {
         return Ok(Some(role));
     }
     let key = role_key(name);
-    view.record(&key)?.map(|record| open_role(view, &key, &record)).transpose()
+    view.record(&key)?.map(|record| decode_role(view, &key, &record)).transpose()
 }
 
 /// All roles: first those that always exist, then the others by name.
 pub fn roles(view: &View) -> Result<Vec<Role>> {
-    let records = view.records(SCOPE, ROLE, prefix_end(ROLE).as_deref(), ROLES)?;
-    let kept = records.iter().map(|(key, record)| open_role(view, key, record));
-    system_roles().map(Ok).chain(kept).collect()
+    let records = view.records(SCOPE, ROLE_PREFIX, prefix_end(ROLE_PREFIX).as_deref(), MAX_ROLES)?;
+    let custom = records.iter().map(|(key, record)| decode_role(view, key, record));
+    system_roles().map(Ok).chain(custom).collect()
 }
 
 /// Creates a role or replaces its rules. That takes effect at once for everybody who has the role.
@@ -147,8 +147,10 @@ pub fn put_role(view: &View, role: &Role) -> Result<Write> {
     let stored = StoredRole { description: description.clone(), rules: rules.iter().map(Rule::to_string).collect() };
     check::check_length("role", description.len() + stored.rules.iter().map(String::len).sum::<usize>(), ROLE_BYTES)?;
     let key = role_key(name);
-    if view.record(&key)?.is_none() && view.records(SCOPE, ROLE, prefix_end(ROLE).as_deref(), ROLES)?.len() >= ROLES {
-        return Err(Error::Refused(format!("there are {ROLES} roles, which is the limit; delete some first")));
+    if view.record(&key)?.is_none()
+        && view.records(SCOPE, ROLE_PREFIX, prefix_end(ROLE_PREFIX).as_deref(), MAX_ROLES)?.len() >= MAX_ROLES
+    {
+        return Err(Error::Refused(format!("there are {MAX_ROLES} roles, which is the limit; delete some first")));
     }
     Ok(Write::always(vec![Operation::Put { key, put: Put::value(codec::encode(Kind::Role, &stored)) }]))
 }
@@ -178,7 +180,7 @@ fn check_role_name(name: &str) -> Result<()> {
 /// Errors: `InvalidArgument`; `NotFound` for a role; `Refused` if the grantee has too many grants.
 pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
     let PolicyGrant { to, granted, reason, granted_by, ttl_ms, .. } = grant;
-    check_to(to)?;
+    check_grantee_name(to)?;
     check::check_length("reason", reason.len(), REASON_BYTES)?;
     check::check_ttl(*ttl_ms)?;
     let mut references = Vec::new();
@@ -193,7 +195,7 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
     match view.record(&key)? {
         Some(record) if *ttl_ms == 0 && record.value == value => return Ok(None),
         Some(_) => {}
-        None => check_room(view, grant)?,
+        None => check_grant_count(view, grant)?,
     }
     let put = Put { ttl_ms: (*ttl_ms > 0).then_some(*ttl_ms), references, ..Put::value(value) };
     Ok(Some(Write::always(vec![Operation::Put { key, put }])))
@@ -201,27 +203,27 @@ pub fn grant(view: &View, grant: &PolicyGrant) -> Result<Option<Write>> {
 
 /// Checks that there is room for another grant to somebody. The limit for each granting principal keeps those with few
 /// permissions from using up the room of others. Errors: `Refused`.
-fn check_room(view: &View, PolicyGrant { to, granted_by, .. }: &PolicyGrant) -> Result<()> {
-    let start = front(to);
-    let present = view.records(SCOPE, &start, prefix_end(&start).as_deref(), GRANTS)?;
-    let mut own = 0;
+fn check_grant_count(view: &View, PolicyGrant { to, granted_by, .. }: &PolicyGrant) -> Result<()> {
+    let start = grant_prefix(to);
+    let present = view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)?;
+    let mut from_grantor = 0;
     for (key, record) in &present {
-        own += usize::from(open_grant(view, key, record)?.granted_by == *granted_by);
+        from_grantor += usize::from(decode_grant(view, key, record)?.granted_by == *granted_by);
     }
-    if present.len() < GRANTS && own < GRANTS_OF_ONE {
+    if present.len() < MAX_GRANTS && from_grantor < MAX_GRANTS_PER_GRANTOR {
         return Ok(());
     }
-    let most = format!("at most {GRANTS} are allowed, and {GRANTS_OF_ONE} from the same grantor");
-    Err(Error::Refused(format!("{to} has too many grants: {most}; combine rules in a role")))
+    let max = format!("at most {MAX_GRANTS} are allowed, and {MAX_GRANTS_PER_GRANTOR} from the same grantor");
+    Err(Error::Refused(format!("{to} has too many grants: {max}; combine rules in a role")))
 }
 
-fn check_to(to: &str) -> Result<()> {
+fn check_grantee_name(to: &str) -> Result<()> {
     check_grantee(to).map_err(|rule| Error::invalid("to", "", rule))
 }
 
 /// Revokes a rule or a role. Errors: `InvalidArgument`; `NotFound`.
 pub fn revoke(to: &str, granted: &Granted) -> Result<Write> {
-    check_to(to)?;
+    check_grantee_name(to)?;
     let key = grant_key(to, granted);
     let missing = Error::NotFound { kind: kind::GRANT, name: format!("{granted} to {to}") };
     Ok(Write::if_exists(key.clone(), vec![Operation::Delete { key }], missing))
@@ -234,10 +236,10 @@ pub struct Grants(Walk);
 /// Requests a page of grants. `to`: only those of this grantee; empty: all. Errors: `InvalidArgument`.
 pub fn grants(to: &str, page: &PageRequest) -> Result<Grants> {
     let start = match to {
-        "" => GRANT.to_vec(),
+        "" => GRANT_PREFIX.to_vec(),
         to => {
-            check_to(to)?;
-            front(to)
+            check_grantee_name(to)?;
+            grant_prefix(to)
         }
     };
     let end = prefix_end(&start);
@@ -253,7 +255,7 @@ impl Grants {
     /// Reads the page.
     pub fn read(&self, view: &View) -> Result<Page<PolicyGrant>> {
         self.0.read(view, records(view, SCOPE), |position, (key, record)| {
-            let grant = open_grant(view, &key, &record)?;
+            let grant = decode_grant(view, &key, &record)?;
             let bytes = position.len() + grant.reason.len() + grant.granted_by.len();
             Ok((grant, bytes))
         })
@@ -276,27 +278,31 @@ pub fn unchanged(view: &View) -> Compare {
 }
 
 /// The rules that apply to a principal, and the role or grant from which each comes.
-pub fn held(view: &View, principal: &Principal) -> Result<Vec<Held>> {
+pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Held>> {
     if is_operator(principal) {
         let rule = Rule { permission: Permission::Admin, resource: Resource::everything() };
         return Ok(vec![Held { rule, through: "operator".into(), to: principal.to_string() }]);
     }
-    let mut held = Vec::new();
+    let mut effective = Vec::new();
     for to in grantees(principal) {
-        let start = front(&to);
-        for (key, record) in view.records(SCOPE, &start, prefix_end(&start).as_deref(), GRANTS)? {
-            let grant = open_grant(view, &key, &record)?;
+        let start = grant_prefix(&to);
+        for (key, record) in view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)? {
+            let grant = decode_grant(view, &key, &record)?;
             match grant.granted {
-                Granted::Rule(rule) => held.push(Held { rule, through: "grant".into(), to: to.clone() }),
+                Granted::Rule(rule) => effective.push(Held { rule, through: "grant".into(), to: to.clone() }),
                 Granted::Role(name) => {
                     let rules = role(view, &name)?.map(|role| role.rules).unwrap_or_default();
                     let through = format!("role {name}");
-                    held.extend(rules.into_iter().map(|rule| Held { rule, through: through.clone(), to: to.clone() }));
+                    effective.extend(rules.into_iter().map(|rule| Held {
+                        rule,
+                        through: through.clone(),
+                        to: to.clone(),
+                    }));
                 }
             }
         }
     }
-    Ok(held)
+    Ok(effective)
 }
 
 #[cfg(test)]
@@ -320,15 +326,15 @@ mod tests {
     }
 
     fn rules(store: &Pairs, principal: &Principal) -> Vec<String> {
-        held(&store.view(9), principal)
+        effective_rules(&store.view(9), principal)
             .unwrap()
             .iter()
-            .map(|held| format!("{} by {}", held.rule, held.through))
+            .map(|effective| format!("{} by {}", effective.rule, effective.through))
             .collect()
     }
 
     #[test]
-    fn somebody_has_what_was_granted_to_him_and_to_all_like_him() {
+    fn a_principal_has_its_own_and_wildcard_grants() {
         let mut store = Pairs::default();
         assert_eq!(rules(&store, &billing()), Vec::<String>::new());
         assert_eq!(rules(&store, &Principal::Person("admin".into())), ["admin * by operator"]);

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::{Document, Field, value::Value};
 use crate::json;
 
-/// A filter that was checked.
+/// A validated filter, ready to be evaluated on documents.
 #[derive(Clone, Debug)]
 pub struct Matcher {
     root: Node,
@@ -57,15 +57,15 @@ pub enum Check {
 }
 
 impl Matcher {
-    /// Checks a filter. Errors: `InvalidArgument` naming the place in it.
-    pub fn of(filter: &Filter) -> Result<Self> {
+    /// Validates and compiles a filter. Errors: `InvalidArgument` naming the faulty part.
+    pub fn compile(filter: &Filter) -> Result<Self> {
         filter.check()?;
-        Ok(Self { root: node(filter, "filter")? })
+        Ok(Self { root: compile_node(filter, "filter")? })
     }
 
     /// Whether a document matches the filter.
     pub fn matches(&self, document: &Document<'_>) -> bool {
-        self.holds(&|Test { field, check }| field.of(document).is_some_and(|found| check.holds(&found)))
+        self.holds(&|Test { field, check }| field.value_in(document).is_some_and(|found| check.holds(&found)))
     }
 
     /// Whether the filter holds if `is_true` decides its conditions.
@@ -75,16 +75,16 @@ impl Matcher {
 
     /// The fields of all conditions.
     pub fn fields(&self) -> Vec<&Field> {
-        let mut found = Vec::new();
-        self.root.fields(&mut found);
-        found
+        let mut fields = Vec::new();
+        self.root.fields(&mut fields);
+        fields
     }
 
     /// The conditions that hold for every matching document, from which indexes can be chosen.
     pub fn conjuncts(&self) -> Vec<&Test> {
-        let mut found = Vec::new();
-        self.root.conjuncts(&mut found);
-        found
+        let mut tests = Vec::new();
+        self.root.conjuncts(&mut tests);
+        tests
     }
 
     /// Whether any condition concerns attributes.
@@ -124,80 +124,82 @@ impl Check {
     /// Whether a field with this content satisfies the condition.
     pub fn holds(&self, found: &Value<'_>) -> bool {
         match self {
-            Self::Equal(wanted) => found.equals(wanted),
-            Self::NotEqual(unwanted) => !found.equals(unwanted),
+            Self::Equal(expected) => found.equals(expected),
+            Self::NotEqual(excluded) => !found.equals(excluded),
             Self::Relates(relation, bound) => match (found, bound) {
                 (Value::Bool(found), Value::Bool(bound)) => relation.holds(found, bound),
                 (Value::Number(found), Value::Number(bound)) => relation.holds(found, bound),
                 (Value::Text(found), Value::Text(bound)) => relation.holds(found.as_ref(), bound.as_ref()),
                 _ => false,
             },
-            Self::Contains(wanted) => match (found, wanted) {
-                (Value::Text(found), Value::Text(wanted)) => contains(found, wanted),
-                (Value::List(found), wanted) => {
-                    Value::elements(found).is_some_and(|all| all.iter().flatten().any(|element| element.equals(wanted)))
-                }
+            Self::Contains(expected) => match (found, expected) {
+                (Value::Text(found), Value::Text(expected)) => contains(found, expected),
+                (Value::List(found), expected) => Value::elements(found)
+                    .is_some_and(|all| all.iter().flatten().any(|element| element.equals(expected))),
                 _ => false,
             },
-            Self::StartsWith(wanted) => matches!(found, Value::Text(found) if found.starts_with(wanted)),
-            Self::EndsWith(wanted) => matches!(found, Value::Text(found) if found.ends_with(wanted)),
-            Self::In(wanted) => wanted.iter().any(|wanted| found.equals(wanted)),
-            Self::NotIn(unwanted) => !unwanted.iter().any(|unwanted| found.equals(unwanted)),
+            Self::StartsWith(expected) => matches!(found, Value::Text(found) if found.starts_with(expected)),
+            Self::EndsWith(expected) => matches!(found, Value::Text(found) if found.ends_with(expected)),
+            Self::In(expected) => expected.iter().any(|expected| found.equals(expected)),
+            Self::NotIn(excluded) => !excluded.iter().any(|excluded| found.equals(excluded)),
         }
     }
 }
 
-fn contains(found: &[u8], wanted: &[u8]) -> bool {
-    match (std::str::from_utf8(found), std::str::from_utf8(wanted)) {
-        (Ok(found), Ok(wanted)) => found.contains(wanted),
+fn contains(found: &[u8], expected: &[u8]) -> bool {
+    match (std::str::from_utf8(found), std::str::from_utf8(expected)) {
+        (Ok(found), Ok(expected)) => found.contains(expected),
         // Texts that are not UTF-8 contain an unpaired surrogate, and are compared as bytes.
-        _ => wanted.is_empty() || found.windows(wanted.len()).any(|window| window == wanted),
+        _ => expected.is_empty() || found.windows(expected.len()).any(|window| window == expected),
     }
 }
 
-fn node(filter: &Filter, place: &str) -> Result<Node> {
+fn compile_node(filter: &Filter, location: &str) -> Result<Node> {
     let list = |name: &str, filters: &[Filter]| {
         let filters = filters.iter().enumerate();
-        filters.map(|(at, filter)| node(filter, &format!("{place}.{name}[{at}]"))).collect::<Result<_>>()
+        filters
+            .map(|(position, filter)| compile_node(filter, &format!("{location}.{name}[{position}]")))
+            .collect::<Result<_>>()
     };
     Ok(match filter {
         Filter::All(filters) => Node::All(list("and", filters)?),
         Filter::Any(filters) if filters.is_empty() => {
-            return Err(Error::invalid(format!("{place}.or"), "", "must have at least one condition"));
+            return Err(Error::invalid(format!("{location}.or"), "", "must have at least one condition"));
         }
         Filter::Any(filters) => Node::Any(list("or", filters)?),
-        Filter::Not(filter) => Node::Not(Box::new(node(filter, &format!("{place}.not"))?)),
-        Filter::Field(comparison) => Node::Test(test(comparison, place)?),
+        Filter::Not(filter) => Node::Not(Box::new(compile_node(filter, &format!("{location}.not"))?)),
+        Filter::Field(comparison) => Node::Test(compile_test(comparison, location)?),
     })
 }
 
-fn test(comparison: &Comparison, place: &str) -> Result<Test> {
+fn compile_test(comparison: &Comparison, location: &str) -> Result<Test> {
     let Comparison { field, operator, operand } = comparison;
-    let field = Field::parse(&format!("{place}.field"), field)?;
-    Ok(Test { field, check: check(*operator, operand, &format!("{place}.value"))? })
+    let field = Field::parse(&format!("{location}.field"), field)?;
+    Ok(Test { field, check: check(*operator, operand, &format!("{location}.value"))? })
 }
 
-/// Parses the operand of an operator, a JSON text. Errors: `InvalidArgument` naming `place`.
-pub fn check(operator: Operator, operand: &str, place: &str) -> Result<Check> {
-    json::check(place, operand)?;
-    let wrong = |rule: &str| Error::invalid(place, operand, format!("{rule} for the operator {operator}"));
-    let beyond = || Error::invalid(place, operand, "must not have numbers with exponents beyond 2^60");
-    let value = Value::read(operand).ok_or_else(beyond)?.into_owned();
+/// Parses the operand of an operator, a JSON text. Errors: `InvalidArgument` naming `location`.
+pub fn check(operator: Operator, operand: &str, location: &str) -> Result<Check> {
+    json::check(location, operand)?;
+    let invalid = |rule: &str| Error::invalid(location, operand, format!("{rule} for the operator {operator}"));
+    let exponent_error = || Error::invalid(location, operand, "must not have numbers with exponents beyond 2^60");
+    let value = Value::read(operand).ok_or_else(exponent_error)?.into_owned();
     let text = |value: Value<'static>| match value {
         Value::Text(text) => Ok(text.into_owned()),
-        _ => Err(wrong("must be a string")),
+        _ => Err(invalid("must be a string")),
     };
     let relates = |relation, value: Value<'static>| match value {
         Value::Bool(_) | Value::Number(_) | Value::Text(_) => Ok(Check::Relates(relation, value)),
-        _ => Err(wrong("must be a number, a string, true or false")),
+        _ => Err(invalid("must be a number, a string, true or false")),
     };
     let items = || {
-        let items: Vec<&RawValue> = serde_json::from_str(operand).map_err(|_| wrong("must be a list"))?;
+        let items: Vec<&RawValue> = serde_json::from_str(operand).map_err(|_| invalid("must be a list"))?;
         if items.len() > limits::FILTER_LIST {
             let rule = format!("must have at most {} items", limits::FILTER_LIST);
-            return Err(Error::invalid(place, format!("{} items", items.len()), rule));
+            return Err(Error::invalid(location, format!("{} items", items.len()), rule));
         }
-        let items = items.into_iter().map(|item| Value::read(item.get()).map(Value::into_owned).ok_or_else(beyond));
+        let items =
+            items.into_iter().map(|item| Value::read(item.get()).map(Value::into_owned).ok_or_else(exponent_error));
         items.collect::<Result<Vec<_>>>()
     };
     Ok(match operator {
@@ -208,7 +210,7 @@ pub fn check(operator: Operator, operand: &str, place: &str) -> Result<Check> {
         Operator::Lt => relates(Relation::Less, value)?,
         Operator::Lte => relates(Relation::LessOrEqual, value)?,
         Operator::Contains if value.is_scalar() => Check::Contains(value),
-        Operator::Contains => return Err(wrong("must be neither a list nor an object")),
+        Operator::Contains => return Err(invalid("must be neither a list nor an object")),
         Operator::StartsWith => Check::StartsWith(text(value)?),
         Operator::EndsWith => Check::EndsWith(text(value)?),
         Operator::In => Check::In(items()?),
@@ -223,7 +225,7 @@ mod tests {
     fn holds(value: &str, field: &str, operator: &str, operand: &str) -> bool {
         let filter = Filter::field(field, operator.parse().unwrap(), operand);
         let document = Document { key: "user:1", value: Some(value), attributes: Some(r#"{"by":"ada"}"#) };
-        Matcher::of(&filter).unwrap().matches(&document)
+        Matcher::compile(&filter).unwrap().matches(&document)
     }
 
     #[test]
@@ -290,26 +292,26 @@ mod tests {
 
     #[test]
     fn trees_are_evaluated() {
-        let at = |text: &str| {
+        let matches = |text: &str| {
             let document = Document { key: "k", value: Some(r#"{"a":1,"b":2}"#), attributes: None };
-            Matcher::of(&Filter::parse(text).unwrap()).unwrap().matches(&document)
+            Matcher::compile(&Filter::parse(text).unwrap()).unwrap().matches(&document)
         };
         let yes = r#"{"field":"a","operator":"eq","value":1}"#;
         let no = r#"{"field":"b","operator":"eq","value":1}"#;
         let missing = r#"{"field":"c","operator":"eq","value":1}"#;
-        assert!(at("[]") && at(yes) && !at(no));
-        assert!(at(&format!("[{yes},{{\"not\":{no}}}]")) && !at(&format!("[{yes},{no}]")));
-        assert!(at(&format!("{{\"or\":[{no},{yes}]}}")) && !at(&format!("{{\"or\":[{no},{missing}]}}")));
-        assert!(at(&format!("{{\"not\":{missing}}}")), "not turns round whatever it holds");
+        assert!(matches("[]") && matches(yes) && !matches(no));
+        assert!(matches(&format!("[{yes},{{\"not\":{no}}}]")) && !matches(&format!("[{yes},{no}]")));
+        assert!(matches(&format!("{{\"or\":[{no},{yes}]}}")) && !matches(&format!("{{\"or\":[{no},{missing}]}}")));
+        assert!(matches(&format!("{{\"not\":{missing}}}")), "not turns round whatever it holds");
     }
 
     #[test]
     fn bytes_have_a_key_only() {
         let document = Document { key: "k", value: None, attributes: None };
-        let at = |text: &str| Matcher::of(&Filter::parse(text).unwrap()).unwrap().matches(&document);
-        assert!(at(r#"{"field":"$key","operator":"eq","value":"k"}"#));
-        assert!(!at(r#"{"field":"$value","operator":"ne","value":1}"#));
-        assert!(!at(r#"{"field":"$metadata.a","operator":"ne","value":1}"#));
+        let matches = |text: &str| Matcher::compile(&Filter::parse(text).unwrap()).unwrap().matches(&document);
+        assert!(matches(r#"{"field":"$key","operator":"eq","value":"k"}"#));
+        assert!(!matches(r#"{"field":"$value","operator":"ne","value":1}"#));
+        assert!(!matches(r#"{"field":"$metadata.a","operator":"ne","value":1}"#));
     }
 
     #[test]
@@ -333,13 +335,13 @@ mod tests {
             ("eq", ""),
         ] {
             let filter = Filter::default().and(Filter::field("a", operator.parse().unwrap(), operand));
-            match Matcher::of(&filter) {
+            match Matcher::compile(&filter) {
                 Err(Error::InvalidArgument { field, .. }) => {
                     assert_eq!(field, "filter.and[0].value", "{operator} {operand}")
                 }
                 other => panic!("{operator} {operand}: {other:?}"),
             }
         }
-        assert!(Matcher::of(&Filter::Any(vec![])).is_err());
+        assert!(Matcher::compile(&Filter::Any(vec![])).is_err());
     }
 }

@@ -49,22 +49,22 @@ pub enum Field {
 }
 
 impl Field {
-    /// Parses the name of a field. Errors: `InvalidArgument` naming `place`.
-    pub fn parse(place: &str, name: &str) -> Result<Self> {
-        let wrong = |rule: String| Error::invalid(place, name, rule);
+    /// Parses the name of a field. Errors: `InvalidArgument` naming `location`.
+    pub fn parse(location: &str, name: &str) -> Result<Self> {
+        let invalid = |rule: String| Error::invalid(location, name, rule);
         if name.len() > limits::FIELD_BYTES {
-            return Err(wrong(format!("must be at most {} bytes long, is {}", limits::FIELD_BYTES, name.len())));
+            return Err(invalid(format!("must be at most {} bytes long, is {}", limits::FIELD_BYTES, name.len())));
         }
-        let path = |path: &str| value::path(path).map_err(|rule| wrong(rule.into()));
+        let path = |path: &str| value::path(path).map_err(|rule| invalid(rule.into()));
         match name
             .strip_prefix('$')
-            .map(|rest| rest.split_once('.').map_or((rest, None), |(of, path)| (of, Some(path))))
+            .map(|rest| rest.split_once('.').map_or((rest, None), |(root, path)| (root, Some(path))))
         {
             None => Ok(Self::Value(path(name)?)),
             Some(("key", None)) => Ok(Self::Key),
             Some(("value", rest)) => Ok(Self::Value(rest.map_or(Ok(vec![]), path)?)),
             Some(("metadata", rest)) => Ok(Self::Attributes(rest.map_or(Ok(vec![]), path)?)),
-            Some(_) => Err(wrong(
+            Some(_) => Err(invalid(
                 "must be $key, $value, $metadata, or a path; write a member whose name begins with $ as $value.$name"
                     .into(),
             )),
@@ -72,7 +72,7 @@ impl Field {
     }
 
     /// The field's content in a document; `None` if the document lacks it.
-    pub fn of<'a>(&self, document: &Document<'a>) -> Option<Value<'a>> {
+    pub fn value_in<'a>(&self, document: &Document<'a>) -> Option<Value<'a>> {
         let (text, path) = match self {
             Self::Key => return Some(Value::Text(Cow::Borrowed(document.key.as_bytes()))),
             Self::Value(path) => (document.value?, path),
@@ -84,12 +84,12 @@ impl Field {
 
 impl fmt::Display for Field {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (of, path) = match self {
+        let (root, path) = match self {
             Self::Key => return f.write_str("$key"),
             Self::Value(path) => ("$value", path),
             Self::Attributes(path) => ("$metadata", path),
         };
-        f.write_str(of)?;
+        f.write_str(root)?;
         path.iter().try_for_each(|segment| write!(f, ".{segment}"))
     }
 }
@@ -105,7 +105,7 @@ mod tests {
             value: Some(r#"{"a":{"b":[1,{"c":"x"}],"":0,"d.e":2,"\u0066":3},"a2":null,"$x":4,"0":5}"#),
             attributes: Some(r#"{"by":"me"}"#),
         };
-        let text = |name: &str| match Field::parse("f", name).unwrap().of(&document) {
+        let text = |name: &str| match Field::parse("f", name).unwrap().value_in(&document) {
             None => "-".to_owned(),
             Some(Value::Null) => "null".into(),
             Some(Value::Number(number)) => number.to_string(),

@@ -12,6 +12,8 @@ use meshstore_api::model::key;
 
 #[doc(hidden)] // Released name.
 pub use self::INDEXED_LENGTH as KEPT;
+#[doc(hidden)] // Released name.
+pub use self::{IndexedValue as Held, decode_entry as held};
 use super::{Document, Field, decimal::Decimal, value::Value};
 
 /// The encoding of null.
@@ -32,10 +34,10 @@ pub const INDEXED_LENGTH: usize = 256;
 const NEGATIVE: u8 = 1;
 const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
-/// Most encoded fields take no more than this.
-const USUAL_BYTES: usize = 32;
+/// Initial buffer capacity for each encoded field.
+const TYPICAL_FIELD_BYTES: usize = 32;
 /// Exponents up to this size take one byte.
-const SMALL: i64 = 100;
+const MAX_SHORT_EXPONENT: i64 = 100;
 
 /// A sort field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,64 +48,64 @@ pub struct By {
     pub descending: bool,
 }
 
-/// Encodes the sort fields of a document. With `most`, texts are cut after so many bytes and numbers after so many digits; also
-/// returns whether any was.
-pub fn key(document: &Document<'_>, by: &[By], most: Option<usize>) -> (Vec<u8>, bool) {
-    let mut bytes = Vec::with_capacity(by.len() * USUAL_BYTES);
-    let mut cut = false;
+/// Encodes the sort fields of a document. With `max_length`, texts are cut after so many bytes and numbers after so many digits;
+/// also returns whether any was.
+pub fn key(document: &Document<'_>, by: &[By], max_length: Option<usize>) -> (Vec<u8>, bool) {
+    let mut bytes = Vec::with_capacity(by.len() * TYPICAL_FIELD_BYTES);
+    let mut truncated = false;
     for By { field, descending } in by {
-        cut |= append(field.of(document).as_ref(), *descending, most, &mut bytes);
+        truncated |= append(field.value_in(document).as_ref(), *descending, max_length, &mut bytes);
     }
-    (bytes, cut)
+    (bytes, truncated)
 }
 
 /// Encodes one field. Also returns whether it was cut.
-pub fn component(value: Option<&Value<'_>>, descending: bool, most: Option<usize>) -> (Vec<u8>, bool) {
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
-    let cut = append(value, descending, most, &mut bytes);
-    (bytes, cut)
+pub fn component(value: Option<&Value<'_>>, descending: bool, max_length: Option<usize>) -> (Vec<u8>, bool) {
+    let mut bytes = Vec::with_capacity(TYPICAL_FIELD_BYTES);
+    let truncated = append(value, descending, max_length, &mut bytes);
+    (bytes, truncated)
 }
 
-fn append(value: Option<&Value<'_>>, descending: bool, most: Option<usize>, into: &mut Vec<u8>) -> bool {
+fn append(value: Option<&Value<'_>>, descending: bool, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     let Some(value) = value else {
         into.push(MISSING);
         return false;
     };
     let begin = into.len();
-    let cut = encode(value, most, into);
+    let truncated = encode(value, max_length, into);
     if descending {
         invert(into, begin);
     }
-    cut
+    truncated
 }
 
 /// What an index entry holds of a field.
 #[derive(Clone, Debug)]
-pub enum Held {
+pub enum IndexedValue {
     /// The record lacks the field.
     Missing,
-    /// The value.
+    /// The complete value.
     Whole(Value<'static>),
     /// A part of the value: it is a list or an object, or may have been cut.
     InPart,
 }
 
 /// Decodes an index entry: the fields that [`key()`] has encoded and cut after [`INDEXED_LENGTH`]. `None` if it is malformed.
-pub fn held(entry: &[u8], by: &[By]) -> Option<Vec<Held>> {
-    let mut encoded = Encoded { rest: entry.iter(), inverted: false };
-    by.iter().map(|by| encoded.next(by.descending)).collect()
+pub fn decode_entry(entry: &[u8], by: &[By]) -> Option<Vec<IndexedValue>> {
+    let mut decoder = Decoder { rest: entry.iter(), inverted: false };
+    by.iter().map(|by| decoder.next(by.descending)).collect()
 }
 
-/// The rest of an index entry.
-struct Encoded<'e> {
+/// Decodes the fields of an index entry, one after the other.
+struct Decoder<'e> {
     rest: std::slice::Iter<'e, u8>,
     inverted: bool,
 }
 
-impl Encoded<'_> {
-    fn next(&mut self, descending: bool) -> Option<Held> {
+impl Decoder<'_> {
+    fn next(&mut self, descending: bool) -> Option<IndexedValue> {
         if self.rest.as_slice().first() == Some(&MISSING) {
-            return self.rest.next().map(|_| Held::Missing);
+            return self.rest.next().map(|_| IndexedValue::Missing);
         }
         self.inverted = descending;
         let (value, length) = match self.byte()? {
@@ -120,10 +122,10 @@ impl Encoded<'_> {
                 let length = text.len();
                 (Value::Text(text.into()), length)
             }
-            LIST | OBJECT => return Some(Held::InPart),
+            LIST | OBJECT => return Some(IndexedValue::InPart),
             _ => return None,
         };
-        Some(if length < INDEXED_LENGTH { Held::Whole(value) } else { Held::InPart })
+        Some(if length < INDEXED_LENGTH { IndexedValue::Whole(value) } else { IndexedValue::InPart })
     }
 
     fn byte(&mut self) -> Option<u8> {
@@ -134,7 +136,7 @@ impl Encoded<'_> {
         let mut text = Vec::new();
         loop {
             let byte = self.byte()?;
-            // Behind a zero stands whether it belongs to the text or ends it.
+            // The byte after a zero tells an escaped zero from the terminator.
             if byte == 0 && self.byte()? == 1 {
                 return Some(text);
             }
@@ -171,11 +173,11 @@ impl Encoded<'_> {
     }
 }
 
-/// The common prefix of all encoded texts that begin with `text`. If `text` is cut to `most` bytes, other texts share the prefix,
-/// too.
-pub fn text_prefix(text: &[u8], descending: bool, most: usize) -> Vec<u8> {
+/// The common prefix of all encoded texts that begin with `text`. If `text` is cut to `max_length` bytes, other texts share the
+/// prefix, too.
+pub fn text_prefix(text: &[u8], descending: bool, max_length: usize) -> Vec<u8> {
     let mut bytes = vec![TEXT];
-    key::escape(&mut bytes, text.get(..most).unwrap_or(text));
+    key::escape(&mut bytes, text.get(..max_length).unwrap_or(text));
     // The text continues, so the end marker is removed.
     bytes.truncate(bytes.len() - 2);
     directed(bytes, descending)
@@ -204,20 +206,20 @@ fn invert(bytes: &mut [u8], begin: usize) {
     bytes.iter_mut().skip(begin).for_each(|byte| *byte = !*byte);
 }
 
-fn encode(value: &Value<'_>, most: Option<usize>, into: &mut Vec<u8>) -> bool {
+fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     match value {
         Value::Null => into.push(NULL),
         Value::Bool(false) => into.push(FALSE),
         Value::Bool(true) => into.push(TRUE),
         Value::Number(number) => {
             into.push(NUMBER);
-            return encode_number(number, most, into);
+            return encode_number(number, max_length, into);
         }
         Value::Text(text) => {
             into.push(TEXT);
-            let kept = most.and_then(|most| text.get(..most)).unwrap_or(text);
-            key::escape(into, kept);
-            return kept.len() < text.len();
+            let prefix = max_length.and_then(|max_length| text.get(..max_length)).unwrap_or(text);
+            key::escape(into, prefix);
+            return prefix.len() < text.len();
         }
         Value::List(_) => into.push(LIST),
         Value::Object(_) => into.push(OBJECT),
@@ -225,7 +227,7 @@ fn encode(value: &Value<'_>, most: Option<usize>, into: &mut Vec<u8>) -> bool {
     false
 }
 
-fn encode_number(number: &Decimal, most: Option<usize>, into: &mut Vec<u8>) -> bool {
+fn encode_number(number: &Decimal, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
     let Decimal { negative, exponent, digits } = number;
     if digits.is_empty() {
         into.push(ZERO);
@@ -234,25 +236,25 @@ fn encode_number(number: &Decimal, most: Option<usize>, into: &mut Vec<u8>) -> b
     into.push(if *negative { NEGATIVE } else { POSITIVE });
     let begin = into.len();
     match *exponent {
-        exponent if exponent < -SMALL => {
+        exponent if exponent < -MAX_SHORT_EXPONENT => {
             into.push(0);
             into.extend_from_slice(&exponent.wrapping_sub(i64::MIN).to_be_bytes());
         }
-        exponent if exponent > SMALL => {
+        exponent if exponent > MAX_SHORT_EXPONENT => {
             into.push(u8::MAX);
             into.extend_from_slice(&exponent.to_be_bytes());
         }
         // 28 to 228.
         exponent => into.push(u8::try_from(128 + exponent).unwrap_or(128)),
     }
-    let kept = most.and_then(|most| digits.get(..most)).unwrap_or(digits);
-    into.extend(kept.iter().map(|digit| digit + 1));
+    let prefix = max_length.and_then(|max_length| digits.get(..max_length)).unwrap_or(digits);
+    into.extend(prefix.iter().map(|digit| digit + 1));
     into.push(0);
     if *negative {
         // Among negative numbers the one with greater digits is less.
         invert(into, begin);
     }
-    kept.len() < digits.len()
+    prefix.len() < digits.len()
 }
 
 #[cfg(test)]
@@ -261,8 +263,8 @@ mod tests {
 
     use super::*;
 
-    fn encoded(text: &str, descending: bool, most: Option<usize>) -> Vec<u8> {
-        component(Some(&Value::read(text).unwrap()), descending, most).0
+    fn encoded(text: &str, descending: bool, max_length: Option<usize>) -> Vec<u8> {
+        component(Some(&Value::read(text).unwrap()), descending, max_length).0
     }
 
     const ASCENDING: [&str; 30] = [
@@ -312,38 +314,38 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_holds_what_was_not_cut() {
+    fn untruncated_fields_decode_from_an_entry() {
         let by = |descending| By { field: Field::Key, descending };
         let entry = |texts: &[(&str, bool)]| -> Vec<u8> {
-            let of = |(text, descending): &(&str, bool)| {
+            let encode_field = |(text, descending): &(&str, bool)| {
                 component(Value::read(text).as_ref(), *descending, Some(INDEXED_LENGTH)).0
             };
-            texts.iter().flat_map(of).collect()
+            texts.iter().flat_map(encode_field).collect()
         };
         for text in ASCENDING {
             for descending in [false, true] {
                 // An empty text is no value, so the second field is missing.
                 let entry = entry(&[(text, descending), ("", descending), (text, !descending)]);
-                let held = held(&entry, &[by(descending), by(descending), by(!descending)]).unwrap();
+                let decoded = decode_entry(&entry, &[by(descending), by(descending), by(!descending)]).unwrap();
                 let value = Value::read(text).unwrap();
-                let is_value = |held: &Held| match held {
-                    Held::Whole(held) => held.equals(&value),
-                    Held::InPart => !value.is_scalar(),
-                    Held::Missing => false,
+                let is_value = |decoded: &IndexedValue| match decoded {
+                    IndexedValue::Whole(decoded) => decoded.equals(&value),
+                    IndexedValue::InPart => !value.is_scalar(),
+                    IndexedValue::Missing => false,
                 };
                 assert!(
-                    is_value(&held[0]) && matches!(held[1], Held::Missing) && is_value(&held[2]),
-                    "{text} {held:?}"
+                    is_value(&decoded[0]) && matches!(decoded[1], IndexedValue::Missing) && is_value(&decoded[2]),
+                    "{text} {decoded:?}"
                 );
             }
         }
         for (length, is_whole) in [(INDEXED_LENGTH - 1, true), (INDEXED_LENGTH, false), (INDEXED_LENGTH + 1, false)] {
             for text in [format!("\"{}\"", "a".repeat(length)), "7".repeat(length)] {
-                let held = held(&entry(&[(&text, false)]), &[by(false)]).unwrap();
-                assert_eq!(matches!(held[0], Held::Whole(_)), is_whole, "{length}");
+                let decoded = decode_entry(&entry(&[(&text, false)]), &[by(false)]).unwrap();
+                assert_eq!(matches!(decoded[0], IndexedValue::Whole(_)), is_whole, "{length}");
             }
         }
-        assert!(held(&[], &[by(false)]).is_none() && held(&[TEXT, b'a'], &[by(false)]).is_none());
+        assert!(decode_entry(&[], &[by(false)]).is_none() && decode_entry(&[TEXT, b'a'], &[by(false)]).is_none());
     }
 
     #[test]
@@ -356,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_keeps_its_place() {
+    fn truncation_preserves_order() {
         assert_eq!(
             component(Some(&Value::read("\"abcd\"").unwrap()), false, Some(3)),
             (encoded("\"abc\"", false, None), true)

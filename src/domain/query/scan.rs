@@ -3,22 +3,22 @@
 //! To skip a value, its strings and brackets are enough: the text was checked when it was stored. This takes a fraction of the time
 //! of a parser, which looks at every number and every escape.
 
-use super::value::{Segment, octets};
+use super::value::{Segment, decode_string};
 
-const ONES: u64 = u64::from_ne_bytes([1; 8]);
-const HIGH: u64 = u64::from_ne_bytes([0x80; 8]);
+const LOW_BITS: u64 = u64::from_ne_bytes([1; 8]);
+const HIGH_BITS: u64 = u64::from_ne_bytes([0x80; 8]);
 
 /// A JSON text. All functions take and return positions in it; `None`: the text is not JSON.
 #[derive(Clone, Copy)]
-pub(super) struct Scan<'a>(pub(super) &'a str);
+pub(super) struct Scanner<'a>(pub(super) &'a str);
 
-/// The begin and the end of a part.
-type Part = (usize, usize);
+/// The start and end offsets of a value in the text.
+type Span = (usize, usize);
 
-impl<'a> Scan<'a> {
+impl<'a> Scanner<'a> {
     /// The part at a path. The text is read once, however long the path is.
     pub(super) fn find(self, path: &[Segment]) -> Option<&'a str> {
-        let (found, _) = self.within(self.past_space(0), path)?;
+        let (found, _) = self.find_in_value(self.skip_whitespace(0), path)?;
         found.and_then(|(begin, end)| self.0.get(begin..end))
     }
 
@@ -27,59 +27,59 @@ impl<'a> Scan<'a> {
     }
 
     /// The part at a path in the value that begins at `begin`, and the end of that value.
-    fn within(self, begin: usize, path: &[Segment]) -> Option<(Option<Part>, usize)> {
+    fn find_in_value(self, begin: usize, path: &[Segment]) -> Option<(Option<Span>, usize)> {
         let Some((first, rest)) = path.split_first() else {
-            let end = self.end(begin)?;
+            let end = self.value_end(begin)?;
             return Some((Some((begin, end)), end));
         };
         match self.byte(begin)? {
-            b'{' => self.member(begin, first, rest),
-            b'[' => self.element(begin, first, rest),
+            b'{' => self.find_in_object(begin, first, rest),
+            b'[' => self.find_in_list(begin, first, rest),
             _ => {
-                let end = self.end(begin)?;
-                // Index entries are stored for a text as a whole: it has no fields if the path meets a number or a string that
-                // Rust cannot represent.
+                let end = self.value_end(begin)?;
+                // If the path runs into a number or string that Rust cannot represent, the whole text counts as having no such
+                // field. Stored index entries depend on this rule.
                 serde_json::from_str::<serde_json::Value>(self.0.get(begin..end)?).ok()?;
                 Some((None, end))
             }
         }
     }
 
-    fn member(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Part>, usize)> {
-        let mut at = self.past_space(begin + 1);
+    fn find_in_object(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Span>, usize)> {
+        let mut at = self.skip_whitespace(begin + 1);
         let mut found = None;
         if self.byte(at)? == b'}' {
             return Some((None, at + 1));
         }
         loop {
             let name = at;
-            let (closed, escaped) = self.closing(name)?;
-            let is_wanted = match escaped {
-                false => self.0.as_bytes().get(name + 1..closed)? == first.name().as_bytes(),
-                true => octets(self.0.get(name..=closed)?)? == first.name().as_bytes(),
+            let (quote, escaped) = self.closing_quote(name)?;
+            let is_match = match escaped {
+                false => self.0.as_bytes().get(name + 1..quote)? == first.name().as_bytes(),
+                true => decode_string(self.0.get(name..=quote)?)? == first.name().as_bytes(),
             };
-            at = self.past_space(closed + 1);
+            at = self.skip_whitespace(quote + 1);
             if self.byte(at)? != b':' {
                 return None;
             }
-            at = self.past_space(at + 1);
-            if is_wanted {
+            at = self.skip_whitespace(at + 1);
+            if is_match {
                 // If the member occurs several times, the last one counts.
-                (found, at) = self.within(at, rest)?;
+                (found, at) = self.find_in_value(at, rest)?;
             } else {
-                at = self.end(at)?;
+                at = self.value_end(at)?;
             }
-            at = self.past_space(at);
+            at = self.skip_whitespace(at);
             match self.byte(at)? {
-                b',' => at = self.past_space(at + 1),
+                b',' => at = self.skip_whitespace(at + 1),
                 b'}' => return Some((found, at + 1)),
                 _ => return None,
             }
         }
     }
 
-    fn element(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Part>, usize)> {
-        let mut at = self.past_space(begin + 1);
+    fn find_in_list(self, begin: usize, first: &Segment, rest: &[Segment]) -> Option<(Option<Span>, usize)> {
+        let mut at = self.skip_whitespace(begin + 1);
         let mut found = None;
         let mut number = 0;
         if self.byte(at)? == b']' {
@@ -87,21 +87,21 @@ impl<'a> Scan<'a> {
         }
         loop {
             if first.element() == Some(number) {
-                (found, at) = self.within(at, rest)?;
+                (found, at) = self.find_in_value(at, rest)?;
             } else {
-                at = self.end(at)?;
+                at = self.value_end(at)?;
             }
             number += 1;
-            at = self.past_space(at);
+            at = self.skip_whitespace(at);
             match self.byte(at)? {
-                b',' => at = self.past_space(at + 1),
+                b',' => at = self.skip_whitespace(at + 1),
                 b']' => return Some((found, at + 1)),
                 _ => return None,
             }
         }
     }
 
-    fn past_space(self, mut at: usize) -> usize {
+    fn skip_whitespace(self, mut at: usize) -> usize {
         while matches!(self.byte(at), Some(b' ' | b'\n' | b'\r' | b'\t')) {
             at += 1;
         }
@@ -109,10 +109,10 @@ impl<'a> Scan<'a> {
     }
 
     /// The end of the value that begins at `at`.
-    fn end(self, mut at: usize) -> Option<usize> {
+    fn value_end(self, mut at: usize) -> Option<usize> {
         let begin = at;
         match self.byte(at)? {
-            b'"' => return self.closing(at).map(|(closed, _)| closed + 1),
+            b'"' => return self.closing_quote(at).map(|(quote, _)| quote + 1),
             b'{' | b'[' => {}
             _ => {
                 while !matches!(self.byte(at), None | Some(b',' | b'}' | b']' | b' ' | b'\n' | b'\r' | b'\t')) {
@@ -124,7 +124,7 @@ impl<'a> Scan<'a> {
         let mut depth = 0usize;
         loop {
             match self.byte(at)? {
-                b'"' => at = self.closing(at)?.0,
+                b'"' => at = self.closing_quote(at)?.0,
                 b'{' | b'[' => depth += 1,
                 b'}' | b']' if depth == 1 => return Some(at + 1),
                 b'}' | b']' => depth -= 1,
@@ -135,7 +135,7 @@ impl<'a> Scan<'a> {
     }
 
     /// The closing quote of the string that begins at `at`, and whether it has escapes.
-    fn closing(self, at: usize) -> Option<(usize, bool)> {
+    fn closing_quote(self, at: usize) -> Option<(usize, bool)> {
         if self.byte(at)? != b'"' {
             return None;
         }
@@ -159,8 +159,8 @@ fn quote_or_backslash(bytes: &[u8]) -> Option<usize> {
         let word = u64::from_le_bytes(*word);
         // The lowest high bit that is set marks the first byte that is 0, here one that equals `byte`.
         let equal = |byte: u8| {
-            let zero = word ^ (ONES * u64::from(byte));
-            zero.wrapping_sub(ONES) & !zero & HIGH
+            let zero = word ^ (LOW_BITS * u64::from(byte));
+            zero.wrapping_sub(LOW_BITS) & !zero & HIGH_BITS
         };
         let found = equal(b'"') | equal(b'\\');
         if found != 0 {

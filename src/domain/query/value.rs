@@ -7,7 +7,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{decimal::Decimal, scan::Scan};
+use super::{decimal::Decimal, scan::Scanner};
 
 /// A step of a path: a member of an object, or an element of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,10 +31,10 @@ pub fn path(text: &str) -> Result<Vec<Segment>, &'static str> {
                 _ => return Err(RULE),
             },
             Some('.') | None if name.is_empty() => return Err(RULE),
-            Some('.') => segments.push(Segment::of(std::mem::take(&mut name))),
+            Some('.') => segments.push(Segment::named(std::mem::take(&mut name))),
             Some(character) => name.push(character),
             None => {
-                segments.push(Segment::of(name));
+                segments.push(Segment::named(name));
                 return Ok(segments);
             }
         }
@@ -42,15 +42,11 @@ pub fn path(text: &str) -> Result<Vec<Segment>, &'static str> {
 }
 
 impl Segment {
-    fn of(name: String) -> Self {
+    /// A member with this name, which may contain dots and backslashes.
+    pub fn named(name: String) -> Self {
         // "01" can be the name of a member, but not a position.
         let element = name.parse().ok().filter(|number: &usize| number.to_string() == name);
         Self { name, element }
-    }
-
-    /// A member with this name, which may contain dots and backslashes.
-    pub fn named(name: String) -> Self {
-        Self::of(name)
     }
 
     /// The name of the member.
@@ -72,7 +68,7 @@ impl fmt::Display for Segment {
 
 /// Finds the part of a JSON text at a path. The text is read once, however long the path is.
 pub fn find<'a>(text: &'a str, path: &[Segment]) -> Option<&'a str> {
-    Scan(text).find(path)
+    Scanner(text).find(path)
 }
 
 /// A JSON value, parsed only as far as comparisons need.
@@ -101,7 +97,7 @@ impl<'a> Value<'a> {
             b"true" => Some(Self::Bool(true)),
             b"false" => Some(Self::Bool(false)),
             [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => Some(Self::Text(Cow::Borrowed(inner))),
-            [b'"', ..] => octets(text).map(|bytes| Self::Text(Cow::Owned(bytes))),
+            [b'"', ..] => decode_string(text).map(|bytes| Self::Text(Cow::Owned(bytes))),
             [b'[', ..] => Some(Self::List(Cow::Borrowed(text))),
             [b'{', ..] => Some(Self::Object(Cow::Borrowed(text))),
             _ => Decimal::parse(text).map(Self::Number),
@@ -131,7 +127,7 @@ impl<'a> Value<'a> {
         Some(elements.into_iter().map(|element| Value::read(element.get())).collect())
     }
 
-    /// Whether both have the same meaning.
+    /// Whether two values are equal, regardless of the notation of numbers and the order of members.
     pub fn equals(&self, other: &Value<'_>) -> bool {
         match (self, other) {
             (Self::Null, Value::Null) => true,
@@ -139,11 +135,13 @@ impl<'a> Value<'a> {
             (Self::Number(left), Value::Number(right)) => left == right,
             (Self::Text(left), Value::Text(right)) => left == right,
             (Self::List(left), Value::List(right)) => {
-                let (Some(left), Some(right)) = (Value::elements(left), Value::elements(right)) else { return false };
+                let Some(left) = Value::elements(left) else { return false };
+                let Some(right) = Value::elements(right) else { return false };
                 left.len() == right.len() && left.iter().zip(&right).all(|(left, right)| same(left, right))
             }
             (Self::Object(left), Value::Object(right)) => {
-                let (Some(left), Some(right)) = (members(left), members(right)) else { return false };
+                let Some(left) = members(left) else { return false };
+                let Some(right) = members(right) else { return false };
                 left.len() == right.len()
                     && left.iter().zip(&right).all(|((left_name, left), (right_name, right))| {
                         left_name == right_name && same(&Value::read(left), &Value::read(right))
@@ -159,13 +157,13 @@ fn same(left: &Option<Value<'_>>, right: &Option<Value<'_>>) -> bool {
 }
 
 /// Decodes a JSON string. An unpaired surrogate is kept as bytes.
-pub(super) fn octets(text: &str) -> Option<Vec<u8>> {
-    serde_json::Deserializer::from_str(text).deserialize_bytes(Octets).ok()
+pub(super) fn decode_string(text: &str) -> Option<Vec<u8>> {
+    serde_json::Deserializer::from_str(text).deserialize_bytes(StringBytes).ok()
 }
 
-struct Octets;
+struct StringBytes;
 
-impl Visitor<'_> for Octets {
+impl Visitor<'_> for StringBytes {
     type Value = Vec<u8>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -206,7 +204,7 @@ impl<'de> DeserializeSeed<'de> for Name {
     type Value = Vec<u8>;
 
     fn deserialize<D: Deserializer<'de>>(self, name: D) -> Result<Vec<u8>, D::Error> {
-        name.deserialize_bytes(Octets)
+        name.deserialize_bytes(StringBytes)
     }
 }
 
@@ -273,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_is_what_means_the_same() {
+    fn equality_ignores_notation() {
         for (left, right) in [
             ("1", "1.0"),
             ("[1, 2.50]", "[1.0,2.5]"),
@@ -300,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_has_nothing_in_it() {
+    fn invalid_json_has_no_fields() {
         let to_a = path("a").unwrap();
         for text in ["", "{", "{\"a\"", "{\"a\":", "[1", "\"", "nul", "7"] {
             assert_eq!(find(text, &to_a), None, "{text}");

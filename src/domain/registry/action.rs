@@ -10,74 +10,76 @@ use meshstore_core::View;
 use serde_json::Value;
 
 use super::{
-    super::{Write, check},
     Stamp, catalog, compare,
-    contract::{Next, set, write, write_version},
+    contract::{NewVersion, set, write, write_version},
     odcs::Odcs,
     review,
-    store::Desk,
-    version::{raised, version_id},
+    store::UnitOfWork,
+    version::{bump_version, version_id},
 };
-use crate::registry::contract;
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::registry_act as act;
+use crate::{Write, check, registry::contract};
 
 /// Longest text in an action, in bytes.
-pub(super) const SAID_BYTES: usize = 16 << 10;
+pub(super) const TEXT_BYTES: usize = 16 << 10;
 /// Most reviewers or approvers.
-pub(super) const REVIEWERS: usize = 100;
+pub(super) const MAX_REVIEWERS: usize = 100;
 /// Members that only a new version can change.
-const VERSIONED: [&str; 8] = ["id", "uuid", "version", "kind", "apiVersion", "status", "schema", "dataset"];
+const VERSIONED_MEMBERS: [&str; 8] = ["id", "uuid", "version", "kind", "apiVersion", "status", "schema", "dataset"];
 
 /// Executes an action on a contract, and returns the resulting contract. `None`: nothing had to be changed.
 ///
 /// Errors: `NotFound`; `InvalidArgument`; `Refused` for a status that the contract cannot get; `PermissionDenied` if the caller
 /// is not a reviewer.
-pub fn act(view: &View, stamp: &Stamp, (id, action): (&str, &ContractAction)) -> Result<(Option<Write>, Contract)> {
-    let (written, (changed, contract)) = Desk::with(view, |desk| {
-        let mut contract: Contract = desk.existing(Repository::Contracts, id)?;
+pub fn apply(view: &View, stamp: &Stamp, id: &str, action: &ContractAction) -> Result<(Option<Write>, Contract)> {
+    let (written, (changed, contract)) = UnitOfWork::run(view, |work| {
+        let mut contract: Contract = work.existing(Repository::Contracts, id)?;
         if let ContractAction::RollBack { version, reason } = action {
-            let changed = roll_back(desk, stamp, &mut contract, (version, reason))?;
+            let changed = roll_back(work, stamp, &mut contract, version, reason)?;
             return Ok((changed, contract));
         }
         let before = contract.clone();
-        change(desk, stamp, &mut contract, action)?;
+        change(work, stamp, &mut contract, action)?;
         if contract == before {
             return Ok((false, contract));
         }
         contract::touch(&mut contract, stamp);
-        write(desk, &contract, catalog::ids(&before))?;
+        write(work, &contract, catalog::ids(&before))?;
         Ok((true, contract))
     })?;
     Ok((written.filter(|_| changed), contract))
 }
 
-fn change(desk: &mut Desk<'_>, stamp: &Stamp, contract: &mut Contract, action: &ContractAction) -> Result<()> {
+fn change(work: &mut UnitOfWork<'_>, stamp: &Stamp, contract: &mut Contract, action: &ContractAction) -> Result<()> {
     match action {
         ContractAction::SetStatus(ContractStatus::Draft) if review::is_submitter(contract, &stamp.by) => {
             review::withdraw(contract);
         }
         ContractAction::SetStatus(status) => {
-            contract::check_next(contract, *status)?;
-            review::check_may_become(stamp, contract, *status)?;
-            contract::become_status(contract, *status);
+            contract::check_transition(contract, *status)?;
+            review::check_not_rejected(stamp, contract, *status)?;
+            contract::set_status(contract, *status);
         }
-        ContractAction::Submit { reviewers, message } => review::submit(stamp, contract, (reviewers, message))?,
-        ContractAction::Approve { feedback } => review::decide(desk, stamp, contract, (true, feedback))?,
+        ContractAction::Submit { reviewers, message } => review::submit(stamp, contract, reviewers, message)?,
+        ContractAction::Approve { feedback } => review::decide(work, stamp, contract, true, feedback)?,
         ContractAction::Reject { feedback } => {
-            check_said("feedback", feedback)?;
-            review::decide(desk, stamp, contract, (false, feedback))?;
+            check_text("feedback", feedback)?;
+            review::decide(work, stamp, contract, false, feedback)?;
         }
-        ContractAction::Deprecate { reason, replacement } => deprecate(desk, stamp, contract, (reason, replacement))?,
+        ContractAction::Deprecate { reason, replacement } => deprecate(work, stamp, contract, reason, replacement)?,
         ContractAction::SetCompatibility(compatibility) => contract.compatibility = *compatibility,
         ContractAction::SetMetadata(members) => set_metadata(contract, members)?,
-        ContractAction::Delete => contract::become_status(contract, ContractStatus::Retired),
+        ContractAction::Delete => contract::set_status(contract, ContractStatus::Retired),
         ContractAction::RollBack { .. } => {}
     }
     Ok(())
 }
 
 /// Checks a text that must not be empty. Errors: `InvalidArgument`.
-pub(super) fn check_said(field: &str, text: &str) -> Result<()> {
-    check::check_length(field, text.len(), SAID_BYTES)?;
+pub(super) fn check_text(field: &str, text: &str) -> Result<()> {
+    check::check_length(field, text.len(), TEXT_BYTES)?;
     match text.trim().is_empty() {
         true => Err(Error::invalid(field, text, "must not be empty")),
         false => Ok(()),
@@ -85,20 +87,21 @@ pub(super) fn check_said(field: &str, text: &str) -> Result<()> {
 }
 
 fn deprecate(
-    desk: &mut Desk<'_>,
+    work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
     contract: &mut Contract,
-    (reason, replacement): (&str, &str),
+    reason: &str,
+    replacement: &str,
 ) -> Result<()> {
-    check_said("reason", reason)?;
+    check_text("reason", reason)?;
     if !replacement.is_empty() {
-        let other: Contract = desk.existing(Repository::Contracts, replacement)?;
+        let other: Contract = work.existing(Repository::Contracts, replacement)?;
         if other.status != ContractStatus::Active || other.id == contract.id {
             return Err(Error::invalid("replacement", replacement, "must be another contract that is active"));
         }
     }
-    contract::check_next(contract, ContractStatus::Deprecated)?;
-    contract::become_status(contract, ContractStatus::Deprecated);
+    contract::check_transition(contract, ContractStatus::Deprecated)?;
+    contract::set_status(contract, ContractStatus::Deprecated);
     let by = stamp.by.clone();
     let at_ms = stamp.now_ms;
     contract.deprecation = Some(Deprecation { reason: reason.into(), replacement: replacement.into(), by, at_ms });
@@ -115,7 +118,7 @@ fn set_metadata(contract: &mut Contract, members: &Value) -> Result<()> {
     let Some(members) = members.as_object() else {
         return Err(Error::invalid("metadata", "", "must be an object"));
     };
-    if let Some(name) = members.keys().find(|name| VERSIONED.contains(&name.as_str())) {
+    if let Some(name) = members.keys().find(|name| VERSIONED_MEMBERS.contains(&name.as_str())) {
         return Err(Error::invalid(
             "metadata",
             name,
@@ -130,33 +133,34 @@ fn set_metadata(contract: &mut Contract, members: &Value) -> Result<()> {
             value => set(&mut contract.document, name, value.clone()),
         }
     }
-    contract.document = Odcs::of(take(&mut contract.document))?.document;
+    contract.document = Odcs::from_document(take(&mut contract.document))?.document;
     contract::read_document(contract);
     Ok(())
 }
 
 /// Makes an earlier version the next one. Returns false if the contract has that content already.
 fn roll_back(
-    desk: &mut Desk<'_>,
+    work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
     contract: &mut Contract,
-    (version, reason): (&str, &str),
+    version: &str,
+    reason: &str,
 ) -> Result<bool> {
-    check_said("reason", reason)?;
-    contract::check_gets_version(contract)?;
-    let was: ContractVersion = desk.existing(Repository::Versions, &version_id(&contract.id, version))?;
-    let changes = compare::changes(&contract.document, &was.document, contract.compatibility);
+    check_text("reason", reason)?;
+    contract::check_accepts_version(contract)?;
+    let earlier: ContractVersion = work.existing(Repository::Versions, &version_id(&contract.id, version))?;
+    let changes = compare::changes(&contract.document, &earlier.document, contract.compatibility);
     let is_breaking = changes.iter().any(|change| change.breaking);
     let bump = if is_breaking { Bump::Major } else { Bump::Minor };
-    let mut document = was.document;
-    contract::give(contract, "status", &mut document);
-    if contract::says(contract, &document, true) {
+    let mut document = earlier.document;
+    contract::copy_member(contract, "status", &mut document);
+    if contract::has_content(contract, &document, true) {
         return Ok(false);
     }
-    set(&mut document, "version", raised(&contract.version, bump));
+    set(&mut document, "version", bump_version(&contract.version, bump));
     let notes = format!("back to {version}: {reason}");
     let entries = catalog::ids(contract);
-    let next = Next { document, bump: Some(bump), notes: &notes, is_breaking, changes };
-    write_version(desk, stamp, (contract, entries), next)?;
+    let next = NewVersion { document, bump: Some(bump), notes: &notes, is_breaking, changes };
+    write_version(work, stamp, contract, entries, next)?;
     Ok(true)
 }

@@ -10,11 +10,11 @@ use meshstore_core::View;
 use serde_json::Value;
 
 use super::{
-    super::Write,
     odcs::{layout, list, personal, text},
     read,
-    store::Desk,
+    store::UnitOfWork,
 };
+use crate::Write;
 
 /// The id of a schema's entry. A `#` in the contract's id is escaped, so that ids are unique.
 fn id(contract: &str, schema: &str) -> String {
@@ -39,32 +39,32 @@ fn entry(contract: &Contract, schema: &Value, is_personal: bool) -> SchemaEntry 
         contract_status: contract.status,
         field_names: fields.iter().map(|field| text(field, "name").into()).collect(),
         field_count: fields.len() as u64,
-        has_pii: is_personal || personal::is_in(schema),
+        has_pii: is_personal || personal::contains_personal_data(schema),
         primary_key_field: fields.iter().find(is_key).map_or("", |field| text(field, "name")).into(),
         updated_at_ms: contract.updated_at_ms,
     }
 }
 
 /// Writes the entries of a contract, and deletes those of `before` that it no longer has.
-pub(super) fn enter(desk: &mut Desk<'_>, contract: &Contract, before: BTreeSet<String>) -> Result<u64> {
-    let mut gone = before;
-    let document = layout::today(&contract.document);
+pub(super) fn update_entries(work: &mut UnitOfWork<'_>, contract: &Contract, before: BTreeSet<String>) -> Result<u64> {
+    let mut obsolete = before;
+    let document = layout::to_v3(&contract.document);
     let schemas = list(&document, "schema");
-    let is_personal = personal::is_said(&document);
+    let is_personal = personal::is_marked_personal(&document);
     for schema in schemas {
         let id = id(&contract.id, text(schema, "name"));
-        gone.remove(&id);
-        desk.put(Repository::Schemas, &id, &entry(contract, schema, is_personal))?;
+        obsolete.remove(&id);
+        work.put(Repository::Schemas, &id, &entry(contract, schema, is_personal))?;
     }
-    for id in gone {
-        desk.delete(Repository::Schemas, &id)?;
+    for id in obsolete {
+        work.delete(Repository::Schemas, &id)?;
     }
     Ok(schemas.len() as u64)
 }
 
 /// The ids of the entries that a contract has.
 pub(super) fn ids(contract: &Contract) -> BTreeSet<String> {
-    list(&layout::today(&contract.document), "schema")
+    list(&layout::to_v3(&contract.document), "schema")
         .iter()
         .map(|schema| id(&contract.id, text(schema, "name")))
         .collect()
@@ -72,10 +72,10 @@ pub(super) fn ids(contract: &Contract) -> BTreeSet<String> {
 
 /// Rebuilds the entries of a contract, whatever is there. Returns how many it has. Errors: `NotFound`.
 pub fn rebuild(view: &View, contract: &str) -> Result<(Option<Write>, u64)> {
-    let there = read::entries(view, contract)?;
-    Desk::with(view, |desk| {
-        let contract: Contract = desk.existing(Repository::Contracts, contract)?;
-        enter(desk, &contract, there)
+    let existing = read::entries(view, contract)?;
+    UnitOfWork::run(view, |work| {
+        let contract: Contract = work.existing(Repository::Contracts, contract)?;
+        update_entries(work, &contract, existing)
     })
 }
 
@@ -94,22 +94,22 @@ mod tests {
     }
 
     #[test]
-    fn of_a_catalog_made_anew_nothing_older_is_left() {
+    fn rebuilding_removes_obsolete_entries() {
         let mut store = Pairs::default();
         store.put(prepare(&store.view(1)).unwrap().unwrap());
         let document = json!({ "schema": [{ "name": "orders" }] });
         let contract = Contract { id: "shop#1".into(), document, ..Contract::default() };
         let schema = &contract.document["schema"][0];
-        let (write, ()) = Desk::with(&store.view(2), |desk| {
-            desk.put_first(Repository::Contracts, (&contract.id, None), &contract)?;
+        let (write, ()) = UnitOfWork::run(&store.view(2), |work| {
+            work.put_first(Repository::Contracts, &contract.id, None, &contract)?;
             // An id without escaping, as it may still be stored.
-            desk.put(Repository::Schemas, "shop#1#orders", &entry(&contract, schema, false))
+            work.put(Repository::Schemas, "shop#1#orders", &entry(&contract, schema, false))
         })
         .unwrap();
         store.put(write.unwrap());
-        let (write, made) = rebuild(&store.view(3), &contract.id).unwrap();
+        let (write, count) = rebuild(&store.view(3), &contract.id).unwrap();
         store.put(write.unwrap());
         let entries = read::entries(&store.view(4), &contract.id).unwrap();
-        assert_eq!((made, entries), (1, [id("shop#1", "orders")].into()));
+        assert_eq!((count, entries), (1, [id("shop#1", "orders")].into()));
     }
 }

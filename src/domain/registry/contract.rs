@@ -20,18 +20,21 @@ use meshstore_core::View;
 use serde_json::Value;
 
 use super::{
-    super::{Write, check},
     Stamp,
-    action::SAID_BYTES,
+    action::TEXT_BYTES,
     catalog, compare, exact, missing,
     odcs::{Odcs, layout, owner, status, text},
     read, review,
-    store::Desk,
+    store::UnitOfWork,
     version::{check_version, next_version, version_id},
 };
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::{registry_follow as follow, registry_push as push};
+use crate::{Write, check};
 
 /// Most breaking changes that an error lists.
-const TOLD: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// Sets a member of a contract's document.
 pub(super) fn set(document: &mut Value, name: &str, value: impl Into<Value>) {
@@ -42,36 +45,39 @@ pub(super) fn set(document: &mut Value, name: &str, value: impl Into<Value>) {
 
 /// Copies name, version and owner from the document.
 pub(super) fn read_document(contract: &mut Contract) {
-    let document = layout::today(&contract.document);
-    let said = |name: &str| text(&document, name).to_owned();
-    (contract.name, contract.version, contract.owner) = (said("name"), said("version"), owner(&document).into());
+    let document = layout::to_v3(&contract.document);
+    let member = |name: &str| text(&document, name).to_owned();
+    contract.name = member("name");
+    contract.version = member("version");
+    contract.owner = owner(&document).into();
 }
 
 /// Records time and author of a change.
 pub(super) fn touch(contract: &mut Contract, stamp: &Stamp) {
-    (contract.updated_at_ms, contract.updated_by) = (stamp.now_ms, stamp.by.clone());
+    contract.updated_at_ms = stamp.now_ms;
+    contract.updated_by = stamp.by.clone();
 }
 
-pub(super) fn become_status(contract: &mut Contract, status: ContractStatus) {
+pub(super) fn set_status(contract: &mut Contract, status: ContractStatus) {
     contract.status = status;
     set(&mut contract.document, "status", status.name());
 }
 
 /// Whether the contract has the same content as a document, which may leave out the status. `any_version`: ignores the
 /// version.
-pub(super) fn says(contract: &Contract, document: &Value, any_version: bool) -> bool {
+pub(super) fn has_content(contract: &Contract, document: &Value, any_version: bool) -> bool {
     let mut document = document.clone();
     if document.get("status").is_none() || status(&document) == Some(contract.status) {
-        give(contract, "status", &mut document);
+        copy_member(contract, "status", &mut document);
     }
     if any_version {
-        give(contract, "version", &mut document);
+        copy_member(contract, "version", &mut document);
     }
     exact::normal(&contract.document) == exact::normal(&document)
 }
 
 /// Makes a member of a document the same as in this contract, or removes it.
-pub(super) fn give(contract: &Contract, name: &str, document: &mut Value) {
+pub(super) fn copy_member(contract: &Contract, name: &str, document: &mut Value) {
     if let Some(own) = contract.document.get(name) {
         set(document, name, own.clone());
     } else if let Some(members) = document.as_object_mut() {
@@ -80,38 +86,38 @@ pub(super) fn give(contract: &Contract, name: &str, document: &mut Value) {
 }
 
 /// Checks that a new version is allowed. Errors: `Refused` during a review, and for a retired contract.
-pub(super) fn check_gets_version(contract: &Contract) -> Result<()> {
+pub(super) fn check_accepts_version(contract: &Contract) -> Result<()> {
     if matches!(contract.status, ContractStatus::PendingReview | ContractStatus::Retired) {
         let id = &contract.id;
-        let is = contract.status.name();
-        let rest = match contract.status {
-            ContractStatus::PendingReview => review::way_out(contract),
+        let current = contract.status.name();
+        let advice = match contract.status {
+            ContractStatus::PendingReview => review::how_review_ends(contract),
             _ => "this status is final".into(),
         };
-        return Err(Error::Refused(format!("the contract {id} is {is} and cannot get a new version: {rest}")));
+        return Err(Error::Refused(format!("the contract {id} is {current} and cannot get a new version: {advice}")));
     }
     Ok(())
 }
 
 /// Checks a change of the status. Errors: `Refused`, listing the possible ones.
-pub(super) fn check_next(contract: &Contract, status: ContractStatus) -> Result<()> {
+pub(super) fn check_transition(contract: &Contract, status: ContractStatus) -> Result<()> {
     if contract.status == status || contract.status.next().contains(&status) {
         return Ok(());
     }
     let next: Vec<&str> = contract.status.next().iter().map(|status| status.name()).collect();
-    let rest = match (contract.status, next.is_empty()) {
-        (ContractStatus::PendingReview, _) => review::way_out(contract),
+    let advice = match (contract.status, next.is_empty()) {
+        (ContractStatus::PendingReview, _) => review::how_review_ends(contract),
         (_, true) => "this status is final".into(),
         (_, false) => format!("it may become {}", next.join(" or ")),
     };
     let id = &contract.id;
-    let is = contract.status.name();
-    let wanted = status.name();
-    Err(Error::Refused(format!("the contract {id} is {is} and cannot become {wanted}: {rest}")))
+    let current = contract.status.name();
+    let requested = status.name();
+    Err(Error::Refused(format!("the contract {id} is {current} and cannot become {requested}: {advice}")))
 }
 
 /// The new content of a contract, and how it came about.
-pub(super) struct Next<'n> {
+pub(super) struct NewVersion<'n> {
     pub(super) document: Value,
     pub(super) bump: Option<Bump>,
     pub(super) notes: &'n str,
@@ -121,12 +127,13 @@ pub(super) struct Next<'n> {
 
 /// Writes a contract and a new version of it. `before`: the ids of its present catalog entries.
 pub(super) fn write_version(
-    desk: &mut Desk<'_>,
+    work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
-    (contract, before): (&mut Contract, BTreeSet<String>),
-    next: Next<'_>,
+    contract: &mut Contract,
+    before: BTreeSet<String>,
+    next: NewVersion<'_>,
 ) -> Result<()> {
-    let Next { document, bump, notes, is_breaking, changes } = next;
+    let NewVersion { document, bump, notes, is_breaking, changes } = next;
     contract.document = document;
     read_document(contract);
     touch(contract, stamp);
@@ -142,42 +149,43 @@ pub(super) fn write_version(
         document: contract.document.clone(),
     };
     let id = version_id(&contract.id, &contract.version);
-    if desk.get::<ContractVersion>(Repository::Versions, &id)?.is_some() {
+    if work.get::<ContractVersion>(Repository::Versions, &id)?.is_some() {
         return Err(Error::AlreadyExists { kind: kind::CONTRACT_VERSION, name: id });
     }
-    desk.put_first(Repository::Versions, (&id, None), &version)?;
-    write(desk, contract, before)
+    work.put_first(Repository::Versions, &id, None, &version)?;
+    write(work, contract, before)
 }
 
 /// Frees the name of another contract if that is retired but still occupies it. Returns whether it is retired.
-fn freed(desk: &mut Desk<'_>, id: &str) -> Result<bool> {
-    let other: Contract = desk.existing(Repository::Contracts, id)?;
+fn free_name_if_retired(work: &mut UnitOfWork<'_>, id: &str) -> Result<bool> {
+    let other: Contract = work.existing(Repository::Contracts, id)?;
     if other.status == ContractStatus::Retired {
-        desk.free_name(Repository::Contracts, id, &other)?;
+        work.free_name(Repository::Contracts, id, &other)?;
     }
     Ok(other.status == ContractStatus::Retired)
 }
 
 /// Writes a contract and its catalog entries.
-pub(super) fn write(desk: &mut Desk<'_>, contract: &Contract, before: BTreeSet<String>) -> Result<()> {
-    let settings = desk.settings()?;
+pub(super) fn write(work: &mut UnitOfWork<'_>, contract: &Contract, before: BTreeSet<String>) -> Result<()> {
+    let settings = work.settings()?;
     // Retired contracts do not occupy their names.
-    let is_taken = settings.unique_names && !contract.name.is_empty() && contract.status != ContractStatus::Retired;
-    let name = is_taken.then(|| contract.name.clone());
+    let occupies_name =
+        settings.unique_names && !contract.name.is_empty() && contract.status != ContractStatus::Retired;
+    let name = occupies_name.then(|| contract.name.clone());
     // This finds out who has the name. If two calls take it at the same time, the unique index refuses one of them.
-    let other = name.as_ref().map_or(Ok(None), |name| read::called(desk.view(), name))?;
+    let other = name.as_ref().map_or(Ok(None), |name| read::find_by_name(work.view(), name))?;
     let other = other.filter(|other| *other != contract.id);
     if let Some(other) = other
-        && !freed(desk, &other)?
+        && !free_name_if_retired(work, &other)?
     {
-        let called = &contract.name;
+        let contract_name = &contract.name;
         let name = format!(
-            "{other}, which is also named {called:?}: names are unique, unless the registry's settings say otherwise"
+            "{other}, which is also named {contract_name:?}: names are unique, unless the registry's settings say otherwise"
         );
         return Err(Error::AlreadyExists { kind: kind::CONTRACT, name });
     }
-    desk.put_first(Repository::Contracts, (&contract.id, name), contract)?;
-    catalog::enter(desk, contract, before).map(drop)
+    work.put_first(Repository::Contracts, &contract.id, name, contract)?;
+    catalog::update_entries(work, contract, before).map(drop)
 }
 
 /// Creates a contract, or makes the pushed one its next version. `None`: nothing has changed, or it was a dry run.
@@ -185,29 +193,30 @@ pub(super) fn write(desk: &mut Desk<'_>, contract: &Contract, before: BTreeSet<S
 /// Errors: `AlreadyExists` or `NotFound` according to the mode; `AlreadyExists` for a version that exists, or the name of another
 /// contract; `Refused` for breaking changes, for a status that the contract cannot get, and for a contract that is under review
 /// or retired.
-pub fn push(view: &View, stamp: &Stamp, (contract, how): (&Odcs, &Push)) -> Result<(Option<Write>, Pushed)> {
-    check::check_length("notes", how.notes.len(), SAID_BYTES)?;
-    let (write, pushed) = Desk::with(view, |desk| {
+pub fn push_version(view: &View, stamp: &Stamp, contract: &Odcs, options: &Push) -> Result<(Option<Write>, Pushed)> {
+    check::check_length("notes", options.notes.len(), TEXT_BYTES)?;
+    let (write, pushed) = UnitOfWork::run(view, |work| {
         let findings = contract.findings.clone();
-        if desk.settings()?.refuse_findings && !findings.is_empty() {
-            let told = findings.iter().take(TOLD).map(|finding| format!("{}: {}", finding.place, finding.message));
-            let told: Vec<String> = told.collect();
-            return Err(Error::Refused(format!("the registry does not accept this contract: {}", told.join("; "))));
+        if work.settings()?.refuse_findings && !findings.is_empty() {
+            let listed =
+                findings.iter().take(MAX_LISTED).map(|finding| format!("{}: {}", finding.place, finding.message));
+            let listed: Vec<String> = listed.collect();
+            return Err(Error::Refused(format!("the registry does not accept this contract: {}", listed.join("; "))));
         }
-        let pushed = match desk.get::<Contract>(Repository::Contracts, contract.id())? {
-            None if how.mode == PushMode::Update => Err(missing(Repository::Contracts, contract.id())),
-            None => create(desk, stamp, contract, how),
-            Some(_) if how.mode == PushMode::Create => {
+        let pushed = match work.get::<Contract>(Repository::Contracts, contract.id())? {
+            None if options.mode == PushMode::Update => Err(missing(Repository::Contracts, contract.id())),
+            None => create(work, stamp, contract, options),
+            Some(_) if options.mode == PushMode::Create => {
                 Err(Error::AlreadyExists { kind: kind::CONTRACT, name: contract.id().into() })
             }
-            Some(before) => update(desk, stamp, (before, &contract.document), how),
+            Some(before) => update(work, stamp, before, &contract.document, options),
         };
         Ok(Pushed { findings, ..pushed? })
     })?;
-    Ok((write.filter(|_| !how.dry_run), pushed))
+    Ok((write.filter(|_| !options.dry_run), pushed))
 }
 
-fn create(desk: &mut Desk<'_>, stamp: &Stamp, Odcs { document, .. }: &Odcs, how: &Push) -> Result<Pushed> {
+fn create(work: &mut UnitOfWork<'_>, stamp: &Stamp, Odcs { document, .. }: &Odcs, options: &Push) -> Result<Pushed> {
     let version = text(document, "version");
     check_version(version)?;
     let status = status(document).unwrap_or_default();
@@ -224,44 +233,46 @@ fn create(desk: &mut Desk<'_>, stamp: &Stamp, Odcs { document, .. }: &Odcs, how:
         status,
         created_at_ms: stamp.now_ms,
         created_by: stamp.by.clone(),
-        compatibility: desk.defaults()?.compatibility,
+        compatibility: work.defaults()?.compatibility,
         ..Contract::default()
     };
-    let notes = if how.notes.is_empty() { "first version" } else { &how.notes };
-    let next = Next { document: document.clone(), bump: None, notes, is_breaking: false, changes: vec![] };
-    write_version(desk, stamp, (&mut contract, BTreeSet::new()), next)?;
+    let notes = if options.notes.is_empty() { "first version" } else { &options.notes };
+    let next = NewVersion { document: document.clone(), bump: None, notes, is_breaking: false, changes: vec![] };
+    write_version(work, stamp, &mut contract, BTreeSet::new(), next)?;
     Ok(Pushed { id, version: version.into(), changed: true, ..Pushed::default() })
 }
 
 fn update(
-    desk: &mut Desk<'_>,
+    work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
-    (mut contract, document): (Contract, &Value),
-    how: &Push,
+    mut contract: Contract,
+    document: &Value,
+    options: &Push,
 ) -> Result<Pushed> {
     let id = contract.id.clone();
     let before = contract.version.clone();
-    if let Some(wanted) = status(document) {
-        check_next(&contract, wanted)?;
-        review::check_may_become(stamp, &contract, wanted)?;
+    if let Some(requested) = status(document) {
+        check_transition(&contract, requested)?;
+        review::check_not_rejected(stamp, &contract, requested)?;
     }
-    check_gets_version(&contract)?;
+    check_accepts_version(&contract)?;
     let unchanged = Pushed { id: id.clone(), version: before.clone(), before: before.clone(), ..Pushed::default() };
-    if says(&contract, document, how.bump.is_some()) {
+    if has_content(&contract, document, options.bump.is_some()) {
         return Ok(unchanged);
     }
-    let sides = ((before.as_str(), &contract.document), (text(document, "version"), document));
-    let Difference { changes, details, sections, .. } = compare::difference(sides.0, sides.1, contract.compatibility);
-    let is_breaking = check_breaking(&changes, how.allow_breaking)?;
+    let stated_version = text(document, "version");
+    let Difference { changes, details, sections, .. } =
+        compare::difference(&before, &contract.document, stated_version, document, contract.compatibility);
+    let is_breaking = check_breaking(&changes, options.allow_breaking)?;
     let mut document = document.clone();
-    let bump = next_version(&mut document, (&id, &before), (how.bump, is_breaking))?;
+    let bump = next_version(&mut document, &id, &before, options.bump, is_breaking)?;
     if let Some(status) = status(&document) {
         contract.status = status;
     }
     let version = text(&document, "version").to_owned();
-    let next = Next { document, bump: Some(bump), notes: &how.notes, is_breaking, changes: changes.clone() };
+    let next = NewVersion { document, bump: Some(bump), notes: &options.notes, is_breaking, changes: changes.clone() };
     let entries = catalog::ids(&contract);
-    write_version(desk, stamp, (&mut contract, entries), next)?;
+    write_version(work, stamp, &mut contract, entries, next)?;
     Ok(Pushed { version, changed: true, changes, details, sections, ..unchanged })
 }
 
@@ -271,7 +282,7 @@ fn check_breaking(changes: &[Change], allowed: bool) -> Result<bool> {
     if breaking.is_empty() || allowed {
         return Ok(!breaking.is_empty());
     }
-    let told = |Change { kind, field, from, to, hint, .. }: &&Change| {
+    let describe = |Change { kind, field, from, to, hint, .. }: &&Change| {
         let kind = serde_json::to_string(kind).unwrap_or_default().replace(['"'], "").replace('_', " ");
         let sides = if from.is_null() || to.is_null() {
             String::new()
@@ -284,42 +295,42 @@ fn check_breaking(changes: &[Change], allowed: bool) -> Result<bool> {
             None => format!("{field} ({kind}{sides}: {hint})"),
         }
     };
-    let told: Vec<String> = breaking.iter().take(TOLD).map(told).collect();
-    let more = breaking.len().saturating_sub(TOLD);
+    let listed: Vec<String> = breaking.iter().take(MAX_LISTED).map(describe).collect();
+    let more = breaking.len().saturating_sub(MAX_LISTED);
     let more = if more == 0 { String::new() } else { format!(", and {more} more") };
     Err(Error::Refused(format!(
         "the new version breaks consumers of the old one: {}{more}; if they all agree, allow it (`--allow-breaking`)",
-        told.join(", ")
+        listed.join(", ")
     )))
 }
 
 /// Stores the registry's settings, which apply to all contracts.
 pub fn set_settings(view: &View, settings: &Settings) -> Result<Write> {
-    let (write, ()) = Desk::with(view, |desk| desk.set_settings(settings))?;
+    let (write, ()) = UnitOfWork::run(view, |work| work.set_settings(settings))?;
     write.ok_or_else(|| Error::Unexpected("settings that write nothing".into()))
 }
 
 /// Stores the defaults for contracts that state no settings of their own.
 pub fn set_defaults(view: &View, defaults: &Defaults) -> Result<Write> {
-    let (write, ()) = Desk::with(view, |desk| desk.set_defaults(defaults))?;
+    let (write, ()) = UnitOfWork::run(view, |work| work.set_defaults(defaults))?;
     write.ok_or_else(|| Error::Unexpected("defaults that write nothing".into()))
 }
 
 /// Updates a contract to new defaults, if it had the previous ones.
-pub fn follow(view: &View, id: &str, (before, now): (Defaults, Defaults)) -> Result<(Option<Write>, ())> {
-    Desk::with(view, |desk| {
-        let mut contract: Contract = desk.existing(Repository::Contracts, id)?;
+pub fn adopt_defaults(view: &View, id: &str, before: Defaults, now: Defaults) -> Result<(Option<Write>, ())> {
+    UnitOfWork::run(view, |work| {
+        let mut contract: Contract = work.existing(Repository::Contracts, id)?;
         if contract.compatibility != before.compatibility || before == now {
             return Ok(());
         }
         contract.compatibility = now.compatibility;
-        desk.put(Repository::Contracts, id, &contract)
+        work.put(Repository::Contracts, id, &contract)
     })
 }
 
 /// The defaults for contracts that state no settings of their own.
 pub fn defaults(view: &View) -> Result<Defaults> {
-    match Desk::with(view, |desk| desk.defaults()) {
+    match UnitOfWork::run(view, |work| work.defaults()) {
         // The registry was never used.
         Err(Error::NotFound { kind: kind::COLLECTION, .. }) => Ok(Defaults::default()),
         found => Ok(found?.1),
@@ -328,7 +339,7 @@ pub fn defaults(view: &View) -> Result<Defaults> {
 
 /// The registry's settings.
 pub fn settings(view: &View) -> Result<Settings> {
-    match Desk::with(view, |desk| desk.settings()) {
+    match UnitOfWork::run(view, |work| work.settings()) {
         // The registry was never used.
         Err(Error::NotFound { kind: kind::COLLECTION, .. }) => Ok(Settings::default()),
         found => Ok(found?.1),

@@ -1,7 +1,7 @@
 //! Items that are kept beside contracts: validations, runs, issues, comments and approval requests.
 //!
-//! All kinds use the same functions ([`create`], [`action`]). A kind implements [`Item`], and [`Act`] for its actions. Input is read
-//! strictly: unknown members are refused.
+//! All kinds use the same functions ([`create_item`], [`apply_action`]). A kind implements [`Item`], and [`Action`] for its
+//! actions. Input is read strictly: unknown members are refused.
 
 use std::collections::BTreeSet;
 
@@ -20,23 +20,26 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
 use super::{
-    super::{Write, check},
     Stamp,
-    action::{REVIEWERS, SAID_BYTES, check_said},
+    action::{MAX_REVIEWERS, TEXT_BYTES, check_text},
     exact::{parsed, written},
     missing, review,
-    store::Desk,
+    store::UnitOfWork,
 };
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::{registry_act_on_item as act, registry_create_item as create, registry_delete_item as delete};
+use crate::{Write, check};
 
 /// Most sample errors in a validation record.
-const SAMPLES: usize = 100;
+const MAX_SAMPLE_ERRORS: usize = 100;
 /// Longest comment, in characters.
-const COMMENT: usize = 5_000;
+const MAX_COMMENT_CHARS: usize = 5_000;
 /// Most different reactions to a comment, and the longest name of one, in bytes.
-const REACTIONS: usize = 50;
+const MAX_REACTIONS: usize = 50;
 const REACTION_BYTES: usize = 64;
 /// Members of an issue that callers cannot set.
-const KEPT: [&str; 9] = [
+const READ_ONLY_MEMBERS: [&str; 9] = [
     "id",
     "contract_id",
     "created_at_ms",
@@ -52,40 +55,40 @@ const KEPT: [&str; 9] = [
 trait Item: Serialize + DeserializeOwned {
     const REPOSITORY: Repository;
     /// Members without a sensible default, which the caller must give.
-    const NEEDED: &'static [&'static str] = &[];
+    const REQUIRED_MEMBERS: &'static [&'static str] = &[];
     /// The id of its contract.
     fn contract(&self) -> &str;
     /// Checks a new item, and sets the members that the registry controls.
-    fn begin(&mut self, stamp: &Stamp) -> Result<()>;
+    fn initialize(&mut self, stamp: &Stamp) -> Result<()>;
 }
 
 /// An action on an item.
-trait Act<T>: DeserializeOwned {
+trait Action<T>: DeserializeOwned {
     fn apply(&self, item: &mut T, stamp: &Stamp) -> Result<()>;
 }
 
 /// Parses an item and refuses unknown members.
-fn strictly<T: Item>(json: &str) -> Result<T> {
-    let place = T::REPOSITORY.name();
-    let sent: Map<String, Value> = parsed(place, json)?;
-    let item: T = parsed(place, json)?;
+fn parse_strict<T: Item>(json: &str) -> Result<T> {
+    let location = T::REPOSITORY.name();
+    let sent: Map<String, Value> = parsed(location, json)?;
+    let item: T = parsed(location, json)?;
     // Serialised items have all their members.
     let known = serde_json::to_value(&item).unwrap_or_default();
-    if let Some(name) = T::NEEDED.iter().find(|name| sent.get(**name).is_none_or(Value::is_null)) {
-        return Err(Error::invalid(format!("{place}.{name}"), "", "is required: true or false"));
+    if let Some(name) = T::REQUIRED_MEMBERS.iter().find(|name| sent.get(**name).is_none_or(Value::is_null)) {
+        return Err(Error::invalid(format!("{location}.{name}"), "", "is required: true or false"));
     }
     match sent.keys().find(|name| known.get(name).is_none()) {
-        Some(other) => Err(Error::invalid(place, other, "is not a known member")),
+        Some(other) => Err(Error::invalid(location, other, "is not a known member")),
         None => Ok(item),
     }
 }
 
-fn create_item<T: Item>(view: &View, stamp: &Stamp, json: &str) -> Result<(Option<Write>, String)> {
-    let mut item: T = strictly(json)?;
-    item.begin(stamp)?;
-    Desk::with(view, |desk| {
-        let _: Contract = desk.existing(Repository::Contracts, item.contract())?;
-        desk.put_first(T::REPOSITORY, (&stamp.id, None), &item)?;
+fn create_typed<T: Item>(view: &View, stamp: &Stamp, json: &str) -> Result<(Option<Write>, String)> {
+    let mut item: T = parse_strict(json)?;
+    item.initialize(stamp)?;
+    UnitOfWork::run(view, |work| {
+        let _: Contract = work.existing(Repository::Contracts, item.contract())?;
+        work.put_first(T::REPOSITORY, &stamp.id, None, &item)?;
         written(&item)
     })
 }
@@ -93,31 +96,32 @@ fn create_item<T: Item>(view: &View, stamp: &Stamp, json: &str) -> Result<(Optio
 /// Creates an item. Returns it as JSON, with the members that the registry sets.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the contract; `Refused` for kinds that callers cannot create.
-pub fn create(view: &View, stamp: &Stamp, (repository, json): (Repository, &str)) -> Result<(Option<Write>, String)> {
+pub fn create_item(view: &View, stamp: &Stamp, repository: Repository, json: &str) -> Result<(Option<Write>, String)> {
     match repository {
-        Repository::Validations => create_item::<ValidationRecord>(view, stamp, json),
-        Repository::Runs => create_item::<Run>(view, stamp, json),
-        Repository::Issues => create_item::<Issue>(view, stamp, json),
-        Repository::Comments => create_item::<Comment>(view, stamp, json),
-        Repository::Approvals => create_item::<ApprovalRequest>(view, stamp, json),
+        Repository::Validations => create_typed::<ValidationRecord>(view, stamp, json),
+        Repository::Runs => create_typed::<Run>(view, stamp, json),
+        Repository::Issues => create_typed::<Issue>(view, stamp, json),
+        Repository::Comments => create_typed::<Comment>(view, stamp, json),
+        Repository::Approvals => create_typed::<ApprovalRequest>(view, stamp, json),
         Repository::Contracts | Repository::Versions | Repository::Schemas => {
             Err(Error::Refused(format!("{repository} are created only by pushing a contract")))
         }
     }
 }
 
-fn act_on<T: Item, A: Act<T>>(
+fn apply_typed<T: Item, A: Action<T>>(
     view: &View,
     stamp: &Stamp,
-    (id, action): (&str, &str),
-    also: impl Fn(&mut Desk<'_>, &T) -> Result<()>,
+    id: &str,
+    action: &str,
+    after_write: impl Fn(&mut UnitOfWork<'_>, &T) -> Result<()>,
 ) -> Result<(Option<Write>, String)> {
     let action: A = parsed("action", action)?;
-    Desk::with(view, |desk| {
-        let mut item: T = desk.existing(T::REPOSITORY, id)?;
+    UnitOfWork::run(view, |work| {
+        let mut item: T = work.existing(T::REPOSITORY, id)?;
         action.apply(&mut item, stamp)?;
-        desk.put(T::REPOSITORY, id, &item)?;
-        also(desk, &item)?;
+        work.put(T::REPOSITORY, id, &item)?;
+        after_write(work, &item)?;
         written(&item)
     })
 }
@@ -126,20 +130,24 @@ fn act_on<T: Item, A: Act<T>>(
 ///
 /// Errors: `NotFound`; `InvalidArgument`; `Refused` for an impossible change; `PermissionDenied` if the caller is not an
 /// approver.
-pub fn act(
+pub fn apply_action(
     view: &View,
     stamp: &Stamp,
-    (repository, id, action): (Repository, &str, &str),
+    repository: Repository,
+    id: &str,
+    action: &str,
 ) -> Result<(Option<Write>, String)> {
     match repository {
-        Repository::Runs => act_on::<Run, RunAction>(view, stamp, (id, action), |_, _| Ok(())),
-        Repository::Issues => act_on::<Issue, IssueAction>(view, stamp, (id, action), |_, _| Ok(())),
-        Repository::Comments => act_on::<Comment, CommentAction>(view, stamp, (id, action), |_, _| Ok(())),
+        Repository::Runs => apply_typed::<Run, RunAction>(view, stamp, id, action, |_, _| Ok(())),
+        Repository::Issues => apply_typed::<Issue, IssueAction>(view, stamp, id, action, |_, _| Ok(())),
+        Repository::Comments => apply_typed::<Comment, CommentAction>(view, stamp, id, action, |_, _| Ok(())),
         Repository::Approvals => {
-            act_on::<ApprovalRequest, ApprovalAction>(view, stamp, (id, action), |desk, request| match request.status {
-                ApprovalStatus::Approved => review::activate(desk, stamp, request),
-                ApprovalStatus::Rejected => review::rejected(desk, stamp, request),
-                ApprovalStatus::Pending => Ok(()),
+            apply_typed::<ApprovalRequest, ApprovalAction>(view, stamp, id, action, |work, request| {
+                match request.status {
+                    ApprovalStatus::Approved => review::activate(work, stamp, request),
+                    ApprovalStatus::Rejected => review::record_rejection(work, stamp, request),
+                    ApprovalStatus::Pending => Ok(()),
+                }
             })
         }
         _ => Err(Error::Refused(format!("there are no actions for {repository}: they stay as they are"))),
@@ -147,28 +155,29 @@ pub fn act(
 }
 
 /// Deletes a comment permanently. Other items are never deleted. Errors: `NotFound`; `Refused`.
-pub fn delete(view: &View, (repository, id): (Repository, &str)) -> Result<Write> {
+pub fn delete_item(view: &View, repository: Repository, id: &str) -> Result<Write> {
     if repository != Repository::Comments {
         return Err(Error::Refused(format!("{repository} are never deleted; a contract is retired")));
     }
-    let (write, there) = Desk::with(view, |desk| desk.delete(repository, id))?;
-    write.filter(|_| there).ok_or_else(|| missing(repository, id))
+    let (write, existed) = UnitOfWork::run(view, |work| work.delete(repository, id))?;
+    write.filter(|_| existed).ok_or_else(|| missing(repository, id))
 }
 
 impl Item for ValidationRecord {
     const REPOSITORY: Repository = Repository::Validations;
-    const NEEDED: &'static [&'static str] = &["passed"];
+    const REQUIRED_MEMBERS: &'static [&'static str] = &["passed"];
 
     fn contract(&self) -> &str {
         &self.contract_id
     }
 
-    fn begin(&mut self, stamp: &Stamp) -> Result<()> {
-        check::check_count("sample_errors", self.sample_errors.len(), SAMPLES)?;
+    fn initialize(&mut self, stamp: &Stamp) -> Result<()> {
+        check::check_count("sample_errors", self.sample_errors.len(), MAX_SAMPLE_ERRORS)?;
         if self.row_count > 0 && self.error_rate == 0.0 {
             self.error_rate = self.error_count as f64 / self.row_count as f64;
         }
-        (self.id, self.recorded_at_ms) = (stamp.id.clone(), stamp.now_ms);
+        self.id = stamp.id.clone();
+        self.recorded_at_ms = stamp.now_ms;
         Ok(())
     }
 }
@@ -180,14 +189,17 @@ impl Item for Run {
         &self.contract_id
     }
 
-    fn begin(&mut self, stamp: &Stamp) -> Result<()> {
-        (self.id, self.created_at_ms, self.created_by) = (stamp.id.clone(), stamp.now_ms, stamp.by.clone());
-        (self.updated_at_ms, self.completed_at_ms) = (None, self.status.is_end().then_some(stamp.now_ms));
+    fn initialize(&mut self, stamp: &Stamp) -> Result<()> {
+        self.id = stamp.id.clone();
+        self.created_at_ms = stamp.now_ms;
+        self.created_by = stamp.by.clone();
+        self.updated_at_ms = None;
+        self.completed_at_ms = self.status.is_end().then_some(stamp.now_ms);
         Ok(())
     }
 }
 
-impl Act<Run> for RunAction {
+impl Action<Run> for RunAction {
     fn apply(&self, run: &mut Run, stamp: &Stamp) -> Result<()> {
         let Self::SetStatus { status, result } = self;
         run.status = *status;
@@ -209,13 +221,15 @@ impl Item for Issue {
         &self.contract_id
     }
 
-    fn begin(&mut self, stamp: &Stamp) -> Result<()> {
-        check_said("title", &self.title)?;
-        check::check_length("description", self.description.len(), SAID_BYTES)?;
+    fn initialize(&mut self, stamp: &Stamp) -> Result<()> {
+        check_text("title", &self.title)?;
+        check::check_length("description", self.description.len(), TEXT_BYTES)?;
         if self.resolution.is_some() || self.status == IssueStatus::Resolved {
             return Err(Error::invalid("status", "resolved", "must be open, in_progress or ignored for a new issue"));
         }
-        (self.id, self.created_at_ms, self.created_by) = (stamp.id.clone(), stamp.now_ms, stamp.by.clone());
+        self.id = stamp.id.clone();
+        self.created_at_ms = stamp.now_ms;
+        self.created_by = stamp.by.clone();
         if self.detected_at_ms == 0 {
             self.detected_at_ms = stamp.now_ms;
         }
@@ -224,31 +238,32 @@ impl Item for Issue {
     }
 }
 
-impl Act<Issue> for IssueAction {
+impl Action<Issue> for IssueAction {
     fn apply(&self, issue: &mut Issue, stamp: &Stamp) -> Result<()> {
         match self {
             Self::Update(fields) => update_issue(issue, fields, stamp)?,
-            Self::Resolve { resolution, notes } => resolve(issue, (*resolution, notes), stamp)?,
+            Self::Resolve { resolution, notes } => resolve(issue, *resolution, notes, stamp)?,
         }
         issue.updated_at_ms = Some(stamp.now_ms);
         Ok(())
     }
 }
 
-fn move_issue(issue: &mut Issue, status: IssueStatus, stamp: &Stamp) -> Result<()> {
+fn set_issue_status(issue: &mut Issue, status: IssueStatus, stamp: &Stamp) -> Result<()> {
     if issue.status == status {
         return Ok(());
     }
     if !issue.status.next().contains(&status) {
         let next = serde_json::to_string(issue.status.next()).unwrap_or_default();
         let id = &issue.id;
-        let is = serde_json::to_string(&issue.status).unwrap_or_default();
-        return Err(Error::Refused(format!("the issue {id} is {is}, and can only become one of {next}")));
+        let current = serde_json::to_string(&issue.status).unwrap_or_default();
+        return Err(Error::Refused(format!("the issue {id} is {current}, and can only become one of {next}")));
     }
     match status {
         IssueStatus::InProgress => issue.in_progress_at_ms = Some(stamp.now_ms),
         IssueStatus::Open => {
-            (issue.resolution, issue.resolved_at_ms) = (None, None);
+            issue.resolution = None;
+            issue.resolved_at_ms = None;
             issue.resolved_by.clear();
         }
         IssueStatus::Resolved | IssueStatus::Ignored => {}
@@ -262,7 +277,7 @@ fn update_issue(issue: &mut Issue, fields: &Map<String, Value>, stamp: &Stamp) -
         return Err(Error::Unexpected("an issue that is no object".into()));
     };
     for (name, value) in fields {
-        if KEPT.contains(&name.as_str()) {
+        if READ_ONLY_MEMBERS.contains(&name.as_str()) {
             return Err(Error::invalid("update", name, "is set by the registry"));
         }
         match members.get_mut(name) {
@@ -270,25 +285,27 @@ fn update_issue(issue: &mut Issue, fields: &Map<String, Value>, stamp: &Stamp) -
             None => return Err(Error::invalid("update", name, "is not a member of an issue")),
         }
     }
-    let wanted: Issue = json::parsed("update", &Value::Object(members).to_string())?;
-    check_said("title", &wanted.title)?;
-    if wanted.status == IssueStatus::Resolved && issue.status != IssueStatus::Resolved {
+    let updated: Issue = json::parsed("update", &Value::Object(members).to_string())?;
+    check_text("title", &updated.title)?;
+    if updated.status == IssueStatus::Resolved && issue.status != IssueStatus::Resolved {
         return Err(Error::invalid(
             "update",
             "status",
             "cannot be set to resolved here: use the action `resolve`, which records how",
         ));
     }
-    let status = wanted.status;
-    *issue = Issue { status: issue.status, ..wanted };
-    move_issue(issue, status, stamp)
+    let status = updated.status;
+    *issue = Issue { status: issue.status, ..updated };
+    set_issue_status(issue, status, stamp)
 }
 
-fn resolve(issue: &mut Issue, (resolution, notes): (Resolution, &str), stamp: &Stamp) -> Result<()> {
-    check::check_length("notes", notes.len(), SAID_BYTES)?;
-    move_issue(issue, IssueStatus::Resolved, stamp)?;
-    (issue.resolution, issue.resolution_notes) = (Some(resolution), notes.into());
-    (issue.resolved_by, issue.resolved_at_ms) = (stamp.by.clone(), Some(stamp.now_ms));
+fn resolve(issue: &mut Issue, resolution: Resolution, notes: &str, stamp: &Stamp) -> Result<()> {
+    check::check_length("notes", notes.len(), TEXT_BYTES)?;
+    set_issue_status(issue, IssueStatus::Resolved, stamp)?;
+    issue.resolution = Some(resolution);
+    issue.resolution_notes = notes.into();
+    issue.resolved_by = stamp.by.clone();
+    issue.resolved_at_ms = Some(stamp.now_ms);
     Ok(())
 }
 
@@ -299,10 +316,13 @@ impl Item for Comment {
         &self.contract_id
     }
 
-    fn begin(&mut self, stamp: &Stamp) -> Result<()> {
+    fn initialize(&mut self, stamp: &Stamp) -> Result<()> {
         check_comment(&self.content)?;
-        (self.id, self.created_at_ms, self.created_by) = (stamp.id.clone(), stamp.now_ms, stamp.by.clone());
-        (self.updated_at_ms, self.updated_by) = (None, String::new());
+        self.id = stamp.id.clone();
+        self.created_at_ms = stamp.now_ms;
+        self.created_by = stamp.by.clone();
+        self.updated_at_ms = None;
+        self.updated_by = String::new();
         self.reactions.clear();
         Ok(())
     }
@@ -310,26 +330,29 @@ impl Item for Comment {
 
 fn check_comment(content: &str) -> Result<()> {
     match content.chars().count() {
-        1..=COMMENT if !content.trim().is_empty() => Ok(()),
-        count => {
-            Err(Error::invalid("content", format!("{count} characters"), format!("must be 1 to {COMMENT} characters")))
-        }
+        1..=MAX_COMMENT_CHARS if !content.trim().is_empty() => Ok(()),
+        count => Err(Error::invalid(
+            "content",
+            format!("{count} characters"),
+            format!("must be 1 to {MAX_COMMENT_CHARS} characters"),
+        )),
     }
 }
 
-impl Act<Comment> for CommentAction {
+impl Action<Comment> for CommentAction {
     fn apply(&self, comment: &mut Comment, stamp: &Stamp) -> Result<()> {
         match self {
             Self::Update { content } => {
                 check_comment(content)?;
                 comment.content.clone_from(content);
-                (comment.updated_at_ms, comment.updated_by) = (Some(stamp.now_ms), stamp.by.clone());
+                comment.updated_at_ms = Some(stamp.now_ms);
+                comment.updated_by = stamp.by.clone();
             }
             Self::React { reaction } => {
                 check::check_name("reaction", reaction, REACTION_BYTES)?;
                 let users: &mut BTreeSet<String> = comment.reactions.entry(reaction.clone()).or_default();
                 users.insert(stamp.by.clone());
-                check::check_count("reactions", comment.reactions.len(), REACTIONS)?;
+                check::check_count("reactions", comment.reactions.len(), MAX_REACTIONS)?;
             }
         }
         Ok(())
@@ -343,19 +366,23 @@ impl Item for ApprovalRequest {
         &self.contract_id
     }
 
-    fn begin(&mut self, stamp: &Stamp) -> Result<()> {
-        self.approvers = review::named(&self.approvers, "");
-        check::check_some("approvers", self.approvers.len(), REVIEWERS)?;
-        check::check_length("notes", self.notes.len(), SAID_BYTES)?;
-        (self.id, self.created_at_ms, self.requested_by) = (stamp.id.clone(), stamp.now_ms, stamp.by.clone());
-        (self.status, self.updated_at_ms, self.completed_at_ms) = (ApprovalStatus::Pending, None, None);
+    fn initialize(&mut self, stamp: &Stamp) -> Result<()> {
+        self.approvers = review::split_names(&self.approvers, "");
+        check::check_some("approvers", self.approvers.len(), MAX_REVIEWERS)?;
+        check::check_length("notes", self.notes.len(), TEXT_BYTES)?;
+        self.id = stamp.id.clone();
+        self.created_at_ms = stamp.now_ms;
+        self.requested_by = stamp.by.clone();
+        self.status = ApprovalStatus::Pending;
+        self.updated_at_ms = None;
+        self.completed_at_ms = None;
         self.approvals.clear();
         self.rejections.clear();
         Ok(())
     }
 }
 
-impl Act<ApprovalRequest> for ApprovalAction {
+impl Action<ApprovalRequest> for ApprovalAction {
     fn apply(&self, request: &mut ApprovalRequest, stamp: &Stamp) -> Result<()> {
         let id = &request.id;
         let by = &stamp.by;
@@ -366,22 +393,22 @@ impl Act<ApprovalRequest> for ApprovalAction {
             return Err(Error::PermissionDenied(why));
         }
         if request.status != ApprovalStatus::Pending {
-            let is = serde_json::to_string(&request.status).unwrap_or_default();
-            return Err(Error::Refused(format!("the request {id} was already decided: it is {is}")));
+            let current = serde_json::to_string(&request.status).unwrap_or_default();
+            return Err(Error::Refused(format!("the request {id} was already decided: it is {current}")));
         }
         match self {
             Self::Approve { comments } => {
-                check::check_length("comments", comments.len(), SAID_BYTES)?;
-                check::check_count("approvals", request.approvals.len() + 1, REVIEWERS * 10)?;
+                check::check_length("comments", comments.len(), TEXT_BYTES)?;
+                check::check_count("approvals", request.approvals.len() + 1, MAX_REVIEWERS * 10)?;
                 let approval = Approval { approver: by.clone(), comments: comments.clone(), approved_at_ms: now_ms };
                 request.approvals.push(approval);
-                let has = |approver: &String| request.approvals.iter().any(|one| one.approver == *approver);
-                if request.approvers.iter().all(has) {
+                let has_approved = |approver: &String| request.approvals.iter().any(|one| one.approver == *approver);
+                if request.approvers.iter().all(has_approved) {
                     request.status = ApprovalStatus::Approved;
                 }
             }
             Self::Reject { reason } => {
-                check_said("reason", reason)?;
+                check_text("reason", reason)?;
                 let rejection = Rejection { rejector: by.clone(), reason: reason.clone(), rejected_at_ms: now_ms };
                 request.rejections.push(rejection);
                 request.status = ApprovalStatus::Rejected;

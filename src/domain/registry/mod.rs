@@ -4,12 +4,12 @@
 //! The registry has no storage of its own. It stores documents in collections of the service `registry`, through the same
 //! functions as the calls of the data broker. So lists, totals, unique names and full-text search exist only once, and the
 //! registry's content can be queried like any other documents. Each call is one transaction over several collections, so a
-//! contract, its version, the catalog of its schemas and the search index always agree ([`store::Desk`]).
+//! contract, its version, the catalog of its schemas and the search index always agree ([`store::UnitOfWork`]).
 //!
 //! There are few calls, and they take JSON (`model::registry`), because a contract is a document whose members a standard
 //! defines. The typed repositories in `meshstore_client::repositories` are built on them.
 //!
-//! [`contract`] creates and updates contracts, [`mod@act`] has the other actions on them, and [`review`] the decisions of
+//! [`contract`] creates and updates contracts, [`action`] has the other actions on them, and [`review`] the decisions of
 //! reviewers. [`odcs`] checks contracts against the standard, [`compare`] finds breaking changes, and [`catalog`] lists schemas.
 //! [`entry`] has everything that is kept beside contracts, and [`read`] answers queries. [`exact`] reads and writes JSON without
 //! rounding numbers.
@@ -49,8 +49,8 @@ pub struct Stamp {
 
 impl Stamp {
     /// Makes a stamp. The id consists of the time and a random number.
-    pub fn new((now_ms, chance): (u64, u128), by: String) -> Self {
-        Self { now_ms, id: ulid::Ulid::from_parts(now_ms, chance).to_string(), by }
+    pub fn from_parts(now_ms: u64, random: u128, by: String) -> Self {
+        Self { now_ms, id: ulid::Ulid::from_parts(now_ms, random).to_string(), by }
     }
 }
 

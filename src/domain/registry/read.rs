@@ -23,28 +23,34 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 
 use super::{
-    super::documents::{access::Actor, read as documents},
     SERVICE, compare,
     exact::written,
     missing,
     store::{ORDER, UNIQUE_NAME, read},
     version::version_id,
 };
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::{
+    registry_diff as diff, registry_get as get, registry_list as list, registry_search as search,
+    registry_statistics as statistics,
+};
+use crate::documents::{access::Actor, read as documents};
 
 /// Most items on a page.
-const LIMIT: u32 = 100;
+const MAX_LIMIT: u32 = 100;
 /// The longest period for statistics, in days.
-const DAYS: u32 = 365;
+const MAX_DAYS: u32 = 365;
 const DAY_MS: u64 = 86_400_000;
 /// How many documents are read at once when all are needed.
-const STEP: u32 = 1_000;
+const READ_BATCH: u32 = 1_000;
 
 /// Builds a filter.
 #[derive(Default)]
-struct Where(Map<String, Value>);
+struct FilterBuilder(Map<String, Value>);
 
-impl Where {
-    fn is<T: Serialize>(mut self, field: &str, value: &Option<T>) -> Self {
+impl FilterBuilder {
+    fn equals<T: Serialize>(mut self, field: &str, value: &Option<T>) -> Self {
         if let Some(value) = value.as_ref().and_then(|value| serde_json::to_value(value).ok()) {
             self.0.insert(field.into(), value);
         }
@@ -52,7 +58,7 @@ impl Where {
     }
 
     /// The field must be in this range, both ends included.
-    fn within(mut self, field: &str, (from, to): (Option<u64>, Option<u64>)) -> Self {
+    fn between(mut self, field: &str, from: Option<u64>, to: Option<u64>) -> Self {
         let bounds = [("$gte", from), ("$lte", to)];
         let bounds: Map<String, Value> =
             bounds.into_iter().filter_map(|(bound, at)| Some((bound.to_owned(), at?.into()))).collect();
@@ -63,7 +69,7 @@ impl Where {
     }
 
     /// One of the fields must contain this text, in any letter case.
-    fn has(mut self, fields: &[&str], text: &Option<String>) -> Self {
+    fn contains_text(mut self, fields: &[&str], text: &Option<String>) -> Self {
         if let Some(text) = text {
             let pattern = format!("(?i){}", regex::escape(text));
             let any = fields.iter().map(|field| json!({ *field: { "$regex": pattern } }));
@@ -80,23 +86,23 @@ impl Where {
     }
 }
 
-/// What a list shows.
-struct Wanted {
-    filter: Where,
+/// The filter, projection and order of a list.
+struct ListOptions {
+    filter: FilterBuilder,
     /// Members that are left out of each item.
     exclude: Vec<String>,
     /// Whether the oldest items come first.
     is_ascending: bool,
 }
 
-impl From<Where> for Wanted {
-    fn from(filter: Where) -> Self {
+impl From<FilterBuilder> for ListOptions {
+    fn from(filter: FilterBuilder) -> Self {
         Self { filter, exclude: vec![], is_ascending: false }
     }
 }
 
 /// Replaces the error for a missing collection by an empty result.
-fn if_there<T: Default>(found: Result<T>) -> Result<T> {
+fn or_empty<T: Default>(found: Result<T>) -> Result<T> {
     match found {
         Err(Error::NotFound { kind: kind::COLLECTION, .. }) => Ok(T::default()),
         found => found,
@@ -105,11 +111,11 @@ fn if_there<T: Default>(found: Result<T>) -> Result<T> {
 
 fn find(view: &View, repository: Repository, query: &DocumentQuery) -> Result<Vec<Document>> {
     let search = documents::search(&Actor::own(SERVICE), repository.name(), query)?;
-    if_there(search.read(view).map(|found| found.documents))
+    or_empty(search.read(view).map(|found| found.documents))
 }
 
 /// The id of the contract that occupies a name.
-pub(super) fn called(view: &View, name: &str) -> Result<Option<String>> {
+pub(super) fn find_by_name(view: &View, name: &str) -> Result<Option<String>> {
     // The index contains only contracts with such a name, and is used only if the filter demands one.
     let filter = json!({ UNIQUE_NAME: { "$exists": true }, "$and": [{ UNIQUE_NAME: name }] }).to_string();
     let query = DocumentQuery { filter, include: vec!["id".into()], ..DocumentQuery::default() };
@@ -120,7 +126,7 @@ pub(super) fn called(view: &View, name: &str) -> Result<Option<String>> {
 /// Reads an item as JSON. The id of a version is that of its contract, `@`, and the version.
 ///
 /// Errors: `NotFound`; `InvalidArgument`.
-pub fn get(view: &View, (repository, id): (Repository, &str)) -> Result<String> {
+pub fn get_item(view: &View, repository: Repository, id: &str) -> Result<String> {
     match repository {
         Repository::Contracts => json_of::<Contract>(view, repository, id),
         Repository::Versions => json_of::<ContractVersion>(view, repository, id),
@@ -149,14 +155,15 @@ fn json_of<T: Serialize + DeserializeOwned>(view: &View, repository: Repository,
 fn list_of<T: Serialize + DeserializeOwned>(
     view: &View,
     repository: Repository,
-    (wanted, part): (Wanted, Part),
+    options: ListOptions,
+    part: Part,
 ) -> Result<Items> {
-    if !(1..=LIMIT).contains(&part.limit) {
-        return Err(Error::invalid("limit", part.limit.to_string(), format!("must be 1 to {LIMIT}")));
+    if !(1..=MAX_LIMIT).contains(&part.limit) {
+        return Err(Error::invalid("limit", part.limit.to_string(), format!("must be 1 to {MAX_LIMIT}")));
     }
-    let Wanted { filter, exclude, is_ascending } = wanted;
+    let ListOptions { filter, exclude, is_ascending } = options;
     let filter = filter.text();
-    let total = if_there(documents::count(view, &Actor::own(SERVICE), (repository.name(), &filter)))?;
+    let total = or_empty(documents::count(view, &Actor::own(SERVICE), (repository.name(), &filter)))?;
     let query = DocumentQuery {
         filter,
         exclude,
@@ -174,13 +181,14 @@ fn list_of<T: Serialize + DeserializeOwned>(
 /// schemas, versions without the contract. `filter`: the filter of the repository, as JSON.
 ///
 /// Errors: `InvalidArgument`.
-pub fn list(view: &View, repository: Repository, (filter, part): (&str, Part)) -> Result<Items> {
-    let place = "filter";
+pub fn list_items(view: &View, repository: Repository, filter: &str, part: Part) -> Result<Items> {
+    let field = "filter";
     match repository {
         Repository::Contracts => {
-            let filter = contracts(view, &parsed(place, filter)?)?;
-            let wanted = Wanted { exclude: vec!["document.schema".into(), "_written.dataset".into()], ..filter.into() };
-            list_of::<Contract>(view, repository, (wanted, part))
+            let filter = contracts(view, &parsed(field, filter)?)?;
+            let options =
+                ListOptions { exclude: vec!["document.schema".into(), "_written.dataset".into()], ..filter.into() };
+            list_of::<Contract>(view, repository, options, part)
         }
         Repository::Versions => {
             #[derive(Deserialize)]
@@ -188,33 +196,38 @@ pub fn list(view: &View, repository: Repository, (filter, part): (&str, Part)) -
             struct OfContract {
                 contract_id: String,
             }
-            let OfContract { contract_id } = parsed(place, filter)?;
-            let filter = Where::default().is("contract_id", &Some(contract_id));
-            let wanted = Wanted { exclude: vec!["document".into()], ..filter.into() };
-            list_of::<ContractVersion>(view, repository, (wanted, part))
+            let OfContract { contract_id } = parsed(field, filter)?;
+            let filter = FilterBuilder::default().equals("contract_id", &Some(contract_id));
+            let options = ListOptions { exclude: vec!["document".into()], ..filter.into() };
+            list_of::<ContractVersion>(view, repository, options, part)
         }
         Repository::Schemas => {
-            let filter: SchemaFilter = parsed(place, filter)?;
-            let found = Where::default().has(&["name"], &filter.name).has(&["physical_name"], &filter.physical_name);
-            let found = found.is("field_names", &filter.field_name).is("has_pii", &filter.has_pii);
-            list_of::<SchemaEntry>(view, repository, (found.is("contract_id", &filter.contract_id).into(), part))
+            let filter: SchemaFilter = parsed(field, filter)?;
+            let conditions = FilterBuilder::default()
+                .contains_text(&["name"], &filter.name)
+                .contains_text(&["physical_name"], &filter.physical_name);
+            let conditions = conditions.equals("field_names", &filter.field_name).equals("has_pii", &filter.has_pii);
+            list_of::<SchemaEntry>(view, repository, conditions.equals("contract_id", &filter.contract_id).into(), part)
         }
         Repository::Validations => {
-            let filter: ValidationFilter = parsed(place, filter)?;
-            let found = Where::default().is("contract_id", &filter.contract_id).is("schema_name", &filter.schema_name);
-            let found = found.is("run_id", &filter.run_id).is("passed", &filter.passed);
-            let found = found.within("recorded_at_ms", (filter.from_ms, filter.to_ms));
-            list_of::<ValidationRecord>(view, repository, (found.into(), part))
+            let filter: ValidationFilter = parsed(field, filter)?;
+            let conditions = FilterBuilder::default()
+                .equals("contract_id", &filter.contract_id)
+                .equals("schema_name", &filter.schema_name);
+            let conditions = conditions.equals("run_id", &filter.run_id).equals("passed", &filter.passed);
+            let conditions = conditions.between("recorded_at_ms", filter.from_ms, filter.to_ms);
+            list_of::<ValidationRecord>(view, repository, conditions.into(), part)
         }
         Repository::Runs => {
-            let filter: RunFilter = parsed(place, filter)?;
-            let found = Where::default().is("contract_id", &filter.contract_id).is("status", &filter.status);
-            let found = found.within("created_at_ms", (filter.from_ms, filter.to_ms));
-            list_of::<Run>(view, repository, (found.into(), part))
+            let filter: RunFilter = parsed(field, filter)?;
+            let conditions =
+                FilterBuilder::default().equals("contract_id", &filter.contract_id).equals("status", &filter.status);
+            let conditions = conditions.between("created_at_ms", filter.from_ms, filter.to_ms);
+            list_of::<Run>(view, repository, conditions.into(), part)
         }
-        Repository::Issues => list_of::<Issue>(view, repository, (issues(&parsed(place, filter)?).into(), part)),
+        Repository::Issues => list_of::<Issue>(view, repository, issues(&parsed(field, filter)?).into(), part),
         Repository::Comments => {
-            let CommentFilter { contract_id, thread_id } = parsed(place, filter)?;
+            let CommentFilter { contract_id, thread_id } = parsed(field, filter)?;
             if contract_id.is_none() {
                 return Err(Error::invalid(
                     "filter.contract_id",
@@ -222,51 +235,57 @@ pub fn list(view: &View, repository: Repository, (filter, part): (&str, Part)) -
                     "is required: name the contract whose comments you want",
                 ));
             }
-            let found = Where::default().is("contract_id", &contract_id).is("thread_id", &thread_id);
-            list_of::<Comment>(view, repository, (Wanted { is_ascending: true, ..found.into() }, part))
+            let conditions =
+                FilterBuilder::default().equals("contract_id", &contract_id).equals("thread_id", &thread_id);
+            list_of::<Comment>(view, repository, ListOptions { is_ascending: true, ..conditions.into() }, part)
         }
         Repository::Approvals => {
-            let ApprovalFilter { contract_id, status, approver } = parsed(place, filter)?;
-            let found = Where::default().is("contract_id", &contract_id).is("status", &status);
-            list_of::<ApprovalRequest>(view, repository, (found.is("approvers", &approver).into(), part))
+            let ApprovalFilter { contract_id, status, approver } = parsed(field, filter)?;
+            let conditions = FilterBuilder::default().equals("contract_id", &contract_id).equals("status", &status);
+            list_of::<ApprovalRequest>(view, repository, conditions.equals("approvers", &approver).into(), part)
         }
     }
 }
 
-fn issues(filter: &IssueFilter) -> Where {
-    let found = Where::default().is("contract_id", &filter.contract_id).is("run_id", &filter.run_id);
-    let found = found.is("status", &filter.status).is("severity", &filter.severity).is("category", &filter.category);
-    let found = found.is("assigned_user", &filter.assigned_user).is("assigned_team", &filter.assigned_team);
-    let found = found.has(&["title", "description"], &filter.search);
-    found.within("detected_at_ms", (filter.from_ms, filter.to_ms))
+fn issues(filter: &IssueFilter) -> FilterBuilder {
+    let conditions =
+        FilterBuilder::default().equals("contract_id", &filter.contract_id).equals("run_id", &filter.run_id);
+    let conditions = conditions
+        .equals("status", &filter.status)
+        .equals("severity", &filter.severity)
+        .equals("category", &filter.category);
+    let conditions =
+        conditions.equals("assigned_user", &filter.assigned_user).equals("assigned_team", &filter.assigned_team);
+    let conditions = conditions.contains_text(&["title", "description"], &filter.search);
+    conditions.between("detected_at_ms", filter.from_ms, filter.to_ms)
 }
 
-fn contracts(view: &View, filter: &ContractFilter) -> Result<Where> {
-    let found = Where::default().is("status", &filter.status).is("owner", &filter.owner);
-    let mut found = found.is("document.schema.name", &filter.schema_name);
+fn contracts(view: &View, filter: &ContractFilter) -> Result<FilterBuilder> {
+    let conditions = FilterBuilder::default().equals("status", &filter.status).equals("owner", &filter.owner);
+    let mut conditions = conditions.equals("document.schema.name", &filter.schema_name);
     if let Some(has_pii) = filter.has_pii {
         let asked = ("contract_id", r#"{"has_pii":true}"#);
         let name = Repository::Schemas.name();
-        let ids = if_there(documents::distinct(view, &Actor::own(SERVICE), name, asked))?;
+        let ids = or_empty(documents::distinct(view, &Actor::own(SERVICE), name, asked))?;
         let ids: Vec<Value> = ids.iter().filter_map(|id| serde_json::from_str(id).ok()).collect();
         let operator = if has_pii { "$in" } else { "$nin" };
-        found.0.insert("id".into(), json!({ operator: ids }));
+        conditions.0.insert("id".into(), json!({ operator: ids }));
     }
-    Ok(found)
+    Ok(conditions)
 }
 
 /// Full-text search for contracts, best matches first. A contract must contain one of the words in any of its forms. Quotes make
 /// a phrase, and a minus excludes a word.
 ///
 /// Errors: `InvalidArgument`.
-pub fn search(view: &View, words: &str, (filter, limit): (&ContractFilter, u32)) -> Result<Vec<String>> {
-    if !(1..=LIMIT).contains(&limit) {
-        return Err(Error::invalid("limit", limit.to_string(), format!("must be 1 to {LIMIT}")));
+pub fn search_contracts(view: &View, words: &str, filter: &ContractFilter, limit: u32) -> Result<Vec<String>> {
+    if !(1..=MAX_LIMIT).contains(&limit) {
+        return Err(Error::invalid("limit", limit.to_string(), format!("must be 1 to {MAX_LIMIT}")));
     }
-    let mut found = contracts(view, filter)?;
-    found.0.insert("$text".into(), json!({ "$search": words }));
+    let mut conditions = contracts(view, filter)?;
+    conditions.0.insert("$text".into(), json!({ "$search": words }));
     let include = ["id", "name", "version", "status"].map(str::to_owned).to_vec();
-    let query = DocumentQuery { filter: found.text(), include, limit: Some(limit), ..DocumentQuery::default() };
+    let query = DocumentQuery { filter: conditions.text(), include, limit: Some(limit), ..DocumentQuery::default() };
     let hit = |document: &Document| {
         let Contract { id, name, version, status, .. } = read(&document.json)?;
         let score = document.score_millionths as f64 / 1e6;
@@ -284,64 +303,66 @@ pub fn search(view: &View, words: &str, (filter, limit): (&ContractFilter, u32))
 /// The difference between two versions of a contract. An empty name stands for the current version.
 ///
 /// Errors: `NotFound` for the contract or a version.
-pub fn diff(view: &View, id: &str, (from, to): (&str, &str)) -> Result<Difference> {
+pub fn diff_versions(view: &View, id: &str, from: &str, to: &str) -> Result<Difference> {
     let contract: Contract = item(view, Repository::Contracts, id)?;
-    let version = |named: &str| {
-        let named = if named.is_empty() { &contract.version } else { named };
-        item::<ContractVersion>(view, Repository::Versions, &version_id(id, named))
+    let version = |name: &str| {
+        let name = if name.is_empty() { &contract.version } else { name };
+        item::<ContractVersion>(view, Repository::Versions, &version_id(id, name))
     };
     let from = version(from)?;
     let to = version(to)?;
-    let sides = ((from.version.as_str(), &from.document), (to.version.as_str(), &to.document));
-    Ok(compare::difference(sides.0, sides.1, contract.compatibility))
+
+    Ok(compare::difference(&from.version, &from.document, &to.version, &to.document, contract.compatibility))
 }
 
 /// Statistics on the validations of a contract, since midnight (UTC) `days` days ago.
 ///
 /// Errors: `InvalidArgument`.
-pub fn statistics(view: &View, contract: &str, (days, now_ms): (u32, u64)) -> Result<Statistics> {
-    if !(1..=DAYS).contains(&days) {
-        return Err(Error::invalid("days", days.to_string(), format!("must be 1 to {DAYS}")));
+pub fn validation_statistics(view: &View, contract: &str, days: u32, now_ms: u64) -> Result<Statistics> {
+    if !(1..=MAX_DAYS).contains(&days) {
+        return Err(Error::invalid("days", days.to_string(), format!("must be 1 to {MAX_DAYS}")));
     }
     let midnight = now_ms - now_ms % DAY_MS;
     let since = midnight.saturating_sub(u64::from(days) * DAY_MS);
-    let filter = Where::default().is("contract_id", &Some(contract)).within("recorded_at_ms", (Some(since), None));
-    let mut found = Statistics { contract_id: contract.into(), period_days: days, ..Statistics::default() };
+    let filter =
+        FilterBuilder::default().equals("contract_id", &Some(contract)).between("recorded_at_ms", Some(since), None);
+    let mut totals = Statistics { contract_id: contract.into(), period_days: days, ..Statistics::default() };
     let mut timed = 0u32;
     let mut duration_ms = 0.0;
-    each(view, Repository::Validations, &filter.text(), |_, record: ValidationRecord| {
-        found.total_runs += 1;
-        found.passed_runs += u64::from(record.passed);
-        found.total_rows = found.total_rows.saturating_add(record.row_count);
-        found.total_errors = found.total_errors.saturating_add(record.error_count);
+    for_each(view, Repository::Validations, &filter.text(), |_, record: ValidationRecord| {
+        totals.total_runs += 1;
+        totals.passed_runs += u64::from(record.passed);
+        totals.total_rows = totals.total_rows.saturating_add(record.row_count);
+        totals.total_errors = totals.total_errors.saturating_add(record.error_count);
         if let Some(took_ms) = record.duration_ms {
-            (timed, duration_ms) = (timed + 1, duration_ms + took_ms);
+            timed += 1;
+            duration_ms += took_ms;
         }
     })?;
-    found.failed_runs = found.total_runs - found.passed_runs;
-    if found.total_runs > 0 {
-        found.pass_rate = found.passed_runs as f64 / found.total_runs as f64;
+    totals.failed_runs = totals.total_runs - totals.passed_runs;
+    if totals.total_runs > 0 {
+        totals.pass_rate = totals.passed_runs as f64 / totals.total_runs as f64;
     }
     if timed > 0 {
-        found.avg_duration_ms = duration_ms / f64::from(timed);
+        totals.avg_duration_ms = duration_ms / f64::from(timed);
     }
-    Ok(found)
+    Ok(totals)
 }
 
-/// Calls `show` for all documents that match a filter, in order of their ids.
-fn each<T: DeserializeOwned>(
+/// Calls `visit` for all documents that match a filter, in order of their ids.
+fn for_each<T: DeserializeOwned>(
     view: &View,
     repository: Repository,
     filter: &str,
-    mut show: impl FnMut(&str, T),
+    mut visit: impl FnMut(&str, T),
 ) -> Result<()> {
-    let mut query = DocumentQuery { filter: filter.into(), limit: Some(STEP), ..DocumentQuery::default() };
+    let mut query = DocumentQuery { filter: filter.into(), limit: Some(READ_BATCH), ..DocumentQuery::default() };
     query.exclude = vec!["sample_errors".into(), "document".into()];
     loop {
         let search = documents::search(&Actor::own(SERVICE), repository.name(), &query)?;
-        let Some(found) = if_there(search.read(view).map(Some))? else { return Ok(()) };
+        let Some(found) = or_empty(search.read(view).map(Some))? else { return Ok(()) };
         for document in &found.documents {
-            show(&document.id, read(&document.json)?);
+            visit(&document.id, read(&document.json)?);
         }
         if found.next_cursor.is_empty() {
             return Ok(());
@@ -353,16 +374,17 @@ fn each<T: DeserializeOwned>(
 /// The ids of all catalog entries of a contract, including obsolete ones.
 pub(super) fn entries(view: &View, contract: &str) -> Result<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
-    let filter = Where::default().is("contract_id", &Some(contract)).text();
-    each(view, Repository::Schemas, &filter, |id, _: SchemaEntry| {
+    let filter = FilterBuilder::default().equals("contract_id", &Some(contract)).text();
+    for_each(view, Repository::Schemas, &filter, |id, _: SchemaEntry| {
         ids.insert(id.to_owned());
     })?;
     Ok(ids)
 }
 
-/// The ids of the next contracts after `behind`.
-pub fn ids(view: &View, behind: &str) -> Result<Vec<String>> {
-    let filter = json!({ "_id": { "$gt": behind } }).to_string();
-    let query = DocumentQuery { filter, include: vec!["id".into()], limit: Some(STEP), ..DocumentQuery::default() };
+/// The ids of the next contracts after `after`.
+pub fn ids(view: &View, after: &str) -> Result<Vec<String>> {
+    let filter = json!({ "_id": { "$gt": after } }).to_string();
+    let query =
+        DocumentQuery { filter, include: vec!["id".into()], limit: Some(READ_BATCH), ..DocumentQuery::default() };
     Ok(find(view, Repository::Contracts, &query)?.into_iter().map(|document| document.id).collect())
 }

@@ -12,16 +12,15 @@ use meshstore_api::{
 };
 
 use super::{
-    super::check,
     Stamp,
-    action::{REVIEWERS, SAID_BYTES},
+    action::{MAX_REVIEWERS, TEXT_BYTES},
     catalog,
     contract::write,
     odcs::{layout, list, text},
-    store::Desk,
+    store::UnitOfWork,
     version::version_id,
 };
-use crate::registry::contract;
+use crate::{check, registry::contract};
 
 /// Who has rejected the contract, if nobody has approved it since.
 fn rejected_by(contract: &Contract) -> Option<&str> {
@@ -31,7 +30,7 @@ fn rejected_by(contract: &Contract) -> Option<&str> {
 }
 
 /// Checks a change of the status without a review. Errors: `Refused` if a rejected contract would become active.
-pub(super) fn check_may_become(stamp: &Stamp, contract: &Contract, status: ContractStatus) -> Result<()> {
+pub(super) fn check_not_rejected(stamp: &Stamp, contract: &Contract, status: ContractStatus) -> Result<()> {
     let becomes_active = status == ContractStatus::Active && contract.status != status;
     match rejected_by(contract).filter(|by| becomes_active && *by != stamp.by) {
         Some(by) => Err(Error::Refused(format!(
@@ -43,16 +42,16 @@ pub(super) fn check_may_become(stamp: &Stamp, contract: &Contract, status: Contr
 }
 
 /// Splits lists of names that are separated by commas. The name of the team may contain a comma, and is not split.
-pub(super) fn named(names: &[String], team: &str) -> Vec<String> {
-    let each = names.iter().flat_map(|name| match name == team {
+pub(super) fn split_names(names: &[String], team: &str) -> Vec<String> {
+    let split = names.iter().flat_map(|name| match name == team {
         true => vec![name.as_str()],
         false => name.split(',').map(str::trim).collect(),
     });
-    each.filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    split.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 /// Describes how the review of a contract can end, for error messages.
-pub(super) fn way_out(contract: &Contract) -> String {
+pub(super) fn how_review_ends(contract: &Contract) -> String {
     let reviewers = "a reviewer must approve or reject it first";
     match contract.review.as_ref().map(|review| review.submitted_by.as_str()) {
         None | Some("") => reviewers.into(),
@@ -69,28 +68,29 @@ pub(super) fn is_submitter(contract: &Contract, by: &str) -> bool {
 /// Withdraws a contract from review, and makes it a draft again. An earlier rejection remains.
 pub(super) fn withdraw(contract: &mut Contract) {
     contract.review = contract.review.take().filter(|review| !review.rejected_by.is_empty());
-    contract::become_status(contract, ContractStatus::Draft);
+    contract::set_status(contract, ContractStatus::Draft);
 }
 
-pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, (reviewers, message): (&[String], &str)) -> Result<()> {
-    let reviewers = named(reviewers, &contract.owner);
-    check::check_some("reviewers", reviewers.len(), REVIEWERS)?;
-    check::check_length("message", message.len(), SAID_BYTES)?;
+/// Submits a draft for review. Errors: `InvalidArgument`; `Refused` if it is not a draft.
+pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, reviewers: &[String], message: &str) -> Result<()> {
+    let reviewers = split_names(reviewers, &contract.owner);
+    check::check_some("reviewers", reviewers.len(), MAX_REVIEWERS)?;
+    check::check_length("message", message.len(), TEXT_BYTES)?;
     if !matches!(contract.status, ContractStatus::Proposed | ContractStatus::Draft) {
         let id = &contract.id;
-        let is = contract.status.name();
-        let rest = match contract.status {
-            ContractStatus::PendingReview => way_out(contract),
+        let current = contract.status.name();
+        let advice = match contract.status {
+            ContractStatus::PendingReview => how_review_ends(contract),
             _ => "only a draft can be reviewed".into(),
         };
-        return Err(Error::Refused(format!("the contract {id} is {is}: {rest}")));
+        return Err(Error::Refused(format!("the contract {id} is {current}: {advice}")));
     }
     let rejected_by = rejected_by(contract).unwrap_or_default().to_owned();
     if !rejected_by.is_empty() && rejected_by != stamp.by && reviewers.iter().all(|reviewer| *reviewer == stamp.by) {
         let rule = format!("must include somebody else, because {rejected_by} has rejected the contract");
         return Err(Error::invalid("reviewers", &stamp.by, rule));
     }
-    contract::become_status(contract, ContractStatus::PendingReview);
+    contract::set_status(contract, ContractStatus::PendingReview);
     contract.review = Some(Review {
         reviewers,
         submitted_by: stamp.by.clone(),
@@ -103,42 +103,44 @@ pub(super) fn submit(stamp: &Stamp, contract: &mut Contract, (reviewers, message
 }
 
 /// Whether somebody made the current version, or submitted it for review.
-fn is_author(desk: &mut Desk<'_>, contract: &Contract, by: &str) -> Result<bool> {
+fn is_author(work: &mut UnitOfWork<'_>, contract: &Contract, by: &str) -> Result<bool> {
     if contract.review.as_ref().is_some_and(|review| review.submitted_by == by) {
         return Ok(true);
     }
     let id = version_id(&contract.id, &contract.version);
-    Ok(desk.get::<ContractVersion>(Repository::Versions, &id)?.is_some_and(|version| version.created_by == by))
+    Ok(work.get::<ContractVersion>(Repository::Versions, &id)?.is_some_and(|version| version.created_by == by))
 }
 
+/// Approves or rejects a contract under review. Errors: `InvalidArgument`; `Refused`; `PermissionDenied`.
 pub(super) fn decide(
-    desk: &mut Desk<'_>,
+    work: &mut UnitOfWork<'_>,
     stamp: &Stamp,
     contract: &mut Contract,
-    (approved, feedback): (bool, &str),
+    approved: bool,
+    feedback: &str,
 ) -> Result<()> {
-    check::check_length("feedback", feedback.len(), SAID_BYTES)?;
+    check::check_length("feedback", feedback.len(), TEXT_BYTES)?;
     let id = contract.id.clone();
     let by = &stamp.by;
-    let document = layout::today(&contract.document).into_owned();
+    let document = layout::to_v3(&contract.document).into_owned();
     let members = document.get("team").map_or(&[][..], |team| list(team, "members"));
     let is_member = members.iter().any(|member| text(member, "username") == by);
-    let overruled = rejected_by(contract).filter(|before| approved && *before != by).map(str::to_owned);
-    let is_author = overruled.is_some() && is_author(desk, contract, by)?;
+    let overruled = rejected_by(contract).filter(|rejector| approved && *rejector != by).map(str::to_owned);
+    let is_author = overruled.is_some() && is_author(work, contract, by)?;
     let owner = contract.owner.clone();
     let review = match &mut contract.review {
         Some(review) if contract.status == ContractStatus::PendingReview => review,
         _ => return Err(Error::Refused(format!("the contract {id} is not being reviewed"))),
     };
-    let may = |reviewer: &String| reviewer == by || (is_member && *reviewer == owner);
-    if !review.reviewers.iter().any(may) {
+    let is_caller = |reviewer: &String| reviewer == by || (is_member && *reviewer == owner);
+    if !review.reviewers.iter().any(is_caller) {
         let reviewers = review.reviewers.join(", ");
         return Err(Error::PermissionDenied(format!(
             "{by} is not a reviewer of the contract {id}; the reviewers are: {reviewers}"
         )));
     }
-    if let Some(before) = overruled.filter(|_| is_author) {
-        return Err(not_by_author(&before, by, &id));
+    if let Some(rejector) = overruled.filter(|_| is_author) {
+        return Err(self_approval_error(&rejector, by, &id));
     }
     *review = Review {
         decided_by: by.clone(),
@@ -148,18 +150,18 @@ pub(super) fn decide(
         rejected_by: String::new(),
         ..take(review)
     };
-    contract::become_status(contract, if approved { ContractStatus::Active } else { ContractStatus::Draft });
+    contract::set_status(contract, if approved { ContractStatus::Active } else { ContractStatus::Draft });
     Ok(())
 }
 
-fn not_by_author(rejected_by: &str, by: &str, id: &str) -> Error {
+fn self_approval_error(rejected_by: &str, by: &str, id: &str) -> Error {
     Error::PermissionDenied(format!(
         "{rejected_by} has rejected the contract {id}, and {by} is its author: somebody else must approve it"
     ))
 }
 
 /// Represents the decision on an approval request as a review.
-fn decided(stamp: &Stamp, request: &ApprovalRequest, (approved, feedback): (bool, &str)) -> Review {
+fn to_review(stamp: &Stamp, request: &ApprovalRequest, approved: bool, feedback: &str) -> Review {
     Review {
         reviewers: request.approvers.clone(),
         submitted_by: request.requested_by.clone(),
@@ -176,41 +178,43 @@ fn decided(stamp: &Stamp, request: &ApprovalRequest, (approved, feedback): (bool
 /// Activates a contract after all approvers have agreed, if its status allows that.
 ///
 /// Errors: `PermissionDenied` if the contract was rejected, and only its authors have approved it since.
-pub(super) fn activate(desk: &mut Desk<'_>, stamp: &Stamp, request: &ApprovalRequest) -> Result<()> {
-    let mut contract: Contract = desk.existing(Repository::Contracts, &request.contract_id)?;
+pub(super) fn activate(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &ApprovalRequest) -> Result<()> {
+    let mut contract: Contract = work.existing(Repository::Contracts, &request.contract_id)?;
     // A contract under review is left to its reviewers.
-    if contract.status == ContractStatus::Active || contract::check_next(&contract, ContractStatus::Active).is_err() {
+    if contract.status == ContractStatus::Active
+        || contract::check_transition(&contract, ContractStatus::Active).is_err()
+    {
         return Ok(());
     }
-    if let Some(before) = rejected_by(&contract).map(str::to_owned) {
+    if let Some(rejector) = rejected_by(&contract).map(str::to_owned) {
         let mut others = 0;
-        for one in &request.approvals {
-            let by = &one.approver;
-            let is_other = *by == before || (*by != request.requested_by && !is_author(desk, &contract, by)?);
+        for approval in &request.approvals {
+            let by = &approval.approver;
+            let is_other = *by == rejector || (*by != request.requested_by && !is_author(work, &contract, by)?);
             others += usize::from(is_other);
         }
         if others == 0 {
-            return Err(not_by_author(&before, &stamp.by, &contract.id));
+            return Err(self_approval_error(&rejector, &stamp.by, &contract.id));
         }
-        contract.review = Some(decided(stamp, request, (true, "")));
+        contract.review = Some(to_review(stamp, request, true, ""));
     }
-    contract::become_status(&mut contract, ContractStatus::Active);
-    keep(desk, stamp, contract)
+    contract::set_status(&mut contract, ContractStatus::Active);
+    save(work, stamp, contract)
 }
 
 /// Records in a draft that one of the approvers has rejected it.
-pub(super) fn rejected(desk: &mut Desk<'_>, stamp: &Stamp, request: &ApprovalRequest) -> Result<()> {
-    let mut contract: Contract = desk.existing(Repository::Contracts, &request.contract_id)?;
+pub(super) fn record_rejection(work: &mut UnitOfWork<'_>, stamp: &Stamp, request: &ApprovalRequest) -> Result<()> {
+    let mut contract: Contract = work.existing(Repository::Contracts, &request.contract_id)?;
     if !matches!(contract.status, ContractStatus::Proposed | ContractStatus::Draft) {
         return Ok(());
     }
     let why = request.rejections.last().map_or("", |rejection| rejection.reason.as_str());
-    contract.review = Some(decided(stamp, request, (false, why)));
-    keep(desk, stamp, contract)
+    contract.review = Some(to_review(stamp, request, false, why));
+    save(work, stamp, contract)
 }
 
-fn keep(desk: &mut Desk<'_>, stamp: &Stamp, mut contract: Contract) -> Result<()> {
+fn save(work: &mut UnitOfWork<'_>, stamp: &Stamp, mut contract: Contract) -> Result<()> {
     contract::touch(&mut contract, stamp);
     let entries = catalog::ids(&contract);
-    write(desk, &contract, entries)
+    write(work, &contract, entries)
 }

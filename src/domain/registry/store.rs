@@ -12,13 +12,10 @@ use meshstore_core::View;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{
-    super::{
-        Write,
-        documents::{access::Actor, collection::Declaring, write::Batch},
-    },
-    SERVICE, exact,
-    odcs::layout,
+use super::{SERVICE, exact, odcs::layout};
+use crate::{
+    Write,
+    documents::{access::Actor, collection::Declaring, write::Batch},
 };
 
 /// The collection with the registry's settings, and the id of the settings document in it.
@@ -32,11 +29,11 @@ pub(super) const UNIQUE_NAME: &str = "_unique_name";
 
 /// The member with a contract as it was written, if it has the layout of an older standard. Then `document` contains its
 /// conversion to the current layout, by which indexes find it.
-const WRITTEN: &str = "_written";
+const ORIGINAL: &str = "_written";
 
 /// An item with the members that the registry adds in storage.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Kept<T> {
+struct StoredItem<T> {
     #[serde(flatten)]
     item: T,
     #[serde(rename = "_order")]
@@ -53,7 +50,7 @@ fn index(fields: &[&str]) -> IndexSpec {
 }
 
 /// The fields of the full-text index, with their weights.
-const SEARCHED: [(&str, u32); 6] = [
+const TEXT_INDEX_FIELDS: [(&str, u32); 6] = [
     ("name", 10),
     ("document.description.purpose", 4),
     ("document.schema.name", 5),
@@ -64,7 +61,7 @@ const SEARCHED: [(&str, u32); 6] = [
 
 fn indexes(repository: Repository) -> Vec<IndexSpec> {
     let order = "-_order";
-    let of_contract = |fields: &[&[&str]]| {
+    let with_common_indexes = |fields: &[&[&str]]| {
         let all = [&["contract_id", order][..], &[order]];
         all.into_iter().chain(fields.iter().copied()).map(index).collect::<Vec<_>>()
     };
@@ -75,16 +72,17 @@ fn indexes(repository: Repository) -> Vec<IndexSpec> {
                 filter: format!(r#"{{"{UNIQUE_NAME}":{{"$exists":true}}}}"#),
                 ..index(&[UNIQUE_NAME])
             };
-            let text = TextIndex { language: String::new(), weights: SEARCHED.map(|(_, weight)| weight).to_vec() };
-            let text = IndexSpec { text: Some(text), ..index(&SEARCHED.map(|(field, _)| field)) };
+            let text =
+                TextIndex { language: String::new(), weights: TEXT_INDEX_FIELDS.map(|(_, weight)| weight).to_vec() };
+            let text = IndexSpec { text: Some(text), ..index(&TEXT_INDEX_FIELDS.map(|(field, _)| field)) };
             let fields = [&["status", order][..], &["owner", order], &["document.schema.name"], &[order]];
             fields.into_iter().map(index).chain([names, text]).collect()
         }
-        Repository::Versions => of_contract(&[]),
-        Repository::Schemas => of_contract(&[&["name"], &["field_names"], &["has_pii"]]),
-        Repository::Validations | Repository::Issues => of_contract(&[&["run_id"]]),
-        Repository::Runs | Repository::Approvals => of_contract(&[&["status", order]]),
-        Repository::Comments => of_contract(&[&["contract_id", ORDER]]),
+        Repository::Versions => with_common_indexes(&[]),
+        Repository::Schemas => with_common_indexes(&[&["name"], &["field_names"], &["has_pii"]]),
+        Repository::Validations | Repository::Issues => with_common_indexes(&[&["run_id"]]),
+        Repository::Runs | Repository::Approvals => with_common_indexes(&[&["status", order]]),
+        Repository::Comments => with_common_indexes(&[&["contract_id", ORDER]]),
     }
 }
 
@@ -103,39 +101,39 @@ pub fn prepare(view: &View) -> Result<Option<Write>> {
 }
 
 /// The reads and writes of one call. All reads are guarded, and all writes go into one transaction.
-pub(super) struct Desk<'v> {
+pub(super) struct UnitOfWork<'v> {
     batch: Batch<'v>,
 }
 
-impl<'v> Desk<'v> {
-    /// Calls `decide` with a desk. Returns the write that results, and what `decide` returned.
-    pub(super) fn with<T>(
+impl<'v> UnitOfWork<'v> {
+    /// Calls `decide` with a new unit of work. Returns the write that results, and what `decide` returned.
+    pub(super) fn run<T>(
         view: &'v View,
-        decide: impl FnOnce(&mut Desk<'_>) -> Result<T>,
+        decide: impl FnOnce(&mut UnitOfWork<'_>) -> Result<T>,
     ) -> Result<(Option<Write>, T)> {
         let actor = Actor::own(SERVICE);
-        let mut desk = Desk { batch: Batch::new(view, &actor) };
-        let decided = decide(&mut desk)?;
-        Ok((desk.batch.write(), decided))
+        let mut work = UnitOfWork { batch: Batch::new(view, &actor) };
+        let result = decide(&mut work)?;
+        Ok((work.batch.write(), result))
     }
 
     pub(super) fn view(&self) -> &View {
         self.batch.view()
     }
 
-    fn kept<T: DeserializeOwned>(&mut self, collection: &'static str, id: &str) -> Result<Option<Kept<T>>> {
+    fn load<T: DeserializeOwned>(&mut self, collection: &'static str, id: &str) -> Result<Option<StoredItem<T>>> {
         self.batch.get(collection, id)?.map(|json| read(&json)).transpose()
     }
 
-    fn keep<T: Serialize>(&mut self, collection: &'static str, id: &str, kept: &Kept<T>) -> Result<()> {
-        let json = exact::written(kept)?;
+    fn save<T: Serialize>(&mut self, collection: &'static str, id: &str, stored: &StoredItem<T>) -> Result<()> {
+        let json = exact::written(stored)?;
         let json = if collection == Repository::Contracts.name() { in_both_layouts(json)? } else { json };
         self.batch.put(collection, id, &json)
     }
 
     /// Reads an item. Errors: `InvalidArgument` for an impossible id.
     pub(super) fn get<T: DeserializeOwned>(&mut self, repository: Repository, id: &str) -> Result<Option<T>> {
-        Ok(self.kept(repository.name(), id)?.map(|kept| kept.item))
+        Ok(self.load(repository.name(), id)?.map(|stored| stored.item))
     }
 
     /// Reads an item that must exist. Errors: `NotFound`.
@@ -150,9 +148,9 @@ impl<'v> Desk<'v> {
         id: &str,
         item: &T,
     ) -> Result<()> {
-        let before = self.kept::<T>(repository.name(), id)?.map(|before| (before.order, before.unique_name));
+        let before = self.load::<T>(repository.name(), id)?.map(|before| (before.order, before.unique_name));
         let (order, unique_name) = before.unwrap_or_else(|| (self.view().revision(), None));
-        self.keep(repository.name(), id, &Kept { item, order, unique_name })
+        self.save(repository.name(), id, &StoredItem { item, order, unique_name })
     }
 
     /// Writes an item and frees its unique name.
@@ -162,20 +160,21 @@ impl<'v> Desk<'v> {
         id: &str,
         item: &T,
     ) -> Result<()> {
-        let before = self.kept::<T>(repository.name(), id)?;
+        let before = self.load::<T>(repository.name(), id)?;
         let order = before.map_or_else(|| self.view().revision(), |before| before.order);
-        self.keep(repository.name(), id, &Kept { item, order, unique_name: None })
+        self.save(repository.name(), id, &StoredItem { item, order, unique_name: None })
     }
 
     /// Writes an item and moves it to the top of lists. `unique_name`: a name that no other item may have.
     pub(super) fn put_first<T: Serialize>(
         &mut self,
         repository: Repository,
-        (id, unique_name): (&str, Option<String>),
+        id: &str,
+        unique_name: Option<String>,
         item: &T,
     ) -> Result<()> {
         let order = self.view().revision();
-        self.keep(repository.name(), id, &Kept { item, order, unique_name })
+        self.save(repository.name(), id, &StoredItem { item, order, unique_name })
     }
 
     /// Deletes an item. Returns whether it existed.
@@ -185,26 +184,26 @@ impl<'v> Desk<'v> {
 
     /// The registry's settings.
     pub(super) fn settings(&mut self) -> Result<Settings> {
-        Ok(self.kept(SETTINGS, SETTINGS)?.map(|kept| kept.item).unwrap_or_default())
+        Ok(self.load(SETTINGS, SETTINGS)?.map(|stored| stored.item).unwrap_or_default())
     }
 
     /// The defaults for contracts that state no settings of their own.
     pub(super) fn defaults(&mut self) -> Result<Defaults> {
-        Ok(self.kept(SETTINGS, DEFAULTS)?.map(|kept| kept.item).unwrap_or_default())
+        Ok(self.load(SETTINGS, DEFAULTS)?.map(|stored| stored.item).unwrap_or_default())
     }
 
     pub(super) fn set_defaults(&mut self, defaults: &Defaults) -> Result<()> {
-        self.keep(SETTINGS, DEFAULTS, &Kept { item: defaults, order: 0, unique_name: None })
+        self.save(SETTINGS, DEFAULTS, &StoredItem { item: defaults, order: 0, unique_name: None })
     }
 
     pub(super) fn set_settings(&mut self, settings: &Settings) -> Result<()> {
-        self.keep(SETTINGS, SETTINGS, &Kept { item: settings, order: 0, unique_name: None })
+        self.save(SETTINGS, SETTINGS, &StoredItem { item: settings, order: 0, unique_name: None })
     }
 }
 
 /// Parses a document of the registry. Errors: `Unexpected` if somebody else has made it invalid.
 pub(super) fn read<T: DeserializeOwned>(json: &str) -> Result<T> {
-    let found = match json.contains(WRITTEN) {
+    let found = match json.contains(ORIGINAL) {
         true => exact::read(json).and_then(|item| serde_json::from_value(as_written(item))),
         false => exact::read(json),
     };
@@ -218,10 +217,10 @@ fn in_both_layouts(json: String) -> Result<String> {
         return Ok(json);
     }
     let mut contract: Value = read(&json)?;
-    if let Some(document) = contract.get_mut("document").filter(|document| layout::is_older(document)) {
-        let today = layout::today(document).into_owned();
-        let written = std::mem::replace(document, today);
-        contract.as_object_mut().and_then(|members| members.insert(WRITTEN.into(), written));
+    if let Some(document) = contract.get_mut("document").filter(|document| layout::is_v2(document)) {
+        let converted = layout::to_v3(document).into_owned();
+        let written = std::mem::replace(document, converted);
+        contract.as_object_mut().and_then(|members| members.insert(ORIGINAL.into(), written));
     }
     exact::written(&contract)
 }
@@ -229,7 +228,7 @@ fn in_both_layouts(json: String) -> Result<String> {
 /// Restores the document of a contract as its author wrote it.
 fn as_written(mut contract: Value) -> Value {
     if let Some(members) = contract.as_object_mut()
-        && let Some(written) = members.remove(WRITTEN)
+        && let Some(written) = members.remove(ORIGINAL)
     {
         members.insert("document".into(), written);
     }

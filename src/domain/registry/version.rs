@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{contract::set, odcs::text};
 
 /// The three numbers of a version.
-fn numbers(version: &str) -> Option<[u64; 3]> {
+fn parse(version: &str) -> Option<[u64; 3]> {
     let mut parts = version.split('.').map(|part| {
         let plain = part.bytes().all(|byte| byte.is_ascii_digit()) && (part == "0" || !part.starts_with('0'));
         if plain { part.parse().ok() } else { None }
@@ -18,8 +18,8 @@ fn numbers(version: &str) -> Option<[u64; 3]> {
     parts.next().is_none().then_some(numbers)
 }
 
-pub(super) fn raised(version: &str, bump: Bump) -> String {
-    let [major, minor, patch] = numbers(version).unwrap_or([1, 0, 0]);
+pub(super) fn bump_version(version: &str, bump: Bump) -> String {
+    let [major, minor, patch] = parse(version).unwrap_or([1, 0, 0]);
     match bump {
         Bump::Major => format!("{}.0.0", major.saturating_add(1)),
         Bump::Minor => format!("{major}.{}.0", minor.saturating_add(1)),
@@ -28,9 +28,9 @@ pub(super) fn raised(version: &str, bump: Bump) -> String {
 }
 
 /// Which number has increased between two versions; `None` if the second is not greater.
-fn growth(before: &str, after: &str) -> Option<Bump> {
-    let before = numbers(before).unwrap_or_default();
-    let after = numbers(after)?;
+fn bump_between(before: &str, after: &str) -> Option<Bump> {
+    let before = parse(before).unwrap_or_default();
+    let after = parse(after)?;
     if after <= before {
         return None;
     }
@@ -50,7 +50,7 @@ pub(super) fn version_id(contract: &str, version: &str) -> String {
 
 /// Checks the form of a version. Errors: `InvalidArgument`.
 pub(super) fn check_version(version: &str) -> Result<()> {
-    match numbers(version) {
+    match parse(version) {
         Some(_) => Ok(()),
         None => Err(Error::invalid("version", version, "must be three numbers, like 1.2.0")),
     }
@@ -60,12 +60,14 @@ pub(super) fn check_version(version: &str) -> Result<()> {
 /// `AlreadyExists`; `InvalidArgument`.
 pub(super) fn next_version(
     document: &mut Value,
-    (id, before): (&str, &str),
-    (bump, is_breaking): (Option<Bump>, bool),
+    id: &str,
+    before: &str,
+    bump: Option<Bump>,
+    is_breaking: bool,
 ) -> Result<Bump> {
     if let Some(bump) = bump {
         let bump = if is_breaking { Bump::Major } else { bump };
-        set(document, "version", raised(before, bump));
+        set(document, "version", bump_version(before, bump));
         return Ok(bump);
     }
     let version = text(document, "version");
@@ -74,14 +76,15 @@ pub(super) fn next_version(
         let name = format!("{}, with other content: raise the version", version_id(id, version));
         return Err(Error::AlreadyExists { kind: kind::CONTRACT_VERSION, name });
     }
-    match growth(before, version) {
+    match bump_between(before, version) {
         None => Err(Error::invalid(
             "version",
             version,
             format!("must be greater than {before}, the current version of the contract"),
         )),
         Some(bump) if is_breaking && bump != Bump::Major => {
-            let rule = format!("must be at least {}, because the change is breaking", raised(before, Bump::Major));
+            let rule =
+                format!("must be at least {}, because the change is breaking", bump_version(before, Bump::Major));
             Err(Error::invalid("version", version, rule))
         }
         Some(bump) => Ok(bump),
@@ -94,18 +97,21 @@ mod tests {
 
     #[test]
     fn versions_are_three_numbers_and_grow() {
-        assert_eq!(numbers("1.20.3"), Some([1, 20, 3]));
+        assert_eq!(parse("1.20.3"), Some([1, 20, 3]));
         for none in
             ["", "1", "1.2", "1.2.3.4", "v1.2.3", "1.2.x", "1.02.3", "1.2.3-beta", "1..3", "99999999999999999999.0.0"]
         {
-            assert_eq!(numbers(none), None, "{none}");
+            assert_eq!(parse(none), None, "{none}");
         }
-        let all = [Bump::Patch, Bump::Minor, Bump::Major].map(|bump| (bump, raised("1.2.3", bump)));
+        let all = [Bump::Patch, Bump::Minor, Bump::Major].map(|bump| (bump, bump_version("1.2.3", bump)));
         assert_eq!(all.clone().map(|(_, version)| version), ["1.2.4", "1.3.0", "2.0.0"]);
         for (bump, version) in all {
-            assert_eq!(growth("1.2.3", &version), Some(bump));
+            assert_eq!(bump_between("1.2.3", &version), Some(bump));
         }
-        assert_eq!((growth("1.2.3", "1.2.3"), growth("1.2.3", "0.9.9"), growth("1.2.3", "x")), (None, None, None));
-        assert_eq!(raised("spring", Bump::Patch), "1.0.1");
+        assert_eq!(
+            (bump_between("1.2.3", "1.2.3"), bump_between("1.2.3", "0.9.9"), bump_between("1.2.3", "x")),
+            (None, None, None)
+        );
+        assert_eq!(bump_version("spring", Bump::Patch), "1.0.1");
     }
 }

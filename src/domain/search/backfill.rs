@@ -25,20 +25,20 @@ use meshstore_core::{
     sweep::{Sight, Step, Sweep},
 };
 
-use super::super::list::successor;
+use crate::list::successor;
 
 /// Pause before looking for new work, in milliseconds.
-const REST_MS: u64 = 1_000;
+const PAUSE_MS: u64 = 1_000;
 /// How many progress records are read at once.
-const PAGE: usize = 64;
+const PROGRESS_BATCH: usize = 64;
 /// How many records are read at once.
-const READ: usize = 32;
+const READ_BATCH: usize = 32;
 /// How many records a step goes through, and how many of them it may update.
-const RECORDS: usize = 2_048;
-const ENTERED: usize = 256;
-/// The same limits in bytes of records and of index entries. The last record may exceed them.
-const RECORD_BYTES: usize = 8 << 20;
-const ENTRY_BYTES: usize = 1 << 20;
+const MAX_RECORDS: usize = 2_048;
+const MAX_UPDATES: usize = 256;
+/// Size limits of a step, for the records read and the index entries written. The last record may exceed them.
+const MAX_RECORD_BYTES: usize = 8 << 20;
+const MAX_ENTRY_BYTES: usize = 1 << 20;
 
 /// The progress of an unfinished index or migration.
 pub(crate) struct Checkpoint {
@@ -78,8 +78,8 @@ pub(crate) trait BackfillTarget: Sized {
         key: &Key,
         record: &Record,
     ) -> Result<std::result::Result<Option<Operation>, Violation>>;
-    /// Gives up the index or migration because of an unfit record.
-    fn give_up(&self, view: &View, unfit: Violation) -> Result<(Vec<Compare>, Vec<Operation>)>;
+    /// Aborts the index build or migration because a record violates it.
+    fn give_up(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)>;
     /// Stores the progress: the number of processed records and the last key, or no key if all are done.
     fn save_progress(
         &self,
@@ -97,54 +97,54 @@ pub(crate) fn reindexed(key: &Key, record: &Record, entries: Vec<Entry>) -> Opti
 
 /// Works on one index or migration after the other, until all are finished.
 #[derive(Debug)]
-pub struct Build<H> {
+pub struct Build<T> {
     /// When there was nothing to do: the revision of the last change to any progress record.
-    idle: Option<u64>,
+    idle_at: Option<u64>,
     /// Most records that the next step updates.
-    entered: usize,
-    homes: PhantomData<fn() -> H>,
+    max_updates: usize,
+    target: PhantomData<fn() -> T>,
 }
 
-impl<H> Default for Build<H> {
+impl<T> Default for Build<T> {
     fn default() -> Self {
-        Self { idle: None, entered: ENTERED, homes: PhantomData }
+        Self { idle_at: None, max_updates: MAX_UPDATES, target: PhantomData }
     }
 }
 
-impl<H: BackfillTarget> Sweep for Build<H> {
+impl<T: BackfillTarget> Sweep for Build<T> {
     fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
-        let changed = (sight.account)(H::PROGRESS).last_revision;
-        if self.idle == Some(changed) {
-            return Ok(Step::Rest(REST_MS));
+        let changed = (sight.account)(T::PROGRESS).last_revision;
+        if self.idle_at == Some(changed) {
+            return Ok(Step::Rest(PAUSE_MS));
         }
         let view = (sight.view)()?;
-        let Some((key, unfinished, revision)) = first_unfinished::<H>(&view)? else {
+        let Some((key, checkpoint, revision)) = first_unfinished::<T>(&view)? else {
             // A change that this view does not show yet is examined the next time.
-            self.idle = (changed <= view.revision()).then_some(changed);
-            return Ok(Step::Rest(REST_MS));
+            self.idle_at = (changed <= view.revision()).then_some(changed);
+            return Ok(Step::Rest(PAUSE_MS));
         };
-        let entered = self.entered;
-        self.entered = (entered * 2).min(ENTERED);
-        let mut part = Part { compares: vec![Compare::written_at(key.clone(), revision)], operations: vec![] };
-        part.fill::<H>(&view, &key, unfinished, entered)?;
-        Ok(Step::Propose(part.compares, Transaction::blind(part.operations)))
+        let max_updates = self.max_updates;
+        self.max_updates = (max_updates * 2).min(MAX_UPDATES);
+        let mut batch = Batch { compares: vec![Compare::written_at(key.clone(), revision)], operations: vec![] };
+        batch.fill::<T>(&view, &key, checkpoint, max_updates)?;
+        Ok(Step::Propose(batch.compares, Transaction::blind(batch.operations)))
     }
 
     fn begin_anew(&mut self) {
-        self.idle = None;
-        self.entered = (self.entered / 4).max(1);
+        self.idle_at = None;
+        self.max_updates = (self.max_updates / 4).max(1);
     }
 }
 
 /// The first unfinished index or migration: the key of its progress record, the progress, and the revision of that record.
-fn first_unfinished<H: BackfillTarget>(view: &View) -> Result<Option<(Key, Checkpoint, u64)>> {
+fn first_unfinished<T: BackfillTarget>(view: &View) -> Result<Option<(Key, Checkpoint, u64)>> {
     let mut start = Vec::new();
     loop {
-        let page = view.records(H::PROGRESS, &start, None, PAGE)?;
-        let ended = page.len() < PAGE;
+        let page = view.records(T::PROGRESS, &start, None, PROGRESS_BATCH)?;
+        let ended = page.len() < PROGRESS_BATCH;
         for (key, record) in page {
-            if let Some(unfinished) = H::checkpoint(view, &key, &record)? {
-                return Ok(Some((key, unfinished, record.mod_revision)));
+            if let Some(checkpoint) = T::checkpoint(view, &key, &record)? {
+                return Ok(Some((key, checkpoint, record.mod_revision)));
             }
             start = successor(&key.user_bytes());
         }
@@ -155,22 +155,23 @@ fn first_unfinished<H: BackfillTarget>(view: &View) -> Result<Option<(Key, Check
 }
 
 /// The transaction of one step.
-struct Part {
+struct Batch {
     compares: Vec<Compare>,
     operations: Vec<Operation>,
 }
 
-impl Part {
-    fn fill<H: BackfillTarget>(
+impl Batch {
+    /// Processes records from the checkpoint on, until `max` of them need an update or another limit is reached.
+    fn fill<T: BackfillTarget>(
         &mut self,
         view: &View,
         progress: &Key,
-        unfinished: Checkpoint,
-        most: usize,
+        checkpoint: Checkpoint,
+        max: usize,
     ) -> Result<()> {
-        let Checkpoint { target: name, mut processed, mut last_key } = unfinished;
+        let Checkpoint { target: name, mut processed, mut last_key } = checkpoint;
         // The definition and its progress record are always deleted together.
-        let Some(target) = H::find(view, progress, &name)? else {
+        let Some(target) = T::find(view, progress, &name)? else {
             return Err(view.fault(Fault::bug(format!("the record {progress} is of no index"))));
         };
         self.compares.push(target.guard());
@@ -178,28 +179,33 @@ impl Part {
         let mut records = 0;
         let mut record_bytes = 0;
         let mut entry_bytes = 0;
-        let full = |operations: usize, records: usize, record_bytes: usize, entry_bytes: usize| {
-            operations >= most || records >= RECORDS || record_bytes >= RECORD_BYTES || entry_bytes >= ENTRY_BYTES
+        let is_full = |operations: usize, records: usize, record_bytes: usize, entry_bytes: usize| {
+            operations >= max
+                || records >= MAX_RECORDS
+                || record_bytes >= MAX_RECORD_BYTES
+                || entry_bytes >= MAX_ENTRY_BYTES
         };
         let ended = 'all: loop {
-            let page = view.records(target.records(), &start, None, READ)?;
-            let last = page.len() < READ;
+            let page = view.records(target.records(), &start, None, READ_BATCH)?;
+            let last = page.len() < READ_BATCH;
             for (key, record) in page {
-                if full(self.operations.len(), records, record_bytes, entry_bytes) {
+                if is_full(self.operations.len(), records, record_bytes, entry_bytes) {
                     break 'all false;
                 }
                 last_key = key.user_bytes();
-                (records, processed, record_bytes) = (records + 1, processed + 1, record_bytes + record.value.len());
-                let completed = match target.process(view, &key, &record)? {
-                    Ok(completed) => completed,
-                    Err(unfit) => {
-                        let (compares, operations) = target.give_up(view, unfit)?;
+                records += 1;
+                processed += 1;
+                record_bytes += record.value.len();
+                let update = match target.process(view, &key, &record)? {
+                    Ok(update) => update,
+                    Err(violation) => {
+                        let (compares, operations) = target.give_up(view, violation)?;
                         self.compares.extend(compares);
                         self.operations = operations;
                         return Ok(());
                     }
                 };
-                if let Some(operation) = completed {
+                if let Some(operation) = update {
                     entry_bytes += match &operation {
                         Operation::Reindex { entries, .. } => entries.iter().map(|entry| entry.key.len()).sum(),
                         // Migrating a document writes all of it.

@@ -10,24 +10,24 @@ use meshstore_api::Result;
 use meshstore_core::{View, view::IndexEntry};
 
 use super::{
-    super::{
-        list::successor,
-        query::{
-            Field,
-            filter::{Matcher, Test},
-            order::{self, Held},
-            value::Value,
-        },
-    },
     SearchIndex, Searchable,
-    execute::indexed,
-    plan::{ENTRIES, Reach, Span, narrows_keys},
+    execute::read_indexed,
+    plan::{ENTRIES, IndexPath, Span, narrows_keys},
+};
+use crate::{
+    list::successor,
+    query::{
+        Field,
+        filter::{Matcher, Test},
+        order::{self, IndexedValue},
+        value::Value,
+    },
 };
 
 /// The number of records that match; `None` if no index is suited, and the records must be read. An index is suited if it has all
 /// fields of the filter, and narrows the search as much as any other. If the filter narrows the keys, these may be the better way.
-pub(crate) fn count<H: Searchable>(
-    home: &H,
+pub(crate) fn count<S: Searchable>(
+    source: &S,
     view: &View,
     indexes: &[SearchIndex],
     matcher: &Matcher,
@@ -37,23 +37,24 @@ pub(crate) fn count<H: Searchable>(
     if narrows_keys(&tests) {
         return Ok(None);
     }
-    let reaches: Vec<_> = indexes.iter().map(|index| Reach::of(index, &tests, None)).collect();
-    let best = reaches.iter().map(Reach::strength).max();
-    let has = |index: &SearchIndex, field: &Field| *field == Field::Key || index.by.iter().any(|by| by.field == *field);
-    let is_suited = |reach: &&Reach<'_>| {
-        reach.narrows > 0
-            && Some(reach.strength()) == best
-            && !reach.index.several
-            && fields.iter().all(|field| has(reach.index, field))
+    let paths: Vec<_> = indexes.iter().map(|index| IndexPath::new(index, &tests, None)).collect();
+    let best = paths.iter().map(IndexPath::selectivity).max();
+    let covers =
+        |index: &SearchIndex, field: &Field| *field == Field::Key || index.by.iter().any(|by| by.field == *field);
+    let is_suited = |path: &&IndexPath<'_>| {
+        path.constrained_fields > 0
+            && Some(path.selectivity()) == best
+            && !path.index.several
+            && fields.iter().all(|field| covers(path.index, field))
     };
-    let Some(reach) = reaches.iter().find(is_suited) else { return Ok(None) };
-    let mut counting = Counting { home, view, index: reach.index, matcher, fields, count: 0 };
-    reach.spans.iter().try_for_each(|span| counting.add(span))?;
-    Ok(Some(counting.count))
+    let Some(path) = paths.iter().find(is_suited) else { return Ok(None) };
+    let mut counter = Counter { source, view, index: path.index, matcher, fields, count: 0 };
+    path.spans.iter().try_for_each(|span| counter.add(span))?;
+    Ok(Some(counter.count))
 }
 
-struct Counting<'c, H> {
-    home: &'c H,
+struct Counter<'c, S> {
+    source: &'c S,
     view: &'c View,
     index: &'c SearchIndex,
     matcher: &'c Matcher,
@@ -62,7 +63,7 @@ struct Counting<'c, H> {
     count: u64,
 }
 
-impl<H: Searchable> Counting<'_, H> {
+impl<S: Searchable> Counter<'_, S> {
     /// Counts the matches in a range of the index.
     fn add(&mut self, Span { start, end }: &Span) -> Result<()> {
         let mut start = start.clone();
@@ -74,13 +75,13 @@ impl<H: Searchable> Counting<'_, H> {
             let page = self.view.entries(self.index.scope, &start, end.as_deref(), ENTRIES)?;
             let is_last = page.len() < ENTRIES;
             for entry in page {
-                let known = last.as_ref().filter(|(key, _)| !asks_for_keys && *key == entry.entry_key);
-                let matches = match known.map(|(_, matches)| *matches).or_else(|| self.told(&entry)) {
+                let cached = last.as_ref().filter(|(key, _)| !asks_for_keys && *key == entry.entry_key);
+                let matches = match cached.map(|(_, matches)| *matches).or_else(|| self.match_entry(&entry)) {
                     Some(matches) => {
                         last = Some((entry.entry_key, matches));
                         matches
                     }
-                    None => self.read(&entry)?,
+                    None => self.match_record(&entry)?,
                 };
                 self.count += u64::from(matches);
                 start = successor(&entry.position);
@@ -92,25 +93,26 @@ impl<H: Searchable> Counting<'_, H> {
     }
 
     /// Whether the record of an entry matches; `None` if the entry does not tell.
-    fn told(&self, entry: &IndexEntry) -> Option<bool> {
-        let held = order::held(&entry.entry_key, &self.index.by)?;
-        let of =
-            |field: &Field| self.index.by.iter().zip(&held).find(|(by, _)| by.field == *field).map(|(_, held)| held);
-        if self.fields.iter().any(|field| matches!(of(field), Some(Held::InPart))) {
+    fn match_entry(&self, entry: &IndexEntry) -> Option<bool> {
+        let values = order::decode_entry(&entry.entry_key, &self.index.by)?;
+        let value_of = |field: &Field| {
+            self.index.by.iter().zip(&values).find(|(by, _)| by.field == *field).map(|(_, value)| value)
+        };
+        if self.fields.iter().any(|field| matches!(value_of(field), Some(IndexedValue::InPart))) {
             return None;
         }
         let key = entry.record_key.user_bytes();
-        Some(self.matcher.holds(&|Test { field, check }| match (field, of(field)) {
+        Some(self.matcher.holds(&|Test { field, check }| match (field, value_of(field)) {
             (Field::Key, _) => check.holds(&Value::Text(Cow::Borrowed(&key))),
-            (_, Some(Held::Whole(value))) => check.holds(value),
+            (_, Some(IndexedValue::Whole(value))) => check.holds(value),
             _ => false,
         }))
     }
 
     /// Whether the record of an entry matches, from the record itself.
-    fn read(&self, IndexEntry { record_key, .. }: &IndexEntry) -> Result<bool> {
+    fn match_record(&self, IndexEntry { record_key, .. }: &IndexEntry) -> Result<bool> {
         self.view.check()?;
-        let record = indexed(self.view, record_key)?;
-        self.home.sort_key_if_match(self.view, record_key, &record).map(|order| order.is_some())
+        let record = read_indexed(self.view, record_key)?;
+        self.source.sort_key_if_match(self.view, record_key, &record).map(|order| order.is_some())
     }
 }

@@ -12,83 +12,91 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    super::list::{Cursor, successor},
     Paging, ResultPage, Searchable,
     plan::{Candidates, Plan, Span},
 };
+use crate::list::{Cursor, successor};
 
 /// How many records are read at once. This limits the memory used beside the page.
-const READ: usize = 32;
-/// How many records are read at once after small ones, since each read of a range costs as much as reading some dozen of them. Large
-/// records may follow, so this limits the memory, too.
-const READ_SMALL: usize = 128;
-/// More than [`READ`] records are read at once only if the largest ones before them would have fewer bytes together.
-const READ_BYTES: usize = 1 << 20;
+const READ_BATCH: usize = 32;
+/// Largest batch, used while records are small: each range read costs as much as some dozen small records. Large records may
+/// follow, so this also bounds memory.
+const MAX_READ_BATCH: usize = 128;
+/// A batch grows beyond [`READ_BATCH`] only if it stays within this size, estimated from the largest record of the previous batch.
+const READ_BATCH_BYTES: usize = 1 << 20;
 /// Length of the hash of the sort fields in a cursor.
-const SUM_BYTES: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 /// Memory for a key that is kept for sorting, beyond its bytes.
-const OVERHEAD: usize = 64;
+const SORT_ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The page so far.
 struct Page<T> {
     items: Vec<T>,
     bytes: usize,
-    left_out: usize,
+    to_skip: usize,
     /// Whether there are more records than fit.
-    more: bool,
+    has_more: bool,
     /// The key of the last record, and its encoded sort fields.
     last: Option<(Bytes, Vec<u8>)>,
 }
 
-/// A search that is being executed.
-pub(crate) struct Executor<'r, H: Searchable> {
-    pub(super) home: &'r H,
+/// The last record of the previous page of a sorted search.
+pub(super) struct LastRecord {
+    sort_key: Vec<u8>,
+    /// Its key within the scope.
+    pub(super) name: Bytes,
+    pub(super) record: Record,
+}
+
+/// Executes the plan of a search.
+pub(crate) struct Executor<'r, S: Searchable> {
+    pub(super) source: &'r S,
     pub(super) view: &'r View,
-    pub(super) terms: &'r Paging,
-    page: Page<H::Item>,
+    pub(super) paging: &'r Paging,
+    page: Page<S::Item>,
     pub(super) explanation: Explanation,
 }
 
-impl<'r, H: Searchable> Executor<'r, H> {
-    pub(crate) fn new(home: &'r H, view: &'r View, terms: &'r Paging, explanation: Explanation) -> Self {
-        let page = Page { items: vec![], bytes: 0, left_out: terms.offset, more: false, last: None };
-        Self { home, view, terms, page, explanation }
+impl<'r, S: Searchable> Executor<'r, S> {
+    pub(crate) fn new(source: &'r S, view: &'r View, paging: &'r Paging, explanation: Explanation) -> Self {
+        let page = Page { items: vec![], bytes: 0, to_skip: paging.offset, has_more: false, last: None };
+        Self { source, view, paging, page, explanation }
     }
 
     /// Fills the page. Errors: `InvalidArgument` for a cursor that this store did not make; `Refused` if sorting would take too
     /// much memory.
     pub(crate) fn fill(&mut self, plan: &Plan<'_>) -> Result<()> {
-        let after = self.terms.after.as_ref().map(|cursor| cursor.position.clone());
-        if self.terms.sorted {
-            let after = after.map(|position| self.place(&position)).transpose()?;
+        let after = self.paging.after.as_ref().map(|cursor| cursor.position.clone());
+        if self.paging.sorted {
+            let after = after.map(|position| self.resolve_cursor(&position)).transpose()?;
             return match plan {
-                Plan::Ordered(reach) => self.ordered(reach, after),
-                plan => self.sorted(plan, after),
+                Plan::Ordered(path) => self.fill_in_index_order(path, after),
+                plan => self.fill_by_sorting(plan, after),
             };
         }
         match (plan, after) {
-            (Plan::Ordered(reach), after) => {
+            (Plan::Ordered(path), after) => {
                 // All records in its ranges have the same entry, so they are in key order.
-                let key = after.map(|name| self.home.records().key(&name));
-                let from = key.and_then(|key| reach.position(&key)).map(|position| successor(&position));
-                self.walk(reach, from, |run, key| {
-                    let record = run.record(&key)?;
-                    run.offer(&key, &record)
+                let key = after.map(|name| self.source.records().key(&name));
+                let from = key.and_then(|key| path.position(&key)).map(|position| successor(&position));
+                self.scan_index(path, from, |executor, key| {
+                    let record = executor.record(&key)?;
+                    executor.offer(&key, &record)
                 })
             }
-            (Plan::Candidates(Candidates { keys, ranked: true, .. }), after) => self.ranked(keys, after),
+            (Plan::Candidates(Candidates { keys, ranked: true, .. }), after) => self.fill_ranked(keys, after),
             (plan, after) => {
                 let from = after.map(|name| successor(&name));
-                self.each(plan, from, |run, key, record| run.offer(&key, &record))
+                self.for_each_candidate(plan, from, |executor, key, record| executor.offer(&key, &record))
             }
         }
     }
 
     /// Calls `visit` for each matching record, in any order, until it returns false.
     pub(crate) fn visit(&mut self, plan: &Plan<'_>, mut visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
-        self.each(plan, None, |run, key, record| match run.order_if_wanted(&key, &record)? {
+        self.for_each_candidate(plan, None, |executor, key, record| match executor.examine(&key, &record)? {
             Some(_) => {
-                run.explanation.returned += 1;
+                executor.explanation.returned += 1;
                 visit(key, record)
             }
             None => Ok(true),
@@ -101,14 +109,14 @@ impl<'r, H: Searchable> Executor<'r, H> {
     }
 
     /// The finished page.
-    pub(crate) fn into_page(self) -> ResultPage<H::Item> {
-        let Page { items, more, last, .. } = self.page;
-        let cursor = last.filter(|_| more).map(|(key, order)| Cursor {
+    pub(crate) fn into_page(self) -> ResultPage<S::Item> {
+        let Page { items, has_more, last, .. } = self.page;
+        let cursor = last.filter(|_| has_more).map(|(key, sort_key)| Cursor {
             revision: self.view.revision(),
-            fingerprint: self.terms.fingerprint,
-            position: match self.terms.sorted {
+            fingerprint: self.paging.fingerprint,
+            position: match self.paging.sorted {
                 false => key,
-                true => [key.as_ref(), &order_sum(&order)].concat().into(),
+                true => [key.as_ref(), &sort_key_checksum(&sort_key)].concat().into(),
             },
         });
         let next_cursor = cursor.map(|cursor| cursor.text()).unwrap_or_default();
@@ -117,74 +125,75 @@ impl<'r, H: Searchable> Executor<'r, H> {
 
     /// Looks up the last record of the previous page: its sort fields, key and content. The cursor contains a hash of the sort
     /// fields, because a transaction may have changed the record since.
-    fn place(&self, position: &Bytes) -> Result<(Vec<u8>, Bytes, Record)> {
-        let wrong = || Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged");
-        let at = position.len().checked_sub(SUM_BYTES).ok_or_else(wrong)?;
+    fn resolve_cursor(&self, position: &Bytes) -> Result<LastRecord> {
+        let malformed = || Error::invalid("cursor", "", "must be the next_cursor of the previous page, unchanged");
+        let at = position.len().checked_sub(CHECKSUM_BYTES).ok_or_else(malformed)?;
         let name = position.slice(..at);
-        let sum = position.slice(at..);
-        let key = self.home.records().key(&name);
-        // Among committed records it exists at this revision, unless the cursor is forged.
+        let checksum = position.slice(at..);
+        let key = self.source.records().key(&name);
+        // Unless the cursor is forged, the record exists in the committed state of this revision.
         let committed = self.view.committed().record(&key)?.is_some();
-        let record = self.view.record(&key)?.ok_or_else(|| if committed { changed() } else { wrong() })?;
-        let order = self.home.sort_key(self.view, &key, &record)?;
-        if order_sum(&order) != *sum {
-            return Err(changed());
+        let record =
+            self.view.record(&key)?.ok_or_else(|| if committed { cursor_record_changed() } else { malformed() })?;
+        let sort_key = self.source.sort_key(self.view, &key, &record)?;
+        if sort_key_checksum(&sort_key) != *checksum {
+            return Err(cursor_record_changed());
         }
-        Ok((order, name, record))
+        Ok(LastRecord { sort_key, name, record })
     }
 
     /// Reads a record that an index refers to.
     pub(super) fn record(&self, key: &Key) -> Result<Record> {
-        indexed(self.view, key)
+        read_indexed(self.view, key)
     }
 
     /// The encoded sort fields of a record if it matches the filter.
-    fn order_if_wanted(&mut self, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
+    fn examine(&mut self, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
         self.explanation.values_examined += 1;
-        // Asked for every record, since a large record and a long filter take time.
+        // Check for cancellation at every record, since a large record and a long filter take time.
         self.view.check()?;
-        self.home.sort_key_if_match(self.view, key, record)
+        self.source.sort_key_if_match(self.view, key, record)
     }
 
     /// Puts a record on the page if it matches. Returns whether to continue.
     pub(super) fn offer(&mut self, key: &Key, record: &Record) -> Result<bool> {
-        let Some(order) = self.order_if_wanted(key, record)? else { return Ok(true) };
-        if self.page.left_out > 0 {
-            self.page.left_out -= 1;
+        let Some(sort_key) = self.examine(key, record)? else { return Ok(true) };
+        if self.page.to_skip > 0 {
+            self.page.to_skip -= 1;
             return Ok(true);
         }
-        self.put(key, record, order)
+        self.push(key, record, sort_key)
     }
 
     /// Puts a matching record on the page. Returns whether to continue.
-    fn put(&mut self, key: &Key, record: &Record, order: Vec<u8>) -> Result<bool> {
-        if self.page.items.len() >= self.terms.limit {
-            self.page.more = true;
+    fn push(&mut self, key: &Key, record: &Record, sort_key: Vec<u8>) -> Result<bool> {
+        if self.page.items.len() >= self.paging.limit {
+            self.page.has_more = true;
             return Ok(false);
         }
         let is_first = self.page.items.is_empty();
-        let (item, bytes) = match self.home.item(self.view, key, record) {
+        let (item, bytes) = match self.source.item(self.view, key, record) {
             // The item fits on no page. The items before it are returned first; the next page reports the error.
             Err(Error::Refused(_)) if !is_first => {
-                self.page.more = true;
+                self.page.has_more = true;
                 return Ok(false);
             }
             item => item?,
         };
-        if !is_first && self.page.bytes + bytes > self.terms.bytes {
-            self.page.more = true;
+        if !is_first && self.page.bytes + bytes > self.paging.bytes {
+            self.page.has_more = true;
             return Ok(false);
         }
         self.page.bytes += bytes;
         self.page.items.push(item);
         self.explanation.returned += 1;
-        self.page.last = Some((key.user_bytes(), order));
+        self.page.last = Some((key.user_bytes(), sort_key));
         Ok(true)
     }
 
     /// Calls `visit` for each record that the plan finds, until it returns false. The records come in key order, unless the plan
     /// reads an index in its order. `from`: the first key to visit, if they come in key order.
-    fn each(
+    fn for_each_candidate(
         &mut self,
         plan: &Plan<'_>,
         from: Option<Vec<u8>>,
@@ -193,10 +202,10 @@ impl<'r, H: Searchable> Executor<'r, H> {
         match plan {
             Plan::Keys(Span { start, end }) => {
                 let mut start = from.unwrap_or_default().max(start.clone());
-                let mut at_once = READ;
+                let mut batch_size = READ_BATCH;
                 loop {
-                    let page = self.view.records(self.home.records(), &start, end.as_deref(), at_once)?;
-                    let last = page.len() < at_once;
+                    let page = self.view.records(self.source.records(), &start, end.as_deref(), batch_size)?;
+                    let last = page.len() < batch_size;
                     let read = page.len();
                     let largest = page.iter().map(|(_, record)| record.value.len()).max().unwrap_or_default();
                     if let Some((key, _)) = page.last() {
@@ -211,14 +220,14 @@ impl<'r, H: Searchable> Executor<'r, H> {
                     if last {
                         return Ok(());
                     }
-                    at_once = self.next_read(read, largest);
+                    batch_size = self.next_batch_size(read, largest);
                 }
             }
-            Plan::Picked(_, keys) | Plan::Candidates(Candidates { keys, .. }) => {
+            Plan::IndexLookup(_, keys) | Plan::Candidates(Candidates { keys, .. }) => {
                 let from = from.unwrap_or_default();
                 let first = keys.partition_point(|key| key.as_ref() < from.as_slice());
                 for key in keys.iter().skip(first) {
-                    let key = self.home.records().key(key);
+                    let key = self.source.records().key(key);
                     let record = self.record(&key)?;
                     if !visit(self, key, record)? {
                         return Ok(());
@@ -226,40 +235,40 @@ impl<'r, H: Searchable> Executor<'r, H> {
                 }
                 Ok(())
             }
-            Plan::Ordered(reach) => self.walk(reach, None, |run, key| {
-                let record = run.record(&key)?;
-                visit(run, key, record)
+            Plan::Ordered(path) => self.scan_index(path, None, |executor, key| {
+                let record = executor.record(&key)?;
+                visit(executor, key, record)
             }),
         }
     }
 
     /// How many records to read at once after `read` records, the largest of which has `largest` bytes: the more, the smaller they
     /// are, but not more than the page is likely to need.
-    fn next_read(&self, read: usize, largest: usize) -> usize {
-        // A transaction depends on everything that it has read.
+    fn next_batch_size(&self, read: usize, largest: usize) -> usize {
+        // Reading ahead would enlarge the read set of an interactive transaction, and cause conflicts.
         if self.view.is_uncommitted() {
-            return READ;
+            return READ_BATCH;
         }
-        let needed = if self.terms.sorted { usize::MAX } else { self.needed() };
-        needed.min(READ_BYTES / largest.max(1)).min(read * 2).clamp(READ, READ_SMALL)
+        let needed = if self.paging.sorted { usize::MAX } else { self.needed() };
+        needed.min(READ_BATCH_BYTES / largest.max(1)).min(read * 2).clamp(READ_BATCH, MAX_READ_BATCH)
     }
 
     /// How many records the rest of the page needs if as many of them match as so far.
     fn needed(&self) -> usize {
-        let found = self.terms.offset - self.page.left_out + self.page.items.len();
-        let missing = (self.terms.limit - self.page.items.len()).saturating_add(self.page.left_out).saturating_add(1);
+        let found = self.paging.offset - self.page.to_skip + self.page.items.len();
+        let missing = (self.paging.limit - self.page.items.len()).saturating_add(self.page.to_skip).saturating_add(1);
         let examined = usize::try_from(self.explanation.values_examined).unwrap_or(usize::MAX);
         missing.saturating_mul(examined / found.max(1))
     }
 
     /// Puts records on the page that are in the requested order already. `after`: the last record of the previous page.
-    fn ranked(&mut self, keys: &[Bytes], after: Option<Bytes>) -> Result<()> {
+    fn fill_ranked(&mut self, keys: &[Bytes], after: Option<Bytes>) -> Result<()> {
         let from = match after {
             None => 0,
-            Some(last) => keys.iter().position(|key| *key == last).ok_or_else(changed)? + 1,
+            Some(last) => keys.iter().position(|key| *key == last).ok_or_else(cursor_record_changed)? + 1,
         };
         for key in keys.iter().skip(from) {
-            let key = self.home.records().key(key);
+            let key = self.source.records().key(key);
             let record = self.record(&key)?;
             if !self.offer(&key, &record)? {
                 break;
@@ -269,39 +278,39 @@ impl<'r, H: Searchable> Executor<'r, H> {
     }
 
     /// Reads everything that the plan finds, and keeps the records that may belong on the page.
-    fn sorted(&mut self, plan: &Plan<'_>, after: Option<(Vec<u8>, Bytes, Record)>) -> Result<()> {
+    fn fill_by_sorting(&mut self, plan: &Plan<'_>, after: Option<LastRecord>) -> Result<()> {
         self.explanation.sorted = true;
-        let after = after.map(|(order, name, _)| (order, name));
-        let most = self.terms.limit.saturating_add(self.terms.offset).saturating_add(1);
-        let mut first = BinaryHeap::new();
+        let after = after.map(|last| (last.sort_key, last.name));
+        let max = self.paging.limit.saturating_add(self.paging.offset).saturating_add(1);
+        let mut heap = BinaryHeap::new();
         let mut bytes = 0usize;
-        let weight = |(order, key): &(Vec<u8>, Bytes)| order.len() + key.len() + OVERHEAD;
-        self.each(plan, None, |run, key, record| {
-            let Some(order) = run.order_if_wanted(&key, &record)? else { return Ok(true) };
-            // Most records are behind the page, which shows before anything is kept of them.
-            let is_behind = |(last, name): &(Vec<u8>, Bytes)| match order.cmp(last) {
+        let size_of_entry = |(sort_key, key): &(Vec<u8>, Bytes)| sort_key.len() + key.len() + SORT_ENTRY_OVERHEAD_BYTES;
+        self.for_each_candidate(plan, None, |executor, key, record| {
+            let Some(sort_key) = executor.examine(&key, &record)? else { return Ok(true) };
+            // Most records sort after the page. Reject them before their keys are copied.
+            let sorts_after = |(last, name): &(Vec<u8>, Bytes)| match sort_key.cmp(last) {
                 Ordering::Equal => key.user_bytes() > *name,
                 ordering => ordering.is_gt(),
             };
-            if first.len() >= most && first.peek().is_some_and(is_behind) {
+            if heap.len() >= max && heap.peek().is_some_and(sorts_after) {
                 return Ok(true);
             }
-            let place = (order, key.user_bytes());
-            if after.as_ref().is_some_and(|after| place <= *after) {
+            let entry = (sort_key, key.user_bytes());
+            if after.as_ref().is_some_and(|after| entry <= *after) {
                 return Ok(true);
             }
-            bytes += weight(&place);
-            first.push(place);
-            if first.len() > most {
-                bytes -= first.pop().as_ref().map_or(0, weight);
+            bytes += size_of_entry(&entry);
+            heap.push(entry);
+            if heap.len() > max {
+                bytes -= heap.pop().as_ref().map_or(0, size_of_entry);
             }
-            if bytes > limits::SORT_BYTES { Err(too_much()) } else { Ok(true) }
+            if bytes > limits::SORT_BYTES { Err(sort_limit_exceeded()) } else { Ok(true) }
         })?;
-        let places = first.into_sorted_vec();
-        for (order, name) in places.into_iter().skip(self.terms.offset) {
-            let key = self.home.records().key(&name);
+        let entries = heap.into_sorted_vec();
+        for (sort_key, name) in entries.into_iter().skip(self.paging.offset) {
+            let key = self.source.records().key(&name);
             let record = self.record(&key)?;
-            if !self.put(&key, &record, order)? {
+            if !self.push(&key, &record, sort_key)? {
                 break;
             }
         }
@@ -310,21 +319,21 @@ impl<'r, H: Searchable> Executor<'r, H> {
 }
 
 /// Reads a record that an index refers to.
-pub(super) fn indexed(view: &View, key: &Key) -> Result<Record> {
+pub(super) fn read_indexed(view: &View, key: &Key) -> Result<Record> {
     let missing = || view.fault(Fault::bug(format!("an index names the record {key}, which is not there")));
     view.record(key)?.ok_or_else(missing)
 }
 
-fn changed() -> Error {
+fn cursor_record_changed() -> Error {
     Error::Refused("this transaction has changed the last item of the previous page: start the query again".into())
 }
 
 /// A short hash of a record's sort fields.
-fn order_sum(order: &[u8]) -> [u8; SUM_BYTES] {
-    crc32c::crc32c(order).to_be_bytes()
+fn sort_key_checksum(sort_key: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    crc32c::crc32c(sort_key).to_be_bytes()
 }
 
-fn too_much() -> Error {
+fn sort_limit_exceeded() -> Error {
     Error::Refused(format!(
         "the query would have to keep more than {} MiB of keys to sort them; narrow its filter, ask for a smaller limit or \
          offset (a cursor instead of it), or create an index with the fields that it sorts by",

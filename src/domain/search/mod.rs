@@ -15,8 +15,8 @@
 //! * **Time**: before each record the search checks whether the caller still waits, so an abandoned search ends at the next
 //!   record.
 //!
-//! Invariants of an index: each record that it covers has at least one entry in it. The entries depend on the record alone, and
-//! are encoded by [`order`](super::query::order), so they have the order of the fields. Special entries, the *marks* ([`MARKS`]),
+//! Invariants of an index: each record that it covers has at least one entry in it. The entries depend on the record alone, and are
+//! encoded by [`order`](super::query::order), so they have the order of the fields. Special entries, the *marks* ([`MARK_PREFIX`]),
 //! say that some record makes the index unfit for a purpose, such as sorting.
 
 pub(super) mod backfill;
@@ -41,14 +41,14 @@ use super::{
     query::order::By,
 };
 
-/// The prefix of marks. They sort before all other entries, which begin at [`FIRST`]. A transaction that reads marks does not
+/// The prefix of marks. They sort before all other entries, which begin at [`FIRST_ENTRY`]. A transaction that reads marks does not
 /// depend on them at its commit: they influence the plan and never the answer. Otherwise any two writers of a collection would
 /// conflict.
-pub(super) const MARKS: &[u8] = &[keyspace::INDEX_MARK];
+pub(super) const MARK_PREFIX: &[u8] = &[keyspace::INDEX_MARK];
 /// The mark of a record with a cut field. An index that contains it cannot be used for sorting.
 pub(super) const TRUNCATED_MARK: &[u8] = &[keyspace::INDEX_MARK];
 /// The lowest possible entry that is not a mark.
-pub(super) const FIRST: &[u8] = &[keyspace::INDEX_MARK + 1];
+pub(super) const FIRST_ENTRY: &[u8] = &[keyspace::INDEX_MARK + 1];
 
 /// An index that a search may use.
 pub(super) struct SearchIndex {
@@ -95,10 +95,12 @@ pub(super) struct Paging {
     /// Whether there are sort fields.
     sorted: bool,
     /// Whether the limit is 0, so that the page is empty.
-    none: bool,
+    zero_limit: bool,
 }
 
 impl Paging {
+    /// Validates the paging parameters of a request.
+    ///
     /// Errors: `InvalidArgument` for a limit or cursor that is malformed, or a cursor of another search.
     pub(super) fn new(limit: Option<u32>, offset: u64, cursor: &str, fingerprint: u64, sorted: bool) -> Result<Self> {
         if offset > 0 && !cursor.is_empty() {
@@ -112,7 +114,7 @@ impl Paging {
             after: Cursor::parse(cursor, fingerprint)?,
             fingerprint,
             sorted,
-            none: limit == Some(0),
+            zero_limit: limit == Some(0),
         })
     }
 
@@ -125,7 +127,7 @@ impl Paging {
             after: None,
             fingerprint: 0,
             sorted: false,
-            none: false,
+            zero_limit: false,
         }
     }
 
@@ -142,7 +144,7 @@ impl Paging {
 
     /// Whether the page is empty because the limit is 0.
     pub(super) fn has_zero_limit(&self) -> bool {
-        self.none
+        self.zero_limit
     }
 
     /// Checks that the cursor fits the view. Errors: `InvalidArgument` for a cursor that this store did not make.

@@ -27,17 +27,15 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{
-    super::{
-        list::successor,
-        query::{
-            Field,
-            filter::{Check, Test},
-            order::{self, By},
-            value::Value,
-        },
+use super::{FIRST_ENTRY, MARK_PREFIX, SearchIndex};
+use crate::{
+    list::successor,
+    query::{
+        Field,
+        filter::{Check, Test},
+        order::{self, By},
+        value::Value,
     },
-    FIRST, MARKS, SearchIndex,
 };
 
 /// How many index entries are read at once.
@@ -77,9 +75,9 @@ pub(crate) enum Plan<'a> {
     /// Records in a range of keys.
     Keys(Span),
     /// Records found by an index, in order of their keys.
-    Picked(Reach<'a>, Vec<Bytes>),
+    IndexLookup(IndexPath<'a>, Vec<Bytes>),
     /// Records in the order of an index, which is the requested one.
-    Ordered(Reach<'a>),
+    Ordered(IndexPath<'a>),
     /// Records found in another way, such as a text index.
     Candidates(Candidates),
 }
@@ -95,22 +93,24 @@ pub(crate) struct Candidates {
     pub(crate) ranked: bool,
 }
 
-/// How an index can serve a search.
-pub(crate) struct Reach<'a> {
+/// An access path: the ranges of an index that a search would read, and the order that they give.
+pub(crate) struct IndexPath<'a> {
     pub(super) index: &'a SearchIndex,
     /// How many of its fields narrow the search.
-    pub(super) narrows: usize,
+    pub(super) constrained_fields: usize,
     /// How many of its first fields must equal a single value.
-    fixed: usize,
+    equality_fields: usize,
+    /// The ranges to read.
     pub(super) spans: Vec<Span>,
+    /// Whether reading them gives the requested order.
     ordered: bool,
     /// Whether the requested order is that of the index read backwards.
-    pub(super) back: bool,
+    pub(super) backward: bool,
     /// When reading backwards: the entry of records that lack the last field, if the ranges include it. These records come last
     /// in both directions.
-    pub(super) lacking: Option<Vec<u8>>,
+    pub(super) missing_entry: Option<Vec<u8>>,
     /// The entry that all records in its ranges have, if it is the same for all.
-    alike: Option<Vec<u8>>,
+    common_entry: Option<Vec<u8>>,
 }
 
 /// Chooses a plan. `tests`: conditions that hold for all matching records. `sort`: the requested order; `None` if no index can
@@ -121,36 +121,39 @@ pub(crate) fn plan<'a>(
     tests: &[&Test],
     sort: Option<&[By]>,
 ) -> Result<(Plan<'a>, u64)> {
-    let mut reaches = Vec::new();
+    let mut paths = Vec::new();
     for index in indexes {
-        let mut reach = Reach::of(index, tests, sort);
-        reach.ordered = reach.ordered
+        let mut path = IndexPath::new(index, tests, sort);
+        path.ordered = path.ordered
             && !index.several
             // A transaction records its range reads from the beginning of the range, which does not fit reading backwards.
-            && !(reach.back && view.is_uncommitted())
-            && view.entries(index.scope, MARKS, Some(FIRST), 1)?.is_empty();
-        reaches.push(reach);
+            && !(path.backward && view.is_uncommitted())
+            && view.entries(index.scope, MARK_PREFIX, Some(FIRST_ENTRY), 1)?.is_empty();
+        paths.push(path);
     }
     // The sort is stable: of equally good indexes the first one is taken.
-    reaches.sort_by_key(|reach| std::cmp::Reverse(reach.strength()));
-    let take = |reaches: &mut Vec<Reach<'a>>, wanted: &dyn Fn(&Reach<'a>) -> bool| {
-        reaches.iter().position(wanted).map(|at| reaches.remove(at))
+    paths.sort_by_key(|path| std::cmp::Reverse(path.selectivity()));
+    let take = |paths: &mut Vec<IndexPath<'a>>, accepts: &dyn Fn(&IndexPath<'a>) -> bool| {
+        paths.iter().position(accepts).map(|at| paths.remove(at))
     };
-    if let Some(reach) = take(&mut reaches, &|reach| reach.ordered && reach.narrows > 0) {
-        return Ok((Plan::Ordered(reach), 0));
+    if let Some(path) = take(&mut paths, &|path| path.ordered && path.constrained_fields > 0) {
+        return Ok((Plan::Ordered(path), 0));
     }
-    let keys = keys(tests);
-    let one = keys.end.as_ref().is_some_and(|end| *end == successor(&keys.start));
+    let keys = key_range(tests);
+    let is_single_key = keys.end.as_ref().is_some_and(|end| *end == successor(&keys.start));
     let narrowed = !keys.is_all();
     let mut examined = 0;
-    if !one && let Some(reach) = take(&mut reaches, &|reach| reach.narrows > 0 && (reach.fixed > 0 || !narrowed)) {
-        let picked = reach.pick(view, &mut examined)?;
-        if let Some(picked) = picked {
-            return Ok((Plan::Picked(reach, picked), examined));
+    if !is_single_key
+        && let Some(path) =
+            take(&mut paths, &|path| path.constrained_fields > 0 && (path.equality_fields > 0 || !narrowed))
+    {
+        let found_keys = path.collect_keys(view, &mut examined)?;
+        if let Some(found_keys) = found_keys {
+            return Ok((Plan::IndexLookup(path, found_keys), examined));
         }
     }
-    match take(&mut reaches, &|reach| reach.ordered) {
-        Some(reach) if !narrowed && sort.is_some_and(|sort| !sort.is_empty()) => Ok((Plan::Ordered(reach), examined)),
+    match take(&mut paths, &|path| path.ordered) {
+        Some(path) if !narrowed && sort.is_some_and(|sort| !sort.is_empty()) => Ok((Plan::Ordered(path), examined)),
         _ => Ok((Plan::Keys(keys), examined)),
     }
 }
@@ -162,92 +165,102 @@ pub(crate) fn plan_count<'a>(view: &View, indexes: &'a [SearchIndex], tests: &[&
         return Ok((plan, examined));
     }
     // A record with several entries would be counted several times.
-    let reaches = indexes.iter().filter(|index| !index.several).map(|index| Reach::of(index, tests, None));
-    let best = reaches.filter(|reach| reach.narrows > 0).max_by_key(Reach::strength);
+    let paths = indexes.iter().filter(|index| !index.several).map(|index| IndexPath::new(index, tests, None));
+    let best = paths.filter(|path| path.constrained_fields > 0).max_by_key(IndexPath::selectivity);
     Ok((best.map_or(plan, Plan::Ordered), examined))
 }
 
 impl Plan<'_> {
     /// The plan as an explanation for the caller.
     pub(crate) fn access(&self) -> Access {
-        let of = |reach: &Reach<'_>, ordered| Access::Index {
-            name: reach.index.name.clone(),
-            fields: u32::try_from(reach.narrows).unwrap_or(u32::MAX),
-            ranges: u32::try_from(reach.spans.len()).unwrap_or(u32::MAX),
+        let index_access = |path: &IndexPath<'_>, ordered| Access::Index {
+            name: path.index.name.clone(),
+            fields: u32::try_from(path.constrained_fields).unwrap_or(u32::MAX),
+            ranges: u32::try_from(path.spans.len()).unwrap_or(u32::MAX),
             ordered,
         };
         match self {
             Self::Keys(span) if span.is_all() => Access::Scan,
             Self::Keys(_) => Access::Keys,
-            Self::Picked(reach, _) => of(reach, false),
-            Self::Ordered(reach) => of(reach, reach.ordered),
-            Self::Candidates(given) => Access::Index {
-                name: given.index.clone(),
+            Self::IndexLookup(path, _) => index_access(path, false),
+            Self::Ordered(path) => index_access(path, path.ordered),
+            Self::Candidates(candidates) => Access::Index {
+                name: candidates.index.clone(),
                 fields: 1,
-                ranges: u32::try_from(given.ranges).unwrap_or(u32::MAX),
-                ordered: given.ranked,
+                ranges: u32::try_from(candidates.ranges).unwrap_or(u32::MAX),
+                ordered: candidates.ranked,
             },
         }
     }
 }
 
-impl<'a> Reach<'a> {
-    pub(super) fn of(index: &'a SearchIndex, tests: &[&Test], sort: Option<&[By]>) -> Self {
+impl<'a> IndexPath<'a> {
+    pub(super) fn new(index: &'a SearchIndex, tests: &[&Test], sort: Option<&[By]>) -> Self {
         let mut prefixes = vec![Vec::new()];
-        let mut narrows = 0;
-        let mut fixed = 0;
+        let mut constrained_fields = 0;
+        let mut equality_fields = 0;
         let mut spans = None;
         for by in &index.by {
-            let of_field = || tests.iter().filter(|test| test.field == by.field).map(|test| &test.check);
-            if let Some(points) = points(of_field(), by.descending)
+            let checks = || tests.iter().filter(|test| test.field == by.field).map(|test| &test.check);
+            if let Some(points) = equality_values(checks(), by.descending)
                 && prefixes.len() * points.len() <= limits::INDEX_RANGES
             {
-                if points.len() == 1 && fixed == narrows {
-                    fixed += 1;
+                if points.len() == 1 && equality_fields == constrained_fields {
+                    equality_fields += 1;
                 }
-                narrows += 1;
+                constrained_fields += 1;
                 prefixes =
-                    prefixes.iter().flat_map(|prefix| points.iter().map(move |point| joined(prefix, point))).collect();
+                    prefixes.iter().flat_map(|prefix| points.iter().map(move |point| concat(prefix, point))).collect();
                 continue;
             }
-            if let Some((low, high)) = bounds(of_field(), by.descending, index.several) {
-                narrows += 1;
+            if let Some((low, high)) = bounds(checks(), by.descending, index.several) {
+                constrained_fields += 1;
                 let span = |prefix: &Vec<u8>| Span {
-                    start: position(&joined(prefix, &low)),
-                    end: prefix_end(&position(&joined(prefix, &high))),
+                    start: position(&concat(prefix, &low)),
+                    end: prefix_end(&position(&concat(prefix, &high))),
                 };
                 spans = Some(prefixes.iter().map(span).collect());
             }
             break;
         }
-        let alike = (fixed == index.by.len()).then(|| prefixes.first().cloned().unwrap_or_default());
+        let common_entry = (equality_fields == index.by.len()).then(|| prefixes.first().cloned().unwrap_or_default());
         let spans = spans.unwrap_or_else(|| {
             let whole = |prefix: &Vec<u8>| match prefix.is_empty() {
-                true => Span { start: FIRST.to_vec(), end: None },
+                true => Span { start: FIRST_ENTRY.to_vec(), end: None },
                 false => Span { start: position(prefix), end: prefix_end(&position(prefix)) },
             };
             prefixes.iter().map(whole).collect()
         });
-        // Behind fields with a single value, the index is ordered by the remaining fields, then by key.
-        let forth = sort.is_some() && (0..=fixed).any(|from| index.by.get(from..) == sort);
+        // After the fields with a single value, the index is ordered by the remaining fields, then by key.
+        let forward = sort.is_some() && (0..=equality_fields).any(|from| index.by.get(from..) == sort);
         // Read backwards, it has the reverse order of its last field.
-        let back = !forth
-            && fixed + 1 >= index.by.len()
-            && matches!((sort, index.by.last()), (Some([wanted]), Some(by)) if by.field == wanted.field);
-        let is_open = back && narrows < index.by.len();
-        let lacking = || joined(prefixes.first().map_or(&[], Vec::as_slice), &order::component(None, false, None).0);
-        let lacking = is_open.then(lacking);
-        Self { index, narrows, fixed, spans, ordered: forth || back, back, lacking, alike }
+        let backward = !forward
+            && equality_fields + 1 >= index.by.len()
+            && matches!((sort, index.by.last()), (Some([requested]), Some(by)) if by.field == requested.field);
+        let is_open = backward && constrained_fields < index.by.len();
+        let missing_entry =
+            || concat(prefixes.first().map_or(&[], Vec::as_slice), &order::component(None, false, None).0);
+        let missing_entry = is_open.then(missing_entry);
+        Self {
+            index,
+            constrained_fields,
+            equality_fields,
+            spans,
+            ordered: forward || backward,
+            backward,
+            missing_entry,
+            common_entry,
+        }
     }
 
     /// How much the index narrows the search, to be compared with others.
-    pub(super) fn strength(&self) -> (usize, usize) {
-        (self.narrows, self.fixed)
+    pub(super) fn selectivity(&self) -> (usize, usize) {
+        (self.constrained_fields, self.equality_fields)
     }
 
     /// The keys of all records in its ranges, sorted and without duplicates; `None` if there are too many.
-    fn pick(&self, view: &View, examined: &mut u64) -> Result<Option<Vec<Bytes>>> {
-        let mut picked = Vec::new();
+    fn collect_keys(&self, view: &View, examined: &mut u64) -> Result<Option<Vec<Bytes>>> {
+        let mut keys = Vec::new();
         for Span { start, end } in &self.spans {
             let mut start = start.clone();
             loop {
@@ -256,9 +269,9 @@ impl<'a> Reach<'a> {
                 let last = page.len() < ENTRIES;
                 for entry in page {
                     start = successor(&entry.position);
-                    picked.push(entry.record_key.user_bytes());
+                    keys.push(entry.record_key.user_bytes());
                 }
-                if picked.len() > limits::INDEX_PICKED {
+                if keys.len() > limits::INDEX_PICKED {
                     return Ok(None);
                 }
                 if last {
@@ -266,19 +279,19 @@ impl<'a> Reach<'a> {
                 }
             }
         }
-        picked.sort_unstable();
-        picked.dedup();
-        Ok(Some(picked))
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(Some(keys))
     }
 
     /// The position of a record's entry, if all records in the ranges have the same entry.
     pub(super) fn position(&self, key: &Key) -> Option<Vec<u8>> {
-        let entry = self.alike.as_ref()?;
+        let entry = self.common_entry.as_ref()?;
         Some(position_of(entry, key))
     }
 }
 
-fn joined(prefix: &[u8], rest: &[u8]) -> Vec<u8> {
+fn concat(prefix: &[u8], rest: &[u8]) -> Vec<u8> {
     [prefix, rest].concat()
 }
 
@@ -299,39 +312,43 @@ fn position(entry: &[u8]) -> Vec<u8> {
     position
 }
 
-fn encoded(value: &Value<'_>) -> Vec<u8> {
+fn encode(value: &Value<'_>) -> Vec<u8> {
     order::component(Some(value), false, Some(order::INDEXED_LENGTH)).0
 }
 
 /// The values of which a field must equal one, in the order of the index; `None` if the filter does not restrict it so.
-fn points<'t>(checks: impl Iterator<Item = &'t Check>, descending: bool) -> Option<Vec<Vec<u8>>> {
-    let of = |check: &Check| match check {
-        Check::Equal(value) => Some(vec![encoded(value)]),
-        Check::In(values) => Some(values.iter().map(encoded).collect()),
+fn equality_values<'t>(checks: impl Iterator<Item = &'t Check>, descending: bool) -> Option<Vec<Vec<u8>>> {
+    let allowed_values = |check: &Check| match check {
+        Check::Equal(value) => Some(vec![encode(value)]),
+        Check::In(values) => Some(values.iter().map(encode).collect()),
         _ => None,
     };
     // One condition is enough, since the whole filter is checked later. The one with the fewest values is best.
-    let mut points: Vec<Vec<u8>> = checks.filter_map(of).min_by_key(Vec::len)?;
+    let mut points: Vec<Vec<u8>> = checks.filter_map(allowed_values).min_by_key(Vec::len)?;
     points = points.into_iter().map(|point| order::directed(point, descending)).collect();
     points.sort_unstable();
     points.dedup();
     Some(points)
 }
 
-/// The bounds of a field in the order of the index. Everything that begins with a bound is included. With `first` only the first
-/// condition is used.
-fn bounds<'t>(checks: impl Iterator<Item = &'t Check>, descending: bool, first: bool) -> Option<(Vec<u8>, Vec<u8>)> {
+/// The bounds of a field in the order of the index. Everything that begins with a bound is included. With `only_first` just the
+/// first condition is used.
+fn bounds<'t>(
+    checks: impl Iterator<Item = &'t Check>,
+    descending: bool,
+    only_first: bool,
+) -> Option<(Vec<u8>, Vec<u8>)> {
     let mut found: Option<(Vec<u8>, Vec<u8>)> = None;
     for check in checks {
-        if first && found.is_some() {
+        if only_first && found.is_some() {
             break;
         }
         let (low, high) = match check {
             Check::Relates(relation, value) => {
                 let Some((first, last)) = order::type_bounds(value) else { continue };
                 match relation {
-                    Relation::Greater | Relation::GreaterOrEqual => (encoded(value), vec![last]),
-                    Relation::Less | Relation::LessOrEqual => (vec![first], encoded(value)),
+                    Relation::Greater | Relation::GreaterOrEqual => (encode(value), vec![last]),
+                    Relation::Less | Relation::LessOrEqual => (vec![first], encode(value)),
                     Relation::Equal | Relation::NotEqual => continue,
                 }
             }
@@ -359,13 +376,13 @@ fn bounds<'t>(checks: impl Iterator<Item = &'t Check>, descending: bool, first: 
     Some(if descending { (order::directed(high, true), order::directed(low, true)) } else { (low, high) })
 }
 
-/// Whether the matching records are in a part of the keys.
+/// Whether the conditions restrict the range of keys.
 pub(super) fn narrows_keys(tests: &[&Test]) -> bool {
-    !keys(tests).is_all()
+    !key_range(tests).is_all()
 }
 
 /// The range of keys that contains all matching records.
-fn keys(tests: &[&Test]) -> Span {
+fn key_range(tests: &[&Test]) -> Span {
     let mut span = Span { start: vec![], end: None };
     for Test { field, check } in tests {
         if *field != Field::Key {
@@ -382,9 +399,9 @@ fn keys(tests: &[&Test]) -> Span {
                 let text = |key: &Value<'_>| if let Value::Text(key) = key { Some(key.to_vec()) } else { None };
                 let keys: Vec<Vec<u8>> = keys.iter().filter_map(text).collect();
                 // If the list has no texts, the range is empty.
-                let least = keys.iter().min().cloned();
+                let min = keys.iter().min().cloned();
                 let greatest = keys.iter().max();
-                (least.unwrap_or_default(), Some(greatest.map_or_else(Vec::new, |key| successor(key))))
+                (min.unwrap_or_default(), Some(greatest.map_or_else(Vec::new, |key| successor(key))))
             }
             _ => continue,
         };

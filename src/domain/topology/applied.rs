@@ -16,7 +16,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    draft::{Draft, broken},
+    draft::{Draft, corrupt},
     item,
     read::identity_key,
 };
@@ -34,7 +34,7 @@ fn key(node_id: &str) -> Key {
 
 /// Stores the revision that a node has applied. Errors: `InvalidArgument`; `NotFound`.
 pub fn report(node_id: &str, revision: u64) -> Result<Write> {
-    put_beside(node_id, key(node_id), codec::encode(Kind::AppliedRevision, &AppliedRevision { revision }))
+    put_owned_by_node(node_id, key(node_id), codec::encode(Kind::AppliedRevision, &AppliedRevision { revision }))
 }
 
 /// Checks that a reported revision exists. Errors: `InvalidArgument`.
@@ -47,7 +47,7 @@ pub fn check_reached(view: &View, revision: u64) -> Result<()> {
 }
 
 /// Writes a record that is deleted together with its node. Errors: `InvalidArgument`; `NotFound`.
-fn put_beside(node_id: &str, key: Key, value: impl Into<Bytes>) -> Result<Write> {
+fn put_owned_by_node(node_id: &str, key: Key, value: impl Into<Bytes>) -> Result<Write> {
     let node = item::key(item::check_id("node_id", node_id, ItemKind::Node)?);
     let references = vec![Reference { key: node.clone(), mode: ReferenceMode::Cascade }];
     let put = Operation::Put { key, put: Put { references, ..Put::value(value) } };
@@ -68,10 +68,10 @@ pub fn progress(view: &View, selector: &Selector) -> Result<Vec<Applied>> {
         nodes.retain(|node| node.region_id.as_ref() == Some(&region.id));
     }
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
-    nodes.into_iter().map(|node| one(view, node)).collect()
+    nodes.into_iter().map(|node| read_report(view, node)).collect()
 }
 
-fn one(view: &View, node: Node) -> Result<Applied> {
+fn read_report(view: &View, node: Node) -> Result<Applied> {
     let key = key(&node.id);
     let node_id = node.id;
     let node_name = node.name;
@@ -79,7 +79,7 @@ fn one(view: &View, node: Node) -> Result<Applied> {
         return Ok(Applied { node_id, node_name, revision: 0, reported_at_ms: 0 });
     };
     let applied: AppliedRevision =
-        codec::decode(Kind::AppliedRevision, &record.value).map_err(|error| broken(view, &key, &error))?;
+        codec::decode(Kind::AppliedRevision, &record.value).map_err(|error| corrupt(view, &key, &error))?;
     Ok(Applied { node_id, node_name, revision: applied.revision, reported_at_ms: record.updated_at_ms })
 }
 
@@ -88,5 +88,5 @@ pub fn set_local_identity(storage_node: u64, node_id: &str) -> Result<Write> {
     if storage_node == 0 {
         return Err(Error::invalid("storage_node_id", "0", "must be the id of a storage node"));
     }
-    put_beside(node_id, identity_key(storage_node), node_id.to_owned())
+    put_owned_by_node(node_id, identity_key(storage_node), node_id.to_owned())
 }

@@ -16,21 +16,23 @@ use super::{
 /// `InvalidArgument` with the place in the specification, like `nodes[3].port`; `Refused` if a name belongs to another mesh.
 pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, kept: Kept) -> Result<()> {
     let Spec { mesh, mesh_change, regions, nodes, routes } = spec;
-    let mesh_id = match draft.named(ItemKind::Mesh, &mesh)? {
-        Some(there) => {
-            let id = there.id().to_owned();
-            change::modify_mesh(draft, &id, mesh_change).map_err(|error| at("mesh", None, error))?;
+    let mesh_id = match draft.find_by_name(ItemKind::Mesh, &mesh)? {
+        Some(existing) => {
+            let id = existing.id().to_owned();
+            change::modify_mesh(draft, &id, mesh_change).map_err(|error| locate_error("mesh", None, error))?;
             id
         }
-        None => change::create_mesh(draft, ids, mesh, mesh_change).map_err(|error| at("mesh", None, error))?,
+        None => {
+            change::create_mesh(draft, ids, mesh, mesh_change).map_err(|error| locate_error("mesh", None, error))?
+        }
     };
     let mut seen = BTreeMap::new();
-    for (index, (name, wanted)) in regions.into_iter().enumerate() {
-        let place = |error| at("regions", Some(index), error);
-        once(&mut seen, ("region", name.clone()), index).map_err(place)?;
-        match draft.named(ItemKind::Region, &name)? {
-            Some(there) => change::modify_region(draft, there.id(), wanted).map_err(place)?,
-            None => drop(change::add_region(draft, ids, name, wanted).map_err(place)?),
+    for (index, (name, region_change)) in regions.into_iter().enumerate() {
+        let locate = |error| locate_error("regions", Some(index), error);
+        check_unique(&mut seen, "region", name.clone(), index).map_err(locate)?;
+        match draft.find_by_name(ItemKind::Region, &name)? {
+            Some(existing) => change::modify_region(draft, existing.id(), region_change).map_err(locate)?,
+            None => drop(change::add_region(draft, ids, name, region_change).map_err(locate)?),
         }
     }
     // Nodes that are to go are deleted first, so that their names become free.
@@ -41,11 +43,11 @@ pub fn apply(draft: &mut Draft<'_>, ids: &mut dyn Ids, spec: Spec, kept: Kept) -
         }
     }
     for (index, node) in nodes.into_iter().enumerate() {
-        let place = |error| at("nodes", Some(index), error);
-        once(&mut seen, ("node", node.name.clone()), index).map_err(place)?;
-        put_node(draft, ids, &mesh_id, node).map_err(place)?;
+        let locate = |error| locate_error("nodes", Some(index), error);
+        check_unique(&mut seen, "node", node.name.clone(), index).map_err(locate)?;
+        put_node(draft, ids, &mesh_id, node).map_err(locate)?;
     }
-    put_routes(draft, ids, &mesh_id, (routes, kept.routes))
+    put_routes(draft, ids, &mesh_id, routes, kept.routes)
 }
 
 fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeSpec) -> Result<()> {
@@ -54,8 +56,8 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
         // Without a region the node keeps the one that it has.
         None => None,
         Some("") => Some(String::new()),
-        Some(region) => match draft.named(ItemKind::Region, region)? {
-            Some(there) => Some(there.id().to_owned()),
+        Some(region) => match draft.find_by_name(ItemKind::Region, region)? {
+            Some(existing) => Some(existing.id().to_owned()),
             None => {
                 return Err(Error::invalid(
                     "region",
@@ -66,11 +68,11 @@ fn put_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &str, spec: NodeS
         },
     };
     let change = NodeChange { name: None, region_id, ..change };
-    let node = match draft.named(ItemKind::Node, &name)? {
+    let node = match draft.find_by_name(ItemKind::Node, &name)? {
         Some(Item::Node(node)) if node.mesh_id == mesh_id => node,
         Some(other) => {
             // A mistake in the specification is reported before a conflict with another mesh.
-            change.ip_address.map(|wrong| change::address("ip_address", wrong)).transpose()?;
+            change.ip_address.map(|address| change::check_address("ip_address", address)).transpose()?;
             return Err(Error::Refused(format!("the node {name:?} belongs to another mesh ({})", other.id())));
         }
         None => {
@@ -87,61 +89,64 @@ fn put_routes(
     draft: &mut Draft<'_>,
     ids: &mut dyn Ids,
     mesh_id: &str,
-    (routes, others_stay): (Vec<RouteSpec>, bool),
+    routes: Vec<RouteSpec>,
+    keep_others: bool,
 ) -> Result<()> {
     let nodes: BTreeMap<String, Node> =
         draft.nodes_of(mesh_id)?.into_iter().map(|node| (node.name.clone(), node)).collect();
-    let mut gone = BTreeMap::new();
+    let mut unmentioned = BTreeMap::new();
     for node in nodes.values() {
         for route in draft.routes_from(&node.id)? {
-            gone.insert((route.source_node_id.clone(), route.target_node_id.clone()), route);
+            unmentioned.insert((route.source_node_id.clone(), route.target_node_id.clone()), route);
         }
     }
     let mut seen = BTreeMap::new();
     for (index, RouteSpec { source, target, change }) in routes.into_iter().enumerate() {
-        let place = |error| at("routes", Some(index), error);
+        let locate = |error| locate_error("routes", Some(index), error);
         let end = |field: &str, name: &str| {
             let node = nodes.get(name).map(|node| node.id.clone());
             node.ok_or_else(|| Error::invalid(field, name, "must be the name of a node of this mesh"))
         };
-        let from = end("source", &source).map_err(place)?;
-        let to = end("target", &target).map_err(place)?;
+        let from = end("source", &source).map_err(locate)?;
+        let to = end("target", &target).map_err(locate)?;
         if from == to {
-            return Err(place(Error::invalid("target", target, "must be another node than the source")));
+            return Err(locate(Error::invalid("target", target, "must be another node than the source")));
         }
-        once(&mut seen, ("route", format!("{source} -> {target}")), index).map_err(place)?;
-        let there = gone.remove(&(from.clone(), to.clone()));
-        let route = there.unwrap_or_else(|| change::new_route(ids.next(ItemKind::Route), &from, &to));
-        draft.put(Item::Route(change::changed_route(route, change).map_err(place)?))?;
+        check_unique(&mut seen, "route", format!("{source} -> {target}"), index).map_err(locate)?;
+        let existing = unmentioned.remove(&(from.clone(), to.clone()));
+        let route = existing.unwrap_or_else(|| change::new_route(ids.next(ItemKind::Route), &from, &to));
+        draft.put(Item::Route(change::changed_route(route, change).map_err(locate)?))?;
     }
-    if !others_stay {
-        gone.values().for_each(|route| draft.delete_route(route));
+    if !keep_others {
+        unmentioned.values().for_each(|route| draft.delete_route(route));
     }
     Ok(())
 }
 
+/// The position in its list at which each kind and name was first seen.
+type FirstPositions = BTreeMap<(&'static str, String), usize>;
+
 /// Checks that a name occurs only once.
-fn once(seen: &mut BTreeMap<(&'static str, String), usize>, name: (&'static str, String), index: usize) -> Result<()> {
-    let (kind, text) = name.clone();
-    match seen.insert(name, index) {
+fn check_unique(seen: &mut FirstPositions, kind: &'static str, name: String, index: usize) -> Result<()> {
+    match seen.insert((kind, name.clone()), index) {
         None => Ok(()),
-        Some(first) => Err(Error::invalid("name", text, format!("must differ from that of {kind} number {first}"))),
+        Some(first) => Err(Error::invalid("name", name, format!("must differ from that of {kind} number {first}"))),
     }
 }
 
 /// Adds to an error where in the specification it occurred.
-fn at(list: &str, index: Option<usize>, error: Error) -> Error {
-    let place = index.map_or_else(|| list.to_owned(), |index| format!("{list}[{index}]"));
+fn locate_error(list: &str, index: Option<usize>, error: Error) -> Error {
+    let location = index.map_or_else(|| list.to_owned(), |index| format!("{list}[{index}]"));
     match error {
         Error::InvalidArgument { field, value, rule } => {
             // For example, `node_name` becomes `name` in a list of nodes.
             let field = field
                 .rsplit_once('_')
-                .filter(|(kind, _)| place.starts_with(kind))
+                .filter(|(kind, _)| location.starts_with(kind))
                 .map_or(field.as_str(), |(_, field)| field);
-            Error::InvalidArgument { field: format!("{place}.{field}"), value, rule }
+            Error::InvalidArgument { field: format!("{location}.{field}"), value, rule }
         }
-        Error::Refused(text) => Error::Refused(format!("{place}: {text}")),
+        Error::Refused(text) => Error::Refused(format!("{location}: {text}")),
         other => other,
     }
 }

@@ -12,14 +12,19 @@ use meshstore_api::{
 
 use super::{draft::Draft, item};
 use crate::check::{check_length, check_name};
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::{
+    topology_add_route as add_route, topology_delete_route as delete_route, topology_modify_route as modify_route,
+};
 
 /// Longest description, public key, address or location, in bytes.
 const TEXT_BYTES: usize = 4 << 10;
-const PLATFORM: &str = "linux-amd64";
-const VERSION: &str = "1.0.0";
-const PORT: u32 = 8443;
-const COST: u32 = 100;
-const REGION_KIND: &str = "AWS";
+const DEFAULT_PLATFORM: &str = "linux-amd64";
+const DEFAULT_VERSION: &str = "1.0.0";
+const DEFAULT_PORT: u32 = 8443;
+const DEFAULT_COST: u32 = 100;
+const DEFAULT_REGION_KIND: &str = "AWS";
 
 /// Generates ids: a prefix for the kind, `_`, and a ULID.
 pub trait Ids {
@@ -28,24 +33,24 @@ pub trait Ids {
 }
 
 /// Checks the length of a text.
-fn text(field: &str, text: String) -> Result<String> {
+fn check_text(field: &str, text: String) -> Result<String> {
     check_length(field, text.len(), TEXT_BYTES)?;
     Ok(text)
 }
 
-fn name(field: &str, name: String) -> Result<String> {
+fn check_item_name(field: &str, name: String) -> Result<String> {
     check_name(field, &name, limits::ID_BYTES)?;
     Ok(name)
 }
 
-fn port(field: &str, port: u32) -> Result<u16> {
+fn check_port(field: &str, port: u32) -> Result<u16> {
     match u16::try_from(port) {
         Ok(port) if port > 0 => Ok(port),
         _ => Err(Error::invalid(field, port.to_string(), "must be a port, 1 to 65535")),
     }
 }
 
-pub(super) fn address(field: &str, address: String) -> Result<String> {
+pub(super) fn check_address(field: &str, address: String) -> Result<String> {
     check_name(field, &address, limits::ID_BYTES)?;
     if address.parse::<IpAddr>().is_ok() {
         return Ok(address);
@@ -66,26 +71,26 @@ pub(super) fn address(field: &str, address: String) -> Result<String> {
     Err(Error::invalid(field, address, rule))
 }
 
-fn amount(field: &str, amount: f64) -> Result<f64> {
+fn check_amount(field: &str, amount: f64) -> Result<f64> {
     if amount.is_finite() && amount >= 0.0 {
         return Ok(amount);
     }
     Err(Error::invalid(field, amount.to_string(), "must be a finite number, 0 or more"))
 }
 
-fn cost(field: &str, cost: i64) -> Result<u32> {
+fn check_cost(field: &str, cost: i64) -> Result<u32> {
     u32::try_from(cost).map_err(|_| Error::invalid(field, cost.to_string(), format!("must be from 0 to {}", u32::MAX)))
 }
 
-fn degrees(field: &str, degrees: f64, most: f64) -> Result<f64> {
-    if degrees.is_finite() && degrees.abs() <= most {
+fn check_degrees(field: &str, degrees: f64, max: f64) -> Result<f64> {
+    if degrees.is_finite() && degrees.abs() <= max {
         return Ok(degrees);
     }
-    Err(Error::invalid(field, degrees.to_string(), format!("must be from -{most} to {most} degrees")))
+    Err(Error::invalid(field, degrees.to_string(), format!("must be from -{max} to {max} degrees")))
 }
 
 /// `text` or its default.
-fn or(text: String, default: &str) -> String {
+fn or_default(text: String, default: &str) -> String {
     if text.is_empty() { default.to_owned() } else { text }
 }
 
@@ -111,7 +116,7 @@ pub(super) fn create_mesh(
 ) -> Result<String> {
     let mesh = Mesh {
         id: ids.next(ItemKind::Mesh),
-        name: name("mesh_name", mesh_name)?,
+        name: check_item_name("mesh_name", mesh_name)?,
         description: String::new(),
         join: JoinPolicy::default(),
         join_key_hash: None,
@@ -126,8 +131,8 @@ pub(super) fn create_mesh(
 fn changed_mesh(mesh: Mesh, change: MeshChange) -> Result<Mesh> {
     let MeshChange { name: new_name, description, join, join_key_hash, status } = change;
     let mesh = Mesh {
-        name: new_name.map_or(Ok(mesh.name), |new| name("mesh_name", new))?,
-        description: description.map_or(Ok(mesh.description), |new| text("mesh_description", new))?,
+        name: new_name.map_or(Ok(mesh.name), |new| check_item_name("mesh_name", new))?,
+        description: description.map_or(Ok(mesh.description), |new| check_text("mesh_description", new))?,
         join: join.unwrap_or(mesh.join),
         join_key_hash: join_key_hash.or(mesh.join_key_hash),
         status: status.unwrap_or(mesh.status),
@@ -183,14 +188,14 @@ pub(super) fn create_node(draft: &mut Draft<'_>, ids: &mut dyn Ids, mesh_id: &st
     let node = Node {
         id: ids.next(ItemKind::Node),
         mesh_id: mesh_id.to_owned(),
-        name: name("node_name", node_name)?,
-        description: text("node_description", description)?,
-        platform: or(text("node_platform", platform)?, PLATFORM),
-        version: or(text("node_version", version)?, VERSION),
+        name: check_item_name("node_name", node_name)?,
+        description: check_text("node_description", description)?,
+        platform: or_default(check_text("node_platform", platform)?, DEFAULT_PLATFORM),
+        version: or_default(check_text("node_version", version)?, DEFAULT_VERSION),
         region_id: Some(region_id).filter(|id| !id.is_empty()),
-        public_key: text("public_key", public_key)?,
-        ip_address: address("ip_address", ip_address)?,
-        port: port("port", number.unwrap_or(PORT))?,
+        public_key: check_text("public_key", public_key)?,
+        ip_address: check_address("ip_address", ip_address)?,
+        port: check_port("port", number.unwrap_or(DEFAULT_PORT))?,
         status: Status::Pending,
     };
     let id = node.id.clone();
@@ -229,17 +234,17 @@ pub(super) fn changed_node(draft: &Draft<'_>, node: Node, change: NodeChange) ->
         draft.region(region_id)?;
     }
     Ok(Node {
-        name: new_name.map_or(Ok(node.name), |new| name("node_name", new))?,
-        description: description.map_or(Ok(node.description), |new| text("node_description", new))?,
-        platform: platform.map_or(Ok(node.platform), |new| text("node_platform", new))?,
-        version: version.map_or(Ok(node.version), |new| text("node_version", new))?,
+        name: new_name.map_or(Ok(node.name), |new| check_item_name("node_name", new))?,
+        description: description.map_or(Ok(node.description), |new| check_text("node_description", new))?,
+        platform: platform.map_or(Ok(node.platform), |new| check_text("node_platform", new))?,
+        version: version.map_or(Ok(node.version), |new| check_text("node_version", new))?,
         region_id: region_id.map_or(node.region_id, |id| Some(id).filter(|id| !id.is_empty())),
-        public_key: public_key.map_or(Ok(node.public_key), |new| text("public_key", new))?,
+        public_key: public_key.map_or(Ok(node.public_key), |new| check_text("public_key", new))?,
         ip_address: match ip_address {
-            Some(new) if new != node.ip_address => address("ip_address", new)?,
+            Some(new) if new != node.ip_address => check_address("ip_address", new)?,
             _ => node.ip_address,
         },
-        port: number.map_or(Ok(node.port), |new| port("port", new))?,
+        port: number.map_or(Ok(node.port), |new| check_port("port", new))?,
         status: status.unwrap_or(node.status),
         id: node.id,
         mesh_id: node.mesh_id,
@@ -248,11 +253,12 @@ pub(super) fn changed_node(draft: &Draft<'_>, node: Node, change: NodeChange) ->
 
 /// Adds a route between two nodes of a mesh, and returns its id. Errors: `InvalidArgument`; `NotFound`; `Refused` if there is one
 /// already.
-pub fn add_route(
+pub fn create_route(
     draft: &mut Draft<'_>,
     ids: &mut dyn Ids,
     mesh_id: &str,
-    (source, target): (&str, &str),
+    source: &str,
+    target: &str,
     change: RouteChange,
 ) -> Result<String> {
     draft.mesh(mesh_id)?;
@@ -279,7 +285,7 @@ pub(super) fn new_route(id: String, source: &str, target: &str) -> Route {
         bidirectional: false,
         latency: 0.0,
         bandwidth: 0.0,
-        cost: COST,
+        cost: DEFAULT_COST,
         status: Status::Pending,
     }
 }
@@ -288,15 +294,15 @@ pub(super) fn changed_route(route: Route, change: RouteChange) -> Result<Route> 
     let RouteChange { bidirectional, latency, bandwidth, cost: new_cost, status } = change;
     Ok(Route {
         bidirectional: bidirectional.unwrap_or(route.bidirectional),
-        latency: latency.map_or(Ok(route.latency), |new| amount("latency", new))?,
-        bandwidth: bandwidth.map_or(Ok(route.bandwidth), |new| amount("bandwidth", new))?,
-        cost: new_cost.map_or(Ok(route.cost), |new| cost("cost", new))?,
+        latency: latency.map_or(Ok(route.latency), |new| check_amount("latency", new))?,
+        bandwidth: bandwidth.map_or(Ok(route.bandwidth), |new| check_amount("bandwidth", new))?,
+        cost: new_cost.map_or(Ok(route.cost), |new| check_cost("cost", new))?,
         status: status.unwrap_or(route.status),
         ..route
     })
 }
 
-fn existing_route(draft: &Draft<'_>, mesh_id: &str, (source, target): (&str, &str)) -> Result<Route> {
+fn existing_route(draft: &Draft<'_>, mesh_id: &str, source: &str, target: &str) -> Result<Route> {
     draft.mesh(mesh_id)?;
     draft.member("source_node_id", mesh_id, source)?;
     draft.member("target_node_id", mesh_id, target)?;
@@ -304,14 +310,20 @@ fn existing_route(draft: &Draft<'_>, mesh_id: &str, (source, target): (&str, &st
 }
 
 /// Changes the route between two nodes. Errors: `InvalidArgument`; `NotFound`.
-pub fn modify_route(draft: &mut Draft<'_>, mesh_id: &str, ends: (&str, &str), change: RouteChange) -> Result<()> {
-    let route = changed_route(existing_route(draft, mesh_id, ends)?, change)?;
+pub fn update_route(
+    draft: &mut Draft<'_>,
+    mesh_id: &str,
+    source: &str,
+    target: &str,
+    change: RouteChange,
+) -> Result<()> {
+    let route = changed_route(existing_route(draft, mesh_id, source, target)?, change)?;
     draft.put(Item::Route(route))
 }
 
 /// Deletes the route between two nodes. Errors: `InvalidArgument`; `NotFound`.
-pub fn delete_route(draft: &mut Draft<'_>, mesh_id: &str, ends: (&str, &str)) -> Result<()> {
-    let route = existing_route(draft, mesh_id, ends)?;
+pub fn remove_route(draft: &mut Draft<'_>, mesh_id: &str, source: &str, target: &str) -> Result<()> {
+    let route = existing_route(draft, mesh_id, source, target)?;
     draft.delete_route(&route);
     Ok(())
 }
@@ -325,9 +337,9 @@ pub fn add_region(
 ) -> Result<String> {
     let region = Region {
         id: ids.next(ItemKind::Region),
-        name: name("region_name", region_name)?,
+        name: check_item_name("region_name", region_name)?,
         description: String::new(),
-        kind: REGION_KIND.to_owned(),
+        kind: DEFAULT_REGION_KIND.to_owned(),
         location: String::new(),
         latitude: None,
         longitude: None,
@@ -343,12 +355,12 @@ pub fn add_region(
 pub(super) fn changed_region(region: Region, change: RegionChange) -> Result<Region> {
     let RegionChange { name: new_name, description, kind, location, latitude, longitude, global, status } = change;
     Ok(Region {
-        name: new_name.map_or(Ok(region.name), |new| name("region_name", new))?,
-        description: description.map_or(Ok(region.description), |new| text("region_description", new))?,
-        kind: kind.map_or(Ok(region.kind), |new| text("region_type", new))?,
-        location: location.map_or(Ok(region.location), |new| text("region_location", new))?,
-        latitude: latitude.map(|new| degrees("latitude", new, 90.0)).transpose()?.or(region.latitude),
-        longitude: longitude.map(|new| degrees("longitude", new, 180.0)).transpose()?.or(region.longitude),
+        name: new_name.map_or(Ok(region.name), |new| check_item_name("region_name", new))?,
+        description: description.map_or(Ok(region.description), |new| check_text("region_description", new))?,
+        kind: kind.map_or(Ok(region.kind), |new| check_text("region_type", new))?,
+        location: location.map_or(Ok(region.location), |new| check_text("region_location", new))?,
+        latitude: latitude.map(|new| check_degrees("latitude", new, 90.0)).transpose()?.or(region.latitude),
+        longitude: longitude.map(|new| check_degrees("longitude", new, 180.0)).transpose()?.or(region.longitude),
         global: global.unwrap_or(region.global),
         status: status.unwrap_or(region.status),
         id: region.id,
@@ -374,7 +386,7 @@ mod tests {
     #[test]
     fn an_address_is_a_host_without_a_port() {
         for right in ["192.0.2.2", "::1", "2001:db8::2", "node-1", "node-1.example", "amsterdam_1"] {
-            assert_eq!(address("ip_address", right.into()).unwrap(), right);
+            assert_eq!(check_address("ip_address", right.into()).unwrap(), right);
         }
         for (wrong, part) in [
             ("192.0.2.2:9000", "without a port"),
@@ -386,8 +398,8 @@ mod tests {
             ("a b", "must be a host name"),
             ("", "empty"),
         ] {
-            let told = address("ip_address", wrong.into()).unwrap_err().to_string();
-            assert!(told.contains(part), "{wrong}: {told}");
+            let message = check_address("ip_address", wrong.into()).unwrap_err().to_string();
+            assert!(message.contains(part), "{wrong}: {message}");
         }
     }
 }

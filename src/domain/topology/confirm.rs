@@ -14,8 +14,8 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    draft::{Draft, Head, Stand, pending_key, put_head},
-    history::{self, Fate},
+    draft::{Draft, Head, HeadState, pending_key, put_head},
+    history::{self, Resolution},
 };
 use crate::Write;
 
@@ -35,43 +35,43 @@ pub fn check_time(confirm_ms: u64) -> Result<()> {
 
 /// The change that waits for a confirmation, and its revision.
 pub fn pending(view: &View) -> Result<Option<(u64, Pending)>> {
-    let stand = Stand::read(view)?;
-    Ok(stand.head.pending.map(|pending| (stand.revision, pending)))
+    let state = HeadState::read(view)?;
+    Ok(state.head.pending.map(|pending| (state.revision, pending)))
 }
 
 /// Confirms the change at `revision`; 0: whichever waits. Errors: `Refused` if no change waits, if another one does, or if it is
 /// too late.
 pub fn confirm(view: &View, revision: u64, note: Note) -> Result<Write> {
-    let stand = Stand::read(view)?;
-    let late = |of: u64| format!("the change at revision {of} was not confirmed in time");
-    let Some(_) = &stand.head.pending else {
+    let state = HeadState::read(view)?;
+    let too_late = |revision: u64| format!("the change at revision {revision} was not confirmed in time");
+    let Some(_) = &state.head.pending else {
         if revision == 0 {
             return Err(Error::Refused("no change of the topology is waiting to be confirmed".into()));
         }
-        return Err(Error::Refused(match history::fate(view, revision)? {
+        return Err(Error::Refused(match history::resolution(view, revision)? {
             None => format!("no change of the topology was made at revision {revision}"),
-            Some(Fate { change: Cause::ApplyUnconfirmed(_), next: Some((at, next)) }) => match next {
+            Some(Resolution { change: Cause::ApplyUnconfirmed(_), next: Some((at, next)) }) => match next {
                 Cause::Confirm(_) => format!("the change at revision {revision} was confirmed at revision {at}"),
-                Cause::Unconfirmed(_) => format!("{}, and was rolled back at revision {at}", late(revision)),
+                Cause::Unconfirmed(_) => format!("{}, and was rolled back at revision {at}", too_late(revision)),
                 _ => format!("the change at revision {revision} was undone at revision {at}, before it was confirmed"),
             },
             Some(_) => format!("the change at revision {revision} needs no confirmation"),
         }));
     };
-    if revision != 0 && revision != stand.revision {
+    if revision != 0 && revision != state.revision {
         let text = format!(
             "the change that is waiting to be confirmed is the one at revision {}, not {revision}",
-            stand.revision
+            state.revision
         );
         return Err(Error::Refused(text));
     }
     if view.record(&pending_key())?.is_none() {
-        return Err(Error::Refused(format!("{}, and is being rolled back", late(stand.revision))));
+        return Err(Error::Refused(format!("{}, and is being rolled back", too_late(state.revision))));
     }
-    let mut guards = vec![stand.guard()];
+    let mut guards = vec![state.guard()];
     guards.push(Compare::Exists { key: pending_key(), exists: true });
     let mut operations = vec![put_head(&Head::default()), Operation::Delete { key: pending_key() }];
-    operations.extend(history::entries(&note, &Cause::Confirm(stand.revision), vec![]));
+    operations.extend(history::entries(&note, &Cause::Confirm(state.revision), vec![]));
     Ok(Write::guarded(guards, operations))
 }
 
@@ -79,8 +79,8 @@ pub fn confirm(view: &View, revision: u64, note: Note) -> Result<Write> {
 /// confirmation ends with this, whatever the revision. Errors: `InvalidArgument` for a future revision.
 pub fn rollback(view: &View, revision: u64, note: Note) -> Result<Option<Write>> {
     let mut draft = Draft::open_anyway(view)?;
-    history::back_to(&mut draft, view, revision)?;
-    way_back(draft, view, note, Cause::Rollback(revision))
+    history::revert_to(&mut draft, view, revision)?;
+    finish_rollback(draft, view, note, Cause::Rollback(revision))
 }
 
 /// The rollback of a change that was not confirmed in time; `None` if there is none.
@@ -90,27 +90,27 @@ pub fn overdue(view: &View) -> Result<Option<Write>> {
         return Ok(None);
     }
     let mut draft = Draft::open_anyway(view)?;
-    history::back_to(&mut draft, view, pending.before)?;
+    history::revert_to(&mut draft, view, pending.before)?;
     let reason = format!("the change at revision {revision} was not confirmed within {} ms", pending.confirm_ms);
-    way_back(draft, view, Note { author: "meshstore".into(), reason }, Cause::Unconfirmed(pending.before))
+    finish_rollback(draft, view, Note { author: "meshstore".into(), reason }, Cause::Unconfirmed(pending.before))
 }
 
-fn way_back(draft: Draft<'_>, view: &View, note: Note, cause: Cause) -> Result<Option<Write>> {
-    let waits = draft.stand().head.pending.is_some();
-    let guard = draft.stand().guard();
-    let marked = view.record(&pending_key())?.is_some();
+fn finish_rollback(draft: Draft<'_>, view: &View, note: Note, cause: Cause) -> Result<Option<Write>> {
+    let is_pending = draft.state().head.pending.is_some();
+    let guard = draft.state().guard();
+    let has_timer = view.record(&pending_key())?.is_some();
     let write = draft.finish(note.clone(), cause.clone())?;
     // A change that waits must end even if the topology does not differ.
     let mut write = match write {
         Some(write) => write,
-        None if waits => {
+        None if is_pending => {
             let mut operations = vec![put_head(&Head::default())];
             operations.extend(history::entries(&note, &cause, vec![]));
             Write::guarded(vec![guard], operations)
         }
         None => return Ok(None),
     };
-    if marked {
+    if has_timer {
         write.transaction.then.push(Operation::Delete { key: pending_key() });
     }
     Ok(Some(write))

@@ -28,9 +28,9 @@ use crate::Write;
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY, keyspace::NO_SCOPE);
 /// How many index entries are read at once.
-pub(super) const CHUNK: usize = 256;
-/// Room in a deletion for the identities of storage nodes, which are deleted with their nodes.
-const IDENTITIES: usize = 96;
+pub(super) const READ_BATCH: usize = 256;
+/// Deletions reserved for the identity records of storage nodes, which are deleted with their mesh nodes.
+const RESERVED_DELETES: usize = 96;
 /// Room for the note of a rollback in each history entry, and for what a transaction adds to its operations, in bytes.
 const NOTE_BYTES: usize = 1 << 10;
 
@@ -42,7 +42,7 @@ pub(super) struct Head {
 }
 
 /// The head as read from a view.
-pub(super) struct Stand {
+pub(super) struct HeadState {
     pub(super) head: Head,
     /// The revision of the last change; 0 before the first.
     pub(super) revision: u64,
@@ -57,11 +57,11 @@ pub(super) fn pending_key() -> Key {
     SCOPE.key(b"pending")
 }
 
-impl Stand {
+impl HeadState {
     pub(super) fn read(view: &View) -> Result<Self> {
         let Some(record) = view.record(&head_key())? else { return Ok(Self { head: Head::default(), revision: 0 }) };
         let head =
-            codec::decode(Kind::TopologyHead, &record.value).map_err(|error| broken(view, &head_key(), &error))?;
+            codec::decode(Kind::TopologyHead, &record.value).map_err(|error| corrupt(view, &head_key(), &error))?;
         Ok(Self { head, revision: record.mod_revision })
     }
 
@@ -77,14 +77,14 @@ pub(super) fn put_head(head: &Head) -> Operation {
 }
 
 /// Reports a stored record that cannot be valid.
-pub(super) fn broken(view: &View, key: &Key, error: &dyn std::fmt::Display) -> Error {
+pub(super) fn corrupt(view: &View, key: &Key, error: &dyn std::fmt::Display) -> Error {
     view.fault(Fault::bug(format!("{key} in the topology: {error}")))
 }
 
 /// A change that is being prepared.
 pub struct Draft<'v> {
     view: &'v View,
-    stand: Stand,
+    state: HeadState,
     /// Changed items by id; `None`: deleted.
     touched: BTreeMap<String, Option<Item>>,
     /// The ids of changed items by name.
@@ -95,34 +95,34 @@ impl<'v> Draft<'v> {
     /// Begins a change. Errors: `Refused` while another change waits for a confirmation.
     pub fn open(view: &'v View) -> Result<Self> {
         let draft = Self::open_anyway(view)?;
-        match &draft.stand.head.pending {
+        match &draft.state.head.pending {
             None => Ok(draft),
             Some(pending) => Err(Error::Refused(format!(
                 "a change of the topology by {:?} at revision {} is waiting to be confirmed: confirm it, or wait \
                  until it is rolled back",
-                pending.author, draft.stand.revision
+                pending.author, draft.state.revision
             ))),
         }
     }
 
     /// Begins a change even if another one waits for a confirmation. Also used for reading.
     pub fn open_anyway(view: &'v View) -> Result<Self> {
-        Ok(Self { view, stand: Stand::read(view)?, touched: BTreeMap::new(), names: BTreeMap::new() })
+        Ok(Self { view, state: HeadState::read(view)?, touched: BTreeMap::new(), names: BTreeMap::new() })
     }
 
-    pub(super) fn stand(&self) -> &Stand {
-        &self.stand
+    pub(super) fn state(&self) -> &HeadState {
+        &self.state
     }
 
     /// Sets or deletes an item without checks.
     fn touch(&mut self, id: String, item: Option<Item>) {
-        let named = |item: &Item| item.name().map(|name| (item.kind(), name.to_owned()));
-        if let Some(name) = self.touched.get(&id).and_then(Option::as_ref).and_then(named)
+        let name_key = |item: &Item| item.name().map(|name| (item.kind(), name.to_owned()));
+        if let Some(name) = self.touched.get(&id).and_then(Option::as_ref).and_then(name_key)
             && self.names.get(&name) == Some(&id)
         {
             self.names.remove(&name);
         }
-        if let Some(name) = item.as_ref().and_then(named) {
+        if let Some(name) = item.as_ref().and_then(name_key) {
             self.names.insert(name, id.clone());
         }
         self.touched.insert(id, item);
@@ -169,10 +169,10 @@ impl<'v> Draft<'v> {
 
     /// The route from one node to another.
     pub(super) fn route(&self, source: &str, target: &str) -> Result<Option<Route>> {
-        let is_it = |route: &Route| route.source_node_id == source && route.target_node_id == target;
+        let connects = |route: &Route| route.source_node_id == source && route.target_node_id == target;
         for item in self.touched.values().flatten() {
             if let Item::Route(route) = item
-                && is_it(route)
+                && connects(route)
             {
                 return Ok(Some(route.clone()));
             }
@@ -181,13 +181,13 @@ impl<'v> Draft<'v> {
             return Ok(None);
         };
         match self.item(&item::id_of(&owner))? {
-            Some(Item::Route(route)) if is_it(&route) => Ok(Some(route)),
+            Some(Item::Route(route)) if connects(&route) => Ok(Some(route)),
             _ => Ok(None),
         }
     }
 
     /// The item with this kind and name.
-    pub(super) fn named(&self, kind: ItemKind, name: &str) -> Result<Option<Item>> {
+    pub(super) fn find_by_name(&self, kind: ItemKind, name: &str) -> Result<Option<Item>> {
         if let Some(id) = self.names.get(&(kind, name.to_owned())) {
             return self.item(id);
         }
@@ -202,7 +202,7 @@ impl<'v> Draft<'v> {
 
     /// The mesh with this name.
     pub fn mesh_named(&self, name: &str) -> Result<Option<Mesh>> {
-        Ok(self.named(ItemKind::Mesh, name)?.and_then(|item| match item {
+        Ok(self.find_by_name(ItemKind::Mesh, name)?.and_then(|item| match item {
             Item::Mesh(mesh) => Some(mesh),
             _ => None,
         }))
@@ -212,7 +212,7 @@ impl<'v> Draft<'v> {
     /// belongs there.
     fn indexed(&self, index: u32, under: &str, belongs: impl Fn(&Item) -> bool) -> Result<Vec<Item>> {
         let mut found = BTreeMap::new();
-        for id in item::ids_under(self.view, index, under, CHUNK)? {
+        for id in item::ids_under(self.view, index, under, READ_BATCH)? {
             if let Some(item) = self.item(&id)?.filter(&belongs) {
                 found.insert(id, item);
             }
@@ -250,7 +250,7 @@ impl<'v> Draft<'v> {
     /// Creates or replaces an item. Errors: `Refused` if another one has its name.
     pub(super) fn put(&mut self, item: Item) -> Result<()> {
         if let Some(name) = item.name()
-            && let Some(other) = self.named(item.kind(), name)?
+            && let Some(other) = self.find_by_name(item.kind(), name)?
             && other.id() != item.id()
         {
             let kind = item.kind().prefix();
@@ -273,9 +273,9 @@ impl<'v> Draft<'v> {
 
     /// Deletes a node and all its routes.
     pub(super) fn delete_node(&mut self, node: &Node) -> Result<()> {
-        let mut gone = self.routes_from(&node.id)?;
-        gone.extend(self.routes_to(&node.id)?);
-        gone.iter().for_each(|route| self.delete_route(route));
+        let mut deleted = self.routes_from(&node.id)?;
+        deleted.extend(self.routes_to(&node.id)?);
+        deleted.iter().for_each(|route| self.delete_route(route));
         self.touch(node.id.clone(), None);
         Ok(())
     }
@@ -320,7 +320,7 @@ impl<'v> Draft<'v> {
         check_deletes(&edits)?;
         let pending = match cause {
             Cause::ApplyUnconfirmed(confirm_ms) => {
-                check_way_back(&edits)?;
+                check_rollback_fits(&edits)?;
                 Some(Pending { before: self.view.revision(), author: note.author.clone(), confirm_ms })
             }
             _ => None,
@@ -338,41 +338,44 @@ impl<'v> Draft<'v> {
             let rule = format!("must change at most {} items at once", limits::LAYER_OPERATIONS / 2);
             return Err(Error::invalid("topology", "", rule));
         }
-        Ok(Some(Write::guarded(vec![self.stand.guard()], operations)))
+        Ok(Some(Write::guarded(vec![self.state.guard()], operations)))
     }
 }
 
 /// Checks that the core can delete everything in one transaction. For each node the revision that it reported is deleted, too.
 fn check_deletes(edits: &[Edit]) -> Result<()> {
-    let gone = edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref());
-    let records = gone.map(|item| if item.kind() == ItemKind::Node { 2 } else { 1 }).sum::<usize>();
-    if records + IDENTITIES <= constants::DELETES {
+    let deleted = edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref());
+    let records = deleted.map(|item| if item.kind() == ItemKind::Node { 2 } else { 1 }).sum::<usize>();
+    if records + RESERVED_DELETES <= constants::DELETES {
         return Ok(());
     }
-    let most = constants::DELETES - IDENTITIES;
+    let max = constants::DELETES - RESERVED_DELETES;
     Err(Error::Refused(format!(
-        "the change deletes too much at once: {records} records, of {most} allowed in one change (a node counts as \
+        "the change deletes too much at once: {records} records, of {max} allowed in one change (a node counts as \
          two, a route as one); delete some of the nodes or routes first"
     )))
 }
 
 /// Checks that the change could be rolled back in one transaction if nobody confirms it.
-fn check_way_back(edits: &[Edit]) -> Result<()> {
-    let back: Vec<Edit> =
+fn check_rollback_fits(edits: &[Edit]) -> Result<()> {
+    let inverse: Vec<Edit> =
         edits.iter().map(|edit| Edit { before: edit.after.clone(), after: edit.before.clone() }).collect();
-    let cannot = |why: String| {
+    let too_large = |why: String| {
         Error::Refused(format!(
             "a change of this size could not be rolled back at once if it is not confirmed ({why}); split it into \
              smaller changes, or make it without a time limit for the confirmation"
         ))
     };
-    check_deletes(&back).map_err(|error| cannot(error.to_string()))?;
-    let mut bytes = operations(&back).iter().map(codec::payload_len).sum::<usize>();
+    check_deletes(&inverse).map_err(|error| too_large(error.to_string()))?;
+    let mut bytes = operations(&inverse).iter().map(codec::payload_len).sum::<usize>();
     let note = Note { author: String::new(), reason: String::new() };
-    let entries = history::entries(&note, &Cause::Unconfirmed(0), back);
+    let entries = history::entries(&note, &Cause::Unconfirmed(0), inverse);
     bytes += entries.iter().map(|entry| codec::payload_len(entry) + NOTE_BYTES).sum::<usize>();
     if bytes + NOTE_BYTES > limits::TRANSACTION_BYTES {
-        return Err(cannot(format!("{bytes} bytes, of {} in a transaction", limits::TRANSACTION_BYTES - NOTE_BYTES)));
+        return Err(too_large(format!(
+            "{bytes} bytes, of {} in a transaction",
+            limits::TRANSACTION_BYTES - NOTE_BYTES
+        )));
     }
     Ok(())
 }

@@ -15,16 +15,18 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
-use super::draft::{Draft, broken};
+#[doc(hidden)] // Released name.
+pub use self::uncommitted_edits as told;
+use super::draft::{Draft, corrupt};
 use crate::list::{Range, Walk, records, successor};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY_CHANGES, keyspace::NO_SCOPE);
 /// Most bytes of edits in one entry. A larger change has several entries.
 const ENTRY_BYTES: usize = 128 << 10;
 /// How many entries are read at once.
-const CHUNK: usize = 64;
+const READ_BATCH: usize = 64;
 /// How many entries are read at once for a watcher, which may be slow and hold them for long.
-const HELD: usize = 16;
+const WATCH_BATCH: usize = 16;
 
 /// The operations that store the history entries of a change.
 pub(super) fn entries(note: &Note, cause: &Cause, edits: Vec<Edit>) -> Vec<Operation> {
@@ -52,7 +54,7 @@ pub(super) fn entries(note: &Note, cause: &Cause, edits: Vec<Edit>) -> Vec<Opera
 /// The edits in the entries that an uncommitted transaction has written under these keys.
 ///
 /// Errors: those of the view.
-pub fn told(view: &View, keys: &[Key]) -> Result<Vec<Edit>> {
+pub fn uncommitted_edits(view: &View, keys: &[Key]) -> Result<Vec<Edit>> {
     let mut edits = Vec::new();
     for key in keys {
         if let Some(record) = view.record(key)? {
@@ -67,10 +69,10 @@ pub fn is_entry(key: &Key) -> bool {
     key.scope() == SCOPE
 }
 
-fn open(view: &View, key: &Key, value: &[u8], at_ms: u64) -> Result<HistoryEntry> {
-    let change = codec::decode(Kind::TopologyChange, value).map_err(|error| broken(view, key, &error))?;
+fn decode(view: &View, key: &Key, value: &[u8], at_ms: u64) -> Result<HistoryEntry> {
+    let change = codec::decode(Kind::TopologyChange, value).map_err(|error| corrupt(view, key, &error))?;
     let position = key.user_bytes();
-    let revision = position.first_chunk::<8>().ok_or_else(|| broken(view, key, &"no revision"))?;
+    let revision = position.first_chunk::<8>().ok_or_else(|| corrupt(view, key, &"no revision"))?;
     Ok(HistoryEntry { revision: u64::from_be_bytes(*revision), at_ms, change })
 }
 
@@ -98,7 +100,7 @@ impl List {
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
     pub fn read(&self, view: &View) -> Result<Page<HistoryEntry>> {
         self.0.read(view, records(view, SCOPE), |_, (key, record)| {
-            Ok((open(view, &key, &record.value, record.created_at_ms)?, record.value.len()))
+            Ok((decode(view, &key, &record.value, record.created_at_ms)?, record.value.len()))
         })
     }
 }
@@ -110,27 +112,27 @@ pub(crate) const fn scope() -> ScopeId {
 
 /// Decodes an entry from its record.
 pub(crate) fn entry(view: &View, key: &Key, record: &Record) -> Result<HistoryEntry> {
-    open(view, key, &record.value, record.created_at_ms)
+    decode(view, key, &record.value, record.created_at_ms)
 }
 
 /// The next few entries from a position on, each with its position.
-pub(crate) fn behind(view: &View, position: &[u8]) -> Result<Vec<(Bytes, HistoryEntry)>> {
-    let records = view.records(SCOPE, position, None, HELD)?;
+pub(crate) fn read_from(view: &View, position: &[u8]) -> Result<Vec<(Bytes, HistoryEntry)>> {
+    let records = view.records(SCOPE, position, None, WATCH_BATCH)?;
     records.iter().map(|(key, record)| Ok((key.user_bytes(), entry(view, key, record)?))).collect()
 }
 
-/// Calls `each` for the entries with `since < revision <= until`, in order.
-fn walk(view: &View, since: u64, until: u64, mut each: impl FnMut(HistoryEntry)) -> Result<()> {
+/// Calls `visit` for the entries with `since < revision <= until`, in order.
+fn for_each_entry(view: &View, since: u64, until: u64, mut visit: impl FnMut(HistoryEntry)) -> Result<()> {
     let mut start = after(since);
     let end = after(until);
     loop {
-        let records = view.records(SCOPE, &start, Some(&end), CHUNK)?;
+        let records = view.records(SCOPE, &start, Some(&end), READ_BATCH)?;
         let count = records.len();
         for (key, record) in records {
             start = successor(&key.user_bytes());
-            each(open(view, &key, &record.value, record.created_at_ms)?);
+            visit(decode(view, &key, &record.value, record.created_at_ms)?);
         }
-        if count < CHUNK {
+        if count < READ_BATCH {
             return Ok(());
         }
     }
@@ -144,7 +146,7 @@ pub fn diff(view: &View, from: u64, to: u64) -> Result<Vec<Edit>> {
         return Err(Error::invalid("from", from.to_string(), format!("must not be after revision {to}")));
     }
     let mut edits: BTreeMap<String, Edit> = BTreeMap::new();
-    walk(view, from, to, |entry| {
+    for_each_entry(view, from, to, |entry| {
         for edit in entry.change.edits {
             let Some(id) = edit.item().map(|item| item.id().to_owned()) else {
                 continue;
@@ -166,7 +168,7 @@ fn check_revision(view: &View, field: &str, revision: u64) -> Result<()> {
 }
 
 /// Makes the draft restore the topology of a revision. Errors: `InvalidArgument` for a future revision.
-pub(super) fn back_to(draft: &mut Draft<'_>, view: &View, revision: u64) -> Result<()> {
+pub(super) fn revert_to(draft: &mut Draft<'_>, view: &View, revision: u64) -> Result<()> {
     check_revision(view, "revision", revision)?;
     for edit in diff(view, revision, 0)? {
         if let Some(id) = edit.item().map(|item| item.id().to_owned()) {
@@ -178,23 +180,23 @@ pub(super) fn back_to(draft: &mut Draft<'_>, view: &View, revision: u64) -> Resu
 
 /// A change and the next one after it, with its revision. No other change is possible while one waits for a confirmation, so the
 /// next one tells how the waiting ended.
-pub(super) struct Fate {
+pub(super) struct Resolution {
     pub(super) change: Cause,
     pub(super) next: Option<(u64, Cause)>,
 }
 
 /// The change at a revision, and the next one; `None` if there was none at that revision.
-pub(super) fn fate(view: &View, revision: u64) -> Result<Option<Fate>> {
+pub(super) fn resolution(view: &View, revision: u64) -> Result<Option<Resolution>> {
     let mut change = None;
     let mut next = None;
-    walk(view, revision.saturating_sub(1), view.revision(), |entry| {
+    for_each_entry(view, revision.saturating_sub(1), view.revision(), |entry| {
         if entry.revision == revision {
             change = Some(entry.change.cause);
         } else if next.is_none() {
             next = Some((entry.revision, entry.change.cause));
         }
     })?;
-    Ok(change.map(|change| Fate { change, next }))
+    Ok(change.map(|change| Resolution { change, next }))
 }
 
 /// The revision of the last change that concerns a mesh: the mesh itself, its nodes, their routes, or a region of its nodes.
@@ -211,7 +213,7 @@ pub fn last_change_of(view: &View, mesh_id: &str) -> Result<u64> {
     };
     let mut end = None;
     loop {
-        let records = view.records_back(SCOPE, &[], end.as_deref(), CHUNK)?;
+        let records = view.records_back(SCOPE, &[], end.as_deref(), READ_BATCH)?;
         for (key, record) in &records {
             let HistoryEntry { revision, change, .. } = entry(view, key, record)?;
             if change.edits.iter().any(|edit| edit.before.iter().chain(&edit.after).any(concerns)) {
@@ -219,7 +221,7 @@ pub fn last_change_of(view: &View, mesh_id: &str) -> Result<u64> {
             }
         }
         match records.last() {
-            Some((first, _)) if records.len() == CHUNK => end = Some(first.user_bytes()),
+            Some((first, _)) if records.len() == READ_BATCH => end = Some(first.user_bytes()),
             _ => return Ok(0),
         }
     }

@@ -18,7 +18,7 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
-use super::draft::{SCOPE, broken};
+use super::draft::{SCOPE, corrupt};
 
 /// Characters of a ULID.
 const ULID_CHARS: usize = 26;
@@ -59,14 +59,14 @@ pub(super) fn missing(kind: ItemKind, name: &str) -> Error {
 }
 
 /// Decodes an item from its record.
-pub(super) fn open(view: &View, key: &Key, record: &Record) -> Result<Item> {
-    codec::decode(Kind::TopologyItem, &record.value).map_err(|error| broken(view, key, &error))
+pub(super) fn decode(view: &View, key: &Key, record: &Record) -> Result<Item> {
+    codec::decode(Kind::TopologyItem, &record.value).map_err(|error| corrupt(view, key, &error))
 }
 
 /// Reads an item, if it exists.
 pub(super) fn read(view: &View, id: &str) -> Result<Option<Item>> {
     let key = key(id);
-    view.record(&key)?.map(|record| open(view, &key, &record)).transpose()
+    view.record(&key)?.map(|record| decode(view, &key, &record)).transpose()
 }
 
 /// The unique index for the names of a kind; routes have no names.
@@ -81,10 +81,10 @@ pub(super) fn unique_names(kind: ItemKind) -> Option<u32> {
 
 /// The ends of a route as the key of its unique entry.
 pub(super) fn ends(source: &str, target: &str) -> Vec<u8> {
-    joined(source, target)
+    compound_key(source, target)
 }
 
-fn joined(first: &str, second: &str) -> Vec<u8> {
+fn compound_key(first: &str, second: &str) -> Vec<u8> {
     let mut key = Vec::with_capacity(first.len() + second.len() + 2);
     escape(&mut key, first.as_bytes());
     key.extend_from_slice(second.as_bytes());
@@ -100,12 +100,12 @@ pub(super) fn unique_key(item: &Item) -> Vec<u8> {
 }
 
 /// The fault if an index refers to a missing record.
-pub(super) fn gone(view: &View, key: &Key) -> Error {
-    broken(view, key, &"an index names it, and it is missing")
+pub(super) fn dangling_entry(view: &View, key: &Key) -> Error {
+    corrupt(view, key, &"an index names it, and it is missing")
 }
 
 /// The prefix of the index positions for a name. Entry keys begin with the escaped name, and the core escapes them once more.
-pub(super) fn under(name: &str) -> Vec<u8> {
+pub(super) fn index_prefix(name: &str) -> Vec<u8> {
     let mut prefix = Vec::new();
     let mut start = Vec::new();
     escape(&mut prefix, name.as_bytes());
@@ -120,7 +120,7 @@ pub(super) fn under(name: &str) -> Vec<u8> {
 
 /// The ids that an index lists under a name, in its order.
 pub(super) fn ids_under(view: &View, index: u32, name: &str, chunk: usize) -> Result<Vec<String>> {
-    let mut start = under(name);
+    let mut start = index_prefix(name);
     let end = prefix_end(&start);
     let mut ids = Vec::new();
     loop {
@@ -139,9 +139,9 @@ pub(super) fn ids_under(view: &View, index: u32, name: &str, chunk: usize) -> Re
 /// Encodes an item as a record.
 pub(super) fn put(item: &Item) -> Put {
     let unique = |scope| Entry { scope, key: unique_key(item).into(), payload: Bytes::new(), unique: true };
-    let index = |scope, under: &str, then: &str| Entry {
+    let index = |scope, parent: &str, child: &str| Entry {
         scope,
-        key: joined(under, then).into(),
+        key: compound_key(parent, child).into(),
         payload: Bytes::new(),
         unique: false,
     };

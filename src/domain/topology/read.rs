@@ -13,7 +13,7 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    draft::{CHUNK, Draft, SCOPE, Stand},
+    draft::{Draft, HeadState, READ_BATCH, SCOPE},
     item,
 };
 use crate::{
@@ -25,13 +25,13 @@ use crate::{
 pub fn get(view: &View, field: &str, kind: ItemKind, id: &str) -> Result<Stored<Item>> {
     let key = item::key(item::check_id(field, id, kind)?);
     let record = view.record(&key)?.ok_or_else(|| item::missing(kind, id))?;
-    Ok(stored(&record, item::open(view, &key, &record)?))
+    Ok(stored(&record, item::decode(view, &key, &record)?))
 }
 
 /// Reads an item by its name. Errors: `InvalidArgument`; `NotFound`.
 pub fn by_name(view: &View, kind: ItemKind, name: &str) -> Result<Stored<Item>> {
-    match Draft::open_anyway(view)?.named(kind, name)? {
-        Some(there) => get(view, "name", kind, there.id()),
+    match Draft::open_anyway(view)?.find_by_name(kind, name)? {
+        Some(existing) => get(view, "name", kind, existing.id()),
         None => Err(item::missing(kind, name)),
     }
 }
@@ -53,7 +53,7 @@ pub fn list(kind: ItemKind, page: &PageRequest) -> Result<List> {
 
 /// Requests a page of the nodes of a mesh, ordered by name. Errors: `InvalidArgument`.
 pub fn list_nodes(mesh_id: &str, page: &PageRequest) -> Result<List> {
-    let start = item::under(item::check_id("mesh_id", mesh_id, ItemKind::Mesh)?);
+    let start = item::index_prefix(item::check_id("mesh_id", mesh_id, ItemKind::Mesh)?);
     let range = Range { end: prefix_end(&start), start };
     Ok(List { walk: Walk::open(keyspace::TOPOLOGY, &("nodes", mesh_id), range, page)?, index: Some(INDEX_NODE_MESH) })
 }
@@ -77,8 +77,8 @@ impl List {
             }
         };
         self.walk.read(view, fetch, |_, key: Key| {
-            let record = view.record(&key)?.ok_or_else(|| item::gone(view, &key))?;
-            Ok((stored(&record, item::open(view, &key, &record)?), record.value.len()))
+            let record = view.record(&key)?.ok_or_else(|| item::dangling_entry(view, &key))?;
+            Ok((stored(&record, item::decode(view, &key, &record)?), record.value.len()))
         })
     }
 }
@@ -99,12 +99,12 @@ pub fn topology(view: &View, mesh_id: &str) -> Result<MeshTopology> {
             regions.push(draft.region(region_id)?);
         }
     }
-    Ok(MeshTopology { mesh, nodes, routes, regions, changed: draft.stand().revision })
+    Ok(MeshTopology { mesh, nodes, routes, regions, changed: draft.state().revision })
 }
 
 /// The revision of the last change of any mesh; 0 before the first.
 pub fn changed_revision(view: &View) -> Result<u64> {
-    Ok(Stand::read(view)?.revision)
+    Ok(HeadState::read(view)?.revision)
 }
 
 /// The routes by which a node reaches others: those that begin at it, and bidirectional ones that end at it, in the order of
@@ -115,8 +115,8 @@ pub fn routes_for_node(view: &View, node_id: &str) -> Result<Vec<Stored<Item>>> 
     item::check_id("node_id", node_id, ItemKind::Node)?;
     let route = |id: &String| get(view, "route_id", ItemKind::Route, id);
     let mut routes: Vec<Stored<Item>> =
-        item::ids_under(view, INDEX_ROUTE_SOURCE, node_id, CHUNK)?.iter().map(route).collect::<Result<_>>()?;
-    for id in item::ids_under(view, INDEX_ROUTE_TARGET, node_id, CHUNK)? {
+        item::ids_under(view, INDEX_ROUTE_SOURCE, node_id, READ_BATCH)?.iter().map(route).collect::<Result<_>>()?;
+    for id in item::ids_under(view, INDEX_ROUTE_TARGET, node_id, READ_BATCH)? {
         let other = route(&id)?;
         if matches!(&other.value, Item::Route(route) if route.bidirectional) {
             routes.push(other);
@@ -137,5 +137,5 @@ pub(super) fn identity_key(storage_node: u64) -> Key {
 pub fn local_identity(view: &View, storage_node: u64) -> Result<Option<String>> {
     let Some(record) = view.record(&identity_key(storage_node))? else { return Ok(None) };
     let text = String::from_utf8(record.value.into());
-    text.map(Some).map_err(|error| super::draft::broken(view, &identity_key(storage_node), &error))
+    text.map(Some).map_err(|error| super::draft::corrupt(view, &identity_key(storage_node), &error))
 }

@@ -1,8 +1,8 @@
 //! Names the record because of which a transaction was aborted, in words that its client knows.
 //!
 //! A transaction may also depend on documents that would be deleted or changed along with those it deletes. Its client is told
-//! their collection only if he may read it, and their ids only if, besides, the collection does not restrict users to their own
-//! documents.
+//! their collection only with permission to read it, and their ids only if, besides, the collection does not restrict users to
+//! their own documents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,26 +24,28 @@ use crate::{
 };
 
 /// Describes the first guard that does not hold on a view; `None` if all hold. Errors: those of the view.
-pub fn conflict(
+pub fn describe_conflict(
     ground: &Ground<'_>,
-    (view, principal): (&View, &str),
+    view: &View,
+    principal: &str,
     guards: &[Compare],
     since: u64,
 ) -> Result<Option<String>> {
     // How a key is described may depend on its namespace or collection. If that has changed, it is the better answer.
-    let homes = |guard: &&Compare| matches!(guard.scope().keyspace, keyspace::NAMESPACES | keyspace::COLLECTIONS);
-    let (homes, others): (Vec<_>, Vec<_>) = guards.iter().partition(homes);
-    for guard in homes.into_iter().chain(others) {
+    let is_definition =
+        |guard: &&Compare| matches!(guard.scope().keyspace, keyspace::NAMESPACES | keyspace::COLLECTIONS);
+    let (definitions, others): (Vec<_>, Vec<_>) = guards.iter().partition(is_definition);
+    for guard in definitions.into_iter().chain(others) {
         if !Pending::holds(ground, guard)? {
-            let what = Names::read(view, principal, guards)?.what(view, guard)?;
-            return Ok(Some(format!("{what} was changed by others after revision {since}")));
+            let subject = Names::read(view, principal, guards)?.describe_guard(view, guard)?;
+            return Ok(Some(format!("{subject} was changed by others after revision {since}")));
         }
     }
     Ok(None)
 }
 
 /// The error for the client if the core refused the commit. Errors: those of the view.
-pub fn refused((view, principal): (&View, &str), guards: &[Compare], refusal: &Refusal) -> Result<Error> {
+pub fn commit_error(view: &View, principal: &str, guards: &[Compare], refusal: &Refusal) -> Result<Error> {
     let Names { namespaces, collections, .. } = Names::read(view, principal, guards)?;
     let full = match refusal {
         Refusal::ScopeFull(scope) => {
@@ -51,21 +53,21 @@ pub fn refused((view, principal): (&View, &str), guards: &[Compare], refusal: &R
         }
         _ => None,
     };
-    let named = match refusal {
+    let involved = match refusal {
         Refusal::UniqueTaken { owner, .. } => vec![owner],
         Refusal::Restricted { key, referrer } => vec![key, referrer],
         Refusal::MissingReference { referrer, missing } => vec![referrer, missing],
         _ => vec![],
     };
-    let is_told = |key: &Key| collections.get(&key.scope()).is_some_and(|found| !found.has_owners());
-    let hidden = named.into_iter().filter(|key| !is_told(key)).map(|key| key.scope().scope).collect();
+    let is_visible = |key: &Key| collections.get(&key.scope()).is_some_and(|found| !found.has_owners());
+    let hidden = involved.into_iter().filter(|key| !is_visible(key)).map(|key| key.scope().scope).collect();
     let mut taken: Vec<(u32, String)> = collections.values().flat_map(index::labels).collect();
     if let Refusal::UniqueTaken { scope, owner, .. } = refusal
         && owner.scope().keyspace == keyspace::DOCUMENTS
     {
         taken.push((*scope, "unique index of its collection".into()));
     }
-    Ok(full.unwrap_or_else(|| Meaning { taken, hidden, ..Meaning::default() }.refused(refusal)))
+    Ok(full.unwrap_or_else(|| Meaning { taken, hidden, ..Meaning::default() }.refusal_error(refusal)))
 }
 
 /// The namespaces and collections that a transaction has used, as far as its client may know them.
@@ -73,7 +75,7 @@ pub fn refused((view, principal): (&View, &str), guards: &[Compare], refusal: &R
 struct Names {
     /// Namespaces, by the scopes of their values and attributes.
     namespaces: BTreeMap<ScopeId, Namespace>,
-    /// The collections that he may read, by the scopes of their documents.
+    /// The collections that the client may read, by the scopes of their documents.
     collections: BTreeMap<ScopeId, Collection>,
     /// The names of these, and of collections that have been dropped.
     collection_names: BTreeSet<String>,
@@ -102,22 +104,24 @@ impl Names {
         Ok(names)
     }
 
-    fn what(&self, view: &View, guard: &Compare) -> Result<String> {
+    fn describe_guard(&self, view: &View, guard: &Compare) -> Result<String> {
         Ok(match guard {
-            Compare::Number { key, .. } | Compare::Exists { key, .. } | Compare::Value { key, .. } => self.key(key),
-            Compare::Unchanged { start, end, since, .. } => match newer(view, start, end, *since)? {
-                Some(key) => self.key(&key),
-                None => format!("the list of {}", self.scope(start.scope())),
+            Compare::Number { key, .. } | Compare::Exists { key, .. } | Compare::Value { key, .. } => {
+                self.describe_key(key)
+            }
+            Compare::Unchanged { start, end, since, .. } => match first_written_since(view, start, end, *since)? {
+                Some(key) => self.describe_key(&key),
+                None => format!("the list of {}", self.describe_scope(start.scope())),
             },
             Compare::Scope { scope, field: ScopeField::LastRevision, .. } => {
-                format!("the list of {}", self.scope(*scope))
+                format!("the list of {}", self.describe_scope(*scope))
             }
-            Compare::Scope { scope, .. } => self.scope(*scope),
+            Compare::Scope { scope, .. } => self.describe_scope(*scope),
         })
     }
 
-    fn key(&self, key: &Key) -> String {
-        let plain = refusal::record(key);
+    fn describe_key(&self, key: &Key) -> String {
+        let plain = refusal::describe_key(key);
         let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
         match (self.namespaces.get(&key.scope()), self.collections.get(&key.scope())) {
             (Some(namespace), _) => format!("{plain} in namespace {}", namespace.name()),
@@ -131,12 +135,12 @@ impl Names {
         }
     }
 
-    fn scope(&self, scope: ScopeId) -> String {
+    fn describe_scope(&self, scope: ScopeId) -> String {
         if let Some(collection) = self.collections.get(&ScopeId::new(keyspace::DOCUMENTS, scope.scope)) {
             return format!("documents in {}", collection.name());
         }
         let values = ScopeId::new(keyspace::VALUES, scope.scope);
-        let of = match scope.keyspace {
+        let contents = match scope.keyspace {
             keyspace::ENTRIES if scope.scope < keyspace::FIRST_DYNAMIC_SCOPE => "messages".into(),
             keyspace::HISTORY => "older versions".into(),
             keyspace::VALUES => "values".into(),
@@ -144,26 +148,26 @@ impl Names {
             other => keyspace::label(other),
         };
         match self.namespaces.get(&values).or_else(|| self.namespaces.get(&scope)) {
-            Some(namespace) => format!("{of} in namespace {}", namespace.name()),
-            None => of,
+            Some(namespace) => format!("{contents} in namespace {}", namespace.name()),
+            None => contents,
         }
     }
 }
 
 /// The first record of a range that was written after a revision.
-fn newer(view: &View, start: &Key, end: &[u8], since: u64) -> Result<Option<Key>> {
-    const CHUNK: usize = 64;
+fn first_written_since(view: &View, start: &Key, end: &[u8], since: u64) -> Result<Option<Key>> {
+    const READ_BATCH: usize = 64;
     let scope = start.scope();
     let end = Key::from_bytes(bytes::Bytes::copy_from_slice(end));
     let end = end.filter(|end| end.scope() == scope).map(|end| end.user_bytes());
     let mut from = start.user_bytes().to_vec();
     loop {
-        let records = view.records(scope, &from, end.as_deref(), CHUNK)?;
+        let records = view.records(scope, &from, end.as_deref(), READ_BATCH)?;
         if let Some((key, _)) = records.iter().find(|(_, record)| record.mod_revision > since) {
             return Ok(Some(key.clone()));
         }
         match records.last() {
-            Some((last, _)) if records.len() == CHUNK => from = successor(&last.user_bytes()),
+            Some((last, _)) if records.len() == READ_BATCH => from = successor(&last.user_bytes()),
             _ => return Ok(None),
         }
     }

@@ -8,12 +8,12 @@ use meshstore_api::model::{
 };
 use meshstore_store::codec;
 
-/// Most that a compare adds to the size of its key, in bytes.
+/// Upper bound on the encoded size of a compare without its key, in bytes.
 const COMPARE_BYTES: usize = 32;
 
 /// Conditions on committed records, merged by key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Relied {
+pub(super) struct GuardSet {
     /// For each record the revision of its last write; 0: it must not exist.
     pub(super) records: BTreeMap<Key, u64>,
     /// For each record whether it must exist.
@@ -23,29 +23,29 @@ pub(super) struct Relied {
     pub(super) bytes: usize,
 }
 
-impl Relied {
+impl GuardSet {
     pub(super) fn len(&self) -> usize {
         self.records.len() + self.exists.len() + self.others.len()
     }
 
-    /// Checks that `others` can be added. Errors: a key for which the two expect different states.
-    pub(super) fn check(&self, others: &Self) -> Result<(), Key> {
+    /// Checks that `other` can be added. Errors: a key for which the two expect different states.
+    pub(super) fn check(&self, other: &Self) -> Result<(), Key> {
         let differs = |key: &&Key| {
             let records = self.records.get(*key);
             let exists = self.exists.get(*key);
-            records.zip(others.records.get(*key)).is_some_and(|(here, there)| here != there)
-                || exists.zip(others.exists.get(*key)).is_some_and(|(here, there)| here != there)
+            records.zip(other.records.get(*key)).is_some_and(|(ours, theirs)| ours != theirs)
+                || exists.zip(other.exists.get(*key)).is_some_and(|(ours, theirs)| ours != theirs)
         };
-        match others.records.keys().chain(others.exists.keys()).find(differs) {
+        match other.records.keys().chain(other.exists.keys()).find(differs) {
             Some(key) => Err(key.clone()),
             None => Ok(()),
         }
     }
 
     /// Adds conditions that [`check`](Self::check) has accepted.
-    pub(super) fn absorb(&mut self, others: Self) {
-        let Self { records, exists, others, .. } = others;
-        let records = records.into_iter().map(|(key, at)| Compare::written_at(key, at));
+    pub(super) fn absorb(&mut self, other: Self) {
+        let Self { records, exists, others, .. } = other;
+        let records = records.into_iter().map(|(key, revision)| Compare::written_at(key, revision));
         let exists = exists.into_iter().map(|(key, exists)| Compare::Exists { key, exists });
         for compare in records.chain(exists).chain(others) {
             // It cannot fail: `check` has found no contradiction.

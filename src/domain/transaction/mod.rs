@@ -1,4 +1,4 @@
-//! Open transactions: what a transaction has written between calls, and what must still hold when it is committed.
+//! Interactive transactions: what a transaction has written between calls, and what must still hold when it is committed.
 //!
 //! The ordinary layers decide its calls, on a view that shows its own writes ([`Shown`]). What they would propose is kept here
 //! instead ([`Pending`]). Three kinds of things are checked at the commit:
@@ -24,7 +24,7 @@ mod operation_reads;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-pub use conflict::{conflict, refused};
+pub use conflict::{commit_error, describe_conflict};
 use meshstore_api::{
     Error, Result, limits,
     model::{
@@ -45,13 +45,16 @@ use meshstore_core::{
 };
 use meshstore_store::codec;
 
-use self::{guards::Relied, operation_reads::Asked};
+use self::{guards::GuardSet, operation_reads::SplitOperations};
 use super::{check, refusal};
+#[allow(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::compat::{transaction_conflict as conflict, transaction_refused as refused};
 
-/// Most that a proposal adds to the size of its operations and compares, in bytes.
+/// Upper bound on the encoded size of a proposal without its operations and compares, in bytes.
 const PROPOSAL_BYTES: usize = 4 << 10;
 
-/// An open transaction.
+/// An interactive transaction: its pending writes, its read set and the guards of its commit.
 #[derive(Clone, Debug)]
 pub struct Transaction {
     isolation: Isolation,
@@ -59,23 +62,23 @@ pub struct Transaction {
     revision: u64,
     pending: Arc<Pending>,
     /// The revision of the view on which `pending` is based.
-    laid_over: u64,
+    base_revision: u64,
     reads: Reads,
-    relied: Relied,
+    guards: GuardSet,
     /// The outcomes of its writes, by client session, to answer repeated and late attempts.
-    calls: BTreeMap<u64, Calls>,
+    calls: BTreeMap<u64, SessionOutcomes>,
 }
 
 /// The outcomes of one session's writes.
 #[derive(Clone, Debug, Default)]
-struct Calls {
+struct SessionOutcomes {
     answered_below: u64,
     /// By sequence number: a hash of the request, and the outcome.
     outcomes: BTreeMap<u64, (Option<u64>, Outcome)>,
 }
 
 /// For how many sessions outcomes are remembered. A client normally has one.
-const SESSIONS: usize = 16;
+const MAX_SESSIONS: usize = 16;
 
 impl Transaction {
     /// Begins a transaction at a revision.
@@ -84,9 +87,9 @@ impl Transaction {
             isolation,
             revision,
             pending: Arc::default(),
-            laid_over: revision,
+            base_revision: revision,
             reads: Reads::default(),
-            relied: Relied::default(),
+            guards: GuardSet::default(),
             calls: BTreeMap::new(),
         }
     }
@@ -108,11 +111,11 @@ impl Transaction {
 
     /// Encoded size of everything that the commit will propose.
     fn bytes(&self) -> usize {
-        self.pending.bytes() + self.relied.bytes + self.reads.bytes()
+        self.pending.bytes() + self.guards.bytes + self.reads.bytes()
     }
 
     /// Approximate size in memory, in bytes.
-    pub fn held_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes() + self.pending.held()
     }
 
@@ -125,69 +128,69 @@ impl Transaction {
     ///
     /// Errors: `TransactionAborted` if others have changed what the writes depend on; `Refused` if the view is older (a later
     /// page of a list), and the writes do not fit its state.
-    pub fn lay_over(&mut self, ground: &Ground<'_>, revision: u64) -> Result<()> {
-        if revision == self.laid_over {
+    pub fn rebase(&mut self, ground: &Ground<'_>, revision: u64) -> Result<()> {
+        if revision == self.base_revision {
             return Ok(());
         }
-        self.check_grounds(ground, revision)?;
+        self.check_definitions(ground, revision)?;
         if self.pending.is_empty() {
             // Discards what is remembered of the sizes of scopes, so that they are read again.
             self.pending = Arc::default();
         } else {
             match self.pending.laid_over(ground)? {
-                Ok(laid) => self.pending = Arc::new(laid),
-                Err(_) if revision < self.laid_over => return Err(begin_anew()),
+                Ok(rebased) => self.pending = Arc::new(rebased),
+                Err(_) if revision < self.base_revision => return Err(stale_cursor()),
                 Err(refusal) => {
-                    let why = refusal::described(&refusal);
+                    let why = refusal::describe(&refusal);
                     let text = format!("its writes conflict with what others have changed since it began: {why}");
                     return Err(Error::TransactionAborted(text));
                 }
             }
         }
-        self.laid_over = revision;
+        self.base_revision = revision;
         Ok(())
     }
 
     /// Checks that namespaces, collections and other records that give records their meaning are as they were when writes were
     /// decided. If they are not, records read from now on could not be combined with the pending ones.
-    fn check_grounds(&self, ground: &Ground<'_>, revision: u64) -> Result<()> {
-        let defines = |key: &Key| {
+    fn check_definitions(&self, ground: &Ground<'_>, revision: u64) -> Result<()> {
+        let is_definition = |key: &Key| {
             matches!(
                 key.scope().keyspace,
                 keyspace::NAMESPACES | keyspace::COLLECTIONS | keyspace::SCOPE_NUMBERS | keyspace::TOPOLOGY
             )
         };
-        for (key, at) in self.relied.records.iter().filter(|(key, _)| defines(key)) {
-            if written_at(ground, key)? == *at {
+        for (key, mod_revision) in self.guards.records.iter().filter(|(key, _)| is_definition(key)) {
+            if written_at(ground, key)? == *mod_revision {
                 continue;
             }
-            return Err(if revision < self.laid_over { begin_anew() } else { self.overtaken(key) });
+            return Err(if revision < self.base_revision { stale_cursor() } else { self.conflict_on(key) });
         }
         Ok(())
     }
 
-    /// The view for a call in the transaction, which includes its own writes. If the transaction is serializable, also the place
-    /// where reads of the call are recorded, in at most `left` bytes.
-    pub fn show(&self, ground: Arc<dyn Source>, left: usize) -> (View, Option<Noted>) {
+    /// The view for a call in the transaction, which includes its own writes. If the transaction is serializable, also the read set
+    /// in which the reads of the call are recorded, in at most `max_bytes` bytes.
+    pub fn view(&self, ground: Arc<dyn Source>, max_bytes: usize) -> (View, Option<Noted>) {
         let room = Room {
-            compares: limits::COMPARES.saturating_sub(self.reads.len() + self.relied.len()),
-            bytes: (limits::TRANSACTION_BYTES - PROPOSAL_BYTES).saturating_sub(self.bytes()).min(left),
+            compares: limits::COMPARES.saturating_sub(self.reads.len() + self.guards.len()),
+            bytes: (limits::TRANSACTION_BYTES - PROPOSAL_BYTES).saturating_sub(self.bytes()).min(max_bytes),
         };
         let reads = self.is_serializable().then(|| Noted::new(Reads::new(room).into()));
         let shown = Shown { ground, pending: Arc::clone(&self.pending), reads: reads.clone() };
-        (View::new(self.laid_over, Box::new(shown)), reads)
+        (View::new(self.base_revision, Box::new(shown)), reads)
     }
 
     /// Adds the reads of a call to those that the commit checks.
-    pub fn note(&mut self, reads: &mut Reads) {
+    pub fn add_reads(&mut self, reads: &mut Reads) {
         self.reads.absorb(reads);
     }
 
     /// The outcome of a write that is repeated; `None` if it is new. An attempt that arrives after the client has seen the answer
     /// is not executed, as with writes outside of transactions.
-    pub fn answered(&mut self, attempt: Option<Attempt>) -> Option<Outcome> {
+    pub fn earlier_outcome(&mut self, attempt: Option<Attempt>) -> Option<Outcome> {
         let Attempt { session, sequence, answered_below, request, .. } = attempt?;
-        if !self.calls.contains_key(&session) && self.calls.len() >= SESSIONS {
+        if !self.calls.contains_key(&session) && self.calls.len() >= MAX_SESSIONS {
             return None;
         }
         let calls = self.calls.entry(session).or_default();
@@ -200,12 +203,12 @@ impl Transaction {
         }
         let (before, outcome) = calls.outcomes.get(&sequence)?;
         if before.zip(request).is_some_and(|(before, now)| before != now) {
-            return Some(Outcome::Refused { revision: self.laid_over, refusal: Refusal::NumberUsed { sequence } });
+            return Some(Outcome::Refused { revision: self.base_revision, refusal: Refusal::NumberUsed { sequence } });
         }
         Some(outcome.clone())
     }
 
-    fn record(&mut self, Attempt { session, sequence, request, .. }: Attempt, outcome: &Outcome) {
+    fn remember_outcome(&mut self, Attempt { session, sequence, request, .. }: Attempt, outcome: &Outcome) {
         let Some(calls) = self.calls.get_mut(&session) else { return };
         calls.outcomes.insert(sequence, (request, outcome.clone()));
         while calls.outcomes.len() > SESSION_OUTCOMES {
@@ -218,8 +221,8 @@ impl Transaction {
     /// Makes the commit depend on a compare that is not evaluated now.
     ///
     /// Errors: `TransactionAborted` if the commit already depends on another state of the same record.
-    pub fn rely(&mut self, compare: Compare) -> Result<()> {
-        self.relied.add(compare).map_err(|key| self.overtaken(&key))
+    pub fn add_guard(&mut self, compare: Compare) -> Result<()> {
+        self.guards.add(compare).map_err(|key| self.conflict_on(&key))
     }
 
     /// Adds a write, as a layer has decided it on the transaction's view. The outcome is what the core would answer, except that
@@ -228,10 +231,11 @@ impl Transaction {
     ///
     /// Errors: `Refused` if the transaction would be too large, or the write cannot wait for a commit; `TransactionAborted` if
     /// others have changed what the write depends on. After an error nothing is added.
-    pub fn take(
+    pub fn stage(
         &mut self,
         ground: &Ground<'_>,
-        (guards, transaction): (&[Compare], &core::Transaction),
+        guards: &[Compare],
+        transaction: &core::Transaction,
         attempt: Option<Attempt>,
     ) -> Result<Outcome> {
         let core::Transaction { compares, then, otherwise } = transaction;
@@ -240,73 +244,78 @@ impl Transaction {
                 "a transaction cannot contain operations for the case that a condition does not hold".into(),
             ));
         }
-        let asked = Asked::apart(then);
-        let before = asked.before(self, ground)?;
-        let outcome = self.take_writes(ground, (guards, compares), &asked.writes)?;
-        let outcome = asked.answer(self, ground, (outcome, before))?;
-        if let (Some(attempt), Outcome::Applied { .. }) = (attempt, &outcome) {
-            self.record(attempt, &outcome);
+        let operations = SplitOperations::new(then);
+        let before = operations.read_before_writes(self, ground)?;
+        let outcome = self.stage_writes(ground, guards, compares, &operations.writes)?;
+        let outcome = operations.insert_results(self, ground, outcome, before)?;
+        if let Some(attempt) = attempt
+            && matches!(outcome, Outcome::Applied { .. })
+        {
+            self.remember_outcome(attempt, &outcome);
         }
         Ok(outcome)
     }
 
-    fn take_writes(
+    /// Evaluates guards and compares, checks the limits, and adds the operations to the pending writes.
+    fn stage_writes(
         &mut self,
         ground: &Ground<'_>,
-        (guards, compares): (&[Compare], &[Compare]),
+        guards: &[Compare],
+        compares: &[Compare],
         then: &[Operation],
     ) -> Result<Outcome> {
-        let mut relied = Relied::default();
+        let mut new_guards = GuardSet::default();
         for compare in guards.iter().chain(compares) {
-            if let Some(compare) = self.below(ground, compare)? {
-                relied.add(compare).map_err(|key| self.overtaken(&key))?;
+            if let Some(compare) = self.committed_guard(ground, compare)? {
+                new_guards.add(compare).map_err(|key| self.conflict_on(&key))?;
             }
         }
         if self.is_serializable() {
-            self.given_away(ground, then, &mut relied)?;
+            self.guard_deletions(ground, then, &mut new_guards)?;
         }
-        self.deleted_before(then, &mut relied)?;
-        self.relied.check(&relied).map_err(|key| self.overtaken(&key))?;
-        self.check_count(then, &relied)?;
-        let most = limits::TRANSACTION_BYTES - PROPOSAL_BYTES;
-        let beside = self.reads.bytes() + self.relied.bytes + relied.bytes;
-        let revision = self.laid_over;
-        let room = most.saturating_sub(beside);
+        self.guard_recreations(then, &mut new_guards)?;
+        self.guards.check(&new_guards).map_err(|key| self.conflict_on(&key))?;
+        self.check_count(then, &new_guards)?;
+        let max = limits::TRANSACTION_BYTES - PROPOSAL_BYTES;
+        let guard_bytes = self.reads.bytes() + self.guards.bytes + new_guards.bytes;
+        let revision = self.base_revision;
+        let available_bytes = max.saturating_sub(guard_bytes);
         let reads = &self.reads;
-        let compares_before = self.reads.len() + self.relied.len() + relied.len();
-        let with = |gone: &[Key]| compares_before + depended(reads, gone).count() <= limits::COMPARES;
-        let allowed = Allowed { bytes: room, with: &with };
-        let taken = match self.of_all(ground, guards)? {
+        let compares_before = self.reads.len() + self.guards.len() + new_guards.len();
+        let cascade_fits =
+            |cascaded: &[Key]| compares_before + unguarded_keys(reads, cascaded).count() <= limits::COMPARES;
+        let allowed = Allowed { bytes: available_bytes, with: &cascade_fits };
+        let taken = match self.guards_for_own_view(ground, guards)? {
             Some(guards) => Arc::make_mut(&mut self.pending).take(ground, (&guards, compares), then, allowed)?,
             None => Taken::Raced,
         };
         Ok(match taken {
             Taken::TooLarge(bytes) => {
-                check::check_length("transaction", bytes + beside, most)?;
+                check::check_length("transaction", bytes + guard_bytes, max)?;
                 return Err(Error::Unexpected("what is too large is not".into()));
             }
-            Taken::Taken(results, with) => {
-                self.relied.absorb(relied);
-                self.rely_on_gone(ground, &with)?;
+            Taken::Taken(results, cascaded) => {
+                self.guards.absorb(new_guards);
+                self.guard_cascade(ground, &cascaded)?;
                 let results = results.into_iter().map(without_version).collect();
                 Outcome::Applied { revision, succeeded: true, results }
             }
             Taken::Unmet => {
-                self.note_unmet(ground, compares)?;
+                self.record_compare_reads(ground, compares)?;
                 Outcome::Applied { revision, succeeded: false, results: vec![] }
             }
             // Guards on a whole scope are evaluated against the newest state, even if the transaction reads an older one. So the
             // layer would only decide the same again.
             Taken::Raced if self.is_serializable() => {
-                return Err(self.since("others have changed data that a write depends on"));
+                return Err(self.aborted("others have changed data that a write depends on"));
             }
             Taken::Raced => Outcome::Raced,
             Taken::Refused(Refusal::NoSuchScope(_) | Refusal::ScopeNotNew(_)) if self.is_serializable() => {
-                return Err(self.since("others have changed the namespaces or the collections"));
+                return Err(self.aborted("others have changed the namespaces or the collections"));
             }
             Taken::Refused(Refusal::NoSuchScope(_) | Refusal::ScopeNotNew(_)) => Outcome::Raced,
             Taken::Refused(refusal) => {
-                self.note_refused(ground, &refusal)?;
+                self.record_refusal_reads(ground, &refusal)?;
                 Outcome::Refused { revision, refusal }
             }
         })
@@ -314,69 +323,71 @@ impl Transaction {
 
     /// Makes the commit depend on records that are deleted along with others. The commit deletes them by key, so each must be
     /// unchanged by then, and must not have come to belong to another record.
-    fn rely_on_gone(&mut self, ground: &Ground<'_>, with: &[Key]) -> Result<()> {
-        for key in depended(&self.reads, with) {
+    fn guard_cascade(&mut self, ground: &Ground<'_>, cascaded: &[Key]) -> Result<()> {
+        for key in unguarded_keys(&self.reads, cascaded) {
             let unchanged = Compare::written_at(key.clone(), written_at(ground, key)?);
-            self.relied.add(unchanged).map_err(|key| self.overtaken(&key))?;
+            self.guards.add(unchanged).map_err(|key| self.conflict_on(&key))?;
         }
         Ok(())
     }
 
     /// Records what a refusal has revealed: a record, or that there is none.
-    fn note_refused(&mut self, ground: &Ground<'_>, refusal: &Refusal) -> Result<()> {
-        let (Refusal::UniqueTaken { owner: shown, .. }
-        | Refusal::MissingReference { missing: shown, .. }
-        | Refusal::Restricted { referrer: shown, .. }) = refusal
+    fn record_refusal_reads(&mut self, ground: &Ground<'_>, refusal: &Refusal) -> Result<()> {
+        let (Refusal::UniqueTaken { owner: revealed, .. }
+        | Refusal::MissingReference { missing: revealed, .. }
+        | Refusal::Restricted { referrer: revealed, .. }) = refusal
         else {
             return Ok(());
         };
-        if self.is_serializable() && !self.pending.writes(shown) {
-            self.reads.note_record(shown.clone(), written_at(ground, shown)?);
+        if self.is_serializable() && !self.pending.writes(revealed) {
+            self.reads.note_record(revealed.clone(), written_at(ground, revealed)?);
         }
         Ok(())
     }
 
     /// The guards of the commit, and the transaction that it proposes.
     pub fn commit(&self) -> (Vec<Compare>, core::Transaction) {
-        let Relied { records, exists, others, .. } = &self.relied;
+        let GuardSet { records, exists, others, .. } = &self.guards;
         let read = self.reads.records().filter(|(key, _)| !records.contains_key(*key));
-        let written = records.iter().map(|(key, at)| (key, *at)).chain(read);
+        let written = records.iter().map(|(key, mod_revision)| (key, *mod_revision)).chain(read);
         let exists = exists.iter().map(|(key, exists)| Compare::Exists { key: key.clone(), exists: *exists });
-        let guards = written.map(|(key, at)| Compare::written_at(key.clone(), at)).chain(exists);
+        let guards = written.map(|(key, mod_revision)| Compare::written_at(key.clone(), mod_revision)).chain(exists);
         let guards = guards.chain(others.iter().cloned()).chain(self.reads.others(self.revision)).collect();
         (guards, core::Transaction::blind(self.pending.operations()))
     }
 
     /// Translates a compare on the transaction's view into one on the committed records below its own writes. `None`: nothing
     /// remains to be checked at the commit.
-    fn below(&self, ground: &Ground<'_>, compare: &Compare) -> Result<Option<Compare>> {
+    fn committed_guard(&self, ground: &Ground<'_>, compare: &Compare) -> Result<Option<Compare>> {
         Ok(match compare {
             Compare::Number { key, .. } if self.pending.writes(key) => {
                 Some(Compare::written_at(key.clone(), written_at(ground, key)?))
             }
             Compare::Exists { key, .. } | Compare::Value { key, .. } if self.pending.writes(key) => None,
-            unchanged if self.is_of_others(unchanged) => Some(unchanged.clone()),
-            Compare::Scope { scope, .. } if self.pending.writes_in(*scope) => return Err(cannot_wait()),
-            Compare::Unchanged { start, .. } if self.pending.writes_in(start.scope()) => return Err(cannot_wait()),
+            unchanged if self.guards_own_scope(unchanged) => Some(unchanged.clone()),
+            Compare::Scope { scope, .. } if self.pending.writes_in(*scope) => return Err(unsupported_range_guard()),
+            Compare::Unchanged { start, .. } if self.pending.writes_in(start.scope()) => {
+                return Err(unsupported_range_guard());
+            }
             other => Some(other.clone()),
         })
     }
 
     /// Makes the commit depend on what the answers to deletions reveal: whether the record existed.
-    fn given_away(&self, ground: &Ground<'_>, operations: &[Operation], relied: &mut Relied) -> Result<()> {
+    fn guard_deletions(&self, ground: &Ground<'_>, operations: &[Operation], new_guards: &mut GuardSet) -> Result<()> {
         for operation in operations {
             let Operation::Delete { key } = operation else { continue };
             // If a compare of this write asks whether the record exists, the answer reveals nothing more.
-            if !self.pending.writes(key) && !relied.exists.contains_key(key) {
+            if !self.pending.writes(key) && !new_guards.exists.contains_key(key) {
                 let exists = ground.source.get(key.as_bytes())?.is_some();
-                relied.add(Compare::Exists { key: key.clone(), exists }).map_err(|key| self.overtaken(&key))?;
+                new_guards.add(Compare::Exists { key: key.clone(), exists }).map_err(|key| self.conflict_on(&key))?;
             }
         }
         Ok(())
     }
 
     /// Records what a compare that did not hold has revealed: the state of its record.
-    fn note_unmet(&mut self, ground: &Ground<'_>, compares: &[Compare]) -> Result<()> {
+    fn record_compare_reads(&mut self, ground: &Ground<'_>, compares: &[Compare]) -> Result<()> {
         if !self.is_serializable() {
             return Ok(());
         }
@@ -395,53 +406,53 @@ impl Transaction {
     /// Handles records that this transaction deleted and now writes again: the commit overwrites them instead of deleting them.
     /// References that others have made to them meanwhile would survive, although a deletion would have taken the referring
     /// records along. So the commit is guarded by there being no new references in their scope.
-    fn deleted_before(&self, operations: &[Operation], relied: &mut Relied) -> Result<()> {
+    fn guard_recreations(&self, operations: &[Operation], new_guards: &mut GuardSet) -> Result<()> {
         for operation in operations {
             let Operation::Put { key, .. } = operation else { continue };
             let others_attach = matches!(key.scope().keyspace, keyspace::VALUES | keyspace::DOCUMENTS);
             if others_attach && self.pending.deletes(key) {
                 let attached = ScopeId::new(keyspace::REFERRERS, key.scope().scope);
                 let unchanged = Compare::unchanged_since(attached, self.revision);
-                relied.add(unchanged).map_err(|key| self.overtaken(&key))?;
+                new_guards.add(unchanged).map_err(|key| self.conflict_on(&key))?;
             }
         }
         Ok(())
     }
 
-    fn check_count(&self, operations: &[Operation], relied: &Relied) -> Result<()> {
+    fn check_count(&self, operations: &[Operation], new_guards: &GuardSet) -> Result<()> {
         let keys = operations.iter().filter_map(|operation| match operation {
             Operation::Put { key, .. } | Operation::Delete { key } => Some(key),
             _ => None,
         });
         let records = self.pending.len() + keys.filter(|key| !self.pending.writes(key)).count();
-        let compares = self.reads.len() + self.relied.len() + relied.len();
-        let within = |count: usize, most: usize, verb: &str| {
-            let rule = || format!("may {verb} at most {most} records; split it");
-            if count <= most { Ok(()) } else { Err(Error::invalid("transaction", format!("{count} records"), rule())) }
+        let compares = self.reads.len() + self.guards.len() + new_guards.len();
+        let within = |count: usize, max: usize, verb: &str| {
+            let rule = || format!("may {verb} at most {max} records; split it");
+            if count <= max { Ok(()) } else { Err(Error::invalid("transaction", format!("{count} records"), rule())) }
         };
         within(records, limits::TRANSACTION_RECORDS, "write")?;
         within(compares, limits::COMPARES, "depend on")
     }
 
-    fn since(&self, what: &str) -> Error {
+    fn aborted(&self, what: &str) -> Error {
         Error::TransactionAborted(format!("{what} after revision {}", self.revision))
     }
 
-    fn overtaken(&self, key: &Key) -> Error {
+    fn conflict_on(&self, key: &Key) -> Error {
         Error::TransactionAborted(format!(
             "{} was changed by others after a write that depends on it",
-            refusal::record(key)
+            refusal::describe_key(key)
         ))
     }
 }
 
 /// Of records that are deleted along with others, those that the commit must be guarded by. Records that were read are guarded
 /// already, and attributes can never belong to another value.
-fn depended<'k>(reads: &Reads, gone: &'k [Key]) -> impl Iterator<Item = &'k Key> {
-    gone.iter().filter(|key| key.scope().keyspace != keyspace::ATTRIBUTES && !reads.has(key))
+fn unguarded_keys<'k>(reads: &Reads, cascaded: &'k [Key]) -> impl Iterator<Item = &'k Key> {
+    cascaded.iter().filter(|key| key.scope().keyspace != keyspace::ATTRIBUTES && !reads.has(key))
 }
 
-fn begin_anew() -> Error {
+fn stale_cursor() -> Error {
     Error::Refused("the transaction has written data since the previous page was read: start the list again".into())
 }
 
@@ -450,7 +461,7 @@ pub fn bytes_of(operations: &[Operation]) -> usize {
     operations.iter().map(codec::payload_len).sum()
 }
 
-fn cannot_wait() -> Error {
+fn unsupported_range_guard() -> Error {
     Error::Refused(
         "a transaction cannot check whether a list is unchanged if it has written to that list itself".into(),
     )

@@ -13,15 +13,15 @@ use serde_saphyr::Spanned;
 /// A node of the parsed text.
 #[derive(Debug)]
 pub struct Node {
-    what: What,
+    content: Content,
     line: u64,
     column: u64,
     /// The range of the text that defines the node. For an alias, this is where its anchor is.
-    written: Range<usize>,
+    source_range: Range<usize>,
 }
 
 #[derive(Debug)]
-enum What {
+enum Content {
     Null,
     Bool(bool),
     Number(Number),
@@ -42,29 +42,29 @@ pub fn document(text: &str) -> Result<Node, String> {
 }
 
 pub(super) fn parse(text: &str) -> Result<Node, String> {
-    serde_saphyr::from_str_with_options(text, super::options()).map_err(|error| super::told(&error))
+    serde_saphyr::from_str_with_options(text, super::options()).map_err(|error| super::describe_error(&error))
 }
 
 impl Node {
     /// Whether the node is null.
     pub fn is_null(&self) -> bool {
-        matches!(self.what, What::Null)
+        matches!(self.content, Content::Null)
     }
 
     /// Whether the node has the same members, items and types as `plain`, which was parsed from the same text with plain
     /// spaces. A string that consists of odd spaces is still a string.
     pub(super) fn has_shape_of(&self, plain: &Self) -> bool {
-        match (&self.what, &plain.what) {
-            (What::List(items), What::List(others)) => {
+        match (&self.content, &plain.content) {
+            (Content::List(items), Content::List(others)) => {
                 items.len() == others.len() && items.iter().zip(others).all(|(item, other)| item.has_shape_of(other))
             }
-            (What::Object(members), What::Object(others)) => {
+            (Content::Object(members), Content::Object(others)) => {
                 members.len() == others.len()
                     && members.iter().zip(others).all(|((name, member), (plain_name, other))| {
                         with_plain_spaces(name) == with_plain_spaces(plain_name) && member.has_shape_of(other)
                     })
             }
-            (What::Text(_), What::Null) => true,
+            (Content::Text(_), Content::Null) => true,
             (one, other) => mem::discriminant(one) == mem::discriminant(other),
         }
     }
@@ -78,17 +78,17 @@ impl Node {
 
     fn write(&self, text: &str, json: &mut String) {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
-        match &self.what {
-            What::Null => json.push_str("null"),
-            What::Bool(is) => json.push_str(if *is { "true" } else { "false" }),
-            What::Text(text) => json.push_str(&quoted(text)),
-            What::Number(number) => {
-                let written = text.get(self.written.clone()).unwrap_or_default().trim();
+        match &self.content {
+            Content::Null => json.push_str("null"),
+            Content::Bool(value) => json.push_str(if *value { "true" } else { "false" }),
+            Content::Text(text) => json.push_str(&quoted(text)),
+            Content::Number(number) => {
+                let literal = text.get(self.source_range.clone()).unwrap_or_default().trim();
                 // JSON allows neither `0x1f` nor `+1`, so such numbers are written in the usual form.
-                let is_same = written.parse::<Number>().is_ok_and(|same| same.as_f64() == number.as_f64());
-                json.push_str(if is_same { written } else { return json.push_str(&number.to_string()) });
+                let is_same = literal.parse::<Number>().is_ok_and(|same| same.as_f64() == number.as_f64());
+                json.push_str(if is_same { literal } else { return json.push_str(&number.to_string()) });
             }
-            What::List(items) => {
+            Content::List(items) => {
                 json.push('[');
                 for (at, item) in items.iter().enumerate() {
                     json.push_str(if at > 0 { "," } else { "" });
@@ -96,7 +96,7 @@ impl Node {
                 }
                 json.push(']');
             }
-            What::Object(members) => {
+            Content::Object(members) => {
                 json.push('{');
                 for (at, (name, member)) in members.iter().enumerate() {
                     json.push_str(if at > 0 { "," } else { "" });
@@ -113,9 +113,9 @@ impl Node {
     pub fn place(&self, path: impl IntoIterator<Item = String>) -> (u64, u64) {
         let mut node = self;
         for segment in path {
-            let next = match &node.what {
-                What::List(items) => segment.parse::<usize>().ok().and_then(|at| items.get(at)),
-                What::Object(members) => members.iter().find(|(name, _)| *name == segment).map(|(_, member)| member),
+            let next = match &node.content {
+                Content::List(items) => segment.parse::<usize>().ok().and_then(|at| items.get(at)),
+                Content::Object(members) => members.iter().find(|(name, _)| *name == segment).map(|(_, member)| member),
                 _ => None,
             };
             let Some(next) = next else { break };
@@ -127,68 +127,68 @@ impl Node {
 
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let Spanned { value, referenced, defined } = Spanned::<What>::deserialize(deserializer)?;
+        let Spanned { value, referenced, defined } = Spanned::<Content>::deserialize(deserializer)?;
         let span = defined.span();
         let at = |offset: Option<u64>| offset.and_then(|offset| usize::try_from(offset).ok()).unwrap_or_default();
         let begin = at(span.byte_offset());
-        let written = begin..begin + at(span.byte_len());
-        Ok(Self { what: value, line: referenced.line(), column: referenced.column(), written })
+        let source_range = begin..begin + at(span.byte_len());
+        Ok(Self { content: value, line: referenced.line(), column: referenced.column(), source_range })
     }
 }
 
-impl<'de> Deserialize<'de> for What {
+impl<'de> Deserialize<'de> for Content {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Any)
+        deserializer.deserialize_any(ContentVisitor)
     }
 }
 
-struct Any;
+struct ContentVisitor;
 
-impl<'de> Visitor<'de> for Any {
-    type Value = What;
+impl<'de> Visitor<'de> for ContentVisitor {
+    type Value = Content;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("any value")
     }
 
-    fn visit_unit<E>(self) -> Result<What, E> {
-        Ok(What::Null)
+    fn visit_unit<E>(self) -> Result<Content, E> {
+        Ok(Content::Null)
     }
 
-    fn visit_bool<E>(self, is: bool) -> Result<What, E> {
-        Ok(What::Bool(is))
+    fn visit_bool<E>(self, value: bool) -> Result<Content, E> {
+        Ok(Content::Bool(value))
     }
 
-    fn visit_i64<E>(self, number: i64) -> Result<What, E> {
-        Ok(What::Number(number.into()))
+    fn visit_i64<E>(self, number: i64) -> Result<Content, E> {
+        Ok(Content::Number(number.into()))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<What, E> {
-        Ok(What::Number(number.into()))
+    fn visit_u64<E>(self, number: u64) -> Result<Content, E> {
+        Ok(Content::Number(number.into()))
     }
 
-    fn visit_f64<E>(self, number: f64) -> Result<What, E> {
-        Ok(Number::from_f64(number).map_or(What::Null, What::Number))
+    fn visit_f64<E>(self, number: f64) -> Result<Content, E> {
+        Ok(Number::from_f64(number).map_or(Content::Null, Content::Number))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<What, E> {
-        Ok(What::Text(text.into()))
+    fn visit_str<E>(self, text: &str) -> Result<Content, E> {
+        Ok(Content::Text(text.into()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<What, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Content, A::Error> {
         let mut all = Vec::new();
         while let Some(item) = items.next_element()? {
             all.push(item);
         }
-        Ok(What::List(all))
+        Ok(Content::List(all))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<What, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Content, A::Error> {
         let mut all = Vec::new();
         while let Some(member) = members.next_entry()? {
             all.push(member);
         }
-        Ok(What::Object(all))
+        Ok(Content::Object(all))
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_has_its_place() {
+    fn nodes_know_their_line_and_column() {
         let document = document("nodes:\n- name: a\n- name: b\n  port: x\n").unwrap();
         let place = |path: &str| document.place(path.split('.').map(str::to_owned));
         assert_eq!(place("nodes.1.port"), (4, 9));

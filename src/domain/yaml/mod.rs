@@ -7,7 +7,14 @@
 //! [`document`] keeps all digits of numbers, and the line of everything for messages. [`json`] uses it for content of documents
 //! and schemas, because numbers in a value have only 64 bits.
 
+mod document;
+mod spaces;
+
 use serde_saphyr::{Error, Options};
+
+pub use self::document::document;
+#[doc(hidden)] // Released name.
+pub use self::to_string as written;
 
 fn options() -> Options {
     serde_saphyr::options! {
@@ -17,7 +24,7 @@ fn options() -> Options {
 
 /// Parses a text to a value with 64-bit numbers. Errors: why it is not valid YAML, with the position.
 pub fn read(text: &str) -> Result<serde_json::Value, String> {
-    serde_saphyr::from_str_with_options(text, options()).map_err(|error| told(&error))
+    serde_saphyr::from_str_with_options(text, options()).map_err(|error| describe_error(&error))
 }
 
 /// Converts a text to JSON, with all digits of its numbers. Errors: why it is not valid YAML, with the position.
@@ -26,8 +33,8 @@ pub fn json(text: &str) -> Result<String, String> {
 }
 
 /// Describes to the author why a text is not valid YAML.
-fn told(error: &Error) -> String {
-    let what = match error {
+fn describe_error(error: &Error) -> String {
+    let problem = match error {
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("{key} appears twice"),
         Error::MultipleDocuments { .. } => "a second document begins after ---, but only one is allowed".into(),
         Error::NonFiniteFloat { value, .. } => {
@@ -36,20 +43,15 @@ fn told(error: &Error) -> String {
         _ => return error.render_with_formatter(&serde_saphyr::UserMessageFormatter),
     };
     match error.location() {
-        Some(place) => format!("{what}, at line {}, column {}", place.line(), place.column()),
-        None => what,
+        Some(location) => format!("{problem}, at line {}, column {}", location.line(), location.column()),
+        None => problem,
     }
 }
 
 /// Formats a value as YAML. Errors: it cannot be represented.
-pub fn written(value: &impl serde::Serialize) -> Result<String, String> {
+pub fn to_string(value: &impl serde::Serialize) -> Result<String, String> {
     serde_saphyr::to_string(value).map_err(|error| format!("cannot be written as YAML: {error}"))
 }
-
-pub use self::document::document;
-
-mod document;
-mod spaces;
 
 #[cfg(test)]
 mod tests {
@@ -58,13 +60,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_words() {
+    fn yaml_1_1_booleans_stay_strings() {
         let text = "{unit: y, countries: [no, yes, on, off], is: true, not: False, count: 1_000, size: 1000, none: ~}";
         let value = json!({
             "unit": "y", "countries": ["no", "yes", "on", "off"], "is": true, "not": false, "count": "1_000", "size": 1000, "none": null,
         });
         assert_eq!(read(text).unwrap(), value);
-        assert_eq!(read(&written(&value).unwrap()).unwrap(), value);
+        assert_eq!(read(&to_string(&value).unwrap()).unwrap(), value);
         assert_eq!(read(&value.to_string()).unwrap(), value, "JSON is YAML");
     }
 
@@ -73,11 +75,11 @@ mod tests {
         let text = "{mode: 007, zip: 01234, zero: 0, half: 0.5, small: -07}";
         let value = json!({ "mode": "007", "zip": "01234", "zero": 0, "half": 0.5, "small": "-07" });
         assert_eq!(read(text).unwrap(), value);
-        assert_eq!(read(&written(&value).unwrap()).unwrap(), value);
+        assert_eq!(read(&to_string(&value).unwrap()).unwrap(), value);
     }
 
     #[test]
-    fn what_is_none_says_where_in_one_line() {
+    fn syntax_errors_give_their_position_in_one_line() {
         for (text, part) in [("a: 1\nb: [c\n", "line"), ("a: 1\na: 2\n", "a appears twice, at line 2, column 1")] {
             let why = read(text).unwrap_err();
             assert!(why.contains(part) && !why.contains('\n'), "{why}");

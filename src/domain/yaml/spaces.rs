@@ -17,17 +17,17 @@ pub(super) fn check(text: &str, document: Option<&Node>) -> Result<(), String> {
     if document.is_some_and(|document| document.has_shape_of(&plain)) {
         return Ok(());
     }
-    let in_syntax = |before: char, behind: char| " :-,[{".contains(before) || " :,]}".contains(behind);
-    Err(first(text, in_syntax).or_else(|| first(text, |_, _| true)).unwrap_or_default())
+    let in_syntax = |before: char, after: char| " :-,[{".contains(before) || " :,]}".contains(after);
+    Err(describe_first(text, in_syntax).or_else(|| describe_first(text, |_, _| true)).unwrap_or_default())
 }
 
-/// Describes the first odd space whose neighbours are `wanted`. The ends of a line count as spaces.
-fn first(text: &str, wanted: impl Fn(char, char) -> bool) -> Option<String> {
+/// Describes the first odd space whose neighbours are `accepts`. The ends of a line count as spaces.
+fn describe_first(text: &str, accepts: impl Fn(char, char) -> bool) -> Option<String> {
     text.lines().zip(1..).find_map(|(line, number): (&str, u64)| {
         let (column, space) = line.char_indices().zip(1..).find_map(|((at, char), column): (_, u64)| {
             let before = line.get(..at)?.chars().next_back().unwrap_or(' ');
-            let behind = line.get(at..)?.chars().nth(1).unwrap_or(' ');
-            (is_odd_space(char) && wanted(before, behind)).then_some((column, char))
+            let after = line.get(at..)?.chars().nth(1).unwrap_or(' ');
+            (is_odd_space(char) && accepts(before, after)).then_some((column, char))
         })?;
         Some(format!("found {} at line {number}, column {column}", described(space)?))
     })

@@ -12,12 +12,10 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 
-use super::{
-    super::{
-        super::search::backfill::{self, BackfillTarget, Checkpoint, Violation, reindexed},
-        text,
-    },
-    Namespace, PROGRESS, Progress, entries_of,
+use super::{Namespace, PROGRESS, Progress, entries_of};
+use crate::{
+    kv::text,
+    search::backfill::{self, BackfillTarget, Checkpoint, Violation, reindexed},
 };
 
 /// The builder of indexes on namespaces.
@@ -25,26 +23,26 @@ pub type Build = backfill::Build<Namespace>;
 
 /// Updates the progress records of a namespace's indexes after it was renamed. If an index is being built at the same time, a
 /// part of it may be built twice.
-pub(in crate::kv) fn moved(view: &View, namespace: &Namespace) -> Result<Vec<Operation>> {
-    let noted = namespace.indexes.iter().map(|index| {
-        let (Progress { built, behind, .. }, _) = index.progress(view)?;
-        Ok(namespace.noted(&index.progress_key(), built, behind))
+pub(in crate::kv) fn rename_progress(view: &View, namespace: &Namespace) -> Result<Vec<Operation>> {
+    let operations = namespace.indexes.iter().map(|index| {
+        let (Progress { built, last_key, .. }, _) = index.progress(view)?;
+        Ok(namespace.put_progress(&index.progress_key(), built, last_key))
     });
-    noted.collect()
+    operations.collect()
 }
 
 impl BackfillTarget for Namespace {
     const PROGRESS: ScopeId = PROGRESS;
 
     fn checkpoint(view: &View, key: &Key, record: &Record) -> Result<Option<Checkpoint>> {
-        let broken = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
-        let progress: Progress = codec::decode(Kind::NamespaceIndex, &record.value).map_err(broken)?;
-        let Progress { namespace: home, built, behind } = progress;
-        Ok(behind.map(|behind| Checkpoint { target: home, processed: built, last_key: behind }))
+        let corrupt = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
+        let progress: Progress = codec::decode(Kind::NamespaceIndex, &record.value).map_err(corrupt)?;
+        let Progress { namespace: name, built, last_key } = progress;
+        Ok(last_key.map(|last_key| Checkpoint { target: name, processed: built, last_key }))
     }
 
-    fn find(view: &View, key: &Key, home: &str) -> Result<Option<Self>> {
-        let found = Self::find(view, home)?;
+    fn find(view: &View, key: &Key, name: &str) -> Result<Option<Self>> {
+        let found = Self::find(view, name)?;
         Ok(found.filter(|found| found.indexes.iter().any(|index| index.progress_key() == *key)))
     }
 
@@ -67,8 +65,8 @@ impl BackfillTarget for Namespace {
         Ok(Ok(reindexed(key, record, entries)))
     }
 
-    fn give_up(&self, view: &View, unfit: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let Violation { progress, why } = unfit;
+    fn give_up(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        let Violation { progress, why } = violation;
         Err(view
             .fault(Fault::bug(format!("the index under {progress} should accept every value, but refused one: {why}"))))
     }
@@ -78,15 +76,15 @@ impl BackfillTarget for Namespace {
         _: &View,
         progress: &Key,
         built: u64,
-        behind: Option<Bytes>,
+        last_key: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        Ok((vec![], vec![self.noted(progress, built, behind)]))
+        Ok((vec![], vec![self.put_progress(progress, built, last_key)]))
     }
 }
 
 impl Namespace {
-    fn noted(&self, progress: &Key, built: u64, behind: Option<Bytes>) -> Operation {
-        let noted = Progress { namespace: self.name().into(), built, behind };
-        Operation::Put { key: progress.clone(), put: Put::value(codec::encode(Kind::NamespaceIndex, &noted)) }
+    fn put_progress(&self, progress: &Key, built: u64, last_key: Option<Bytes>) -> Operation {
+        let stored = Progress { namespace: self.name().into(), built, last_key };
+        Operation::Put { key: progress.clone(), put: Put::value(codec::encode(Kind::NamespaceIndex, &stored)) }
     }
 }

@@ -41,19 +41,16 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    super::{
-        Write,
-        query::{
-            Document, Field,
-            order::{self, By},
-        },
-        scopes::Scopes,
-        search::{SearchIndex, TRUNCATED_MARK},
+use super::namespace::{self, Namespace};
+use crate::{
+    Write, check,
+    query::{
+        Document, Field,
+        order::{self, By},
     },
-    namespace::{self, Namespace},
+    scopes::Scopes,
+    search::{SearchIndex, TRUNCATED_MARK},
 };
-use crate::check;
 
 const PROGRESS: ScopeId = ScopeId::new(keyspace::NAMESPACE_INDEXES, NO_SCOPE);
 
@@ -80,12 +77,12 @@ struct Progress {
     /// How many values were processed.
     built: u64,
     /// The key of the last processed value; `None` if the index is complete.
-    behind: Option<Bytes>,
+    last_key: Option<Bytes>,
 }
 
 impl Definition {
     /// The scope of its entries.
-    fn home(&self) -> ScopeId {
+    fn entries_scope(&self) -> ScopeId {
         ScopeId::new(keyspace::ENTRIES, self.scope)
     }
 
@@ -93,23 +90,23 @@ impl Definition {
         PROGRESS.key(&self.scope.to_be_bytes())
     }
 
-    fn set_progress(&self, namespace: &str, behind: Option<Bytes>) -> Operation {
-        let progress = Progress { namespace: namespace.into(), built: 0, behind };
+    fn set_progress(&self, namespace: &str, last_key: Option<Bytes>) -> Operation {
+        let progress = Progress { namespace: namespace.into(), built: 0, last_key };
         Operation::Put { key: self.progress_key(), put: Put::value(codec::encode(Kind::NamespaceIndex, &progress)) }
     }
 
-    /// Creates a scope for the entries. `all`: the index is complete already, as the namespace is empty. Errors: `Refused` if
-    /// there are too many scopes.
-    pub(super) fn create(&mut self, namespace: &str, scopes: &mut Scopes, all: bool) -> Result<[Operation; 2]> {
+    /// Creates a scope for the entries. `is_complete`: the index is complete already, as the namespace is empty. Errors: `Refused`
+    /// if there are too many scopes.
+    pub(super) fn create(&mut self, namespace: &str, scopes: &mut Scopes, is_complete: bool) -> Result<[Operation; 2]> {
         self.scope = scopes.create()?;
-        let scope = Operation::SetScope { scope: self.home(), settings: ScopeSettings::default() };
-        Ok([scope, self.set_progress(namespace, (!all).then(Bytes::new))])
+        let scope = Operation::SetScope { scope: self.entries_scope(), settings: ScopeSettings::default() };
+        Ok([scope, self.set_progress(namespace, (!is_complete).then(Bytes::new))])
     }
 
     /// The operations that drop the index.
     pub(super) fn drop(&self, scopes: &mut Scopes) -> [Operation; 2] {
         scopes.drop();
-        [Operation::DropScope { scope: self.home() }, Operation::Delete { key: self.progress_key() }]
+        [Operation::DropScope { scope: self.entries_scope() }, Operation::Delete { key: self.progress_key() }]
     }
 
     /// Whether this program knows all fields of the index.
@@ -127,18 +124,18 @@ impl Definition {
 
     /// The entries of a value.
     fn entries(&self, document: &Document<'_>) -> impl Iterator<Item = Entry> {
-        let (key, cut) = order::key(document, &self.by(), Some(order::INDEXED_LENGTH));
+        let (key, truncated) = order::key(document, &self.by(), Some(order::INDEXED_LENGTH));
         let scope = self.scope;
-        let keys = [Some(Bytes::from(key)), cut.then_some(Bytes::from_static(TRUNCATED_MARK))];
+        let keys = [Some(Bytes::from(key)), truncated.then_some(Bytes::from_static(TRUNCATED_MARK))];
         keys.into_iter().flatten().map(move |key| Entry { scope, key, payload: Bytes::new(), unique: false })
     }
 
     fn progress(&self, view: &View) -> Result<(Progress, Record)> {
-        let broken = |why: String| view.fault(Fault::bug(format!("the index {:?} cannot be read: {why}", self.name)));
+        let corrupt = |why: String| view.fault(Fault::bug(format!("the index {:?} cannot be read: {why}", self.name)));
         let record = view.record(&self.progress_key())?;
-        let record = record.ok_or_else(|| broken("its progress is missing".into()))?;
+        let record = record.ok_or_else(|| corrupt("its progress is missing".into()))?;
         let progress = codec::decode(Kind::NamespaceIndex, &record.value);
-        Ok((progress.map_err(|error| broken(error.to_string()))?, record))
+        Ok((progress.map_err(|error| corrupt(error.to_string()))?, record))
     }
 }
 
@@ -158,16 +155,16 @@ fn entries_of(namespace: &Namespace, value: Option<&str>) -> Vec<Entry> {
 
 /// The indexes of a namespace, as callers see them.
 pub(super) fn all(view: &View, namespace: &Namespace) -> Result<Vec<Index>> {
-    let shown = |index: &Definition| {
+    let describe = |index: &Definition| {
         let field = |IndexedField { field, descending }: &IndexedField| SortField {
             field: field.clone(),
             descending: *descending,
         };
-        let (Progress { built, behind, .. }, _) = index.progress(view)?;
+        let (Progress { built, last_key, .. }, _) = index.progress(view)?;
         let fields = index.fields.iter().map(field).collect();
-        Ok(Index { name: index.name.clone(), fields, ready: behind.is_none(), built })
+        Ok(Index { name: index.name.clone(), fields, ready: last_key.is_none(), built })
     };
-    namespace.indexes.iter().map(shown).collect()
+    namespace.indexes.iter().map(describe).collect()
 }
 
 /// The complete indexes, and the names of the others.
@@ -175,7 +172,7 @@ pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<SearchIn
     let mut ready = Vec::new();
     let mut building = Vec::new();
     for index in &namespace.indexes {
-        match index.progress(view)?.0.behind {
+        match index.progress(view)?.0.last_key {
             None => {
                 let name = index.name.clone();
                 let by = index.by();
@@ -200,14 +197,14 @@ fn check(name: &str, fields: Vec<SortField>) -> Result<Vec<IndexedField>> {
     check::check_some("fields", fields.len(), limits::INDEX_FIELDS)?;
     let mut checked = Vec::new();
     let mut seen = Vec::new();
-    for (at, SortField { field, descending }) in fields.into_iter().enumerate() {
-        let place = format!("fields[{at}]");
-        let parsed = Field::parse(&place, &field)?;
+    for (position, SortField { field, descending }) in fields.into_iter().enumerate() {
+        let location = format!("fields[{position}]");
+        let parsed = Field::parse(&location, &field)?;
         if !matches!(parsed, Field::Value(_)) {
-            return Err(Error::invalid(place, field, "must be a field of the value"));
+            return Err(Error::invalid(location, field, "must be a field of the value"));
         }
         if seen.contains(&parsed) {
-            return Err(Error::invalid(place, field, "must not appear twice"));
+            return Err(Error::invalid(location, field, "must not appear twice"));
         }
         seen.push(parsed);
         checked.push(IndexedField { field, descending });
@@ -226,7 +223,7 @@ pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) 
         None => Namespace::new(namespace, "{}".into(), NamespaceSettings::default(), &mut scopes)?,
     };
     if found.indexes.iter().any(|index| index.name == name) {
-        return Err(Error::AlreadyExists { kind: kind::INDEX, name: named(found.name(), name) });
+        return Err(Error::AlreadyExists { kind: kind::INDEX, name: display_name(found.name(), name) });
     }
     if found.indexes.len() >= limits::INDEXES {
         let rule = format!("namespace {} already has {} indexes, which is the limit", found.name(), limits::INDEXES);
@@ -244,7 +241,7 @@ pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) 
     operations.extend(index.create(found.name(), &mut scopes, empty)?);
     let mut indexes = found.indexes.clone();
     indexes.push(index);
-    operations.extend([found.reindexed(indexes).put(), scopes.operation()]);
+    operations.extend([found.with_indexes(indexes).put(), scopes.operation()]);
     Ok(Write::guarded(guards, operations))
 }
 
@@ -252,7 +249,7 @@ pub fn create(view: &View, namespace: &str, name: &str, fields: Vec<SortField>) 
 pub fn drop(view: &View, namespace: &str, name: &str) -> Result<Write> {
     let found = Namespace::existing(view, namespace)?;
     let missing = || {
-        let name = named(namespace::name_of(found.as_ref()), name);
+        let name = display_name(namespace::name_of(found.as_ref()), name);
         Error::NotFound { kind: kind::INDEX, name }
     };
     let namespace = found.as_ref().ok_or_else(missing)?;
@@ -261,11 +258,11 @@ pub fn drop(view: &View, namespace: &str, name: &str) -> Result<Write> {
     let guards = vec![namespace.guard(), scopes.guard()];
     let mut operations = index.drop(&mut scopes).to_vec();
     let indexes = namespace.indexes.iter().filter(|index| index.name != name).cloned().collect();
-    operations.extend([namespace.clone().reindexed(indexes).put(), scopes.operation()]);
+    operations.extend([namespace.clone().with_indexes(indexes).put(), scopes.operation()]);
     Ok(Write::guarded(guards, operations))
 }
 
 /// The name of an index in messages.
-fn named(namespace: &str, name: &str) -> String {
+fn display_name(namespace: &str, name: &str) -> String {
     format!("{name} of namespace {namespace}")
 }

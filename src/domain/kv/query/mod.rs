@@ -28,20 +28,20 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Deserializer, de::Visitor};
 
 use super::{
-    super::{
-        list::fingerprint,
-        query::{
-            Document, Field,
-            filter::Matcher,
-            order::{self, By},
-        },
-        search::{self, Executor, Paging, SearchIndex, Searchable, plan},
-    },
-    Format, index,
+    Format, decode, index,
     namespace::{Namespace, check_name},
-    open, with_attributes,
+    with_attributes,
 };
-use crate::check;
+use crate::{
+    check,
+    list::fingerprint,
+    query::{
+        Document, Field,
+        filter::Matcher,
+        order::{self, By},
+    },
+    search::{self, Executor, Paging, SearchIndex, Searchable, plan},
+};
 
 /// A request for a page of a query.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub struct Search {
     namespace: String,
     matcher: Matcher,
     sort: Vec<By>,
-    terms: Paging,
+    paging: Paging,
     /// Whether the results include attributes.
     attributes: bool,
 }
@@ -59,36 +59,36 @@ pub struct Search {
 pub fn search(namespace: &str, query: &Query) -> Result<Search> {
     let Query { filter, sort, limit, offset, cursor, attributes } = query;
     let namespace = check_name(namespace)?.to_owned();
-    let (matcher, filter_text) = checked(filter)?;
+    let (matcher, filter_text) = compile_filter(filter)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
     let fingerprint = fingerprint(keyspace::VALUES, &(&namespace, "query", filter_text, fields));
-    let sort = order_of(sort)?;
-    let terms = Paging::new(*limit, *offset, cursor, fingerprint, !sort.is_empty())?;
-    Ok(Search { namespace, matcher, sort, terms, attributes: *attributes })
+    let sort = parse_sort(sort)?;
+    let paging = Paging::new(*limit, *offset, cursor, fingerprint, !sort.is_empty())?;
+    Ok(Search { namespace, matcher, sort, paging, attributes: *attributes })
 }
 
 /// Checks a filter. Also returns its text.
-fn checked(filter: &Filter) -> Result<(Matcher, String)> {
-    let matcher = Matcher::of(filter)?;
+fn compile_filter(filter: &Filter) -> Result<(Matcher, String)> {
+    let matcher = Matcher::compile(filter)?;
     let text = filter.to_json();
     check::check_length("filter", text.len(), limits::FILTER_BYTES)?;
     Ok((matcher, text))
 }
 
-fn order_of(sort: &[SortField]) -> Result<Vec<By>> {
+fn parse_sort(sort: &[SortField]) -> Result<Vec<By>> {
     check::check_count("sort", sort.len(), limits::SORT_FIELDS)?;
     let mut order = Vec::new();
-    for (at, SortField { field, descending }) in sort.iter().enumerate() {
-        let by = By { field: Field::parse(&format!("sort[{at}]"), field)?, descending: *descending };
+    for (position, SortField { field, descending }) in sort.iter().enumerate() {
+        let by = By { field: Field::parse(&format!("sort[{position}]"), field)?, descending: *descending };
         if order.iter().any(|before: &By| before.field == by.field) {
-            return Err(Error::invalid(format!("sort[{at}]"), field, "must not appear twice"));
+            return Err(Error::invalid(format!("sort[{position}]"), field, "must not appear twice"));
         }
         order.push(by);
     }
     // Keys are unique, so further sort fields have no effect. Ascending by key is the order of equal values anyway.
-    if let Some(at) = order.iter().position(|by| by.field == Field::Key) {
-        let descending = order.get(at).is_some_and(|by| by.descending);
-        order.truncate(if descending { at + 1 } else { at });
+    if let Some(position) = order.iter().position(|by| by.field == Field::Key) {
+        let descending = order.get(position).is_some_and(|by| by.descending);
+        order.truncate(if descending { position + 1 } else { position });
     }
     Ok(order)
 }
@@ -96,33 +96,33 @@ fn order_of(sort: &[SortField]) -> Result<Vec<By>> {
 impl Search {
     /// The revision at which the page must be read, if it continues a query; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.terms.revision()
+        self.paging.revision()
     }
 
     /// Reads the page. Errors: `NotFound` for the namespace; `InvalidArgument` for a cursor that this store did not make;
     /// `Refused` if sorting would take too much memory.
     pub fn read(&self, view: &View) -> Result<Found> {
         let namespace = Namespace::existing(view, &self.namespace)?;
-        let Some(namespace) = namespace else { return Ok(nothing(Explanation::default())) };
-        self.terms.check(view)?;
+        let Some(namespace) = namespace else { return Ok(empty_page(Explanation::default())) };
+        self.paging.check(view)?;
         let (indexes, building) = index::usable(view, &namespace)?;
         let (plan, keys_examined) = plan(view, &indexes, &self.matcher.conjuncts(), Some(&self.sort))?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
-        if self.terms.has_zero_limit() {
-            return Ok(nothing(explanation));
+        if self.paging.has_zero_limit() {
+            return Ok(empty_page(explanation));
         }
         let values = Values::new(self, &namespace);
-        let mut run = Executor::new(&values, view, &self.terms, explanation);
-        run.fill(&plan)?;
-        let search::ResultPage { items: entries, next_cursor, explanation } = run.into_page();
+        let mut executor = Executor::new(&values, view, &self.paging, explanation);
+        executor.fill(&plan)?;
+        let search::ResultPage { items: entries, next_cursor, explanation } = executor.into_page();
         Ok(Found { entries, next_cursor, explanation })
     }
 }
 
 /// Counts the values that match a filter. Errors: `InvalidArgument`; `NotFound` for the namespace.
 pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
-    let (matcher, _) = checked(filter)?;
-    let search = Search { namespace: String::new(), matcher, sort: vec![], terms: Paging::all(), attributes: false };
+    let (matcher, _) = compile_filter(filter)?;
+    let search = Search { namespace: String::new(), matcher, sort: vec![], paging: Paging::all(), attributes: false };
     let Some(namespace) = Namespace::existing(view, namespace)? else { return Ok(0) };
     let (indexes, _) = index::usable(view, &namespace)?;
     let values = Values::new(&search, &namespace);
@@ -131,20 +131,20 @@ pub fn count(view: &View, namespace: &str, filter: &Filter) -> Result<u64> {
         return Ok(count);
     }
     let (plan, _) = plan(view, &indexes, &search.matcher.conjuncts(), Some(&[]))?;
-    Executor::new(&values, view, &search.terms, Explanation::default()).visit(&plan, |_, _| {
+    Executor::new(&values, view, &search.paging, Explanation::default()).visit(&plan, |_, _| {
         count += 1;
         Ok(true)
     })?;
     Ok(count)
 }
 
-fn nothing(explanation: Explanation) -> Found {
+fn empty_page(explanation: Explanation) -> Found {
     Found { entries: vec![], next_cursor: String::new(), explanation }
 }
 
-/// What filters must know of a stored value to find its data. Its encoding is that of [`Stored`](super::Stored).
+/// What filters must know of a stored value to find its data. Its encoding is that of [`StoredValue`](super::StoredValue).
 #[derive(Deserialize)]
-struct Outline {
+struct ValueLayout {
     format: Format,
     _principal: Length,
     data: Length,
@@ -155,13 +155,13 @@ struct Length(usize);
 
 impl<'de> Deserialize<'de> for Length {
     fn deserialize<D: Deserializer<'de>>(bytes: D) -> std::result::Result<Self, D::Error> {
-        bytes.deserialize_bytes(Measure)
+        bytes.deserialize_bytes(LengthVisitor)
     }
 }
 
-struct Measure;
+struct LengthVisitor;
 
-impl Visitor<'_> for Measure {
+impl Visitor<'_> for LengthVisitor {
     type Value = Length;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -175,11 +175,11 @@ impl Visitor<'_> for Measure {
 
 /// The JSON text of a stored value; `None` if the value is bytes.
 fn text<'r>(view: &View, record: &'r Record) -> Result<Option<&'r str>> {
-    let broken = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
-    let Outline { format, data, .. } = codec::decode(Kind::StoredValue, &record.value).map_err(broken)?;
+    let corrupt = |error| view.fault(Fault::bug(format!("a stored value is broken: {error}")));
+    let ValueLayout { format, data, .. } = codec::decode(Kind::StoredValue, &record.value).map_err(corrupt)?;
     // The data is the last field.
     let data = record.value.len().checked_sub(data.0).and_then(|begin| record.value.get(begin..));
-    Ok(data.filter(|_| matches!(format, Format::Json)).and_then(str_of))
+    Ok(data.filter(|_| matches!(format, Format::Json)).and_then(as_utf8))
 }
 
 /// The values of a namespace as the source of a search.
@@ -196,8 +196,14 @@ impl<'s> Values<'s> {
         Self { search, namespace, attributes: by_attributes || search.matcher.asks_for_attributes() }
     }
 
-    /// Calls `look` with a value in the form that filters take.
-    fn look<T>(&self, view: &View, (key, record): (&Key, &Record), look: impl FnOnce(&Document<'_>) -> T) -> Result<T> {
+    /// Calls `visit` with a value in the form that filters take.
+    fn with_document<T>(
+        &self,
+        view: &View,
+        key: &Key,
+        record: &Record,
+        visit: impl FnOnce(&Document<'_>) -> T,
+    ) -> Result<T> {
         let name = key.as_bytes().get(PREFIX_BYTES..).unwrap_or_default();
         let value = text(view, record)?;
         let attributes = match self.attributes {
@@ -208,10 +214,10 @@ impl<'s> Values<'s> {
             }
             false => None,
         };
-        Ok(look(&Document {
-            key: str_of(name).unwrap_or_default(),
+        Ok(visit(&Document {
+            key: as_utf8(name).unwrap_or_default(),
             value,
-            attributes: attributes.as_deref().and_then(str_of),
+            attributes: attributes.as_deref().and_then(as_utf8),
         }))
     }
 }
@@ -225,19 +231,21 @@ impl Searchable for Values<'_> {
 
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
         let Search { matcher, sort, .. } = self.search;
-        self.look(view, (key, record), |document| matcher.matches(document).then(|| order::key(document, sort, None).0))
+        self.with_document(view, key, record, |document| {
+            matcher.matches(document).then(|| order::key(document, sort, None).0)
+        })
     }
 
     fn sort_key(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>> {
-        self.look(view, (key, record), |document| order::key(document, &self.search.sort, None).0)
+        self.with_document(view, key, record, |document| order::key(document, &self.search.sort, None).0)
     }
 
     fn entry(&self, view: &View, index: &SearchIndex, key: &Key, record: &Record) -> Result<Vec<u8>> {
-        self.look(view, (key, record), |document| order::key(document, &index.by, Some(order::INDEXED_LENGTH)).0)
+        self.with_document(view, key, record, |document| order::key(document, &index.by, Some(order::INDEXED_LENGTH)).0)
     }
 
     fn item(&self, view: &View, key: &Key, record: &Record) -> Result<(Entry, usize)> {
-        let mut entry = open(view, super::key_text(key), record)?;
+        let mut entry = decode(view, super::key_text(key), record)?;
         if self.search.attributes {
             let attributes = view.record(&self.namespace.attributes_key(&entry.key))?;
             entry = with_attributes(view, entry, attributes.as_ref())?;
@@ -248,6 +256,6 @@ impl Searchable for Values<'_> {
     }
 }
 
-fn str_of(bytes: &[u8]) -> Option<&str> {
+fn as_utf8(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }

@@ -6,10 +6,10 @@ use meshstore_api::{
     model::mesh::{Announced, Chunk, LargeContent, Message},
 };
 
-use super::super::message;
+use crate::mesh::message;
 
 /// How many missing chunks an error lists.
-const NAMED: usize = 5;
+const MAX_LISTED_CHUNKS: usize = 5;
 
 /// A message that is being received. Content that fits into a record is collected here; larger content is uploaded as it arrives.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct Assembly {
     /// Length and checksum of each chunk that has arrived.
     arrived: Vec<Option<(usize, u32)>>,
     bytes: u64,
-    kept: Option<Vec<Bytes>>,
+    buffer: Option<Vec<Bytes>>,
 }
 
 /// A completely received message.
@@ -35,24 +35,28 @@ impl Assembly {
     pub fn begin(announced: Announced) -> Result<Self> {
         let Announced { message, size, chunks, .. } = &announced;
         message::check(message)?;
-        let at = |field: &str| format!("header.{field}");
+        let header_field = |field: &str| format!("header.{field}");
         if !message.content.is_empty() {
-            return Err(Error::invalid(at("message.content"), "", "must be empty: the content comes in chunks"));
+            return Err(Error::invalid(
+                header_field("message.content"),
+                "",
+                "must be empty: the content comes in chunks",
+            ));
         }
-        let most = limits::LARGE_MESSAGE_BYTES as u64;
+        let max = limits::LARGE_MESSAGE_BYTES as u64;
         let largest = limits::MESSAGE_CHUNK_BYTES as u64;
-        if *size > most {
-            let rule = format!("must be at most {most}: no message has more bytes of content");
-            return Err(Error::invalid(at("size"), size.to_string(), rule));
+        if *size > max {
+            let rule = format!("must be at most {max}: no message has more bytes of content");
+            return Err(Error::invalid(header_field("size"), size.to_string(), rule));
         }
-        let most = (*size).min(limits::MESSAGE_CHUNKS as u64);
-        let least = size.div_ceil(largest);
-        if !(least..=most).contains(&u64::from(*chunks)) {
-            let rule = format!("must be from {least} to {most} for {size} bytes in chunks of 1 to {largest} bytes");
-            return Err(Error::invalid(at("chunks"), chunks.to_string(), rule));
+        let max = (*size).min(limits::MESSAGE_CHUNKS as u64);
+        let min = size.div_ceil(largest);
+        if !(min..=max).contains(&u64::from(*chunks)) {
+            let rule = format!("must be from {min} to {max} for {size} bytes in chunks of 1 to {largest} bytes");
+            return Err(Error::invalid(header_field("chunks"), chunks.to_string(), rule));
         }
-        let kept = (*size <= limits::VALUE_BYTES as u64).then(|| vec![Bytes::new(); *chunks as usize]);
-        Ok(Self { arrived: vec![None; *chunks as usize], announced, bytes: 0, kept })
+        let buffer = (*size <= limits::VALUE_BYTES as u64).then(|| vec![Bytes::new(); *chunks as usize]);
+        Ok(Self { arrived: vec![None; *chunks as usize], announced, bytes: 0, buffer })
     }
 
     /// What the client announced.
@@ -61,21 +65,21 @@ impl Assembly {
     }
 
     /// Whether the content is collected here and needs no upload.
-    pub fn keeps(&self) -> bool {
-        self.kept.is_some()
+    pub fn is_buffered(&self) -> bool {
+        self.buffer.is_some()
     }
 
     /// Accepts a chunk, and returns it for the upload. Errors: `InvalidArgument`; the message can then no longer be stored.
     pub fn take(&mut self, chunk: Chunk) -> Result<Chunk> {
         let Chunk { number, data, crc32c } = &chunk;
-        let named = format!("chunk {number}");
+        let label = format!("chunk {number}");
         let refuse = |field: &str, value: String, rule: String| Err(Error::invalid(field, value, rule));
         let announced = self.announced.chunks;
-        let Some(place) = self.arrived.get_mut(*number as usize) else {
+        let Some(slot) = self.arrived.get_mut(*number as usize) else {
             let rule = format!("must be below {announced}, the announced number of chunks");
             return refuse("chunk.number", number.to_string(), rule);
         };
-        if place.is_some() {
+        if slot.is_some() {
             return refuse(
                 "chunk.number",
                 number.to_string(),
@@ -83,41 +87,41 @@ impl Assembly {
             );
         }
         if data.is_empty() {
-            return refuse("chunk.data", named, "must not be empty".into());
+            return refuse("chunk.data", label, "must not be empty".into());
         }
         if data.len() > limits::MESSAGE_CHUNK_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::MESSAGE_CHUNK_BYTES, data.len());
-            return refuse("chunk.data", named, rule);
+            return refuse("chunk.data", label, rule);
         }
-        let found = crc32c::crc32c(data);
-        if found != *crc32c {
-            let rule = format!("must be the CRC32C of the chunk's data, which is {found:#010x}");
-            return refuse("chunk.crc32c", format!("{crc32c:#010x} of {named}"), rule);
+        let checksum = crc32c::crc32c(data);
+        if checksum != *crc32c {
+            let rule = format!("must be the CRC32C of the chunk's data, which is {checksum:#010x}");
+            return refuse("chunk.crc32c", format!("{crc32c:#010x} of {label}"), rule);
         }
         self.bytes += data.len() as u64;
         if self.bytes > self.announced.size {
             let rule = format!("must not exceed the announced size: {} bytes for all chunks", self.announced.size);
-            return refuse("chunk.data", format!("{} bytes with {named}", self.bytes), rule);
+            return refuse("chunk.data", format!("{} bytes with {label}", self.bytes), rule);
         }
-        *place = Some((data.len(), found));
-        if let Some(kept) = self.kept.as_mut().and_then(|kept| kept.get_mut(*number as usize)) {
-            kept.clone_from(data);
+        *slot = Some((data.len(), checksum));
+        if let Some(buffer) = self.buffer.as_mut().and_then(|buffer| buffer.get_mut(*number as usize)) {
+            buffer.clone_from(data);
         }
         Ok(chunk)
     }
 
     /// Completes the message. Errors: `InvalidArgument` if it is not what was announced.
     pub fn end(self) -> Result<Assembled> {
-        let Self { announced: Announced { message, size, chunks, crc32c: expected }, arrived, bytes, kept } = self;
+        let Self { announced: Announced { message, size, chunks, crc32c: expected }, arrived, bytes, buffer } = self;
         let missing: Vec<usize> =
             arrived.iter().enumerate().filter(|(_, chunk)| chunk.is_none()).map(|(number, _)| number).collect();
         if !missing.is_empty() {
-            let named: Vec<String> = missing.iter().take(NAMED).map(ToString::to_string).collect();
-            let more = if missing.len() > NAMED { ", ..." } else { "" };
+            let listed: Vec<String> = missing.iter().take(MAX_LISTED_CHUNKS).map(ToString::to_string).collect();
+            let more = if missing.len() > MAX_LISTED_CHUNKS { ", ..." } else { "" };
             let rule = format!(
                 "all {chunks} chunks must come before the stream ends, {} did not: {}{more}",
                 missing.len(),
-                named.join(", ")
+                listed.join(", ")
             );
             return Err(Error::invalid("chunks", "", rule));
         }
@@ -131,14 +135,14 @@ impl Assembly {
             let rule = format!("must be the CRC32C of the whole content, which is {crc32c:#010x}");
             return Err(Error::invalid("header.crc32c", format!("{expected:#010x}"), rule));
         }
-        Ok(match kept {
-            Some(kept) => Assembled::Whole(Message { content: joined(kept), ..message }),
+        Ok(match buffer {
+            Some(buffer) => Assembled::Whole(Message { content: concat(buffer), ..message }),
             None => Assembled::Upload(message, LargeContent { size, chunks, crc32c }),
         })
     }
 }
 
-fn joined(mut parts: Vec<Bytes>) -> Bytes {
+fn concat(mut parts: Vec<Bytes>) -> Bytes {
     if parts.len() == 1 {
         return parts.pop().unwrap_or_default();
     }

@@ -47,7 +47,7 @@ const UPLOADS: ScopeId = ScopeId::new(keyspace::UPLOADS, NO_SCOPE);
 const OPEN: ScopeId = ScopeId::new(keyspace::OPEN_UPLOADS, NO_SCOPE);
 const CHUNKS: ScopeId = ScopeId::new(keyspace::MESSAGE_CHUNKS, NO_SCOPE);
 
-/// When a caller should try again who found too many uploads open, in milliseconds.
+/// Retry delay when too many uploads are open, in milliseconds.
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// The random id of an upload.
@@ -102,19 +102,19 @@ impl UploadId {
 pub fn begin(upload: UploadId, announced: &Announced) -> Write {
     let Announced { message, size, chunks, .. } = announced;
     let stored = Upload { message_id: message.id.clone(), size: *size, chunks: *chunks };
-    let open = Put { ttl_ms: Some(limits::UPLOAD_TTL_MS), ..Put::value(number(0)) };
+    let open = Put { ttl_ms: Some(limits::UPLOAD_TTL_MS), ..Put::value(encode_counter(0)) };
     let then = vec![
         Operation::Put { key: upload.key(), put: Put::value(codec::encode(Kind::Upload, &stored)) },
         Operation::Put { key: upload.open_key(), put: open },
     ];
-    let room =
+    let below_limit =
         Compare::Scope { scope: OPEN, field: ScopeField::Count, relation: Relation::Less, to: limits::OPEN_UPLOADS };
     let full = Error::ResourceExhausted {
         reason: format!("{} large messages are being stored, which is the limit", limits::OPEN_UPLOADS),
         retry_after_ms: RETRY_AFTER_MS,
     };
     Write {
-        transaction: Transaction { compares: vec![room], then, otherwise: vec![] },
+        transaction: Transaction { compares: vec![below_limit], then, otherwise: vec![] },
         guards: vec![Compare::Exists { key: upload.key(), exists: false }],
         meaning: Meaning::unmet(full),
         ..Write::default()
@@ -150,7 +150,7 @@ pub fn finish(upload: UploadId, message: Message, content: LargeContent) -> Resu
     let LargeContent { size, chunks, crc32c } = content;
     let stored = StoredLargeMessage { from, to, timestamp, size, chunks, crc32c, upload: upload.bytes() };
     let value = codec::encode(Kind::LargeMessage, &stored);
-    let arrived = Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: number(size) };
+    let arrived = Compare::Value { key: upload.open_key(), relation: Relation::Equal, to: encode_counter(size) };
     let then = vec![
         Operation::Put { key, put: Put { entries, ..Put::value(value) } },
         Operation::Delete { key: upload.open_key() },
@@ -186,7 +186,7 @@ pub enum Content {
 pub fn get(view: &View, id: &str) -> Result<(Stored<Message>, Content)> {
     let key = message::key(id)?;
     let record = message::TABLE.get(view, id)?;
-    let mut stored = message::open(view, &key, &record)?;
+    let mut stored = message::decode(view, &key, &record)?;
     if stored.value.large.is_some() {
         let large: StoredLargeMessage = codec::decode(Kind::LargeMessage, &record.value)
             .map_err(|error| view.fault(Fault::new(format!("the message of {key} is damaged: {error}"))))?;
@@ -216,8 +216,8 @@ fn not_open() -> Error {
     Error::Refused("the upload of the message has expired or was cancelled; nothing was stored".into())
 }
 
-/// A number in the form to which the core can add.
-fn number(number: u64) -> Bytes {
+/// Encodes a number as `Operation::Add` expects it.
+fn encode_counter(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 

@@ -16,19 +16,19 @@ use meshstore_core::{
 
 use super::{CHUNKS, OPEN, UPLOADS, UploadId};
 
-const NAMED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_UPLOAD);
+const REFERENCED: ScopeId = ScopeId::new(keyspace::ENTRIES, INDEX_MESSAGE_UPLOAD);
 
 /// Pause between two looks at the counts, in milliseconds.
-const REST_MS: u64 = 1_000;
+const PAUSE_MS: u64 = 1_000;
 /// How many uploads a step examines.
-const PAGE: usize = 100;
+const UPLOADS_PER_STEP: usize = 100;
 /// How many chunks are read at once.
-const READ: usize = 4;
+const READ_BATCH: usize = 4;
 /// Limits for one transaction: chunks, and their size in bytes. The last chunk may exceed it.
-const CHUNKS_AT_ONCE: usize = 256;
-const BYTES_AT_ONCE: usize = 8 << 20;
+const MAX_BATCH_CHUNKS: usize = 256;
+const MAX_BATCH_BYTES: usize = 8 << 20;
 
-/// Searches the uploads for garbage when there are more of them than open ones and messages need.
+/// Garbage collection of uploads. It runs when there are more uploads than are open or referenced by messages.
 #[derive(Debug, Default)]
 pub struct Reclaim {
     /// The first key that was not examined yet.
@@ -38,13 +38,13 @@ pub struct Reclaim {
 impl Sweep for Reclaim {
     fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
         let count = |scope| (sight.account)(scope).count;
-        if count(UPLOADS) <= count(OPEN) + count(NAMED) {
+        if count(UPLOADS) <= count(OPEN) + count(REFERENCED) {
             self.begin_anew();
-            return Ok(Step::Rest(REST_MS));
+            return Ok(Step::Rest(PAUSE_MS));
         }
         let view = &(sight.view)()?;
-        let page = view.records(UPLOADS, &self.from, None, PAGE)?;
-        let ended = page.len() < PAGE;
+        let page = view.records(UPLOADS, &self.from, None, UPLOADS_PER_STEP)?;
+        let ended = page.len() < UPLOADS_PER_STEP;
         for (key, _) in page {
             if let Some(upload) = id(&key)
                 && is_garbage(view, upload)?
@@ -56,7 +56,7 @@ impl Sweep for Reclaim {
         if ended {
             // All uploads were examined without finding garbage: the counts may have been of a newer revision than the view.
             self.begin_anew();
-            return Ok(Step::Rest(REST_MS));
+            return Ok(Step::Rest(PAUSE_MS));
         }
         Ok(Step::Next)
     }
@@ -87,17 +87,17 @@ fn delete(view: &View, upload: UploadId) -> Result<Step> {
     let end = prefix_end(&prefix);
     let mut operations = Vec::new();
     let mut bytes = 0;
-    let mut all = false;
-    while !all && operations.len() < CHUNKS_AT_ONCE && bytes < BYTES_AT_ONCE {
-        let page = view.records(CHUNKS, &start, end.as_deref(), READ)?;
-        all = page.len() < READ;
+    let mut is_complete = false;
+    while !is_complete && operations.len() < MAX_BATCH_CHUNKS && bytes < MAX_BATCH_BYTES {
+        let page = view.records(CHUNKS, &start, end.as_deref(), READ_BATCH)?;
+        is_complete = page.len() < READ_BATCH;
         for (key, record) in page {
             bytes += record.value.len();
             start = successor(&key.user_bytes());
             operations.push(Operation::Delete { key });
         }
     }
-    if all {
+    if is_complete {
         operations.push(Operation::Delete { key: upload.key() });
     }
     let guards = vec![Compare::Exists { key: upload.open_key(), exists: false }];

@@ -46,9 +46,9 @@ pub fn set(mailbox: &str, retention: Retention) -> Result<Write> {
     if max_age_ms.is_none() && max_count.is_none() {
         return Err(Error::invalid("retention", "", "must have a max_age_ms, a max_count, or both"));
     }
-    let least = limits::RETENTION_AGE_MIN_MS;
-    if let Some(age) = max_age_ms.filter(|age| *age < least) {
-        return Err(Error::invalid("retention.max_age_ms", age.to_string(), format!("must be at least {least}")));
+    let min = limits::RETENTION_AGE_MIN_MS;
+    if let Some(age) = max_age_ms.filter(|age| *age < min) {
+        return Err(Error::invalid("retention.max_age_ms", age.to_string(), format!("must be at least {min}")));
     }
     if max_count == Some(0) {
         return Err(Error::invalid("retention.max_count", "0", "must be at least 1"));
@@ -60,7 +60,7 @@ pub fn set(mailbox: &str, retention: Retention) -> Result<Write> {
 /// Reads a mailbox's own rule. Errors: `InvalidArgument`, `NotFound`.
 pub fn get(view: &View, mailbox: &str) -> Result<(String, Stored<Retention>)> {
     let record = view.record(&key(mailbox)?)?.ok_or_else(|| missing(mailbox))?;
-    open(view, mailbox.into(), record)
+    decode(view, mailbox.into(), record)
 }
 
 /// Deletes a mailbox's own rule; `NotFound` if it has none. Errors: `InvalidArgument`.
@@ -72,10 +72,10 @@ pub fn delete(mailbox: &str) -> Result<Write> {
 
 /// Requests a page of the rules, in order of the mailboxes' names. Errors: `InvalidArgument`.
 pub fn list(page: &PageRequest) -> Result<List<(String, Stored<Retention>)>> {
-    TABLE.list("", page, open)
+    TABLE.list("", page, decode)
 }
 
-fn open(view: &View, mailbox: String, record: Record) -> Result<(String, Stored<Retention>)> {
+fn decode(view: &View, mailbox: String, record: Record) -> Result<(String, Stored<Retention>)> {
     let retention: StoredRetention = codec::decode(Kind::Retention, &record.value)
         .map_err(|error| view.fault(Fault::new(format!("the retention rule of {mailbox:?} is damaged: {error}"))))?;
     let StoredRetention { max_age_ms, max_count } = retention;

@@ -9,7 +9,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use meshstore_api::model::{Key, Record};
 
 /// The most arrivals that one search finds, and that are kept for all mailboxes together.
-pub(super) const QUEUED: usize = 100_000;
+pub(super) const MAX_QUEUED: usize = 100_000;
 
 /// When a message was last stored. Ordered from old to new.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +21,7 @@ pub(super) struct Arrival {
 /// The first arrivals of a mailbox, oldest first.
 pub(super) type Queue = VecDeque<Arrival>;
 
-/// Collects the oldest of the messages that it is shown.
+/// Keeps the oldest of the messages that are added to it.
 pub(super) struct Search {
     /// Arrivals up to this one have been dealt with.
     after: Option<Arrival>,

@@ -29,7 +29,7 @@ use meshstore_core::{
 
 use super::{
     TABLE,
-    oldest::{Arrival, QUEUED, Queue, Search},
+    oldest::{Arrival, MAX_QUEUED, Queue, Search},
 };
 use crate::{
     list::{Range, successor},
@@ -37,25 +37,25 @@ use crate::{
 };
 
 /// The shortest pause after a pass, and between checks whether a pass is needed, in milliseconds.
-const REST_MS: u64 = 1_000;
+const PAUSE_MS: u64 = 1_000;
 /// The pause is a millisecond longer for each so many entries that were read.
-const ENTRIES_PER_REST_MS: u64 = 20;
+const ENTRIES_PER_PAUSE_MS: u64 = 20;
 /// How many index entries a step reads if it does not need the records.
-const ENTRIES: usize = 1_000;
-/// How many it reads if it does.
-const RECORDS: usize = 100;
+const ENTRIES_PER_STEP: usize = 1_000;
+/// How many index entries a step reads if it also reads their records.
+const RECORDS_PER_STEP: usize = 100;
 /// Limits for one transaction: messages, and their size in bytes. The last message may exceed it.
-const MESSAGES_AT_ONCE: usize = 500;
-const BYTES_AT_ONCE: usize = 8 << 20;
+const MAX_BATCH_MESSAGES: usize = 500;
+const MAX_BATCH_BYTES: usize = 8 << 20;
 /// How many rules are read at once.
-const RULES: usize = 500;
+const RULES_BATCH: usize = 500;
 
 /// Applies the retention rules, pass by pass.
 #[derive(Default)]
 pub struct Trim {
     pass: Option<Pass>,
     /// The revisions of the last change to messages and to rules, when the last pass began.
-    seen: Option<(u64, u64)>,
+    last_changes: Option<(u64, u64)>,
     /// When the next of the remaining messages becomes too old, by wall time.
     due_ms: Option<u64>,
     /// What the last pass has left of the queues, by mailbox.
@@ -63,14 +63,18 @@ pub struct Trim {
 }
 
 /// A rule and the revision at which it was set.
-type Rule = (Retention, u64);
+struct Rule {
+    retention: Retention,
+    revision: u64,
+}
 
+/// One pass through all mailboxes.
 struct Pass {
     rules: BTreeMap<String, Rule>,
     /// The first mailbox name that was not examined yet.
     from: String,
     mailbox: Option<Mailbox>,
-    walked: u64,
+    examined: u64,
     due_ms: Option<u64>,
     /// The queues of the mailboxes that were not examined yet. Those of mailboxes that are gone end with the pass.
     earlier_queues: BTreeMap<String, Queue>,
@@ -90,12 +94,12 @@ struct Mailbox {
     retention: Retention,
     range: Range,
     /// How many messages were counted that are not too old.
-    left: u64,
+    unexpired: u64,
     /// `Some` after counting: how many of the oldest messages must still be deleted.
     excess: Option<u64>,
     queue: Queue,
     /// The last arrival that was taken from the queue.
-    taken: Option<Arrival>,
+    last_dequeued: Option<Arrival>,
     /// The search that will refill the queue.
     search: Option<Search>,
 }
@@ -114,25 +118,25 @@ impl Sweep for Trim {
             if let Some(step) = pass.step(sight)? {
                 return Ok(step);
             }
-            let rest_ms = REST_MS + pass.walked / ENTRIES_PER_REST_MS;
+            let pause_ms = PAUSE_MS + pass.examined / ENTRIES_PER_PAUSE_MS;
             self.due_ms = pass.due_ms;
             self.queues = mem::take(&mut pass.queues);
             self.pass = None;
-            return Ok(Step::Rest(rest_ms));
+            return Ok(Step::Rest(pause_ms));
         }
         if (sight.account)(TABLE.scope()).count == 0 {
             self.begin_anew();
-            return Ok(Step::Rest(REST_MS));
+            return Ok(Step::Rest(PAUSE_MS));
         }
         let view = (sight.view)()?;
         // A change that this view does not show yet leads to another pass.
         let last_change = |scope| (sight.account)(scope).last_revision.min(view.revision());
         let now = (last_change(message::TABLE.scope()), last_change(TABLE.scope()));
-        if self.seen == Some(now) && self.due_ms.is_none_or(|due_ms| due_ms > sight.wall_ms) {
-            return Ok(Step::Rest(REST_MS));
+        if self.last_changes == Some(now) && self.due_ms.is_none_or(|due_ms| due_ms > sight.wall_ms) {
+            return Ok(Step::Rest(PAUSE_MS));
         }
         self.pass = Some(Pass::begin(&view, mem::take(&mut self.queues))?);
-        self.seen = Some(now);
+        self.last_changes = Some(now);
         Ok(Step::Next)
     }
 
@@ -146,21 +150,21 @@ impl Pass {
         let mut rules = BTreeMap::new();
         let mut start = Vec::new();
         loop {
-            let page = view.records(TABLE.scope(), &start, None, RULES)?;
-            let ended = page.len() < RULES;
+            let page = view.records(TABLE.scope(), &start, None, RULES_BATCH)?;
+            let ended = page.len() < RULES_BATCH;
             for (key, record) in page {
                 start = successor(&key.user_bytes());
                 let mod_revision = record.mod_revision;
                 let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-                let (name, stored) = super::open(view, name, record)?;
-                rules.insert(name, (stored.value, mod_revision));
+                let (name, stored) = super::decode(view, name, record)?;
+                rules.insert(name, Rule { retention: stored.value, revision: mod_revision });
             }
             if ended {
                 return Ok(Self {
                     rules,
                     from: String::new(),
                     mailbox: None,
-                    walked: 0,
+                    examined: 0,
                     due_ms: None,
                     earlier_queues,
                     queues: BTreeMap::new(),
@@ -179,20 +183,20 @@ impl Pass {
             return Ok(Some(Step::Next));
         };
         let (batch, ended) = match mailbox.excess {
-            None => mailbox.walk(&mut self.walked, &mut self.due_ms)?,
-            Some(excess) => mailbox.trim(excess, &(sight.view)()?, &mut self.walked)?,
+            None => mailbox.count_and_expire(&mut self.examined, &mut self.due_ms)?,
+            Some(excess) => mailbox.trim(excess, &(sight.view)()?, &mut self.examined)?,
         };
         let step = batch.step(mailbox);
         if let Some(Mailbox { name, queue, .. }) = self.mailbox.take_if(|_| ended) {
             self.from = format!("{name}\0");
-            self.keep(name, queue);
+            self.save_queue(name, queue);
         }
         Ok(Some(step))
     }
 
     /// Keeps as much of a queue for the next pass as there is room for.
-    fn keep(&mut self, mailbox: String, mut queue: Queue) {
-        queue.truncate(QUEUED - self.queued);
+    fn save_queue(&mut self, mailbox: String, mut queue: Queue) {
+        queue.truncate(MAX_QUEUED - self.queued);
         if !queue.is_empty() {
             queue.shrink_to_fit();
             self.queued += queue.len();
@@ -205,26 +209,26 @@ impl Pass {
     fn next_mailbox(&self, view: View, wall_ms: u64) -> Result<Option<Mailbox>> {
         let Some(common) = self.rules.get("") else {
             let next = self.rules.range(self.from.clone()..).next();
-            return Ok(next.map(|(name, rule)| Mailbox::open((name.clone(), rule, false), view, wall_ms)));
+            return Ok(next.map(|(name, rule)| Mailbox::open(name.clone(), rule, false, view, wall_ms)));
         };
         let first = view.entries(INDEX_MESSAGE_TO, &message::mailbox(&self.from).start, None, 1)?;
         let name = first.first().and_then(|entry| message::receiver(&entry.entry_key));
         Ok(name.map(|name| match self.rules.get(&name) {
-            Some(rule) => Mailbox::open((name, rule, false), view, wall_ms),
-            None => Mailbox::open((name, common, true), view, wall_ms),
+            Some(rule) => Mailbox::open(name, rule, false, view, wall_ms),
+            None => Mailbox::open(name, common, true, view, wall_ms),
         }))
     }
 }
 
 impl Mailbox {
     /// Begins with a mailbox. `common`: it has no rule of its own, and the common one applies.
-    fn open((name, (retention, set_at), common): (String, &Rule, bool), view: View, wall_ms: u64) -> Self {
-        let own = TABLE.scope().key(name.as_bytes());
-        let all = TABLE.scope().key(b"");
+    fn open(name: String, rule: &Rule, common: bool, view: View, wall_ms: u64) -> Self {
+        let own_key = TABLE.scope().key(name.as_bytes());
+        let common_key = TABLE.scope().key(b"");
         let guards = if common {
-            vec![Compare::written_at(all, *set_at), Compare::Exists { key: own, exists: false }]
+            vec![Compare::written_at(common_key, rule.revision), Compare::Exists { key: own_key, exists: false }]
         } else {
-            vec![Compare::written_at(own, *set_at)]
+            vec![Compare::written_at(own_key, rule.revision)]
         };
         let range = message::mailbox(&name);
         Self {
@@ -232,55 +236,56 @@ impl Mailbox {
             view,
             wall_ms,
             guards,
-            retention: *retention,
+            retention: rule.retention,
             range,
-            left: 0,
+            unexpired: 0,
             excess: None,
             queue: Queue::new(),
-            taken: None,
+            last_dequeued: None,
             search: None,
         }
     }
 
     /// When a message that was stored at `stored_ms` becomes too old; `None` if never.
-    fn ages_ms(&self, stored_ms: u64) -> Option<u64> {
+    fn expiry_ms(&self, stored_ms: u64) -> Option<u64> {
         self.retention.max_age_ms.map(|age_ms| stored_ms.saturating_add(age_ms))
     }
 
     /// Whether a message is too old. Then it was deleted while the mailbox was counted, although the view still shows it.
-    fn has_aged(&self, record: &Record) -> bool {
-        self.ages_ms(record.updated_at_ms).is_some_and(|ages_ms| ages_ms <= self.wall_ms)
+    fn has_expired(&self, record: &Record) -> bool {
+        self.expiry_ms(record.updated_at_ms).is_some_and(|expiry_ms| expiry_ms <= self.wall_ms)
     }
 
     /// The next index entries, and whether these are the last.
-    fn page(&self, at_once: usize) -> Result<(Vec<IndexEntry>, bool)> {
-        let page = self.view.entries(INDEX_MESSAGE_TO, &self.range.start, self.range.end.as_deref(), at_once)?;
-        let last = page.len() < at_once;
+    fn page(&self, batch_size: usize) -> Result<(Vec<IndexEntry>, bool)> {
+        let page = self.view.entries(INDEX_MESSAGE_TO, &self.range.start, self.range.end.as_deref(), batch_size)?;
+        let last = page.len() < batch_size;
         Ok((page, last))
     }
 
     /// Counts some messages and finds those that are too old. Returns these, and whether the mailbox is done.
-    fn walk(&mut self, walked: &mut u64, due_ms: &mut Option<u64>) -> Result<(Batch, bool)> {
+    fn count_and_expire(&mut self, examined: &mut u64, due_ms: &mut Option<u64>) -> Result<(Batch, bool)> {
         let mut batch = Batch::default();
-        let (page, last) = self.page(if self.retention.max_age_ms.is_some() { RECORDS } else { ENTRIES })?;
+        let (page, last) =
+            self.page(if self.retention.max_age_ms.is_some() { RECORDS_PER_STEP } else { ENTRIES_PER_STEP })?;
         for entry in page {
-            *walked += 1;
+            *examined += 1;
             self.range.start = successor(&entry.position);
             if self.retention.max_age_ms.is_none() {
-                self.left += 1;
+                self.unexpired += 1;
                 continue;
             }
             let Some(record) = self.view.record(&entry.record_key)? else { continue };
-            match self.ages_ms(record.updated_at_ms).filter(|ages_ms| *ages_ms > self.wall_ms) {
-                Some(ages_ms) => {
-                    *due_ms = Some(due_ms.map_or(ages_ms, |due_ms| due_ms.min(ages_ms)));
-                    self.left += 1;
+            match self.expiry_ms(record.updated_at_ms).filter(|expiry_ms| *expiry_ms > self.wall_ms) {
+                Some(expiry_ms) => {
+                    *due_ms = Some(due_ms.map_or(expiry_ms, |due_ms| due_ms.min(expiry_ms)));
+                    self.unexpired += 1;
                 }
                 None if batch.add(entry.record_key, &record) => return Ok((batch, false)),
                 None => {}
             }
         }
-        let excess = self.retention.max_count.map_or(0, |count| self.left.saturating_sub(count));
+        let excess = self.retention.max_count.map_or(0, |count| self.unexpired.saturating_sub(count));
         if last && excess > 0 {
             self.excess = Some(excess);
         }
@@ -288,20 +293,21 @@ impl Mailbox {
     }
 
     /// Finds some of the oldest messages above the limit. Returns those that are unchanged `now`, and whether these are all.
-    fn trim(&mut self, mut excess: u64, now: &View, walked: &mut u64) -> Result<(Batch, bool)> {
+    fn trim(&mut self, mut excess: u64, now: &View, examined: &mut u64) -> Result<(Batch, bool)> {
         let mut batch = Batch::default();
-        if self.queue.is_empty() && !self.refill(walked)? {
+        if self.queue.is_empty() && !self.refill(examined)? {
             return Ok((batch, false));
         }
         let is_exhausted = self.queue.is_empty();
-        for _ in 0..RECORDS {
+        for _ in 0..RECORDS_PER_STEP {
             let Some(arrival) = self.queue.pop_front() else { break };
-            *walked += 1;
-            self.taken = Some(arrival.clone());
+            *examined += 1;
+            self.last_dequeued = Some(arrival.clone());
             let record = self.view.record(&arrival.key)?.filter(|record| record.mod_revision == arrival.revision);
-            let Some(record) = record.filter(|record| !self.has_aged(record)) else { continue };
+            let Some(record) = record.filter(|record| !self.has_expired(record)) else { continue };
             excess -= 1;
-            // A receiver takes the oldest messages, too. If their guards failed, each pass could lose that race and begin anew.
+            // Receivers also delete the oldest messages. Skip those that have changed: their guards would fail, and every pass
+            // could lose that race and restart.
             let is_unchanged = now.revision() == self.view.revision()
                 || now.record(&arrival.key)?.is_some_and(|record| record.mod_revision == arrival.revision);
             let is_full = is_unchanged && batch.add(arrival.key, &record);
@@ -314,14 +320,14 @@ impl Mailbox {
     }
 
     /// Reads some records in search of the next arrivals. Returns whether the search is complete, and its result in the queue.
-    fn refill(&mut self, walked: &mut u64) -> Result<bool> {
+    fn refill(&mut self, examined: &mut u64) -> Result<bool> {
         let mut search = self.search.take().unwrap_or_else(|| {
             self.range = message::mailbox(&self.name);
-            Search::new(self.taken.clone(), QUEUED)
+            Search::new(self.last_dequeued.clone(), MAX_QUEUED)
         });
-        let (page, last) = self.page(RECORDS)?;
+        let (page, last) = self.page(RECORDS_PER_STEP)?;
         for entry in page {
-            *walked += 1;
+            *examined += 1;
             self.range.start = successor(&entry.position);
             if let Some(record) = self.view.record(&entry.record_key)? {
                 search.add(&entry.record_key, &record);
@@ -342,7 +348,7 @@ impl Batch {
         self.compares.push(Compare::written_at(key.clone(), record.mod_revision));
         self.operations.push(Operation::Delete { key });
         self.bytes += record.value.len();
-        self.operations.len() >= MESSAGES_AT_ONCE || self.bytes >= BYTES_AT_ONCE
+        self.operations.len() >= MAX_BATCH_MESSAGES || self.bytes >= MAX_BATCH_BYTES
     }
 
     fn step(self, mailbox: &Mailbox) -> Step {

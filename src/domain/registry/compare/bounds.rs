@@ -5,20 +5,20 @@ use std::cmp::Ordering;
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{super::exact::number, field::Field};
-use crate::query::decimal::Decimal;
+use super::field::Field;
+use crate::{query::decimal::Decimal, registry::exact::number};
 
 /// Limits that become tighter when they grow, and those that become tighter when they shrink.
-const LEAST: [&str; 3] = ["minLength", "minItems", "minProperties"];
-const MOST: [&str; 3] = ["maxLength", "maxItems", "maxProperties"];
+const LOWER_LIMITS: [&str; 3] = ["minLength", "minItems", "minProperties"];
+const UPPER_LIMITS: [&str; 3] = ["maxLength", "maxItems", "maxProperties"];
 /// Rules that cannot be compared with each other.
-const OTHER: [&str; 2] = ["pattern", "format"];
+const UNORDERED_RULES: [&str; 2] = ["pattern", "format"];
 
-static YES: Value = Value::Bool(true);
-static NO: Value = Value::Bool(false);
+static TRUE: Value = Value::Bool(true);
+static FALSE: Value = Value::Bool(false);
 
 /// A changed rule for the values of a field.
-pub(super) struct Moved<'d> {
+pub(super) struct ConstraintChange<'d> {
     /// Its name in the standard.
     pub(super) name: &'static str,
     pub(super) from: &'d Value,
@@ -27,11 +27,11 @@ pub(super) struct Moved<'d> {
     pub(super) is_tighter: bool,
 }
 
-/// The lower or upper limit of values. `excludes`: the limit itself is not allowed.
+/// The lower or upper limit of values. `is_exclusive`: the limit itself is not allowed.
 struct Bound<'d> {
     name: &'static str,
     value: &'d Value,
-    excludes: bool,
+    is_exclusive: bool,
 }
 
 impl Bound<'_> {
@@ -39,7 +39,7 @@ impl Bound<'_> {
     fn is_tighter(&self, other: &Self, is_lower: bool) -> Option<bool> {
         let order = order(self.value, other.value)?;
         Some(match (order, is_lower) {
-            (Ordering::Equal, _) => self.excludes && !other.excludes,
+            (Ordering::Equal, _) => self.is_exclusive && !other.is_exclusive,
             (order, true) => order == Ordering::Greater,
             (order, false) => order == Ordering::Less,
         })
@@ -47,12 +47,16 @@ impl Bound<'_> {
 }
 
 /// The limit of a field. Up to v3.0 `exclusiveMaximum` says whether `maximum` is excluded; since v3.1 it is a limit of its own.
-fn bound<'d>(field: &Field<'d>, plain: &'static str, exclusive: &'static str, is_lower: bool) -> Option<Bound<'d>> {
-    let value = field.option(plain);
+fn bound<'d>(field: &Field<'d>, inclusive: &'static str, exclusive: &'static str, is_lower: bool) -> Option<Bound<'d>> {
+    let value = field.option(inclusive);
     let other = field.option(exclusive);
-    let included = (!value.is_null()).then(|| Bound { name: plain, value, excludes: other == &Value::Bool(true) });
-    let excluded =
-        (!other.is_null() && !other.is_boolean()).then_some(Bound { name: exclusive, value: other, excludes: true });
+    let included =
+        (!value.is_null()).then(|| Bound { name: inclusive, value, is_exclusive: other == &Value::Bool(true) });
+    let excluded = (!other.is_null() && !other.is_boolean()).then_some(Bound {
+        name: exclusive,
+        value: other,
+        is_exclusive: true,
+    });
     match (included, excluded) {
         (Some(one), Some(other)) => Some(if other.is_tighter(&one, is_lower) == Some(false) { one } else { other }),
         (one, other) => one.or(other),
@@ -60,7 +64,7 @@ fn bound<'d>(field: &Field<'d>, plain: &'static str, exclusive: &'static str, is
 }
 
 /// Parses a date, a time of day, or both, into nanoseconds.
-fn moment(text: &str) -> Option<i128> {
+fn parse_time(text: &str) -> Option<i128> {
     let text = text.trim().replacen(' ', "T", 1);
     let full = match text.len() {
         5 => format!("1970-01-01T{text}:00Z"),
@@ -77,14 +81,14 @@ fn order(one: &Value, other: &Value) -> Option<Ordering> {
         return Some(Ordering::Equal);
     }
     match (one, other) {
-        (Value::String(one), Value::String(other)) => Some(moment(one)?.cmp(&moment(other)?)),
+        (Value::String(one), Value::String(other)) => Some(parse_time(one)?.cmp(&parse_time(other)?)),
         _ => Some(number(one)?.cmp(&number(other)?)),
     }
 }
 
 /// Compares the rules that values must be multiples of a number. Multiples of 10 are also multiples of 5, and integers are
 /// multiples of 1.
-fn steps<'d>(before: &Field<'d>, after: &Field<'d>) -> Option<Moved<'d>> {
+fn multiple_of_change<'d>(before: &Field<'d>, after: &Field<'d>) -> Option<ConstraintChange<'d>> {
     let name = "multipleOf";
     let from = before.option(name);
     let to = after.option(name);
@@ -103,35 +107,42 @@ fn steps<'d>(before: &Field<'d>, after: &Field<'d>) -> Option<Moved<'d>> {
         (None, Some(_)) => true,
         (Some(old), Some(new)) => old.is_multiple_of(&new) != Some(true),
     };
-    Some(Moved { name, from, to, is_tighter })
+    Some(ConstraintChange { name, from, to, is_tighter })
 }
 
 /// All changed rules for the values of a field.
-pub(super) fn moved<'d>(before: &Field<'d>, after: &Field<'d>) -> Vec<Moved<'d>> {
-    let mut found = Vec::new();
+pub(super) fn changed_constraints<'d>(before: &Field<'d>, after: &Field<'d>) -> Vec<ConstraintChange<'d>> {
+    let mut changes = Vec::new();
     let ends = [("minimum", "exclusiveMinimum", true), ("maximum", "exclusiveMaximum", false)];
-    for (plain, exclusive, is_lower) in ends {
-        let old = bound(before, plain, exclusive, is_lower);
-        let new = bound(after, plain, exclusive, is_lower);
-        found.extend(match (old, new) {
+    for (inclusive, exclusive, is_lower) in ends {
+        let old = bound(before, inclusive, exclusive, is_lower);
+        let new = bound(after, inclusive, exclusive, is_lower);
+        changes.extend(match (old, new) {
             (None, None) => None,
-            (None, Some(new)) => Some(Moved { name: new.name, from: &Value::Null, to: new.value, is_tighter: true }),
-            (Some(old), None) => Some(Moved { name: old.name, from: old.value, to: &Value::Null, is_tighter: false }),
+            (None, Some(new)) => {
+                Some(ConstraintChange { name: new.name, from: &Value::Null, to: new.value, is_tighter: true })
+            }
+            (Some(old), None) => {
+                Some(ConstraintChange { name: old.name, from: old.value, to: &Value::Null, is_tighter: false })
+            }
             (Some(old), Some(new)) => {
                 // Limits that cannot be compared may exclude values that were allowed.
                 let is_tighter = new.is_tighter(&old, is_lower).unwrap_or(true);
                 match order(old.value, new.value) {
-                    Some(Ordering::Equal) if old.excludes == new.excludes => None,
+                    Some(Ordering::Equal) if old.is_exclusive == new.is_exclusive => None,
                     Some(Ordering::Equal) => {
-                        let (from, to) = if is_tighter { (&NO, &YES) } else { (&YES, &NO) };
-                        Some(Moved { name: exclusive, from, to, is_tighter })
+                        let (from, to) = if is_tighter { (&FALSE, &TRUE) } else { (&TRUE, &FALSE) };
+                        Some(ConstraintChange { name: exclusive, from, to, is_tighter })
                     }
-                    _ => Some(Moved { name: new.name, from: old.value, to: new.value, is_tighter }),
+                    _ => Some(ConstraintChange { name: new.name, from: old.value, to: new.value, is_tighter }),
                 }
             }
         });
     }
-    let counts = LEAST.map(|name| (name, Ordering::Greater)).into_iter().chain(MOST.map(|name| (name, Ordering::Less)));
+    let counts = LOWER_LIMITS
+        .map(|name| (name, Ordering::Greater))
+        .into_iter()
+        .chain(UPPER_LIMITS.map(|name| (name, Ordering::Less)));
     for (name, tighter) in counts {
         let from = before.option(name);
         let to = after.option(name);
@@ -139,19 +150,19 @@ pub(super) fn moved<'d>(before: &Field<'d>, after: &Field<'d>) -> Vec<Moved<'d>>
         let is_none = |value: &Value| value.is_null() || (tighter == Ordering::Greater && *value == 0);
         if from != to && !(is_none(from) && is_none(to)) {
             let is_tighter = from.is_null() || order(to, from) == Some(tighter);
-            found.push(Moved { name, from, to, is_tighter });
+            changes.push(ConstraintChange { name, from, to, is_tighter });
         }
     }
-    found.extend(steps(before, after));
-    for name in OTHER {
+    changes.extend(multiple_of_change(before, after));
+    for name in UNORDERED_RULES {
         let from = before.option(name);
         let to = after.option(name);
         if from != to {
             // Another pattern may refuse what the old one accepted.
-            found.push(Moved { name, from, to, is_tighter: !to.is_null() });
+            changes.push(ConstraintChange { name, from, to, is_tighter: !to.is_null() });
         }
     }
-    found
+    changes
 }
 
 #[cfg(test)]
@@ -162,19 +173,19 @@ mod tests {
     use crate::registry::exact;
 
     /// The changed rules of a field, and whether each became tighter.
-    fn told(kind: &str, before: &str, after: &str) -> Vec<(&'static str, bool)> {
+    fn compare(kind: &str, before: &str, after: &str) -> Vec<(&'static str, bool)> {
         let field = |options: &str| {
             let options = exact::value(options).unwrap();
             exact::normal(&json!({"logicalType": kind, "logicalTypeOptions": options}))
         };
         let old = field(before);
         let new = field(after);
-        let field = |value| Field { place: String::new(), parent: String::new(), value, is_required: false };
-        moved(&field(&old), &field(&new)).iter().map(|one| (one.name, one.is_tighter)).collect()
+        let field = |value| Field { path: String::new(), parent: String::new(), value, is_required: false };
+        changed_constraints(&field(&old), &field(&new)).iter().map(|one| (one.name, one.is_tighter)).collect()
     }
 
     #[test]
-    fn what_leaves_no_value_out_is_not_tighter() {
+    fn a_constraint_is_tighter_only_if_it_excludes_values() {
         for (kind, before, after, expected) in [
             ("number", r#"{"multipleOf":10}"#, r#"{"multipleOf":5}"#, vec![("multipleOf", false)]),
             ("number", r#"{"multipleOf":5}"#, r#"{"multipleOf":10}"#, vec![("multipleOf", true)]),
@@ -190,15 +201,15 @@ mod tests {
             ("string", r#"{"minLength":2}"#, r#"{"minLength":0}"#, vec![("minLength", false)]),
             ("string", "{}", r#"{"maxLength":0}"#, vec![("maxLength", true)]),
         ] {
-            assert_eq!(told(kind, before, after), expected, "{kind}: {before} -> {after}");
+            assert_eq!(compare(kind, before, after), expected, "{kind}: {before} -> {after}");
         }
     }
 
     #[test]
     fn bounds_are_compared_with_all_their_digits() {
         let maximum = |last: &str| format!(r#"{{"maximum":12345678901234567890.12345678{last}}}"#);
-        assert_eq!(told("number", &maximum("9"), &maximum("8")), [("maximum", true)]);
-        assert_eq!(told("number", &maximum("8"), &maximum("9")), [("maximum", false)]);
-        assert!(told("number", &maximum("9"), &maximum("90")).is_empty());
+        assert_eq!(compare("number", &maximum("9"), &maximum("8")), [("maximum", true)]);
+        assert_eq!(compare("number", &maximum("8"), &maximum("9")), [("maximum", false)]);
+        assert!(compare("number", &maximum("9"), &maximum("90")).is_empty());
     }
 }

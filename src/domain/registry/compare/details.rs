@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use meshstore_api::model::registry::{Change, ChangeKind, Detail};
 use serde_json::Value;
 
-use super::{
-    super::odcs::{list, text},
-    field::{self, Field},
-};
+use super::field::{self, Field};
+use crate::registry::odcs::{list, text};
 
 /// Members that are compared elsewhere, as parts of a schema or field.
 const PARTS: [&str; 4] = ["name", "properties", "items", "map"];
@@ -19,29 +17,29 @@ pub(super) fn details(before: &Value, after: &Value, changes: &[Change]) -> Vec<
     for old in list(before, "schema") {
         let name = text(old, "name");
         let Some(new) = list(after, "schema").iter().find(|schema| text(schema, "name") == name) else { continue };
-        let mut look = Looking { changes, found: &mut found };
-        look.members(name, (old, new));
+        let mut collector = DetailCollector { changes, found: &mut found };
+        collector.compare_members(name, old, new);
         let fields = field::all(new, name);
-        for Field { place, value, .. } in field::all(old, name).values() {
+        for Field { path, value, .. } in field::all(old, name).values() {
             let renamed =
-                || changes.iter().find(|change| change.kind == ChangeKind::FieldRenamed && change.field == *place);
-            let now = fields.get(place).or_else(|| fields.get(renamed()?.to.as_str()?));
+                || changes.iter().find(|change| change.kind == ChangeKind::FieldRenamed && change.field == *path);
+            let now = fields.get(path).or_else(|| fields.get(renamed()?.to.as_str()?));
             if let Some(now) = now {
-                look.members(&now.place, (value, now.value));
+                collector.compare_members(&now.path, value, now.value);
             }
         }
     }
     found
 }
 
-struct Looking<'c> {
+struct DetailCollector<'c> {
     changes: &'c [Change],
     found: &'c mut Vec<Detail>,
 }
 
-impl Looking<'_> {
+impl DetailCollector<'_> {
     /// Compares the members of a schema or field.
-    fn members(&mut self, place: &str, (before, after): (&Value, &Value)) {
+    fn compare_members(&mut self, path: &str, before: &Value, after: &Value) {
         for name in names(before, after) {
             let old = member(before, name);
             let new = member(after, name);
@@ -49,43 +47,43 @@ impl Looking<'_> {
                 name if PARTS.contains(&name) => {}
                 "logicalTypeOptions" => {
                     for option in names(old, new) {
-                        self.member((place, option), (member(old, option), member(new, option)));
+                        self.compare_member(path, option, member(old, option), member(new, option));
                     }
                 }
-                name => self.member((place, name), (old, new)),
+                name => self.compare_member(path, name, old, new),
             }
         }
     }
 
-    fn member(&mut self, (place, name): (&str, &str), (old, new): (&Value, &Value)) {
-        if old == new || self.changes.iter().any(|change| is_about(change, place, name)) {
+    fn compare_member(&mut self, path: &str, name: &str, old: &Value, new: &Value) {
+        if old == new || self.changes.iter().any(|change| is_about(change, path, name)) {
             return;
         }
         let (from, to) = match (old, new) {
             // Of lists only the elements that the other side lacks are shown. If there are none, the order differs.
-            (Value::Array(old_ones), Value::Array(new_ones)) => {
-                match (only(old_ones, new_ones), only(new_ones, old_ones)) {
+            (Value::Array(old_items), Value::Array(new_items)) => {
+                match (missing_from(old_items, new_items), missing_from(new_items, old_items)) {
                     (Value::Null, Value::Null) => (old.clone(), new.clone()),
                     sides => sides,
                 }
             }
             _ => (old.clone(), new.clone()),
         };
-        self.found.push(Detail { field: format!("{place} ({name})"), from, to });
+        self.found.push(Detail { field: format!("{path} ({name})"), from, to });
     }
 }
 
 /// Whether a change has reported this member already.
-fn is_about(change: &Change, place: &str, name: &str) -> bool {
+fn is_about(change: &Change, path: &str, name: &str) -> bool {
     use ChangeKind::{BecameOptional, BecameRequired, TypeChanged, TypeWidened, ValuesAdded, ValuesRemoved};
-    let Some(said) = change.field.strip_prefix(place) else { return false };
-    match said.strip_prefix(" (").and_then(|said| said.strip_suffix(')')) {
+    let Some(suffix) = change.field.strip_prefix(path) else { return false };
+    match suffix.strip_prefix(" (").and_then(|suffix| suffix.strip_suffix(')')) {
         // The same limit may be given by either of two members, such as `maximum` and `exclusiveMaximum`.
-        Some(said) => {
-            let end = |name: &str| name.trim_start_matches("exclusive").to_lowercase();
-            end(said) == end(name)
+        Some(suffix) => {
+            let bound_name = |name: &str| name.trim_start_matches("exclusive").to_lowercase();
+            bound_name(suffix) == bound_name(name)
         }
-        None if !said.is_empty() => false,
+        None if !suffix.is_empty() => false,
         None => match change.kind {
             TypeChanged | TypeWidened => name == "logicalType",
             BecameRequired | BecameOptional => name == "required",
@@ -104,7 +102,7 @@ fn member<'v>(value: &'v Value, name: &str) -> &'v Value {
 }
 
 /// The elements of a list that another lacks; null if there are none.
-fn only(one: &[Value], other: &[Value]) -> Value {
+fn missing_from(one: &[Value], other: &[Value]) -> Value {
     let only: Vec<Value> = one.iter().filter(|element| !other.contains(element)).cloned().collect();
     if only.is_empty() { Value::Null } else { only.into() }
 }
@@ -117,20 +115,20 @@ mod tests {
     use super::super::difference;
 
     /// What is said to differ between two forms of a field: changes, details, sections.
-    fn told(before: serde_json::Value, after: serde_json::Value) -> (Vec<String>, Vec<String>, Vec<String>) {
+    fn compare(before: serde_json::Value, after: serde_json::Value) -> (Vec<String>, Vec<String>, Vec<String>) {
         let document = |field: serde_json::Value| {
             let mut named = json!({"name": "a", "logicalType": "string"});
             named.as_object_mut().unwrap().extend(field.as_object().unwrap().clone());
             json!({"schema": [{"name": "t", "properties": [named]}]})
         };
-        let found = difference(("1", &document(before)), ("2", &document(after)), Compatibility::Backward);
+        let found = difference("1", &document(before), "2", &document(after), Compatibility::Backward);
         let changes = found.changes.into_iter().map(|change| change.field).collect();
         let detail = |one: meshstore_api::model::registry::Detail| format!("{}: {} -> {}", one.field, one.from, one.to);
         (changes, found.details.into_iter().map(detail).collect(), found.sections)
     }
 
     #[test]
-    fn whatever_is_said_of_a_field_is_compared() {
+    fn every_property_of_a_field_is_compared() {
         let schema = || vec!["schema".to_owned()];
         for (before, after, expected) in [
             (json!({"classification": "PII"}), json!({}), r#"t.a (classification): "PII" -> null"#),
@@ -140,7 +138,7 @@ mod tests {
             (json!({"quality": [{"rule": "r"}]}), json!({}), r#"t.a (quality): [{"rule":"r"}] -> null"#),
             (json!({}), json!({"physicalType": "text"}), r#"t.a (physicalType): null -> "text""#),
         ] {
-            assert_eq!(told(before, after), (vec![], vec![expected.to_owned()], schema()));
+            assert_eq!(compare(before, after), (vec![], vec![expected.to_owned()], schema()));
         }
         // A change is not repeated as a detail.
         for (before, after, change) in [
@@ -153,16 +151,17 @@ mod tests {
                 "t.a (exclusiveMaximum)",
             ),
         ] {
-            assert_eq!(told(before, after), (vec![change.to_owned()], vec![], vec![]));
+            assert_eq!(compare(before, after), (vec![change.to_owned()], vec![], vec![]));
         }
-        let (changes, details, _) = told(json!({"id": "1", "classification": "PII"}), json!({"id": "1", "name": "b"}));
+        let (changes, details, _) =
+            compare(json!({"id": "1", "classification": "PII"}), json!({"id": "1", "name": "b"}));
         assert_eq!((changes.len(), details), (1, vec![r#"t.b (classification): "PII" -> null"#.to_owned()]));
     }
 
     #[test]
     fn another_order_of_fields_is_a_difference() {
         let document = |names: [&str; 2]| json!({"schema": [{"name": "t", "properties": names.map(|name| json!({"name": name}))}]});
-        let found = difference(("1", &document(["a", "b"])), ("2", &document(["b", "a"])), Compatibility::Backward);
+        let found = difference("1", &document(["a", "b"]), "2", &document(["b", "a"]), Compatibility::Backward);
         assert_eq!((found.changes, found.details, found.sections), (vec![], vec![], vec!["schema".to_owned()]));
     }
 }

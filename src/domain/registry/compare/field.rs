@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::super::odcs::{list, text};
+use crate::registry::odcs::{list, text};
 
 /// A field with what the comparison needs.
 pub(super) struct Field<'d> {
-    pub(super) place: String,
+    pub(super) path: String,
     /// The path of the field or schema that contains it.
     pub(super) parent: String,
     pub(super) value: &'d Value,
@@ -22,7 +22,7 @@ impl<'d> Field<'d> {
     }
 
     /// Whether a member is `true`.
-    pub(super) fn is(&self, name: &str) -> bool {
+    pub(super) fn is_true(&self, name: &str) -> bool {
         self.value.get(name) == Some(&Value::Bool(true))
     }
 
@@ -36,9 +36,9 @@ impl<'d> Field<'d> {
 
     /// The values that the field is restricted to, if any. Older versions of the standard state them as a quality rule.
     pub(super) fn values(&self) -> Option<Vec<&'d Value>> {
-        let named = list(self.value, "enum").iter().filter_map(|one| one.get("value")).collect::<Vec<_>>();
-        if !named.is_empty() {
-            return Some(named);
+        let enumerated = list(self.value, "enum").iter().filter_map(|one| one.get("value")).collect::<Vec<_>>();
+        if !enumerated.is_empty() {
+            return Some(enumerated);
         }
         list(self.value, "quality").iter().find_map(|rule| {
             let values = rule.get("arguments")?.get("validValues")?;
@@ -56,23 +56,23 @@ impl<'d> Field<'d> {
 }
 
 /// All fields of a schema, also nested ones, by their paths.
-pub(super) fn all<'d>(schema: &'d Value, place: &str) -> BTreeMap<String, Field<'d>> {
+pub(super) fn all<'d>(schema: &'d Value, path: &str) -> BTreeMap<String, Field<'d>> {
     let mut found = BTreeMap::new();
-    within(schema, place, &mut found);
+    collect_fields(schema, path, &mut found);
     found
 }
 
-fn within<'d>(outer: &'d Value, parent: &str, into: &mut BTreeMap<String, Field<'d>>) {
+fn collect_fields<'d>(outer: &'d Value, parent: &str, into: &mut BTreeMap<String, Field<'d>>) {
     // An object may list its required members itself.
-    let needed = outer.get("logicalTypeOptions").map_or(&[][..], |options| list(options, "required"));
-    let mut add = |place: String, value: &'d Value, needed: bool| {
-        let is_required = needed || value.get("required") == Some(&Value::Bool(true));
-        into.insert(place.clone(), Field { place: place.clone(), parent: parent.into(), value, is_required });
-        within(value, &place, into);
+    let required = outer.get("logicalTypeOptions").map_or(&[][..], |options| list(options, "required"));
+    let mut add = |path: String, value: &'d Value, required: bool| {
+        let is_required = required || value.get("required") == Some(&Value::Bool(true));
+        into.insert(path.clone(), Field { path: path.clone(), parent: parent.into(), value, is_required });
+        collect_fields(value, &path, into);
     };
     for value in list(outer, "properties") {
         let name = text(value, "name");
-        add(format!("{parent}.{name}"), value, needed.iter().any(|one| one == name));
+        add(format!("{parent}.{name}"), value, required.iter().any(|one| one == name));
     }
     if let Some(items) = outer.get("items") {
         add(format!("{parent}[]"), items, false);
@@ -89,14 +89,14 @@ pub(super) type References = BTreeSet<(String, String)>;
 
 /// All references of a schema and its fields.
 pub(super) fn references(schema: &Value, fields: &BTreeMap<String, Field<'_>>) -> References {
-    let said = |value: Option<&Value>| match value {
+    let to_text = |value: Option<&Value>| match value {
         Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
         one => one.and_then(Value::as_str).unwrap_or_default().to_owned(),
     };
     let of_fields = fields.values().flat_map(|field| {
-        let to = list(field.value, "relationships").iter().map(|one| said(one.get("to")));
-        to.map(|to| (field.place.clone(), to))
+        let to = list(field.value, "relationships").iter().map(|one| to_text(one.get("to")));
+        to.map(|to| (field.path.clone(), to))
     });
-    let of_schema = list(schema, "relationships").iter().map(|one| (said(one.get("from")), said(one.get("to"))));
+    let of_schema = list(schema, "relationships").iter().map(|one| (to_text(one.get("from")), to_text(one.get("to"))));
     of_fields.chain(of_schema).collect()
 }

@@ -22,38 +22,40 @@ use std::collections::BTreeMap;
 use meshstore_api::model::registry::{Change, ChangeKind, Compatibility, Difference};
 use serde_json::Value;
 
-use self::verdict::Comparing;
+use self::verdict::Comparison;
 use super::odcs::{layout, list, text};
 
 /// The changes between two contracts. A change that violates `compatibility` is marked as breaking.
 pub(super) fn changes(before: &Value, after: &Value, compatibility: Compatibility) -> Vec<Change> {
-    let mut comparing = Comparing { compatibility, found: Vec::new() };
-    let named = |document: &'_ Value| -> BTreeMap<String, Value> {
+    let mut comparison = Comparison { compatibility, found: Vec::new() };
+    let schemas_by_name = |document: &'_ Value| -> BTreeMap<String, Value> {
         let schemas = list(document, "schema").iter();
         schemas.map(|schema| (text(schema, "name").to_owned(), super::exact::normal(schema))).collect()
     };
-    let old = named(&layout::today(before));
-    let new = named(&layout::today(after));
+    let old = schemas_by_name(&layout::to_v3(before));
+    let new = schemas_by_name(&layout::to_v3(after));
     for (name, schema) in &old {
         match new.get(name) {
-            Some(now) => comparing.schema(name, (schema, now)),
-            None => comparing.add(ChangeKind::SchemaRemoved, name, (&name.as_str().into(), &Value::Null)),
+            Some(now) => comparison.compare_schema(name, schema, now),
+            None => comparison.add(ChangeKind::SchemaRemoved, name, &name.as_str().into(), &Value::Null),
         }
     }
     for name in new.keys().filter(|name| !old.contains_key(*name)) {
-        comparing.add(ChangeKind::SchemaAdded, name, (&Value::Null, &name.as_str().into()));
+        comparison.add(ChangeKind::SchemaAdded, name, &Value::Null, &name.as_str().into());
     }
-    comparing.found
+    comparison.found
 }
 
 /// Everything that differs between two versions of a contract.
 pub(super) fn difference(
-    (from, before): (&str, &Value),
-    (to, after): (&str, &Value),
-    with: Compatibility,
+    from: &str,
+    before: &Value,
+    to: &str,
+    after: &Value,
+    compatibility: Compatibility,
 ) -> Difference {
-    let changes = changes(before, after, with);
-    let normal = |document| super::exact::normal(&layout::today(document));
+    let changes = changes(before, after, compatibility);
+    let normal = |document| super::exact::normal(&layout::to_v3(document));
     let before = &normal(before);
     let after = &normal(after);
     let details = details::details(before, after, &changes);

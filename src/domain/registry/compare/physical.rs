@@ -1,7 +1,7 @@
 //! Type names of databases, and which of them mean the same.
 
 /// Different SQL names of the same type. The last one is used for comparisons.
-const SAME: [&[&str]; 12] = [
+const SYNONYMS: [&[&str]; 12] = [
     &["character varying", "varchar"],
     &["character", "char"],
     &["int", "int4", "integer"],
@@ -19,11 +19,11 @@ const SAME: [&[&str]; 12] = [
 const READ_ALIKE: [&str; 3] = ["table", "view", "materialized view"];
 
 /// Normalises a type name for comparisons: `Character Varying ( 20 )` becomes `varchar(20)`.
-pub(super) fn spelled(name: &str) -> String {
+pub(super) fn normalize(name: &str) -> String {
     let name = name.to_lowercase();
     let (word, rest) = name.split_once('(').map_or((name.as_str(), None), |(word, rest)| (word, Some(rest)));
     let word = word.split_whitespace().collect::<Vec<_>>().join(" ");
-    let word = SAME
+    let word = SYNONYMS
         .iter()
         .find(|all| all.contains(&word.as_str()))
         .and_then(|all| all.last())
@@ -51,10 +51,10 @@ mod tests {
             ("numeric(10, 2)", "DECIMAL(10,2)"),
             ("timestamp  with time zone", "TimestampTZ"),
         ] {
-            assert_eq!(spelled(one), spelled(other));
+            assert_eq!(normalize(one), normalize(other));
         }
         for (one, other) in [("varchar(20)", "varchar(10)"), ("varchar(20)", "varchar"), ("bigint", "string")] {
-            assert_ne!(spelled(one), spelled(other));
+            assert_ne!(normalize(one), normalize(other));
         }
         assert!(reads_alike("Table", "view") && !reads_alike("table", "topic"));
     }

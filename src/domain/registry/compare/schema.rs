@@ -6,77 +6,80 @@ use meshstore_api::model::registry::ChangeKind;
 use serde_json::Value;
 
 use super::{
-    super::odcs::text,
     bounds,
     field::{self, Field},
     physical,
-    verdict::{Comparing, NOBODY, READERS},
+    verdict::{Breaks, Comparison},
 };
+use crate::registry::odcs::text;
 
 /// The time zone of timestamps without one, according to the standard.
-const ZONE: &str = "Etc/UTC";
+const DEFAULT_ZONE: &str = "Etc/UTC";
 
-impl Comparing {
-    pub(super) fn schema(&mut self, name: &str, (before, after): (&Value, &Value)) {
+impl Comparison {
+    pub(super) fn compare_schema(&mut self, name: &str, before: &Value, after: &Value) {
         let old = field::all(before, name);
         let new = field::all(after, name);
-        self.called(name, (before, after));
-        let kinds = (text(before, "physicalType"), text(after, "physicalType"));
-        if !kinds.0.is_empty() && !physical::reads_alike(kinds.0, kinds.1) {
-            let sides = (&kinds.0.into(), &kinds.1.into());
-            self.add_of(ChangeKind::TypeChanged, (name, "physicalType"), sides, READERS);
+        self.compare_physical_names(name, before, after);
+        let old_kind = text(before, "physicalType");
+        let new_kind = text(after, "physicalType");
+        if !old_kind.is_empty() && !physical::reads_alike(old_kind, new_kind) {
+            self.add_property(
+                ChangeKind::TypeChanged,
+                name,
+                "physicalType",
+                &old_kind.into(),
+                &new_kind.into(),
+                Breaks::BOTH,
+            );
         }
-        let has_key = old.values().any(|field| field.is("primaryKey"));
-        let gone = only_in(&old, &new);
-        let come = only_in(&new, &old);
-        for (place, field) in &old {
-            match new.get(place) {
+        let has_key = old.values().any(|field| field.is_true("primaryKey"));
+        let removed = only_in(&old, &new);
+        let added = only_in(&new, &old);
+        for (path, field) in &old {
+            match new.get(path) {
                 Some(now) => {
-                    self.field(field, now);
-                    self.keys((field, now), has_key);
+                    self.compare_field(field, now);
+                    self.compare_keys(field, now, has_key);
                 }
-                None => self.gone(field, &come),
+                None => self.add_removed_or_renamed(field, &added),
             }
         }
-        for field in new.values().filter(|field| !old.contains_key(&field.place)) {
-            if !gone.contains_key(field.physical()) {
+        for field in new.values().filter(|field| !old.contains_key(&field.path)) {
+            if !removed.contains_key(field.physical()) {
                 // The required parts of a new field break nobody by themselves: they are needed only where that field is present.
                 let is_part = new.contains_key(&field.parent) && !old.contains_key(&field.parent);
                 let needed = field.is_required && !field.has_default() && !is_part;
-                let whom = (needed, false);
-                self.add_as(ChangeKind::FieldAdded, &field.place, (&Value::Null, &field.kind().into()), whom);
-                if has_key && field.is("primaryKey") {
+                let breaks = if needed { Breaks::BACKWARD } else { Breaks::NONE };
+                self.add_breaking(ChangeKind::FieldAdded, &field.path, &Value::Null, &field.kind().into(), breaks);
+                if has_key && field.is_true("primaryKey") {
                     let kind = ChangeKind::ConstraintTightened;
-                    let of = (field.place.as_str(), "primaryKey");
-                    self.add_of(kind, of, (&false.into(), &true.into()), READERS);
+                    self.add_property(kind, &field.path, "primaryKey", &false.into(), &true.into(), Breaks::BOTH);
                 }
             }
         }
-        self.references(name, (&field::references(before, &old), &field::references(after, &new)));
+        self.compare_references(name, &field::references(before, &old), &field::references(after, &new));
     }
 
-    fn gone(&mut self, field: &Field<'_>, come: &BTreeMap<&str, &str>) {
-        match come.get(field.physical()) {
-            Some(now) => {
-                self.add(ChangeKind::FieldRenamed, &field.place, (&field.place.as_str().into(), &(*now).into()))
-            }
-            None => self.add(ChangeKind::FieldRemoved, &field.place, (&field.kind().into(), &Value::Null)),
+    fn add_removed_or_renamed(&mut self, field: &Field<'_>, added: &BTreeMap<&str, &str>) {
+        match added.get(field.physical()) {
+            Some(now) => self.add(ChangeKind::FieldRenamed, &field.path, &field.path.as_str().into(), &(*now).into()),
+            None => self.add(ChangeKind::FieldRemoved, &field.path, &field.kind().into(), &Value::Null),
         }
     }
 
     /// Compares the names in the database. Without a physical name, it is the name in the contract.
-    fn called(&mut self, place: &str, (before, after): (&Value, &Value)) {
+    fn compare_physical_names(&mut self, path: &str, before: &Value, after: &Value) {
         let old = text(before, "physicalName");
         let new = text(after, "physicalName");
         let new = if new.is_empty() { text(after, "name") } else { new };
         if !old.is_empty() && old != new {
-            let sides = (&old.into(), &new.into());
-            self.add_of(ChangeKind::FieldRenamed, (place, "physicalName"), sides, READERS);
+            self.add_property(ChangeKind::FieldRenamed, path, "physicalName", &old.into(), &new.into(), Breaks::BOTH);
         }
     }
 
-    fn field(&mut self, before: &Field<'_>, after: &Field<'_>) {
-        let place = &after.place;
+    fn compare_field(&mut self, before: &Field<'_>, after: &Field<'_>) {
+        let path = &after.path;
         let old = before.kind();
         let new = after.kind();
         if !old.is_empty() && old != new {
@@ -84,72 +87,91 @@ impl Comparing {
                 ("integer", "number") => ChangeKind::TypeWidened,
                 _ => ChangeKind::TypeChanged,
             };
-            self.add(kind, place, (&old.into(), &new.into()));
+            self.add(kind, path, &old.into(), &new.into());
         }
-        self.physical(place, (before, after));
+        self.compare_physical_types(path, before, after);
         match (before.is_required, after.is_required) {
-            (false, true) => self.add(ChangeKind::BecameRequired, place, (&false.into(), &true.into())),
-            (true, false) => self.add(ChangeKind::BecameOptional, place, (&true.into(), &false.into())),
+            (false, true) => self.add(ChangeKind::BecameRequired, path, &false.into(), &true.into()),
+            (true, false) => self.add(ChangeKind::BecameOptional, path, &true.into(), &false.into()),
             _ => {}
         }
-        self.values(place, (before.values(), after.values()));
-        for bounds::Moved { name, from, to, is_tighter } in bounds::moved(before, after) {
+        self.compare_allowed_values(path, before.values(), after.values());
+        for bounds::ConstraintChange { name, from, to, is_tighter } in bounds::changed_constraints(before, after) {
             let kind = if is_tighter { ChangeKind::ConstraintTightened } else { ChangeKind::ConstraintLoosened };
-            self.add(kind, &format!("{place} ({name})"), (from, to));
+            self.add(kind, &format!("{path} ({name})"), from, to);
         }
     }
 
     /// Compares types in the database, and how timestamps are read.
-    fn physical(&mut self, place: &str, (before, after): (&Field<'_>, &Field<'_>)) {
-        self.called(place, (before.value, after.value));
+    fn compare_physical_types(&mut self, path: &str, before: &Field<'_>, after: &Field<'_>) {
+        self.compare_physical_names(path, before.value, after.value);
         let old = text(before.value, "physicalType");
         let new = text(after.value, "physicalType");
-        if !old.is_empty() && physical::spelled(old) != physical::spelled(new) {
-            self.add_of(ChangeKind::TypeChanged, (place, "physicalType"), (&old.into(), &new.into()), READERS);
+        if !old.is_empty() && physical::normalize(old) != physical::normalize(new) {
+            self.add_property(ChangeKind::TypeChanged, path, "physicalType", &old.into(), &new.into(), Breaks::BOTH);
         }
         let old = before.option("timezone");
         let new = after.option("timezone");
         if !old.is_null() && old != new {
-            self.add_of(ChangeKind::TypeChanged, (place, "timezone"), (old, new), READERS);
+            self.add_property(ChangeKind::TypeChanged, path, "timezone", old, new, Breaks::BOTH);
         }
-        let zone = |field: &Field<'_>| field.option("defaultTimezone").as_str().unwrap_or(ZONE).to_owned();
+        let zone = |field: &Field<'_>| field.option("defaultTimezone").as_str().unwrap_or(DEFAULT_ZONE).to_owned();
         let old = zone(before);
         let new = zone(after);
         if old != new {
-            self.add_of(ChangeKind::TypeChanged, (place, "defaultTimezone"), (&old.into(), &new.into()), READERS);
+            self.add_property(ChangeKind::TypeChanged, path, "defaultTimezone", &old.into(), &new.into(), Breaks::BOTH);
         }
     }
 
     /// Compares primary keys and unique fields. `has_key`: the old schema stated its primary key.
-    fn keys(&mut self, (before, after): (&Field<'_>, &Field<'_>), has_key: bool) {
-        for (said, whom) in [("primaryKey", (has_key, has_key)), ("unique", (true, false))] {
-            let (kind, whom) = match (before.is(said), after.is(said)) {
-                (false, true) => (ChangeKind::ConstraintTightened, whom),
-                (true, false) => (ChangeKind::ConstraintLoosened, READERS),
+    fn compare_keys(&mut self, before: &Field<'_>, after: &Field<'_>, has_key: bool) {
+        let new_key_breaks = if has_key { Breaks::BOTH } else { Breaks::NONE };
+        for (property, breaks) in [("primaryKey", new_key_breaks), ("unique", Breaks::BACKWARD)] {
+            let (kind, breaks) = match (before.is_true(property), after.is_true(property)) {
+                (false, true) => (ChangeKind::ConstraintTightened, breaks),
+                (true, false) => (ChangeKind::ConstraintLoosened, Breaks::BOTH),
                 _ => continue,
             };
-            let sides = (&before.is(said).into(), &after.is(said).into());
-            self.add_of(kind, (&after.place, said), sides, whom);
+            self.add_property(
+                kind,
+                &after.path,
+                property,
+                &before.is_true(property).into(),
+                &after.is_true(property).into(),
+                breaks,
+            );
         }
     }
 
     /// Compares references. Removing one breaks readers who join by it; a new one breaks nobody.
-    fn references(&mut self, name: &str, (old, new): (&field::References, &field::References)) {
-        let place = |from: &str| if from.is_empty() { name.to_owned() } else { from.to_owned() };
+    fn compare_references(&mut self, name: &str, old: &field::References, new: &field::References) {
+        let path = |from: &str| if from.is_empty() { name.to_owned() } else { from.to_owned() };
         for (from, to) in old.difference(new) {
-            let sides = (&to.as_str().into(), &Value::Null);
-            self.add_of(ChangeKind::ConstraintLoosened, (&place(from), "relationships"), sides, READERS);
+            self.add_property(
+                ChangeKind::ConstraintLoosened,
+                &path(from),
+                "relationships",
+                &to.as_str().into(),
+                &Value::Null,
+                Breaks::BOTH,
+            );
         }
         for (from, to) in new.difference(old) {
-            let sides = (&Value::Null, &to.as_str().into());
-            self.add_of(ChangeKind::ConstraintTightened, (&place(from), "relationships"), sides, NOBODY);
+            self.add_property(
+                ChangeKind::ConstraintTightened,
+                &path(from),
+                "relationships",
+                &Value::Null,
+                &to.as_str().into(),
+                Breaks::NONE,
+            );
         }
     }
 
     /// Compares the values that a field is restricted to; `None`: it is not restricted.
-    fn values(&mut self, place: &str, (before, after): (Option<Vec<&Value>>, Option<Vec<&Value>>)) {
+    fn compare_allowed_values(&mut self, path: &str, before: Option<Vec<&Value>>, after: Option<Vec<&Value>>) {
         // Whether `one` allows a value that `other` does not.
-        let takes_more = |one: &Option<Vec<&Value>>, other: &Option<Vec<&Value>>| match (one, other) {
+        let allows_more = |one: &Option<Vec<&Value>>, other: &Option<Vec<&Value>>| match (one, other) {
             (_, None) => false,
             (None, Some(_)) => true,
             (Some(one), Some(other)) => {
@@ -157,16 +179,17 @@ impl Comparing {
                 one.iter().any(|value| !other.contains(value))
             }
         };
-        let shown = |values: &Option<Vec<&Value>>| match values {
+        let to_json = |values: &Option<Vec<&Value>>| match values {
             Some(values) => values.iter().map(|value| (*value).clone()).collect(),
             None => Value::Null,
         };
-        let change = (&shown(&before), &shown(&after));
-        if takes_more(&before, &after) {
-            self.add(ChangeKind::ValuesRemoved, place, change);
+        let old = to_json(&before);
+        let new = to_json(&after);
+        if allows_more(&before, &after) {
+            self.add(ChangeKind::ValuesRemoved, path, &old, &new);
         }
-        if takes_more(&after, &before) {
-            self.add(ChangeKind::ValuesAdded, place, change);
+        if allows_more(&after, &before) {
+            self.add(ChangeKind::ValuesAdded, path, &old, &new);
         }
     }
 }
@@ -177,7 +200,7 @@ fn only_in<'f>(
     fields: &'f BTreeMap<String, Field<'_>>,
     other: &BTreeMap<String, Field<'_>>,
 ) -> BTreeMap<&'f str, &'f str> {
-    let only = fields.values().filter(|field| !field.physical().is_empty() && !other.contains_key(&field.place));
+    let only = fields.values().filter(|field| !field.physical().is_empty() && !other.contains_key(&field.path));
     // Later entries replace earlier ones, so the order is reversed to keep the first field.
-    only.rev().map(|field| (field.physical(), field.place.as_str())).collect()
+    only.rev().map(|field| (field.physical(), field.path.as_str())).collect()
 }

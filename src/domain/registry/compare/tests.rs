@@ -7,9 +7,9 @@ use super::*;
 
 /// The changes if the only field of a contract changes from `before` to `after`, each with whether it breaks backward and
 /// forward.
-fn of(before: Value, after: Value) -> Vec<(ChangeKind, bool, bool)> {
+fn classify(before: Value, after: Value) -> Vec<(ChangeKind, bool, bool)> {
     let document = |fields: Value| json!({"schema": [{"name": "t", "properties": fields}]});
-    let found = |with| changes(&document(before.clone()), &document(after.clone()), with);
+    let found = |compatibility| changes(&document(before.clone()), &document(after.clone()), compatibility);
     let backward = found(Compatibility::Backward);
     let forward = found(Compatibility::Forward);
     assert!(found(Compatibility::None).iter().all(|change| !change.breaking));
@@ -17,7 +17,7 @@ fn of(before: Value, after: Value) -> Vec<(ChangeKind, bool, bool)> {
 }
 
 #[test]
-fn every_change_breaks_whom_it_breaks() {
+fn changes_are_classified_by_kind_and_direction() {
     let field = |more: Value| {
         let mut field = json!({"name": "a", "logicalType": "string"});
         field.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -61,19 +61,19 @@ fn every_change_breaks_whom_it_breaks() {
         (values(json!(["x"])), values(json!(["y"])), vec![(ValuesRemoved, true, false), (ValuesAdded, false, true)]),
     ];
     for (before, after, expected) in cases {
-        assert_eq!(of(before.clone(), after.clone()), expected, "{before} -> {after}");
+        assert_eq!(classify(before.clone(), after.clone()), expected, "{before} -> {after}");
     }
 }
 
 /// The places of all changes that break backward.
-fn broken(before: Value, after: Value) -> Vec<String> {
+fn breaking_paths(before: Value, after: Value) -> Vec<String> {
     let document = |schema: Value| json!({ "schema": [schema] });
     let found = changes(&document(before), &document(after), Compatibility::Backward);
     found.into_iter().filter(|change| change.breaking).map(|change| change.field).collect()
 }
 
 #[test]
-fn who_reads_the_data_is_protected() {
+fn changes_that_affect_readers_are_breaking() {
     let field = |more: Value| {
         let mut field = json!({"name": "a"});
         field.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -98,18 +98,18 @@ fn who_reads_the_data_is_protected() {
         (json!({}), json!({"relationships": [{"to": "b.id"}]}), ""),
         (json!({"enum": [{"value": 1}, {"value": 2}]}), json!({"enum": [{"value": 1}]}), "t.a"),
     ];
-    for (before, after, place) in cases {
+    for (before, after, path) in cases {
         let schema = |one: &Value| json!({"name": "t", "properties": [field(one.clone())]});
-        assert_eq!(broken(schema(&before), schema(&after)).join(" "), place, "{before} -> {after}");
+        assert_eq!(breaking_paths(schema(&before), schema(&after)).join(" "), path, "{before} -> {after}");
     }
     let named = |name: &str, kind: &str| json!({"name": "t", "physicalName": name, "physicalType": kind});
-    assert_eq!(broken(named("t_1", "table"), named("t_2", "topic")), ["t (physicalName)", "t (physicalType)"]);
-    assert!(broken(named("t_1", "table"), named("t_1", "view")).is_empty());
+    assert_eq!(breaking_paths(named("t_1", "table"), named("t_2", "topic")), ["t (physicalName)", "t (physicalType)"]);
+    assert!(breaking_paths(named("t_1", "table"), named("t_1", "view")).is_empty());
     let key = |names: &[&str]| {
         let fields = names.iter().map(|name| json!({"name": name, "primaryKey": true}));
         json!({"name": "t", "properties": fields.collect::<Vec<_>>()})
     };
-    assert_eq!(broken(key(&["a"]), key(&["a", "b"])), ["t.b (primaryKey)"]);
+    assert_eq!(breaking_paths(key(&["a"]), key(&["a", "b"])), ["t.b (primaryKey)"]);
 }
 
 #[test]
@@ -132,25 +132,29 @@ fn bounds_of_dates_and_numbers_are_told_apart() {
     ] {
         let schema =
             |options: &Value| json!({"name": "t", "properties": [{"name": "a", "logicalTypeOptions": options}]});
-        assert_eq!(broken(schema(&before), schema(&after)).is_empty(), expected == looser, "{before} -> {after}");
+        assert_eq!(
+            breaking_paths(schema(&before), schema(&after)).is_empty(),
+            expected == looser,
+            "{before} -> {after}"
+        );
     }
 }
 
 #[test]
-fn what_is_new_asks_for_its_parts_only_where_it_is() {
+fn required_members_of_a_new_optional_field_break_nothing() {
     let street = json!({"name": "street", "required": true});
     let with = |address: Value| json!({"name": "t", "properties": [{"name": "id"}, address]});
     let without = || json!({"name": "t", "properties": [{"name": "id"}]});
-    assert!(broken(without(), with(json!({"name": "address", "properties": [street]}))).is_empty());
+    assert!(breaking_paths(without(), with(json!({"name": "address", "properties": [street]}))).is_empty());
     let needed = with(json!({"name": "address", "required": true, "properties": [street]}));
-    assert_eq!(broken(without(), needed), ["t.address"]);
+    assert_eq!(breaking_paths(without(), needed), ["t.address"]);
     // Here the containing field existed before.
     let old = json!({"name": "address"});
     let new = json!({"name": "address", "properties": [street]});
-    assert_eq!(broken(with(old.clone()), with(new)), ["t.address.street"]);
-    let said =
+    assert_eq!(breaking_paths(with(old.clone()), with(new)), ["t.address.street"]);
+    let required_by_parent =
         json!({"name": "address", "logicalTypeOptions": {"required": ["street"]}, "properties": [{"name": "street"}]});
-    assert_eq!(broken(with(old), with(said)), ["t.address.street"]);
+    assert_eq!(breaking_paths(with(old), with(required_by_parent)), ["t.address.street"]);
 }
 
 #[test]
@@ -161,9 +165,9 @@ fn fields_within_fields_are_compared_too() {
             json!({"name": "lines", "logicalType": "array", "items": {"logicalType": "object", "properties": [price]}});
         json!({"name": kind, "schema": [{"name": "orders", "properties": [lines]}]})
     };
-    let found = difference(("1", &document("string")), ("2", &document("number")), Compatibility::Backward);
+    let found = difference("1", &document("string"), "2", &document("number"), Compatibility::Backward);
     let fields: Vec<&str> = found.changes.iter().map(|change| change.field.as_str()).collect();
     assert_eq!((fields, found.sections), (vec!["orders.lines[].price"], vec!["name".to_owned()]));
-    let gone = changes(&document("string"), &json!({"schema": []}), Compatibility::Backward);
-    assert_eq!(gone.iter().map(|change| change.kind).collect::<Vec<_>>(), [SchemaRemoved]);
+    let removed = changes(&document("string"), &json!({"schema": []}), Compatibility::Backward);
+    assert_eq!(removed.iter().map(|change| change.kind).collect::<Vec<_>>(), [SchemaRemoved]);
 }

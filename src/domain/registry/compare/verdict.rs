@@ -3,21 +3,32 @@
 use meshstore_api::model::registry::{Change, ChangeKind, Compatibility};
 use serde_json::Value;
 
-/// For changes that remove something on which readers rely: they break backward and forward.
-pub(super) const READERS: (bool, bool) = (true, true);
-pub(super) const NOBODY: (bool, bool) = (false, false);
+/// The directions of compatibility that a change breaks.
+#[derive(Clone, Copy)]
+pub(super) struct Breaks {
+    backward: bool,
+    forward: bool,
+}
+
+impl Breaks {
+    /// For changes that remove something on which readers rely.
+    pub(super) const BOTH: Self = Self { backward: true, forward: true };
+    pub(super) const BACKWARD: Self = Self { backward: true, forward: false };
+    const FORWARD: Self = Self { backward: false, forward: true };
+    pub(super) const NONE: Self = Self { backward: false, forward: false };
+}
 
 /// Whether a kind of change breaks backward, and whether it breaks forward.
-fn breaks(kind: ChangeKind) -> (bool, bool) {
+fn breaks(kind: ChangeKind) -> Breaks {
     use ChangeKind::{
         BecameOptional, BecameRequired, ConstraintLoosened, ConstraintTightened, FieldAdded, FieldRemoved,
         FieldRenamed, SchemaAdded, SchemaRemoved, TypeChanged, TypeWidened, ValuesAdded, ValuesRemoved,
     };
     match kind {
-        SchemaAdded | FieldAdded => NOBODY,
-        SchemaRemoved | FieldRemoved | FieldRenamed | TypeChanged | TypeWidened | BecameOptional => READERS,
-        BecameRequired | ValuesRemoved | ConstraintTightened => (true, false),
-        ValuesAdded | ConstraintLoosened => (false, true),
+        SchemaAdded | FieldAdded => Breaks::NONE,
+        SchemaRemoved | FieldRemoved | FieldRenamed | TypeChanged | TypeWidened | BecameOptional => Breaks::BOTH,
+        BecameRequired | ValuesRemoved | ConstraintTightened => Breaks::BACKWARD,
+        ValuesAdded | ConstraintLoosened => Breaks::FORWARD,
     }
 }
 
@@ -40,22 +51,24 @@ fn hint(kind: ChangeKind) -> &'static str {
 }
 
 /// The comparison so far.
-pub(super) struct Comparing {
+pub(super) struct Comparison {
     pub(super) compatibility: Compatibility,
     pub(super) found: Vec<Change>,
 }
 
-impl Comparing {
-    pub(super) fn add(&mut self, kind: ChangeKind, field: &str, (from, to): (&Value, &Value)) {
-        self.add_as(kind, field, (from, to), breaks(kind));
+impl Comparison {
+    pub(super) fn add(&mut self, kind: ChangeKind, field: &str, from: &Value, to: &Value) {
+        self.add_breaking(kind, field, from, to, breaks(kind));
     }
 
-    pub(super) fn add_as(
+    /// Adds a change that breaks the given directions, whatever is usual for its kind.
+    pub(super) fn add_breaking(
         &mut self,
         kind: ChangeKind,
         field: &str,
-        (from, to): (&Value, &Value),
-        (backward, forward): (bool, bool),
+        from: &Value,
+        to: &Value,
+        Breaks { backward, forward }: Breaks,
     ) {
         let breaking = match self.compatibility {
             Compatibility::Backward => backward,
@@ -68,13 +81,15 @@ impl Comparing {
     }
 
     /// Adds a change to a property of a field, which is shown like `orders.total (physicalType)`.
-    pub(super) fn add_of(
+    pub(super) fn add_property(
         &mut self,
         kind: ChangeKind,
-        (place, said): (&str, &str),
-        (from, to): (&Value, &Value),
-        whom: (bool, bool),
+        path: &str,
+        property: &str,
+        from: &Value,
+        to: &Value,
+        breaks: Breaks,
     ) {
-        self.add_as(kind, &format!("{place} ({said})"), (from, to), whom);
+        self.add_breaking(kind, &format!("{path} ({property})"), from, to, breaks);
     }
 }

@@ -7,6 +7,8 @@ use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
+#[doc(hidden)] // Released name.
+pub use self::{is_v2 as is_older, to_v3 as today};
 use super::text;
 
 /// Old and new names of members: of the contract, of a table, and of a column.
@@ -34,24 +36,24 @@ const COLUMN: [(&str, &str); 9] = [
 ];
 
 /// Whether a contract has the layout of v2.2.
-pub fn is_older(document: &Value) -> bool {
+pub fn is_v2(document: &Value) -> bool {
     let has = |name: &str| document.get(name).is_some();
     (has("uuid") || has("dataset")) && !has("id") && !has("schema")
 }
 
 /// The id that the author chose.
 pub fn id(document: &Value) -> &str {
-    text(document, if is_older(document) { "uuid" } else { "id" })
+    text(document, if is_v2(document) { "uuid" } else { "id" })
 }
 
 /// Converts a contract to the layout of v3, if necessary.
-pub fn today(document: &Value) -> Cow<'_, Value> {
+pub fn to_v3(document: &Value) -> Cow<'_, Value> {
     match document {
-        Value::Object(members) if is_older(document) => {
-            let mut members = renamed(members, &CONTRACT);
-            each(&mut members, "schema", |table| {
-                let mut table = renamed(table, &TABLE);
-                each(&mut table, "properties", column);
+        Value::Object(members) if is_v2(document) => {
+            let mut members = rename_members(members, &CONTRACT);
+            map_objects(&mut members, "schema", |table| {
+                let mut table = rename_members(table, &TABLE);
+                map_objects(&mut table, "properties", column);
                 table
             });
             Cow::Owned(members.into())
@@ -61,21 +63,25 @@ pub fn today(document: &Value) -> Cow<'_, Value> {
 }
 
 fn column(column: &Map<String, Value>) -> Map<String, Value> {
-    let mut field = renamed(column, &COLUMN);
+    let mut field = rename_members(column, &COLUMN);
     if let Some(nullable) = field.remove("isNullable").as_ref().and_then(Value::as_bool) {
         field.insert("required".into(), (!nullable).into());
     }
     field
 }
 
-fn renamed(members: &Map<String, Value>, names: &[(&str, &str)]) -> Map<String, Value> {
+fn rename_members(members: &Map<String, Value>, names: &[(&str, &str)]) -> Map<String, Value> {
     let new = |name: &String| {
         names.iter().find(|(old, _)| old == name).map_or_else(|| name.clone(), |(_, new)| (*new).into())
     };
     members.iter().map(|(name, value)| (new(name), value.clone())).collect()
 }
 
-fn each(members: &mut Map<String, Value>, name: &str, change: impl Fn(&Map<String, Value>) -> Map<String, Value>) {
+fn map_objects(
+    members: &mut Map<String, Value>,
+    name: &str,
+    change: impl Fn(&Map<String, Value>) -> Map<String, Value>,
+) {
     let elements = members.get_mut(name).and_then(Value::as_array_mut);
     for element in elements.into_iter().flatten() {
         if let Some(members) = element.as_object() {
@@ -91,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_contract_says_the_same_in_the_layout_of_today() {
+    fn a_v2_contract_converts_to_v3() {
         let older = json!({
             "uuid": "u", "datasetName": "shop", "quantumName": "sales", "version": "1.0.0", "stakeholders": [{"username": "ada"}],
             "dataset": [{"table": "orders", "physicalName": "orders_1", "columns": [
@@ -106,7 +112,7 @@ mod tests {
                 {"name": "note", "required": false, "examples": ["x"], "tags": ["pii"]},
             ]}],
         });
-        assert_eq!((today(&older).into_owned(), id(&older)), (expected.clone(), "u"));
-        assert!(matches!(today(&expected), Cow::Borrowed(same) if *same == expected));
+        assert_eq!((to_v3(&older).into_owned(), id(&older)), (expected.clone(), "u"));
+        assert!(matches!(to_v3(&expected), Cow::Borrowed(same) if *same == expected));
     }
 }

@@ -23,7 +23,7 @@ use super::exact;
 use crate::yaml;
 
 /// Most findings that are reported at once.
-const FINDINGS: usize = 100;
+const MAX_FINDINGS: usize = 100;
 
 /// A contract that conforms to the standard.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,23 +48,23 @@ impl Odcs {
     /// Parses a contract. Errors: `InvalidArgument` if the text is not YAML or JSON, or violates the standard; it names all
     /// places.
     pub fn parse(text: &str) -> Result<Self> {
-        let wrong = |rule: String| Error::invalid("contract", "", rule);
+        let invalid = |rule: String| Error::invalid("contract", "", rule);
         if text.len() > limits::VALUE_BYTES {
-            return Err(wrong(format!("must be at most {} bytes long, is {}", limits::VALUE_BYTES, text.len())));
+            return Err(invalid(format!("must be at most {} bytes long, is {}", limits::VALUE_BYTES, text.len())));
         }
-        let document = document_of(text).map_err(|error| wrong(format!("must be YAML or JSON: {error}")));
-        document.and_then(Self::of).map_err(|error| FileKind::Contract.refused("contract", text, error))
+        let document = parse_document(text).map_err(|error| invalid(format!("must be YAML or JSON: {error}")));
+        document.and_then(Self::from_document).map_err(|error| FileKind::Contract.refused("contract", text, error))
     }
 
     /// Checks a parsed contract. Errors: `InvalidArgument`.
-    pub(super) fn of(document: Value) -> Result<Self> {
-        let later = standard::check(&document)?;
-        let today = layout::today(&document);
+    pub(super) fn from_document(document: Value) -> Result<Self> {
+        let version_finding = standard::check(&document)?;
+        let converted = layout::to_v3(&document);
         let mut names = BTreeSet::new();
-        if let Some(twice) = list(&today, "schema").iter().find(|schema| !names.insert(text(schema, "name"))) {
-            return Err(Error::invalid("schema", text(twice, "name"), "must not appear twice"));
+        if let Some(duplicate) = list(&converted, "schema").iter().find(|schema| !names.insert(text(schema, "name"))) {
+            return Err(Error::invalid("schema", text(duplicate, "name"), "must not appear twice"));
         }
-        let findings = later.into_iter().chain(findings(&today)).collect();
+        let findings = version_finding.into_iter().chain(findings(&converted)).collect();
         Ok(Self { document, findings })
     }
 
@@ -75,7 +75,7 @@ impl Odcs {
 }
 
 /// Parses a file without rounding numbers. Errors: why it is neither YAML nor JSON.
-fn document_of(text: &str) -> std::result::Result<Value, String> {
+fn parse_document(text: &str) -> std::result::Result<Value, String> {
     // This also refuses JSON with duplicate members.
     let json = yaml::json(text)?;
     let is_json = serde_json::from_str::<IgnoredAny>(text).is_ok();
@@ -89,8 +89,8 @@ fn document_of(text: &str) -> std::result::Result<Value, String> {
 
 /// The status that a contract states, in any letter case; `None` if the registry does not know it.
 pub(super) fn status(document: &Value) -> Option<ContractStatus> {
-    let said = text(document, "status").trim().to_lowercase().replace([' ', '-'], "_");
-    serde_json::from_value(said.into()).ok()
+    let stated = text(document, "status").trim().to_lowercase().replace([' ', '-'], "_");
+    serde_json::from_value(stated.into()).ok()
 }
 
 /// The team that owns a contract, which must have the current layout; empty if none is named.
@@ -100,26 +100,26 @@ pub(super) fn owner(document: &Value) -> &str {
 
 fn findings(document: &Value) -> Vec<Finding> {
     let mut found = Vec::new();
-    let mut find = |rule: &str, place: String, message: &str| {
-        if found.len() < FINDINGS {
+    let mut report = |rule: &str, place: String, message: &str| {
+        if found.len() < MAX_FINDINGS {
             found.push(Finding { rule: rule.into(), place, message: message.into() });
         }
     };
     if text(document, "name").is_empty() {
-        find("no-name", "name".into(), "the contract has no name, which people need to find it");
+        report("no-name", "name".into(), "the contract has no name, which people need to find it");
     }
     if owner(document).is_empty() {
-        find("no-owner", "team.name".into(), "the contract names no team that is responsible for the data");
+        report("no-owner", "team.name".into(), "the contract names no team that is responsible for the data");
     }
     if document.get("description").is_none_or(|description| text(description, "purpose").is_empty()) {
-        find("no-purpose", "description.purpose".into(), "the contract does not say what the data is for");
+        report("no-purpose", "description.purpose".into(), "the contract does not say what the data is for");
     }
     if list(document, "schema").is_empty() {
-        find("no-schema", "schema".into(), "the contract describes no table, topic or file");
+        report("no-schema", "schema".into(), "the contract describes no table, topic or file");
     }
     if !text(document, "status").is_empty() && status(document).is_none() {
         let known = "proposed, draft, active, deprecated or retired";
-        find(
+        report(
             "other-status",
             "status".into(),
             &format!("the registry knows only {known}, and treats this contract as a draft"),
@@ -129,14 +129,14 @@ fn findings(document: &Value) -> Vec<Finding> {
         let name = text(schema, "name");
         let fields = list(schema, "properties");
         if fields.is_empty() {
-            find("no-fields", format!("schema.{name}"), "the schema has no fields");
+            report("no-fields", format!("schema.{name}"), "the schema has no fields");
         }
         if !fields.is_empty() && !fields.iter().any(|field| field.get("primaryKey") == Some(&Value::Bool(true))) {
-            find("no-primary-key", format!("schema.{name}"), "no field is the primary key");
+            report("no-primary-key", format!("schema.{name}"), "no field is the primary key");
         }
         for field in fields.iter().filter(|field| text(field, "logicalType").is_empty()) {
             let place = format!("schema.{name}.{}", text(field, "name"));
-            find("no-type", place, "the field has no logicalType");
+            report("no-type", place, "the field has no logicalType");
         }
     }
     found
@@ -172,8 +172,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_says_where() {
-        for (text, told) in [
+    fn errors_name_the_invalid_member() {
+        for (text, message) in [
             ("[", "must be YAML or JSON"),
             ("", "is empty"),
             (
@@ -190,7 +190,7 @@ mod tests {
             ),
         ] {
             let error = Odcs::parse(text).unwrap_err().to_string();
-            assert!(error.contains(told), "{text}: {error}");
+            assert!(error.contains(message), "{text}: {error}");
         }
     }
 }

@@ -9,16 +9,17 @@ use jsonschema::{
 use meshstore_api::{Error, Result, model::registry::Finding};
 use serde_json::Value;
 
-use super::{super::exact, layout, text};
+use super::{layout, text};
+use crate::registry::exact;
 
 /// Most problems that an error lists.
-const TOLD: usize = 10;
+const MAX_LISTED: usize = 10;
 /// Longest description of a problem, in characters.
-const LENGTH: usize = 300;
+const MAX_PROBLEM_CHARS: usize = 300;
 /// This version's schema also accepts contracts of earlier versions.
 const LENIENT: &str = "v3.1.0";
 /// The last version with the old layout. Its schema also corrects those of v2.2.0 and v2.2.1.
-const OLDER: &str = "v2.2.2";
+const LAST_V2: &str = "v2.2.2";
 const NEWEST: &str = "v3.2.0";
 
 struct Schema {
@@ -61,15 +62,15 @@ fn validator(version: &str) -> Result<&'static Validator> {
 fn version(document: &Value) -> Result<&str> {
     let known = || SCHEMAS.iter().flat_map(|schema| schema.versions);
     match document.get("apiVersion") {
-        Some(Value::String(said)) if known().any(|version| version == said) => Ok(said),
-        Some(said) if document.is_object() => {
-            let shown = said.as_str().map_or_else(|| said.to_string(), str::to_owned);
+        Some(Value::String(stated)) if known().any(|version| version == stated) => Ok(stated),
+        Some(stated) if document.is_object() => {
+            let value = stated.as_str().map_or_else(|| stated.to_string(), str::to_owned);
             let all: Vec<&str> = known().copied().collect();
             let rule = format!("must be a version of the Open Data Contract Standard: {}", all.join(", "));
-            Err(Error::invalid("apiVersion", shown, rule))
+            Err(Error::invalid("apiVersion", value, rule))
         }
         // Contracts with the old layout may leave out the version.
-        None if layout::is_older(document) => Ok(OLDER),
+        None if layout::is_v2(document) => Ok(LAST_V2),
         _ => Ok(NEWEST),
     }
 }
@@ -80,58 +81,60 @@ fn version(document: &Value) -> Result<&str> {
 pub(super) fn check(document: &Value) -> Result<Option<Finding>> {
     let document = &exact::rounded(document);
     let version = version(document)?;
-    let wrong = problems(validator(version)?, document);
-    if wrong.is_empty() {
+    let violations = problems(validator(version)?, document);
+    if violations.is_empty() {
         return Ok(None);
     }
-    let is_by = |version: &str| Ok::<_, Error>(validator(version)?.is_valid(document));
-    let is_before = version != LENIENT && version != NEWEST;
-    if is_before && is_by(LENIENT)? {
+    let is_valid_in = |version: &str| Ok::<_, Error>(validator(version)?.is_valid(document));
+    let is_early_version = version != LENIENT && version != NEWEST;
+    if is_early_version && is_valid_in(LENIENT)? {
         let message = format!(
             "the contract says {version}, but uses features that only {LENIENT} has: say `apiVersion: {LENIENT}`"
         );
         return Ok(Some(Finding { rule: "later-version".into(), place: "apiVersion".into(), message }));
     }
-    let (told, more) = wrong.split_at(wrong.len().min(TOLD));
+    let (listed, more) = violations.split_at(violations.len().min(MAX_LISTED));
     let more = if more.is_empty() { String::new() } else { format!("; and {} more", more.len()) };
     let mut newest = document.clone();
-    if let Some(said) = newest.get_mut("apiVersion") {
-        *said = NEWEST.into();
+    if let Some(stated) = newest.get_mut("apiVersion") {
+        *stated = NEWEST.into();
     }
     let hint = match version != NEWEST && validator(NEWEST)?.is_valid(&newest) {
         true => format!("; it is valid by {NEWEST}: say `apiVersion: {NEWEST}`"),
         false => String::new(),
     };
-    let rule = format!("does not follow the Open Data Contract Standard {version}: {}{more}{hint}", told.join("; "));
+    let rule = format!("does not follow the Open Data Contract Standard {version}: {}{more}{hint}", listed.join("; "));
     Err(Error::invalid("contract", layout::id(document), rule))
 }
 
 /// All problems with their places, without duplicates.
 fn problems(validator: &Validator, document: &Value) -> Vec<String> {
     let errors: Vec<ValidationError<'_>> = validator.iter_errors(document).collect();
-    told(&errors, document)
+    describe_all(&errors, document)
 }
 
-fn told(errors: &[ValidationError<'_>], document: &Value) -> Vec<String> {
+fn describe_all(errors: &[ValidationError<'_>], document: &Value) -> Vec<String> {
     // The number of unknown members, if that is the error.
-    let rest = |error: &ValidationError<'_>| match error.kind() {
+    let unknown_members = |error: &ValidationError<'_>| match error.kind() {
         Kind::UnevaluatedProperties { unexpected } => Some(unexpected.len()),
         _ => None,
     };
-    let place = |error: &ValidationError<'_>| error.instance_path().as_str().to_owned();
-    let others: BTreeSet<String> = errors.iter().filter(|error| rest(error).is_none()).map(place).collect();
+    let path_of = |error: &ValidationError<'_>| error.instance_path().as_str().to_owned();
+    let others: BTreeSet<String> =
+        errors.iter().filter(|error| unknown_members(error).is_none()).map(path_of).collect();
     // A mistake makes the validator also report the members beside it as unknown, and each part of a schema reports members that
     // only other parts know. Such errors are left out.
-    let is_echo = |error: &&ValidationError<'_>| {
-        let (Some(count), place) = (rest(error), place(error)) else { return false };
-        others.iter().any(|other| other.strip_prefix(&place).is_some_and(is_end))
-            || errors
-                .iter()
-                .any(|one| rest(one).is_some_and(|fewer| fewer < count) && *one.instance_path().as_str() == place)
+    let is_follow_up = |error: &&ValidationError<'_>| {
+        let Some(count) = unknown_members(error) else { return false };
+        let path = path_of(error);
+        others.iter().any(|other| other.strip_prefix(&path).is_some_and(starts_at_segment))
+            || errors.iter().any(|one| {
+                unknown_members(one).is_some_and(|fewer| fewer < count) && *one.instance_path().as_str() == path
+            })
     };
     let mut found = Vec::new();
-    for error in errors.iter().filter(|error| !is_echo(error)) {
-        for problem in problem(error, document) {
+    for error in errors.iter().filter(|error| !is_follow_up(error)) {
+        for problem in describe(error, document) {
             if !found.contains(&problem) {
                 found.push(problem);
             }
@@ -141,28 +144,29 @@ fn told(errors: &[ValidationError<'_>], document: &Value) -> Vec<String> {
 }
 
 /// Whether the rest of a path, after a prefix was removed, begins at a segment.
-fn is_end(rest: &str) -> bool {
+fn starts_at_segment(rest: &str) -> bool {
     rest.is_empty() || rest.starts_with('/')
 }
 
 /// Describes a problem and its place. If a value may have several forms, the one with the fewest problems is used.
-fn problem(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
+fn describe(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
     if let Kind::OneOfNotValid { context } | Kind::AnyOf { context } = error.kind() {
         let here = error.instance_path().as_str();
         let is_of_kind = |branch: &&Vec<ValidationError<'static>>| {
             !branch.iter().any(|one| matches!(one.kind(), Kind::Type { .. }) && one.instance_path().as_str() == here)
         };
-        let closest = context.iter().filter(is_of_kind).map(|branch| told(branch, document)).min_by_key(Vec::len);
+        let closest =
+            context.iter().filter(is_of_kind).map(|branch| describe_all(branch, document)).min_by_key(Vec::len);
         if let Some(closest) = closest.filter(|closest| !closest.is_empty()) {
             return closest;
         }
     }
-    let place = place(error.instance_path().as_str(), document);
+    let path = display_path(error.instance_path().as_str(), document);
     let value = error.instance();
-    let said = match error.kind() {
+    let message = match error.kind() {
         Kind::Enum { options } => {
             let options: Vec<String> = options.as_array().into_iter().flatten().map(plain).collect();
-            format!("{} is not one of {}", shown(value), options.join(", "))
+            format!("{} is not one of {}", summarize(value), options.join(", "))
         }
         Kind::UnevaluatedProperties { unexpected } | Kind::AdditionalProperties { unexpected } => {
             format!("the standard has no member {} there", unexpected.join(", "))
@@ -174,15 +178,15 @@ fn problem(error: &ValidationError<'_>, document: &Value) -> Vec<String> {
         _ if value.is_object() || value.is_array() => error.masked_with("it").to_string(),
         _ => error.to_string(),
     };
-    let said: String = said.chars().take(LENGTH).collect();
-    vec![if place.is_empty() { said } else { format!("{place}: {said}") }]
+    let message: String = message.chars().take(MAX_PROBLEM_CHARS).collect();
+    vec![if path.is_empty() { message } else { format!("{path}: {message}") }]
 }
 
 fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn shown(value: &Value) -> String {
+fn summarize(value: &Value) -> String {
     match value {
         Value::Object(_) => "an object".into(),
         Value::Array(_) => "a list".into(),
@@ -190,10 +194,10 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// Formats a place for people: `schema.orders.total.logicalType`.
-fn place(pointer: &str, document: &Value) -> String {
+/// Formats a JSON pointer for people: `schema.orders.total.logicalType`.
+fn display_path(pointer: &str, document: &Value) -> String {
     let mut here = document;
-    let mut named = Vec::new();
+    let mut segments = Vec::new();
     for part in pointer.split('/').skip(1) {
         let part = part.replace("~1", "/").replace("~0", "~");
         let at = match here {
@@ -206,15 +210,15 @@ fn place(pointer: &str, document: &Value) -> String {
         match part.parse::<usize>() {
             Ok(_) => {
                 // The name of a field follows that of its schema, without `properties` in between.
-                if named.len() > 1 && named.last().is_some_and(|last| last == "properties" || last == "columns") {
-                    named.pop();
+                if segments.len() > 1 && segments.last().is_some_and(|last| last == "properties" || last == "columns") {
+                    segments.pop();
                 }
-                named.push(name.map_or(part, str::to_owned));
+                segments.push(name.map_or(part, str::to_owned));
             }
-            Err(_) => named.push(part),
+            Err(_) => segments.push(part),
         }
     }
-    named.join(".")
+    segments.join(".")
 }
 
 #[cfg(test)]
@@ -238,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn every_schema_is_one() {
+    fn every_bundled_schema_compiles() {
         for schema in &SCHEMAS {
             validator(schema.versions[0]).unwrap();
         }
@@ -257,8 +261,8 @@ mod tests {
             with(version, "schema", json!([{"name": "t", "properties": [{"name": "a", "enum": [{"value": 1}]}]}]))
         };
         assert_eq!(check(&fields("v3.2.0")), Ok(None));
-        let told = why(&fields("v3.1.0"));
-        assert!(told.contains("schema.t.a") && told.contains("say `apiVersion: v3.2.0`"), "{told}");
+        let message = why(&fields("v3.1.0"));
+        assert!(message.contains("schema.t.a") && message.contains("say `apiVersion: v3.2.0`"), "{message}");
         // Up to v3.0 `exclusiveMinimum` is a truth value, since v3.1 a limit.
         let bounds = json!({"minimum": 1, "exclusiveMinimum": true});
         let field = json!({"name": "a", "logicalType": "integer", "logicalTypeOptions": bounds});
@@ -268,28 +272,34 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_version_has_is_taken_and_told() {
+    fn features_of_a_later_version_are_accepted_with_a_finding() {
         let finding = check(&with("v3.0.2", "team", json!({"name": "sales"}))).unwrap().unwrap();
         assert!(finding.message.contains("say `apiVersion: v3.1.0`"), "{finding:?}");
     }
 
     #[test]
-    fn a_version_that_nobody_knows_is_refused_with_all_that_are() {
+    fn an_unknown_version_is_refused_with_the_known_ones() {
         for wrong in [json!("3.1.0"), json!("v4.0.0"), json!(3.1)] {
-            let told = why(&with("", "apiVersion", wrong));
-            assert!(told.contains("apiVersion") && told.contains("v2.2.2, v3.0.0"), "{told}");
+            let message = why(&with("", "apiVersion", wrong));
+            assert!(message.contains("apiVersion") && message.contains("v2.2.2, v3.0.0"), "{message}");
         }
     }
 
     #[test]
     fn one_mistake_is_one_problem() {
         let field = |field: Value| with("v3.1.0", "schema", json!([{"name": "t", "properties": [field]}]));
-        let told = why(&field(json!({"name": "a", "logicalType": "text", "physicalType": "x"})));
-        assert!(told.contains(r#"v3.1.0: schema.t.a.logicalType: "text" is not one of string, date, "#), "{told}");
-        assert!(!told.contains(';'), "{told}");
-        let told = why(&field(json!({"name": "a", "colour": "red"})));
-        assert!(told.contains("schema.t.a: the standard has no member colour there") && !told.contains(';'), "{told}");
-        let told = why(&with("v3.1.0", "team", json!({"name": "x", "members": [{"name": "ada"}]})));
-        assert!(told.contains(r#"team.members.ada: "username" is a required property"#), "{told}");
+        let message = why(&field(json!({"name": "a", "logicalType": "text", "physicalType": "x"})));
+        assert!(
+            message.contains(r#"v3.1.0: schema.t.a.logicalType: "text" is not one of string, date, "#),
+            "{message}"
+        );
+        assert!(!message.contains(';'), "{message}");
+        let message = why(&field(json!({"name": "a", "colour": "red"})));
+        assert!(
+            message.contains("schema.t.a: the standard has no member colour there") && !message.contains(';'),
+            "{message}"
+        );
+        let message = why(&with("v3.1.0", "team", json!({"name": "x", "members": [{"name": "ada"}]})));
+        assert!(message.contains(r#"team.members.ada: "username" is a required property"#), "{message}");
     }
 }

@@ -99,9 +99,9 @@ fn tree() -> impl Strategy<Value = Tree> {
     })
 }
 
-fn sort_fields(most: usize, names: Vec<&'static str>) -> impl Strategy<Value = Vec<SortField>> {
+fn sort_fields(max: usize, names: Vec<&'static str>) -> impl Strategy<Value = Vec<SortField>> {
     let field = (prop::sample::select(names), any::<bool>());
-    prop::collection::vec(field, 0..=most).prop_map(|fields| {
+    prop::collection::vec(field, 0..=max).prop_map(|fields| {
         let mut seen = Vec::new();
         for (field, descending) in fields {
             if !seen.iter().any(|by: &SortField| by.field == field) {
@@ -149,14 +149,15 @@ impl Kv {
         let mut first = None;
         loop {
             let found = search(NAMESPACE, &query).unwrap().read(&self.0.view(9)).unwrap();
-            let most = query.limit.unwrap_or(100) as usize;
-            assert!(found.next_cursor.is_empty() || found.entries.len() == most);
+            let max = query.limit.unwrap_or(100) as usize;
+            assert!(found.next_cursor.is_empty() || found.entries.len() == max);
             keys.extend(found.entries.into_iter().map(|entry| entry.key));
             first.get_or_insert(found.explanation);
             if found.next_cursor.is_empty() {
                 return (keys, first.unwrap());
             }
-            (query.cursor, query.offset) = (found.next_cursor, 0);
+            query.cursor = found.next_cursor;
+            query.offset = 0;
         }
     }
 }
@@ -285,7 +286,7 @@ fn keys_that_are_named_narrow_what_is_read() {
 }
 
 #[test]
-fn what_is_cut_in_an_index_gives_no_order() {
+fn an_index_with_truncated_fields_is_not_used_for_sorting() {
     let mut kv = numbers(3);
     kv.create_index("s", vec![SortField::ascending("s")]);
     kv.build();
@@ -342,7 +343,7 @@ fn cursors_and_sorts_are_checked() {
     assert!(matches!(older, Err(Error::InvalidArgument { field, .. }) if field == "cursor"));
     let forged = Cursor {
         revision: 9,
-        fingerprint: search(NAMESPACE, &query).unwrap().terms.fingerprint(),
+        fingerprint: search(NAMESPACE, &query).unwrap().paging.fingerprint(),
         position: "no".into(),
     };
     let forged = search(NAMESPACE, &Query { cursor: forged.text(), ..query }).unwrap().read(&kv.0.view(9));

@@ -128,12 +128,12 @@ fn holds(found: &Json, operator: Operator, operand: &Json) -> bool {
 
 /// The expected answer to a query: all matching keys, in order.
 pub(super) fn naive(documents: &[(String, Option<Json>)], tree: &Tree, sort: &[SortField]) -> Vec<String> {
-    let mut wanted: Vec<(Json, Option<&Json>)> = documents
+    let mut matching: Vec<(Json, Option<&Json>)> = documents
         .iter()
         .map(|(key, value)| (Json::Text(key.clone()), value.as_ref()))
         .filter(|(key, value)| tree.holds(key, *value))
         .collect();
-    wanted.sort_by(|(left_key, left), (right_key, right)| {
+    matching.sort_by(|(left_key, left), (right_key, right)| {
         for SortField { field: name, descending } in sort {
             let order = match (field(left_key, *left, name), field(right_key, *right, name)) {
                 (None, None) => Ordering::Equal,
@@ -148,5 +148,5 @@ pub(super) fn naive(documents: &[(String, Option<Json>)], tree: &Tree, sort: &[S
         }
         left_key.relate(right_key).unwrap()
     });
-    wanted.into_iter().map(|(key, _)| if let Json::Text(key) = key { key } else { unreachable!() }).collect()
+    matching.into_iter().map(|(key, _)| if let Json::Text(key) = key { key } else { unreachable!() }).collect()
 }

@@ -15,7 +15,7 @@ use super::*;
 struct Work {
     values: AtomicUsize,
     reads: AtomicUsize,
-    at_once: AtomicUsize,
+    batch_size: AtomicUsize,
 }
 
 impl Work {
@@ -23,7 +23,7 @@ impl Work {
         let values = keys.filter(|key| key.first() == Some(&keyspace::VALUES)).count();
         self.values.fetch_add(values, Relaxed);
         self.reads.fetch_add(usize::from(values > 0), Relaxed);
-        self.at_once.fetch_max(values, Relaxed);
+        self.batch_size.fetch_max(values, Relaxed);
     }
 }
 
@@ -89,12 +89,12 @@ fn small_values_are_read_many_at_once_and_large_ones_few() {
         let (view, work) = watched(kv);
         let query = Query { sort: vec![SortField::ascending("n")], limit: Some(10), ..Query::default() };
         assert_eq!(search(NAMESPACE, &query).unwrap().read(&view).unwrap().entries.len(), 10);
-        (work.reads.load(Relaxed), work.at_once.load(Relaxed))
+        (work.reads.load(Relaxed), work.batch_size.load(Relaxed))
     };
     let mut small = Kv::default();
     set_all(&mut small, (0..5_000).map(|n| (format!("k{n:04}"), format!("{{\"n\":{n}}}"))));
-    let (reads, at_once) = sorted(&small);
-    assert!(reads < 60 && at_once == 128, "{reads} {at_once}");
+    let (reads, batch_size) = sorted(&small);
+    assert!(reads < 60 && batch_size == 128, "{reads} {batch_size}");
     let mut large = Kv::default();
     let text = "x".repeat(100_000);
     for n in 0..100 {

@@ -2,20 +2,22 @@
 //!
 //! Inside a node such an error is an [`Error::Refused`] with its text, which survives forwarding. [`status`] makes the answer.
 
+#[doc(hidden)] // Released name.
+pub use self::EtcdError as Known;
 use meshstore_api::{Error, model::kind};
 use tonic::{Code, Status};
 
 /// An error of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct EtcdError {
     code: Code,
     text: &'static str,
 }
 
 macro_rules! known {
     ($($name:ident $code:ident $text:literal)*) => {
-        $(#[doc = $text] pub const $name: Known = Known { code: Code::$code, text: $text };)*
-        const ALL: &[Known] = &[$($name),*];
+        $(#[doc = $text] pub const $name: EtcdError = EtcdError { code: Code::$code, text: $text };)*
+        const ALL: &[EtcdError] = &[$($name),*];
     };
 }
 
@@ -54,26 +56,26 @@ known! {
     SESSION_EXPIRED Unknown "mutex: session is expired"
 }
 
-impl Known {
+impl EtcdError {
     /// Whether an answer is this error.
     pub fn is(self, status: &Status) -> bool {
         status.message() == self.text
     }
 }
 
-impl From<Known> for Error {
-    fn from(known: Known) -> Self {
+impl From<EtcdError> for Error {
+    fn from(known: EtcdError) -> Self {
         Self::Refused(known.text.into())
     }
 }
 
-impl From<Known> for Status {
-    fn from(known: Known) -> Self {
+impl From<EtcdError> for Status {
+    fn from(known: EtcdError) -> Self {
         Self::new(known.code, known.text)
     }
 }
 
-/// What a client of etcd is told for an error. One that etcd does not have keeps its own text.
+/// The gRPC status that etcd's clients get for an error. An error that etcd does not have keeps its own text.
 pub fn status(error: &Error) -> Status {
     let known = match error {
         Error::Refused(text) => match ALL.iter().find(|known| known.text == text) {

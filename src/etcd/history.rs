@@ -1,4 +1,4 @@
-//! Earlier revisions: the present, with the changes since then taken back.
+//! Reads at earlier revisions (MVCC) and compaction. An earlier state is the present one with the later changes undone.
 //!
 //! A revision is "compacted" if the node no longer keeps these changes, if the namespace was cleared or replaced since, or if a
 //! client has asked for it. That request frees nothing, since a node drops old changes by itself; but it is stored, because
@@ -35,7 +35,7 @@ pub trait History {
 }
 
 /// A changed key.
-pub(crate) struct Changed<'c> {
+pub(crate) struct KeyChange<'c> {
     pub(crate) key: &'c Key,
     pub(crate) old: Option<&'c Record>,
     pub(crate) new: Option<&'c Record>,
@@ -52,7 +52,7 @@ pub(crate) fn changes<'c>(
     view: &View,
     commit: &'c Commit,
     values: &mut Option<ScopeId>,
-) -> Result<Option<Vec<Changed<'c>>>> {
+) -> Result<Option<Vec<KeyChange<'c>>>> {
     let mut changed = Vec::new();
     // The record of a namespace comes before its values.
     for change in &commit.changes {
@@ -60,7 +60,7 @@ pub(crate) fn changes<'c>(
         let old = old.as_ref();
         let new = new.as_ref();
         if Some(key.scope()) == *values {
-            changed.push(Changed { key, old, new });
+            changed.push(KeyChange { key, old, new });
         } else if raw::is_record_of(NAMESPACE, key) {
             let scope = |record: Option<&Record>| record.map(|record| raw::scope_in(view, NAMESPACE, record));
             let before = scope(old).transpose()?;
@@ -75,7 +75,7 @@ pub(crate) fn changes<'c>(
 
 /// The keys of a span at an earlier revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`], `NoLongerCovered`.
 pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &Span) -> Result<Keys<'v>> {
-    let mut keys = Keys::of(view)?;
+    let mut keys = Keys::new(view)?;
     let revision = revision.cast_unsigned();
     if revision > view.revision().max(FIRST_REVISION) {
         return Err(FUTURE_REVISION.into());
@@ -85,10 +85,10 @@ pub fn keys_at<'v>(view: &'v View, history: &dyn History, revision: i64, span: &
     }
     let mut values = keys.scope;
     history.replay(revision, view, scopes(values), &mut |commit| {
-        for Changed { key, old, .. } in changes(view, commit, &mut values)?.ok_or(COMPACTED)? {
+        for KeyChange { key, old, .. } in changes(view, commit, &mut values)?.ok_or(COMPACTED)? {
             let name = key.user_bytes();
             if span.contains(&name) && !keys.changed.contains_key(&name) {
-                keys.changed.insert(name, old.map(|old| keys::open(view, key, old)).transpose()?);
+                keys.changed.insert(name, old.map(|old| keys::decode(view, key, old)).transpose()?);
             }
         }
         Ok(())
@@ -109,20 +109,20 @@ pub fn last_replacement(view: &View, history: &dyn History, revision: u64) -> Re
     Ok(last)
 }
 
-fn mark() -> Key {
+fn compaction_key() -> Key {
     ScopeId::new(keyspace::ETCD, NO_SCOPE).key(b"compacted")
 }
 
 /// The revision up to which clients have compacted; 0 if none has.
 pub fn compacted(view: &View) -> Result<u64> {
-    let Some(record) = view.record(&mark())? else { return Ok(0) };
+    let Some(record) = view.record(&compaction_key())? else { return Ok(0) };
     let bytes = record.value.as_ref().try_into();
-    bytes.map(u64::from_be_bytes).map_err(|_| view.fault(Fault::bug(format!("{} is not a revision", mark()))))
+    bytes.map(u64::from_be_bytes).map_err(|_| view.fault(Fault::bug(format!("{} is not a revision", compaction_key()))))
 }
 
 /// Forbids reads before a revision. Errors: [`FUTURE_REVISION`], [`COMPACTED`].
 pub fn compact(view: &View, revision: i64) -> Result<Write> {
-    let before = view.record(&mark())?.map(|record| record.mod_revision);
+    let before = view.record(&compaction_key())?.map(|record| record.mod_revision);
     let revision = u64::try_from(revision).map_err(|_| COMPACTED)?;
     if before.is_some() && revision <= compacted(view)? {
         return Err(COMPACTED.into());
@@ -130,6 +130,6 @@ pub fn compact(view: &View, revision: i64) -> Result<Write> {
     if revision > view.revision() {
         return Err(FUTURE_REVISION.into());
     }
-    let put = Operation::Put { key: mark(), put: Put::value(revision.to_be_bytes().to_vec()) };
-    Ok(Write::guarded(vec![Compare::written_at(mark(), before.unwrap_or(0))], vec![put]))
+    let put = Operation::Put { key: compaction_key(), put: Put::value(revision.to_be_bytes().to_vec()) };
+    Ok(Write::guarded(vec![Compare::written_at(compaction_key(), before.unwrap_or(0))], vec![put]))
 }

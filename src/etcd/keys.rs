@@ -19,17 +19,19 @@ use meshstore_api::{
 use meshstore_core::{View, constants::UNCHANGED_KEYS};
 use meshstore_domain::kv::raw;
 
+#[doc(hidden)] // Released name.
+pub use self::{KeyRef as Found, decode as open};
 use crate::{NAMESPACE, wire::KeyValue};
 
 /// How many records are in memory at once while a range is read.
-const CHUNK: usize = 100;
+const READ_BATCH: usize = 100;
 /// Most records that are guarded one by one: as many as may be deleted at once, and some more.
-const GUARDED: u64 = 5_000;
-/// Where a range ends that has no end.
+const MAX_GUARDED_RECORDS: u64 = 5_000;
+/// The `range_end` that means "to the last key".
 const OPEN_END: &[u8] = &[0];
 
-// A guard for more keys would fail at any write to the namespace.
-const _: () = assert!(UNCHANGED_KEYS.is_multiple_of(CHUNK as u64));
+// Range guards are split at exactly `UNCHANGED_KEYS` keys, since a larger one would fail at any write to the namespace.
+const _: () = assert!(UNCHANGED_KEYS.is_multiple_of(READ_BATCH as u64));
 
 /// The keys that a request names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +49,7 @@ pub enum Span {
 
 impl Span {
     /// Reads the fields `key` and `range_end`.
-    pub fn of(key: &Bytes, range_end: &Bytes) -> Self {
+    pub fn new(key: &Bytes, range_end: &Bytes) -> Self {
         match range_end.as_ref() {
             [] => Self::One(key.clone()),
             end => Self::Many { start: key.clone(), end: (end != OPEN_END).then(|| range_end.clone()) },
@@ -69,14 +71,14 @@ impl Span {
 }
 
 /// A key that a read has found. Its value is decoded only on demand.
-pub enum Found<'a> {
-    /// It is in the view.
+pub enum KeyRef<'a> {
+    /// A record of the view.
     Stored(&'a View, &'a Key, &'a Record),
-    /// It differs from the view.
+    /// A key of the overlay.
     Changed(&'a KeyValue),
 }
 
-impl Found<'_> {
+impl KeyRef<'_> {
     /// The key.
     pub fn key(&self) -> Bytes {
         match self {
@@ -86,16 +88,16 @@ impl Found<'_> {
     }
 
     /// The key with its value and revisions.
-    pub fn open(&self) -> Result<KeyValue> {
+    pub fn decode(&self) -> Result<KeyValue> {
         match self {
-            Self::Stored(view, key, record) => open(view, key, record),
+            Self::Stored(view, key, record) => decode(view, key, record),
             Self::Changed(changed) => Ok((*changed).clone()),
         }
     }
 }
 
 /// Decodes a record.
-pub fn open(view: &View, key: &Key, record: &Record) -> Result<KeyValue> {
+pub fn decode(view: &View, key: &Key, record: &Record) -> Result<KeyValue> {
     Ok(KeyValue {
         key: key.user_bytes(),
         create_revision: record.create_revision.cast_signed(),
@@ -106,7 +108,7 @@ pub fn open(view: &View, key: &Key, record: &Record) -> Result<KeyValue> {
     })
 }
 
-/// See the module's text.
+/// Reads etcd's keys from a view and an overlay of changes, and collects a guard for each read.
 pub struct Keys<'v> {
     pub(crate) view: &'v View,
     /// `None` if the namespace does not exist.
@@ -118,11 +120,11 @@ pub struct Keys<'v> {
 
 impl<'v> Keys<'v> {
     /// The keys that a view shows.
-    pub fn of(view: &'v View) -> Result<Self> {
-        Ok(Self::within(view, raw::scope(view, NAMESPACE)?))
+    pub fn new(view: &'v View) -> Result<Self> {
+        Ok(Self::in_scope(view, raw::scope(view, NAMESPACE)?))
     }
 
-    pub(crate) fn within(view: &'v View, scope: Option<ScopeId>) -> Self {
+    pub(crate) fn in_scope(view: &'v View, scope: Option<ScopeId>) -> Self {
         Self { view, scope, changed: BTreeMap::new(), guards: Vec::new() }
     }
 
@@ -131,7 +133,7 @@ impl<'v> Keys<'v> {
     pub(crate) fn into_guards(self) -> Vec<Compare> {
         let records =
             self.guards.iter().map(|guard| if let Compare::Unchanged { count, .. } = guard { *count } else { 1 });
-        match self.scope.filter(|_| records.sum::<u64>() > GUARDED) {
+        match self.scope.filter(|_| records.sum::<u64>() > MAX_GUARDED_RECORDS) {
             Some(scope) => vec![Compare::unchanged_since(scope, self.view.revision())],
             None => self.guards,
         }
@@ -140,12 +142,12 @@ impl<'v> Keys<'v> {
     /// Reads one key.
     pub fn get(&mut self, key: &Bytes) -> Result<Option<KeyValue>> {
         let mut found = None;
-        self.visit(&Span::One(key.clone()), |one| one.open().map(|one| found = Some(one)))?;
+        self.visit(&Span::One(key.clone()), |one| one.decode().map(|one| found = Some(one)))?;
         Ok(found)
     }
 
     /// Visits the keys of a span, in order.
-    pub fn visit(&mut self, span: &Span, mut visit: impl FnMut(Found<'_>) -> Result<()>) -> Result<()> {
+    pub fn visit(&mut self, span: &Span, mut visit: impl FnMut(KeyRef<'_>) -> Result<()>) -> Result<()> {
         let bounds = match span {
             _ if span.is_empty() => return Ok(()),
             Span::One(key) => (Included(key), Included(key)),
@@ -158,19 +160,19 @@ impl<'v> Keys<'v> {
             let mut is_replaced = false;
             while let Some((other, now)) = changed.next_if(|(other, _)| **other <= name) {
                 is_replaced = *other == name;
-                now.iter().try_for_each(|now| visit(Found::Changed(now)))?;
+                now.iter().try_for_each(|now| visit(KeyRef::Changed(now)))?;
             }
-            if is_replaced { Ok(()) } else { visit(Found::Stored(view, key, record)) }
+            if is_replaced { Ok(()) } else { visit(KeyRef::Stored(view, key, record)) }
         };
         if let Some(scope) = self.scope {
-            self.guards.extend(stored(view, scope, span, merge)?);
+            self.guards.extend(scan_stored(view, scope, span, merge)?);
         }
-        changed.filter_map(|(_, now)| now.as_ref()).try_for_each(|now| visit(Found::Changed(now)))
+        changed.filter_map(|(_, now)| now.as_ref()).try_for_each(|now| visit(KeyRef::Changed(now)))
     }
 }
 
 /// Visits the records of a span, in order. Returns the guards that none was added, changed or deleted.
-fn stored(
+fn scan_stored(
     view: &View,
     scope: ScopeId,
     span: &Span,
@@ -194,17 +196,18 @@ fn stored(
     let mut next = start.to_vec();
     let mut count = 0;
     loop {
-        let records = view.records(scope, &next, end, CHUNK)?;
+        let records = view.records(scope, &next, end, READ_BATCH)?;
         records.iter().try_for_each(|(key, record)| visit(key, record))?;
         count += records.len() as u64;
-        let Some((last, _)) = records.get(CHUNK - 1) else {
+        let Some((last, _)) = records.get(READ_BATCH - 1) else {
             guards.push(unchanged(&unguarded, end, count));
             return Ok(guards);
         };
         next = successor(&last.user_bytes());
         if count == UNCHANGED_KEYS {
             guards.push(unchanged(&unguarded, Some(&next), count));
-            (unguarded, count) = (next.clone(), 0);
+            unguarded = next.clone();
+            count = 0;
         }
     }
 }

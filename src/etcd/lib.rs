@@ -8,8 +8,9 @@
 //! ([`keys`]). Earlier revisions and [`watch`]es come from the changes that a node keeps in memory ([`history`]). What is no longer
 //! kept there is "compacted", which every client of etcd must handle anyway.
 //!
-//! Like the other layers this one is pure. `server/rpc/etcd` serves it.
+//! Like the other layers this one is pure. The server's etcd edge serves it.
 
+mod compat;
 pub mod errors;
 pub mod history;
 pub mod keys;

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use meshstore_api::{Error, Result};
 use prost::Message as _;
 
+#[doc(hidden)] // Released name.
+pub use self::ResponseBudget as Room;
 use crate::{
     errors::{EMPTY_KEY, INVALID_SORT},
     history::{History, keys_at},
@@ -21,17 +23,17 @@ const SURPLUS: usize = 64;
 /// The memory that a key of an answer takes beside its bytes.
 const KEY_OVERHEAD_BYTES: usize = 32;
 
-/// How large an answer may still grow.
-pub struct Room {
-    most: usize,
-    left: usize,
+/// Limits the size of a response.
+pub struct ResponseBudget {
+    max: usize,
+    remaining: usize,
     was_too_small: bool,
 }
 
-impl Room {
-    /// Room for so many bytes.
+impl ResponseBudget {
+    /// A budget of `bytes` bytes.
     pub fn new(bytes: usize) -> Self {
-        Self { most: bytes, left: bytes, was_too_small: false }
+        Self { max: bytes, remaining: bytes, was_too_small: false }
     }
 
     /// Whether a read was refused for lack of room.
@@ -39,22 +41,22 @@ impl Room {
         self.was_too_small
     }
 
-    /// Errors: `Refused`.
-    pub(crate) fn take(&mut self, found: &KeyValue) -> Result<()> {
-        self.left = self.left.checked_sub(found.encoded_len() + KEY_OVERHEAD_BYTES).ok_or_else(|| {
+    /// Charges a key to the budget. Errors: `Refused` if the budget is used up.
+    pub(crate) fn reserve(&mut self, found: &KeyValue) -> Result<()> {
+        self.remaining = self.remaining.checked_sub(found.encoded_len() + KEY_OVERHEAD_BYTES).ok_or_else(|| {
             self.was_too_small = true;
-            let most = self.most >> 20;
-            Error::Refused(format!("the answer would have more than {most} MiB; ask for fewer keys, with a limit"))
+            let max = self.max >> 20;
+            Error::Refused(format!("the answer would have more than {max} MiB; ask for fewer keys, with a limit"))
         })?;
         Ok(())
     }
 
-    fn give_back(&mut self, found: &KeyValue) {
-        self.left += found.encoded_len() + KEY_OVERHEAD_BYTES;
+    fn release(&mut self, found: &KeyValue) {
+        self.remaining += found.encoded_len() + KEY_OVERHEAD_BYTES;
     }
 }
 
-/// Errors: [`EMPTY_KEY`], [`INVALID_SORT`].
+/// Validates a range request. Errors: [`EMPTY_KEY`], [`INVALID_SORT`].
 pub fn check(request: &RangeRequest) -> Result<()> {
     if request.key.is_empty() {
         return Err(EMPTY_KEY.into());
@@ -63,65 +65,70 @@ pub fn check(request: &RangeRequest) -> Result<()> {
     Ok(())
 }
 
-/// Answers a checked request, but for the header. Errors: those of [`keys_at`]; `Refused` if there is no room.
+/// Executes a validated request. The response has no header yet. Errors: those of [`keys_at`]; `Refused` if there is no room.
 pub fn read(
     keys: &mut Keys<'_>,
     history: &dyn History,
     request: &RangeRequest,
-    room: &mut Room,
+    budget: &mut ResponseBudget,
 ) -> Result<RangeResponse> {
-    let span = Span::of(&request.key, &request.range_end);
+    let span = Span::new(&request.key, &request.range_end);
     match request.revision {
-        ..=0 => select(keys, &span, request, room),
-        revision => select(&mut keys_at(keys.view, history, revision, &span)?, &span, request, room),
+        ..=0 => select(keys, &span, request, budget),
+        revision => select(&mut keys_at(keys.view, history, revision, &span)?, &span, request, budget),
     }
 }
 
-fn select(keys: &mut Keys<'_>, span: &Span, request: &RangeRequest, room: &mut Room) -> Result<RangeResponse> {
+fn select(
+    keys: &mut Keys<'_>,
+    span: &Span,
+    request: &RangeRequest,
+    budget: &mut ResponseBudget,
+) -> Result<RangeResponse> {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let order = request.sort_order();
     let target = request.sort_target();
     let bounds =
         [request.min_mod_revision, request.max_mod_revision, request.min_create_revision, request.max_create_revision];
     // Without an order or a filter etcd takes one key more than the limit, even if it then sorts them by something else.
-    let takes_first = match order {
+    let stops_at_limit = match order {
         SortOrder::None => target == SortTarget::Key || bounds == [0; 4],
         SortOrder::Ascend => target == SortTarget::Key,
         SortOrder::Descend => false,
     };
-    let mut answer = RangeResponse::default();
-    let cut = |answer: &mut RangeResponse, room: &mut Room| {
-        answer.kvs.sort_by(|one, other| compare(request, one, other));
-        answer.more |= answer.kvs.len() > limit;
-        answer.kvs.drain(limit.min(answer.kvs.len())..).for_each(|dropped| room.give_back(&dropped));
+    let mut response = RangeResponse::default();
+    let sort_and_truncate = |response: &mut RangeResponse, budget: &mut ResponseBudget| {
+        response.kvs.sort_by(|one, other| compare(request, one, other));
+        response.more |= response.kvs.len() > limit;
+        response.kvs.drain(limit.min(response.kvs.len())..).for_each(|dropped| budget.release(&dropped));
     };
     keys.visit(span, |found| {
-        answer.count += 1;
-        if request.count_only || takes_first && answer.kvs.len() > limit {
+        response.count += 1;
+        if request.count_only || stops_at_limit && response.kvs.len() > limit {
             return Ok(());
         }
-        let mut found = found.open()?;
+        let mut found = found.decode()?;
         if request.keys_only && target != SortTarget::Value {
             found.value = Bytes::new();
         }
-        if passes(request, &found) {
-            room.take(&found)?;
-            answer.kvs.push(found);
+        if matches_revision_filters(request, &found) {
+            budget.reserve(&found)?;
+            response.kvs.push(found);
         }
-        if answer.kvs.len() > limit.saturating_mul(2).saturating_add(SURPLUS) {
-            cut(&mut answer, room);
+        if response.kvs.len() > limit.saturating_mul(2).saturating_add(SURPLUS) {
+            sort_and_truncate(&mut response, budget);
         }
         Ok(())
     })?;
-    cut(&mut answer, room);
+    sort_and_truncate(&mut response, budget);
     if request.keys_only {
-        answer.kvs.iter_mut().for_each(|found| found.value = Bytes::new());
+        response.kvs.iter_mut().for_each(|found| found.value = Bytes::new());
     }
-    Ok(answer)
+    Ok(response)
 }
 
-fn passes(request: &RangeRequest, found: &KeyValue) -> bool {
-    let within = |revision, least, most| revision >= least && (most == 0 || revision <= most);
+fn matches_revision_filters(request: &RangeRequest, found: &KeyValue) -> bool {
+    let within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
     within(found.mod_revision, request.min_mod_revision, request.max_mod_revision)
         && within(found.create_revision, request.min_create_revision, request.max_create_revision)
 }
@@ -143,7 +150,7 @@ pub fn hash(keys: Keys<'_>, history: &dyn History, revision: i64) -> Result<u32>
     let mut hash = 0;
     let mut keys = if revision > 0 { keys_at(keys.view, history, revision, &all)? } else { keys };
     keys.visit(&all, |found| {
-        hash = crc32c::crc32c_append(hash, &found.open()?.encode_length_delimited_to_vec());
+        hash = crc32c::crc32c_append(hash, &found.decode()?.encode_length_delimited_to_vec());
         Ok(())
     })?;
     Ok(hash)

@@ -1,8 +1,8 @@
-//! The watches of one stream: which commits they have seen, and what they are told of the next.
+//! The watches of one stream: which commits they have seen, and which events they get for the next.
 //!
-//! They share one pass through the node's changes, which begins at the position of the one that is furthest behind. A watch is
-//! told of each revision once, in order, and in one message unless it has asked for fragments. As in etcd, the revisions from
-//! before it was created share messages.
+//! They share one pass through the node's changes, which begins at the position of the one that is furthest behind. A watch gets
+//! each revision once, in order, and in one message unless it has asked for fragments. As in etcd, the revisions from before it was
+//! created share messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +12,7 @@ use meshstore_core::{Commit, View};
 use prost::Message as _;
 
 use crate::{
-    history::{self, Changed},
+    history::{self, KeyChange},
     keys::{self, Span},
     wire::{
         Event, KeyValue, ResponseHeader, WatchCreateRequest, WatchResponse, event::EventType,
@@ -22,9 +22,9 @@ use crate::{
 
 /// The id in messages that concern no single watch.
 const NO_WATCH: i64 = -1;
-/// Once events of so many bytes are made, they must be sent before more are.
+/// Once this many bytes of events are queued, they must be sent before more are produced.
 const QUEUED_BYTES: usize = 1 << 20;
-/// The most memory that a watch takes while it is told nothing.
+/// Upper bound on the memory of an idle watch, in bytes.
 pub const WATCH_BYTES: usize = 2 * (size_of::<Watch>() + limits::KEY_BYTES);
 
 struct Watch {
@@ -41,11 +41,11 @@ struct Watch {
     position: u64,
     /// Events that wait for others to share their message.
     unsent: Vec<Event>,
-    /// Whether it was told of a change since the last report of progress.
-    was_told: bool,
+    /// Whether it has had events since the last progress notification.
+    had_events: bool,
 }
 
-/// See the module's text.
+/// All watches of one gRPC stream, and the responses that wait to be sent.
 #[derive(Default)]
 pub struct Watches {
     by_id: BTreeMap<i64, Watch>,
@@ -63,7 +63,7 @@ fn message(watch_id: i64, revision: u64) -> WatchResponse {
 }
 
 /// A bound that selects the same keys, and holds no more memory than a key.
-fn shortened(bound: &[u8]) -> Bytes {
+fn truncate_bound(bound: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bound.get(..=limits::KEY_BYTES).unwrap_or(bound))
 }
 
@@ -73,7 +73,7 @@ impl Watches {
         // An empty key stands for the smallest one.
         let key = if request.key.is_empty() { vec![0].into() } else { request.key.clone() };
         let refusals = [
-            (Span::of(&key, &request.range_end).is_empty(), "mvcc: watcher range is empty"),
+            (Span::new(&key, &request.range_end).is_empty(), "mvcc: watcher range is empty"),
             (
                 request.watch_id != 0 && self.by_id.contains_key(&request.watch_id),
                 "mvcc: duplicate watch ID provided on the WatchStream",
@@ -88,7 +88,7 @@ impl Watches {
         self.outbox.push_back(WatchResponse { created: true, ..message(id, now) });
         let start = u64::try_from(request.start_revision).ok().filter(|start| *start > 0).unwrap_or(now + 1);
         let watch = Watch {
-            span: Span::of(&shortened(&key), &shortened(&request.range_end)),
+            span: Span::new(&truncate_bound(&key), &truncate_bound(&request.range_end)),
             wants_puts: !request.filters.contains(&FilterType::Noput.into()),
             wants_deletions: !request.filters.contains(&FilterType::Nodelete.into()),
             wants_previous: request.prev_kv,
@@ -97,10 +97,10 @@ impl Watches {
             created: now,
             position: start - 1,
             unsent: Vec::new(),
-            was_told: false,
+            had_events: false,
         };
         match history::compacted(view)? {
-            oldest if start < oldest => self.tell_compacted(id, oldest),
+            oldest if start < oldest => self.cancel_as_compacted(id, oldest),
             _ => drop(self.by_id.insert(id, watch)),
         }
         Ok(())
@@ -149,16 +149,18 @@ impl Watches {
         }
     }
 
-    /// Ends the watches that have not seen `missed`, which cannot be told. `oldest` is the first revision that can.
+    /// Cancels as compacted the watches that have not seen revision `missed`, whose events are unavailable. `oldest` is the first
+    /// available revision.
     pub fn end_before(&mut self, missed: u64, oldest: u64) {
-        self.send_all();
+        self.flush_all();
         let behind: Vec<_> = self.by_id.extract_if(.., |_, watch| watch.position < missed).collect();
-        behind.into_iter().for_each(|(id, _)| self.tell_compacted(id, oldest));
+        behind.into_iter().for_each(|(id, _)| self.cancel_as_compacted(id, oldest));
     }
 
-    /// Tells the watches of the next commit. `values` is as for [`history::changes`]. Returns false if the outbox must be emptied
-    /// before the rest of them are told, by another call.
-    pub fn tell(&mut self, view: &View, commit: &Commit, values: &mut Option<ScopeId>) -> Result<bool> {
+    /// Queues the events of the next commit for all watches. `values` is the scope of the keys, and is updated if the commit
+    /// replaces the namespace. Returns false if the outbox must be emptied first; the call must then be repeated for the remaining
+    /// watches.
+    pub fn dispatch(&mut self, view: &View, commit: &Commit, values: &mut Option<ScopeId>) -> Result<bool> {
         let Some(changes) = history::changes(view, commit, values)? else {
             self.end_before(commit.revision, commit.revision + 1);
             return Ok(true);
@@ -168,51 +170,51 @@ impl Watches {
             changes.into_iter().map(|changed| (changed.key.user_bytes(), changed, None)).collect();
         for (id, watch) in self.by_id.iter_mut().filter(|(_, watch)| watch.position < commit.revision) {
             if self.queued_bytes > QUEUED_BYTES {
-                self.send_all();
+                self.flush_all();
                 return Ok(false);
             }
             for (name, changed, decoded) in &mut changes {
                 if !watch.wants(name, changed) {
                     continue;
                 }
-                let whole = decoded.take().map_or_else(|| event(view, changed, commit.revision), Ok)?;
-                let whole = decoded.insert(whole).clone();
-                let told = Event { prev_kv: whole.prev_kv.filter(|_| watch.wants_previous), ..whole };
-                self.queued_bytes += event_bytes(&told);
-                watch.unsent.push(told);
+                let full_event = decoded.take().map_or_else(|| event(view, changed, commit.revision), Ok)?;
+                let full_event = decoded.insert(full_event).clone();
+                let outgoing = Event { prev_kv: full_event.prev_kv.filter(|_| watch.wants_previous), ..full_event };
+                self.queued_bytes += event_bytes(&outgoing);
+                watch.unsent.push(outgoing);
             }
             watch.advance(*id, commit.revision, &mut self.outbox);
         }
         Ok(true)
     }
 
-    /// Tells the stream that all its watches have seen everything up to a revision. As in etcd nothing is told if one starts
+    /// Answers a progress request: all watches have seen everything up to `revision`. As in etcd nothing is sent if a watch starts
     /// later, because its client would resume it too early.
-    pub fn report(&mut self, revision: u64) {
-        self.send_all();
+    pub fn report_progress(&mut self, revision: u64) {
+        self.flush_all();
         let is_reached = self.by_id.values().all(|watch| watch.position <= revision);
         self.outbox.extend(is_reached.then(|| message(NO_WATCH, revision)));
     }
 
-    /// Tells the same to each watch that has asked for it, and has had no change since the last time.
-    pub fn notify(&mut self, revision: u64) {
-        self.send_all();
+    /// Sends a progress notification to each watch that has asked for them, and has had no events since the last one.
+    pub fn notify_idle(&mut self, revision: u64) {
+        self.flush_all();
         for (id, watch) in &mut self.by_id {
-            if !std::mem::take(&mut watch.was_told) && watch.wants_progress && watch.position <= revision {
+            if !std::mem::take(&mut watch.had_events) && watch.wants_progress && watch.position <= revision {
                 self.outbox.push_back(message(*id, revision));
             }
         }
     }
 
-    fn send_all(&mut self) {
+    fn flush_all(&mut self) {
         self.queued_bytes = 0;
         for (id, watch) in &mut self.by_id {
-            watch.send(*id, &mut self.outbox);
+            watch.flush(*id, &mut self.outbox);
         }
     }
 
-    /// As in etcd, the header of this message has no revision.
-    fn tell_compacted(&mut self, id: i64, oldest: u64) {
+    /// Cancels a watch whose revisions are compacted. As in etcd, the header of this message has no revision.
+    fn cancel_as_compacted(&mut self, id: i64, oldest: u64) {
         self.outbox.push_back(WatchResponse {
             canceled: true,
             compact_revision: oldest.cast_signed(),
@@ -226,19 +228,19 @@ impl Watches {
 }
 
 impl Watch {
-    fn wants(&self, name: &[u8], changed: &Changed<'_>) -> bool {
+    fn wants(&self, name: &[u8], changed: &KeyChange<'_>) -> bool {
         self.span.contains(name) && if changed.new.is_some() { self.wants_puts } else { self.wants_deletions }
     }
 
     fn advance(&mut self, id: i64, revision: u64, outbox: &mut VecDeque<WatchResponse>) {
         self.position = self.position.max(revision);
         if self.position >= self.created {
-            self.send(id, outbox);
+            self.flush(id, outbox);
         }
     }
 
-    /// A fragment is larger than it should be only if a single event is.
-    fn send(&mut self, id: i64, outbox: &mut VecDeque<WatchResponse>) {
+    /// Moves the unsent events to the outbox. A fragment is larger than it should be only if a single event is.
+    fn flush(&mut self, id: i64, outbox: &mut VecDeque<WatchResponse>) {
         let mut last = message(id, self.position);
         let mut bytes = 0;
         for event in std::mem::take(&mut self.unsent) {
@@ -251,7 +253,7 @@ impl Watch {
             last.events.push(event);
         }
         if !last.events.is_empty() {
-            self.was_told = true;
+            self.had_events = true;
             outbox.push_back(last);
         }
     }
@@ -261,14 +263,15 @@ fn event_bytes(event: &Event) -> usize {
     size_of::<Event>() + event.encoded_len()
 }
 
-fn event(view: &View, &Changed { key, old, new }: &Changed<'_>, revision: u64) -> Result<Event> {
+fn event(view: &View, &KeyChange { key, old, new }: &KeyChange<'_>, revision: u64) -> Result<Event> {
     let (kind, now) = match new {
-        Some(new) => (EventType::Put, keys::open(view, key, new)?),
+        Some(new) => (EventType::Put, keys::decode(view, key, new)?),
         None => {
-            let gone = KeyValue { key: key.user_bytes(), mod_revision: revision.cast_signed(), ..KeyValue::default() };
-            (EventType::Delete, gone)
+            let tombstone =
+                KeyValue { key: key.user_bytes(), mod_revision: revision.cast_signed(), ..KeyValue::default() };
+            (EventType::Delete, tombstone)
         }
     };
-    let prev_kv = old.map(|old| keys::open(view, key, old)).transpose()?;
+    let prev_kv = old.map(|old| keys::decode(view, key, old)).transpose()?;
     Ok(Event { r#type: kind.into(), kv: Some(now), prev_kv })
 }

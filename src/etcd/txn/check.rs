@@ -18,26 +18,26 @@ use crate::{
 
 /// What a transaction may write, whichever branches are taken.
 #[derive(Default)]
-struct Written<'r> {
+struct WriteSet<'r> {
     puts: BTreeSet<&'r Bytes>,
     deletes: Vec<Span>,
 }
 
-/// Errors: etcd's for a malformed request; `InvalidArgument` for a key that is too long.
+/// Validates a transaction. Errors: etcd's for a malformed request; `InvalidArgument` for a key that is too long.
 pub fn check(txn: &TxnRequest) -> Result<()> {
     check_parts(txn, limits::ETCD_OPERATIONS)?;
-    written(txn).map(drop)
+    write_set(txn).map(drop)
 }
 
-/// Errors: as for [`check`].
+/// Validates a put. Errors: as for [`check`].
 pub fn check_put(put: &PutRequest) -> Result<()> {
-    let broken = [
+    let violations = [
         (put.key.is_empty(), EMPTY_KEY),
         (put.ignore_value && !put.value.is_empty(), VALUE_PROVIDED),
         (put.ignore_lease && put.lease != 0, LEASE_PROVIDED),
         (put.value.len() > limits::VALUE_BYTES, TOO_LARGE),
     ];
-    if let Some((_, error)) = broken.into_iter().find(|(is_broken, _)| *is_broken) {
+    if let Some((_, error)) = violations.into_iter().find(|(is_violated, _)| *is_violated) {
         return Err(error.into());
     }
     if put.key.len() > limits::KEY_BYTES {
@@ -59,9 +59,9 @@ pub fn writes(txn: &TxnRequest) -> bool {
     operations(txn).iter().any(|request| !matches!(request, Request::RequestRange(_)))
 }
 
-fn check_parts(txn: &TxnRequest, most: usize) -> Result<()> {
+fn check_parts(txn: &TxnRequest, max: usize) -> Result<()> {
     let count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
-    let left = most.checked_sub(count).ok_or(TOO_MANY_OPERATIONS)?;
+    let remaining = max.checked_sub(count).ok_or(TOO_MANY_OPERATIONS)?;
     if txn.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(EMPTY_KEY.into());
     }
@@ -76,27 +76,27 @@ fn check_parts(txn: &TxnRequest, most: usize) -> Result<()> {
         Some(Request::RequestPut(put)) => check_put(put),
         Some(Request::RequestDeleteRange(delete)) if delete.key.is_empty() => Err(EMPTY_KEY.into()),
         Some(Request::RequestDeleteRange(_)) => Ok(()),
-        Some(Request::RequestTxn(nested)) => check_parts(nested, left),
+        Some(Request::RequestTxn(nested)) => check_parts(nested, remaining),
         None => Err(KEY_NOT_FOUND.into()),
     })
 }
 
-/// Errors: [`DUPLICATE_KEY`] if a key could be put twice, or put and deleted.
-fn written(txn: &TxnRequest) -> Result<Written<'_>> {
-    let mut either = written_by_branch(&txn.success)?;
-    either.join(written_by_branch(&txn.failure)?);
+/// The write set of both branches. Errors: [`DUPLICATE_KEY`] if a key could be put twice, or put and deleted.
+fn write_set(txn: &TxnRequest) -> Result<WriteSet<'_>> {
+    let mut either = branch_write_set(&txn.success)?;
+    either.join(branch_write_set(&txn.failure)?);
     Ok(either)
 }
 
-fn written_by_branch(branch: &[RequestOp]) -> Result<Written<'_>> {
-    let mut before = Written::default();
+fn branch_write_set(branch: &[RequestOp]) -> Result<WriteSet<'_>> {
+    let mut before = WriteSet::default();
     for operation in branch {
         let own = match &operation.request {
-            Some(Request::RequestPut(put)) => Written { puts: [&put.key].into(), deletes: vec![] },
+            Some(Request::RequestPut(put)) => WriteSet { puts: [&put.key].into(), deletes: vec![] },
             Some(Request::RequestDeleteRange(delete)) => {
-                Written { puts: BTreeSet::new(), deletes: vec![Span::of(&delete.key, &delete.range_end)] }
+                WriteSet { puts: BTreeSet::new(), deletes: vec![Span::new(&delete.key, &delete.range_end)] }
             }
-            Some(Request::RequestTxn(nested)) => written(nested)?,
+            Some(Request::RequestTxn(nested)) => write_set(nested)?,
             Some(Request::RequestRange(_)) | None => continue,
         };
         if !own.puts.is_disjoint(&before.puts) || own.deletes_a_put_of(&before) || before.deletes_a_put_of(&own) {
@@ -107,7 +107,7 @@ fn written_by_branch(branch: &[RequestOp]) -> Result<Written<'_>> {
     Ok(before)
 }
 
-impl Written<'_> {
+impl WriteSet<'_> {
     fn join(&mut self, other: Self) {
         self.puts.extend(other.puts);
         self.deletes.extend(other.deletes);

@@ -20,7 +20,7 @@ use crate::{
     errors::{KEY_NOT_FOUND, NO_SPACE},
     history::History,
     keys::{self, Keys, Span},
-    range::{self, Room},
+    range::{self, ResponseBudget},
     wire::{
         Compare, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, ResponseHeader,
         ResponseOp, TxnRequest, TxnResponse,
@@ -30,20 +30,20 @@ use crate::{
     },
 };
 
-/// Stands for the revision of the transaction itself until that is known. Like it, it is later than all others.
+/// Placeholder for the transaction's own revision until that is known. It compares as later than all others, as the real one will.
 const OWN_REVISION: i64 = i64::MAX;
 
 /// A transaction while it is evaluated.
-struct Run<'a> {
+struct Evaluator<'a> {
     keys: Keys<'a>,
     history: &'a dyn History,
     namespace: &'a Raw,
     principal: &'a str,
     operations: Vec<Operation>,
     deleted: usize,
-    room: Room,
+    budget: ResponseBudget,
     /// The first error of a range. etcd reports those of puts first.
-    unreadable: Option<Error>,
+    range_error: Option<Error>,
 }
 
 /// Evaluates a checked transaction. Returns its write, if it changes something, and its answer, which [`finish`] must complete.
@@ -56,25 +56,25 @@ pub fn decide(
     txn: &TxnRequest,
 ) -> Result<(Option<Write>, TxnResponse)> {
     let namespace = Raw::open(view, NAMESPACE)?;
-    let mut run = Run {
-        keys: Keys::within(view, Some(namespace.scope())),
+    let mut evaluator = Evaluator {
+        keys: Keys::in_scope(view, Some(namespace.scope())),
         history,
         namespace: &namespace,
         principal,
         operations: Vec::new(),
         deleted: 0,
-        room: Room::new(limits::MANY_BYTES),
-        unreadable: None,
+        budget: ResponseBudget::new(limits::MANY_BYTES),
+        range_error: None,
     };
     let mut choices = Vec::new();
-    run.choose(txn, &mut choices)?;
-    let answer = run.branch(txn, &mut choices.into_iter())?;
-    let Run { keys, operations, unreadable, .. } = run;
-    match (unreadable, operations.is_empty()) {
+    evaluator.choose_branches(txn, &mut choices)?;
+    let response = evaluator.execute_branch(txn, &mut choices.into_iter())?;
+    let Evaluator { keys, operations, range_error, .. } = evaluator;
+    match (range_error, operations.is_empty()) {
         (Some(error), _) => Err(error),
-        (None, true) => Ok((None, answer)),
+        (None, true) => Ok((None, response)),
         (None, false) => {
-            Ok((Some(namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into())), answer))
+            Ok((Some(namespace.write(view, keys.into_guards(), operations)?.if_full(NO_SPACE.into())), response))
         }
     }
 }
@@ -93,7 +93,7 @@ pub fn replaced(view: &View, outcome: Option<&Outcome>) -> Result<Option<KeyValu
     let Some(Outcome::Applied { results, .. }) = outcome else { return Ok(None) };
     let found = results.windows(2).find_map(|results| match results {
         [OperationResult::Record(Some(record)), OperationResult::Put { key, .. }] => {
-            Some(keys::open(view, key, record))
+            Some(keys::decode(view, key, record))
         }
         _ => None,
     });
@@ -101,15 +101,15 @@ pub fn replaced(view: &View, outcome: Option<&Outcome>) -> Result<Option<KeyValu
 }
 
 /// Completes the answer of a transaction with its revision.
-pub fn finish(answer: &mut TxnResponse, header: ResponseHeader) {
-    finish_parts(answer, header.revision);
-    answer.header = Some(header);
+pub fn finish(response: &mut TxnResponse, header: ResponseHeader) {
+    finish_parts(response, header.revision);
+    response.header = Some(header);
 }
 
-fn finish_parts(answer: &mut TxnResponse, revision: i64) {
+fn finish_parts(response: &mut TxnResponse, revision: i64) {
     let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
-    answer.header = Some(ResponseHeader::default());
-    for part in answer.responses.iter_mut().filter_map(|part| part.response.as_mut()) {
+    response.header = Some(ResponseHeader::default());
+    for part in response.responses.iter_mut().filter_map(|part| part.response.as_mut()) {
         match part {
             Response::ResponseRange(range) => {
                 range.header = header;
@@ -124,9 +124,9 @@ fn finish_parts(answer: &mut TxnResponse, revision: i64) {
     }
 }
 
-impl Run<'_> {
+impl Evaluator<'_> {
     /// Evaluates the compares of a transaction and of those nested in its chosen branch, in the order in which they run.
-    fn choose(&mut self, txn: &TxnRequest, choices: &mut Vec<bool>) -> Result<()> {
+    fn choose_branches(&mut self, txn: &TxnRequest, choices: &mut Vec<bool>) -> Result<()> {
         let mut succeeded = true;
         for compare in &txn.compare {
             succeeded = succeeded && self.holds(compare)?;
@@ -134,36 +134,38 @@ impl Run<'_> {
         choices.push(succeeded);
         let branch = if succeeded { &txn.success } else { &txn.failure };
         branch.iter().try_for_each(|operation| match &operation.request {
-            Some(Request::RequestTxn(nested)) => self.choose(nested, choices),
+            Some(Request::RequestTxn(nested)) => self.choose_branches(nested, choices),
             _ => Ok(()),
         })
     }
 
     fn holds(&mut self, compare: &Compare) -> Result<bool> {
         let mut all = None;
-        self.keys.visit(&Span::of(&compare.key, &compare.range_end), |found| {
-            all = Some(all != Some(false) && holds_of(compare, &found.open()?));
+        self.keys.visit(&Span::new(&compare.key, &compare.range_end), |found| {
+            all = Some(all != Some(false) && compare_holds(compare, &found.decode()?));
             Ok(())
         })?;
         // A missing key has the numbers 0, but no value.
-        Ok(all.unwrap_or_else(|| compare.target() != CompareTarget::Value && holds_of(compare, &KeyValue::default())))
+        Ok(all.unwrap_or_else(|| {
+            compare.target() != CompareTarget::Value && compare_holds(compare, &KeyValue::default())
+        }))
     }
 
-    fn branch(&mut self, txn: &TxnRequest, choices: &mut impl Iterator<Item = bool>) -> Result<TxnResponse> {
+    fn execute_branch(&mut self, txn: &TxnRequest, choices: &mut impl Iterator<Item = bool>) -> Result<TxnResponse> {
         let succeeded = choices.next().unwrap_or_default();
         let branch = if succeeded { &txn.success } else { &txn.failure };
         let mut responses = Vec::with_capacity(branch.len());
         for request in branch.iter().filter_map(|operation| operation.request.as_ref()) {
             let response = match request {
                 Request::RequestRange(request) => {
-                    let read = range::read(&mut self.keys, self.history, request, &mut self.room);
+                    let read = range::read(&mut self.keys, self.history, request, &mut self.budget);
                     Response::ResponseRange(
-                        read.map_err(|error| self.unreadable.get_or_insert(error)).unwrap_or_default(),
+                        read.map_err(|error| self.range_error.get_or_insert(error)).unwrap_or_default(),
                     )
                 }
                 Request::RequestPut(put) => Response::ResponsePut(self.put(put)?),
                 Request::RequestDeleteRange(delete) => Response::ResponseDeleteRange(self.delete(delete)?),
-                Request::RequestTxn(nested) => Response::ResponseTxn(self.branch(nested, choices)?),
+                Request::RequestTxn(nested) => Response::ResponseTxn(self.execute_branch(nested, choices)?),
             };
             responses.push(ResponseOp { response: Some(response) });
         }
@@ -173,12 +175,12 @@ impl Run<'_> {
     fn put(&mut self, put: &PutRequest) -> Result<PutResponse> {
         let guards = self.keys.guards.len();
         let before = self.keys.get(&put.key)?;
-        let keeps = put.ignore_value || put.ignore_lease;
-        if !keeps && !put.prev_kv {
+        let needs_previous = put.ignore_value || put.ignore_lease;
+        if !needs_previous && !put.prev_kv {
             // What was there only matters to a later read of the key, which leaves its own guard.
             self.keys.guards.truncate(guards);
         }
-        if keeps && before.is_none() {
+        if needs_previous && before.is_none() {
             return Err(KEY_NOT_FOUND.into());
         }
         if put.lease != 0 {
@@ -201,14 +203,14 @@ impl Run<'_> {
         ));
         self.keys.changed.insert(put.key.clone(), Some(new));
         let prev_kv = before.filter(|_| put.prev_kv);
-        prev_kv.iter().try_for_each(|before| self.room.take(before))?;
+        prev_kv.iter().try_for_each(|before| self.budget.reserve(before))?;
         Ok(PutResponse { header: None, prev_kv })
     }
 
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse> {
-        let mut answer = DeleteRangeResponse::default();
+        let mut response = DeleteRangeResponse::default();
         let mut names = BTreeSet::new();
-        self.keys.visit(&Span::of(&delete.key, &delete.range_end), |found| {
+        self.keys.visit(&Span::new(&delete.key, &delete.range_end), |found| {
             self.deleted += 1;
             if self.deleted > DELETES {
                 let rule = format!("one request can delete at most {DELETES} keys, so nothing was deleted");
@@ -216,11 +218,11 @@ impl Run<'_> {
                 return Err(Error::Refused(format!("{rule}; delete smaller ranges, or {all}")));
             }
             names.insert(found.key());
-            answer.deleted += 1;
+            response.deleted += 1;
             if delete.prev_kv {
-                let before = found.open()?;
-                self.room.take(&before)?;
-                answer.prev_kvs.push(before);
+                let before = found.decode()?;
+                self.budget.reserve(&before)?;
+                response.prev_kvs.push(before);
             }
             Ok(())
         })?;
@@ -228,12 +230,12 @@ impl Run<'_> {
             self.operations.push(Operation::Delete { key: self.namespace.scope().key(&name) });
             self.keys.changed.insert(name, None);
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-/// A right side of another kind than the target counts as 0 or empty.
-fn holds_of(compare: &Compare, found: &KeyValue) -> bool {
+/// Evaluates a compare on one key. An operand of another kind than the target counts as 0 or empty.
+fn compare_holds(compare: &Compare, found: &KeyValue) -> bool {
     let ordering = match (compare.target(), &compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(to))) => found.version.cmp(to),
         (CompareTarget::Version, _) => found.version.cmp(&0),

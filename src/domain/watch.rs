@@ -142,7 +142,7 @@ impl Subscription {
             Target::Config(keys) => table(mesh::CONFIG, keys)?,
             Target::Topology => (Source::History, Keys::All),
             Target::Documents { service: _, collection, filter } => {
-                let watched = documents::Watched::open(actor.clone(), (&collection, &filter))?;
+                let watched = documents::Watched::open(actor.clone(), &collection, &filter)?;
                 (Source::Documents(Box::new(watched)), Keys::All)
             }
         };
@@ -231,7 +231,7 @@ impl Subscription {
                 }
                 Source::Documents(documents) => {
                     self.moved |= documents.depends_on(key);
-                    documents.open_change(view, (key, old, new), (commit, self.previous))?
+                    documents.open_change(view, key, old, new, commit, self.previous)?
                 }
                 Source::Table(table) => {
                     let before = old.as_ref().filter(|_| self.previous).cloned();

@@ -257,7 +257,8 @@ fn read(problems: &mut Problems, value: &Value, strict: bool) -> Option<Manifest
         twice(problems, &joined(place, "collections"), collections.iter().map(|(name, _)| name.as_str()));
         twice(problems, &joined(place, "accessRequests"), requests.iter().map(|request| request.collection.as_str()));
         if enabled == Some(false) {
-            (collections, requests) = (vec![], vec![]);
+            collections.clear();
+            requests.clear();
         } else if !depends_on_core(spec) {
             problems.warn(place, format!("is enabled, but {CORE} is not among spec.dependencies"));
         }
@@ -447,7 +448,7 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
         });
     }
     for Request { collection, permission, reason } in &manifest.requests {
-        let asked = requests::ask(view, &manifest.service, (collection, *permission, reason));
+        let asked = requests::ask(view, &manifest.service, collection, *permission, reason);
         let (state, error) = match asked {
             Ok((state, guards, operations)) => {
                 all.also(guards, operations);

@@ -25,6 +25,7 @@
 
 pub mod access;
 pub mod collection;
+mod compat;
 mod filter;
 pub mod index;
 mod json;
@@ -85,9 +86,9 @@ struct ShapedDocument {
     updated_at_ms: u64,
 }
 
-fn seal(owner: &str, json: &str, (shape, updated_at_ms): (u32, u64)) -> Bytes {
+fn seal(owner: &str, json: &str, shape: u32, updated_at_ms: u64) -> Bytes {
     let document = StoredDocument { owner: owner.into(), json: Bytes::copy_from_slice(json.as_bytes()) };
-    if (shape, updated_at_ms) == (0, 0) {
+    if shape == 0 && updated_at_ms == 0 {
         return codec::encode(Kind::Document, &document);
     }
     let shaped = ShapedDocument { document, shape, updated_at_ms };
@@ -136,28 +137,35 @@ impl Opened {
         std::str::from_utf8(&self.json).unwrap_or_default()
     }
 
-    /// When a caller last wrote it, and the revision since which it has its present content.
-    fn written(&self, record: &Record) -> (u64, u64) {
-        let updated_at_ms = if self.updated_at_ms > 0 { self.updated_at_ms } else { record.updated_at_ms };
-        (updated_at_ms, record.mod_revision.max(self.since))
+    /// When a caller last wrote it, in milliseconds since 1970.
+    fn updated_at_ms(&self, record: &Record) -> u64 {
+        if self.updated_at_ms > 0 { self.updated_at_ms } else { record.updated_at_ms }
+    }
+
+    /// The revision since which it has its present content.
+    fn revision(&self, record: &Record) -> u64 {
+        record.mod_revision.max(self.since)
     }
 
     /// The document as filters, sort orders and indexes see it.
     fn document(&self, record: &Record) -> Document<'_> {
-        let (updated_at_ms, revision) = self.written(record);
-        let moments = self.schema.as_ref().map_or(&[][..], |schema| schema.moments());
-        let known = Known { created_at_ms: record.created_at_ms, updated_at_ms, revision, owner: &self.owner, moments };
+        let known = Known {
+            created_at_ms: record.created_at_ms,
+            updated_at_ms: self.updated_at_ms(record),
+            revision: self.revision(record),
+            owner: &self.owner,
+            moments: self.schema.as_ref().map_or(&[][..], |schema| schema.moments()),
+        };
         Document { id: &self.id, text: self.text(), known }
     }
 
     /// The document as callers see it.
     fn shown(self, record: &Record, projection: &Projection) -> document::Document {
-        let (updated_at_ms, revision) = self.written(record);
         document::Document {
             json: projection.of(&self.id, self.text()),
             created_at_ms: record.created_at_ms,
-            updated_at_ms,
-            revision,
+            updated_at_ms: self.updated_at_ms(record),
+            revision: self.revision(record),
             version: record.version,
             owner: self.owner,
             id: self.id,

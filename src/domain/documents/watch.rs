@@ -17,7 +17,6 @@ use meshstore_api::{
         watch::Change,
     },
 };
-use meshstore_core as state;
 use meshstore_core::{Commit, View};
 
 use super::{
@@ -46,7 +45,7 @@ pub(crate) struct Watched {
 
 impl Watched {
     /// Errors: `InvalidArgument`; `PermissionDenied` for a service that names another.
-    pub(crate) fn open(actor: Actor, (name, filter): (&str, &str)) -> Result<Self> {
+    pub(crate) fn open(actor: Actor, name: &str, filter: &str) -> Result<Self> {
         let name = actor.full_name(name)?;
         let record = collection::record_key(&name);
         let grant = actor.service().map(|service| access::grant_key(&name, service));
@@ -100,7 +99,7 @@ impl Watched {
     /// If a transaction changes the collection's record, moves the watch to just before it. Answers whether it does.
     pub(crate) fn stand_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         for change in &commit.changes {
-            if let state::Change::Record { key, old, .. } = change
+            if let meshstore_core::Change::Record { key, old, .. } = change
                 && *key == self.record
             {
                 self.collection = self.opened(view, old)?;
@@ -126,13 +125,17 @@ impl Watched {
     pub(crate) fn open_change(
         &mut self,
         view: &View,
-        (key, old, new): (&Key, &Option<Record>, &Option<Record>),
-        (commit, previous): (&Commit, bool),
+        key: &Key,
+        old: &Option<Record>,
+        new: &Option<Record>,
+        commit: &Commit,
+        previous: bool,
     ) -> Result<Option<Change>> {
         if *key == self.record {
             let now = self.opened(view, new)?;
             if let Some(before) = &self.collection {
-                let is_dropped = commit.changes.contains(&state::Change::ScopeDropped { scope: before.documents() });
+                let is_dropped =
+                    commit.changes.contains(&meshstore_core::Change::ScopeDropped { scope: before.documents() });
                 let Some(now) = now.as_ref().filter(|_| !is_dropped) else {
                     return Err(Error::NotFound { kind: kind::COLLECTION, name: self.name.clone() });
                 };
@@ -148,7 +151,8 @@ impl Watched {
             return Ok(None);
         }
         // The store itself has rewritten the document, without changing it.
-        if let (Some(_), Some(new)) = (old, new)
+        if old.is_some()
+            && let Some(new) = new
             && is_kept(key, new)
         {
             return Ok(None);

@@ -28,6 +28,9 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::collection::{self, Collection};
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use super::compat::revoke;
 use crate::{
     Write, check,
     list::{Range, Walk, records},
@@ -381,7 +384,7 @@ pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
 
 /// Revokes what was granted to a service. Errors: `InvalidArgument`; `NotFound` for the collection or the grant;
 /// `PermissionDenied`.
-pub fn revoke(view: &View, actor: &Actor, (name, service): (&str, &str)) -> Result<Write> {
+pub fn revoke_grant(view: &View, actor: &Actor, name: &str, service: &str) -> Result<Write> {
     collection::check_part("service", service)?;
     let (found, granted) = open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let mut guards = vec![found.guard()];

@@ -22,6 +22,9 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::{Actor, REASON_BYTES};
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::documents::compat::decide;
 use crate::{
     Write, check,
     documents::{
@@ -69,7 +72,9 @@ fn put(request: &AccessRequest) -> Operation {
 pub(in crate::documents) fn ask(
     view: &View,
     service: &str,
-    (collection, permission, reason): (&str, Permission, &str),
+    collection: &str,
+    permission: Permission,
+    reason: &str,
 ) -> Result<(RequestState, Vec<Compare>, Vec<Operation>)> {
     let collection = collection::check_full(collection)?;
     check::check_length("reason", reason.len(), REASON_BYTES)?;
@@ -105,15 +110,24 @@ pub(in crate::documents) fn ask(
     })
 }
 
-/// Grants or denies a request. `permission` is granted instead of the requested one, if it is given.
+/// The owner's decision on a request for access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Grants access.
+    Grant {
+        /// The permission to grant; `None` for the requested one.
+        permission: Option<Permission>,
+        /// How long the grant lasts, in milliseconds; 0 for no expiry.
+        ttl_ms: u64,
+    },
+    /// Denies the request.
+    Deny,
+}
+
+/// Grants or denies the request of `service` for access to the collection `name`.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection or the request; `PermissionDenied`.
-pub fn decide(
-    view: &View,
-    actor: &Actor,
-    (name, service): (&str, &str),
-    (allow, permission, ttl_ms): (bool, Option<Permission>, u64),
-) -> Result<Write> {
+pub fn decide_request(view: &View, actor: &Actor, name: &str, service: &str, decision: Decision) -> Result<Write> {
     let name = actor.full_name(name)?;
     let key = request_key(&name, collection::check_part("service", service)?);
     // If the collection does not exist yet, the service in its name decides.
@@ -124,12 +138,11 @@ pub fn decide(
     };
     let request = open(view, &key, &record)?;
     guards.push(Compare::written_at(key, record.mod_revision));
-    if allow {
+    if let Decision::Grant { permission, ttl_ms } = decision {
         let permission = permission.unwrap_or(request.permission);
         let AccessRequest { collection, service, reason, .. } = request;
-        let granted_by = String::new();
-        let granted_at_ms = 0;
-        let grant = Grant { collection, service, permission, reason, granted_by, granted_at_ms, ttl_ms };
+        let grant =
+            Grant { collection, service, permission, reason, granted_by: String::new(), granted_at_ms: 0, ttl_ms };
         let mut write = access::grant(view, actor, &grant)?;
         write.guards.extend(guards);
         return Ok(write);

@@ -58,8 +58,9 @@ pub(in crate::documents) fn of(view: &View, actor: &Actor, collection: &Collecti
 
 /// Checks access again before an answer is sent: an actor who sees all rows in the older state that is shown must still do so
 /// in the newest, of which `collection` is. Errors: `PermissionDenied`.
-pub(in crate::documents) fn check_still(
-    (newest, shown): (&View, &View),
+pub(in crate::documents) fn recheck_access(
+    newest: &View,
+    shown: &View,
     actor: &Actor,
     collection: &Collection,
 ) -> Result<()> {

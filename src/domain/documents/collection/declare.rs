@@ -67,10 +67,12 @@ pub struct Declared {
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied` for a collection of another service; `Refused` if there are too many
 /// indexes or collections, or if references are declared for a collection that holds documents.
-pub fn declare(
+pub fn declare_collection(
     view: &View,
     actor: &Actor,
-    (name, declaration, exactly): (&str, &Declaration, bool),
+    name: &str,
+    declaration: &Declaration,
+    exactly: bool,
 ) -> Result<(Option<Write>, Declared)> {
     let mut all = Declaring::new(view, actor)?;
     let declared = all.add(name, declaration, exactly)?;
@@ -104,14 +106,14 @@ impl<'v> Declaring<'v> {
         Ok(Self { view, actor, guards, scopes, operations: vec![], declared, dropped: vec![] })
     }
 
-    /// Adds a collection. Errors: as of [`declare`]; then the transaction is as it was before.
+    /// Adds a collection. Errors: as of [`declare_collection`]; then the transaction is as it was before.
     pub(crate) fn add(&mut self, name: &str, declaration: &Declaration, exactly: bool) -> Result<Declared> {
         check_declaration(declaration)?;
         let mut scopes = self.scopes.clone();
         let name = self.actor.full_name(name)?;
         let (mut collection, empty) = self.find(&mut scopes, &name)?;
         let mut declared = Declared { name, created: collection.record.is_none(), ..Declared::default() };
-        let changes = self.one(&mut scopes, (&mut collection, empty), (declaration, exactly), &mut declared);
+        let changes = self.one(&mut scopes, &mut collection, empty, declaration, exactly, &mut declared);
         // Callers without the right to change it are told only that, and not what else is wrong.
         let may = |error| access::check(self.view, self.actor, &declared.name, Permission::Admin).and(Err(error));
         let changes = changes.or_else(may)?;
@@ -164,8 +166,10 @@ impl<'v> Declaring<'v> {
     fn one(
         &self,
         scopes: &mut Scopes,
-        (collection, empty): (&mut Collection, bool),
-        (declaration, exactly): (&Declaration, bool),
+        collection: &mut Collection,
+        empty: bool,
+        declaration: &Declaration,
+        exactly: bool,
         declared: &mut Declared,
     ) -> Result<Changes> {
         let Self { view, actor, .. } = *self;
@@ -186,7 +190,7 @@ impl<'v> Declaring<'v> {
             return Err(Error::invalid("settings.ttl_ms", "", rule));
         }
         let held_itself = collection.holds(collection);
-        let new_schema = self.take_schema((collection, empty), declaration.schema.as_deref(), &mut changes)?;
+        let new_schema = self.take_schema(collection, empty, declaration.schema.as_deref(), &mut changes)?;
         if (!held_itself || expired.is_none()) && collection.ttl_ms().is_some() && collection.holds(collection) {
             let rule = "must be 0: its documents refer to each other, which would prevent them from expiring";
             return Err(Error::invalid("settings.ttl_ms", "", rule));
@@ -196,7 +200,7 @@ impl<'v> Declaring<'v> {
         if declared.created || changed {
             changes.operations.push(collection.set_scope());
         }
-        if let Some((wanted, exactly)) = wanted(collection, (declaration, exactly), new_schema.then_some(made))? {
+        if let Some((wanted, exactly)) = wanted(collection, declaration, exactly, new_schema.then_some(made))? {
             let name = collection.name.clone();
             let making = index::Making::of(view, collection.schema())?;
             let mut plan = index::Plan { name: &name, scopes, declared, empty, making };
@@ -223,7 +227,8 @@ impl<'v> Declaring<'v> {
     /// Takes over the declared schema, and answers whether it differs from the present one.
     fn take_schema(
         &self,
-        (collection, empty): (&mut Collection, bool),
+        collection: &mut Collection,
+        empty: bool,
         declared: Option<&str>,
         changes: &mut Changes,
     ) -> Result<bool> {
@@ -237,7 +242,7 @@ impl<'v> Declaring<'v> {
         schema.iter().try_for_each(|schema| schema.check_sense(collection.schema()))?;
         let mut relations = Vec::new();
         for (field, target, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
-            relations.push(self.relation(collection, (field, target, on_delete), &mut changes.guards)?);
+            relations.push(self.relation(collection, field, target, on_delete, &mut changes.guards)?);
         }
         let modes = |schema: Option<&Schema>| -> Vec<OnDelete> {
             schema.into_iter().flat_map(Schema::references).map(|(_, _, on_delete)| on_delete).collect()
@@ -250,7 +255,8 @@ impl<'v> Declaring<'v> {
             )));
         }
         changes.operations.extend(links(&collection.name, &collection.relations, &relations));
-        (collection.schema, collection.relations) = (schema, relations);
+        collection.schema = schema;
+        collection.relations = relations;
         Ok(true)
     }
 
@@ -258,7 +264,9 @@ impl<'v> Declaring<'v> {
     pub(super) fn relation(
         &self,
         source: &Collection,
-        (field, target, on_delete): (&str, &str, OnDelete),
+        field: &str,
+        target: &str,
+        on_delete: OnDelete,
         guards: &mut Vec<Compare>,
     ) -> Result<StoredRelation> {
         let place = format!("schema.fields.{field}.references");
@@ -315,7 +323,8 @@ fn own_indexes(collection: &Collection) -> Vec<IndexSpec> {
 /// indexes that the previous schema required, if the schema changes.
 fn wanted(
     collection: &Collection,
-    (declaration, exactly): (&Declaration, bool),
+    declaration: &Declaration,
+    exactly: bool,
     made: Option<Vec<IndexSpec>>,
 ) -> Result<Option<(Vec<IndexSpec>, bool)>> {
     let own = own_indexes(collection);

@@ -116,7 +116,7 @@ impl Collection {
         // schema says by that time.
         let text = next.steps.apply(&Document { known: Known::default(), ..*document })?;
         let links = match &next.schema {
-            Some(schema) => schema.check((&self.name, &next.relations), &Document { text: &text, ..*document })?,
+            Some(schema) => schema.check(&self.name, &next.relations, &Document { text: &text, ..*document })?,
             None => vec![],
         };
         Ok(Some(Future { text, links }))
@@ -148,7 +148,8 @@ impl Collection {
     pub(in crate::documents) fn turned(
         &self,
         scopes: &mut Scopes,
-        (gone_through, oldest): (u64, u32),
+        gone_through: u64,
+        oldest: u32,
     ) -> Result<(Self, Vec<Operation>)> {
         let next = self.next.as_deref().cloned();
         let next = next.ok_or_else(|| Error::Unexpected(format!("{} is not being migrated", self.name)))?;
@@ -234,7 +235,7 @@ impl Declaring<'_> {
     /// Begins the migration of a collection: once all documents have been checked, it becomes what is wanted.
     ///
     /// Errors: `NotFound`; `PermissionDenied`; `InvalidArgument`; `Refused` if it is being migrated already.
-    pub(in crate::documents) fn prepare(&mut self, name: &str, (migration, wanted): (u64, &Wanted)) -> Result<()> {
+    pub(in crate::documents) fn prepare(&mut self, name: &str, migration: u64, wanted: &Wanted) -> Result<()> {
         let (mut collection, granted) = super::access::open_for(self.view, self.actor, name, Permission::Admin)?;
         collection.check_still()?;
         let mut guards = vec![collection.guard()];
@@ -242,8 +243,8 @@ impl Declaring<'_> {
         let schema = Schema::parse_any(&wanted.schema)?;
         schema.iter().try_for_each(|schema| schema.check_sense(collection.schema()))?;
         let mut relations = Vec::new();
-        for relation in schema.iter().flat_map(|schema| schema.references()) {
-            relations.push(self.relation(&collection, relation, &mut guards)?);
+        for (field, target, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
+            relations.push(self.relation(&collection, field, target, on_delete, &mut guards)?);
         }
         let steps = Steps::new(&wanted.steps)?;
         collection.shapes.check_room(name, &steps)?;
@@ -252,7 +253,7 @@ impl Declaring<'_> {
         let specs: Vec<IndexSpec> = wanted.indexes.iter().cloned().chain(own.into_iter().filter(lacks)).collect();
         let specs = index::check_all(&specs)?;
         let making = index::Making::of(self.view, schema.as_deref())?;
-        let (dropped, indexes) = index::replaced((&collection.indexes, specs), (&steps, &making), &mut self.scopes)?;
+        let (dropped, indexes) = index::replaced(&collection.indexes, specs, &steps, &making, &mut self.scopes)?;
         let mut operations: Vec<Operation> = indexes.iter().flat_map(|index| index.create(name, true)).collect();
         operations.extend(links(name, &collection.relations, &all(&collection.relations, &relations)));
         collection.next = Some(Box::new(Next { migration, steps, schema, relations, dropped, indexes }));

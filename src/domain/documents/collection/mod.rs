@@ -32,13 +32,16 @@ use meshstore_core::View;
 
 pub(crate) use self::declare::Declaring;
 pub use self::{
-    declare::{Declared, declare},
-    swap::swap,
+    declare::{Declared, declare_collection},
+    swap::swap_names,
 };
 use self::{
     migrating::Next,
     stored::{Migrated, StoredCollection, WithSchema},
 };
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use super::compat::{declare, swap};
 use super::{
     Opened,
     access::{self, Actor, row_level},
@@ -235,8 +238,8 @@ impl Collection {
 
     /// Encodes a document. `updated_at_ms` is 0, unless the store itself rewrites a document and must preserve the time of
     /// the last write by a caller.
-    pub(super) fn seal(&self, (owner, json): (&str, &str), updated_at_ms: u64) -> bytes::Bytes {
-        seal(owner, json, (self.shapes.now(), updated_at_ms))
+    pub(super) fn seal(&self, owner: &str, json: &str, updated_at_ms: u64) -> bytes::Bytes {
+        seal(owner, json, self.shapes.now(), updated_at_ms)
     }
 
     /// The shape in which documents are written now.
@@ -290,15 +293,18 @@ impl Collection {
         let Some(rows) = row_level::of(view, actor, self)? else { return Ok((shown, Some(self.documents()))) };
         (shown.documents, shown.bytes) = read::held(view, self, &rows)?;
         // How far an index is built, and why it failed, would reveal something about other callers' documents.
-        shown.indexes.iter_mut().for_each(|index| (index.state, index.built) = (IndexState::Ready, 0));
+        for index in &mut shown.indexes {
+            index.state = IndexState::Ready;
+            index.built = 0;
+        }
         Ok((shown, None))
     }
 
     /// The collection as callers see it, without the number and size of its documents.
     fn shown(&self, view: &View) -> Result<document::Collection> {
         let StoredCollection { owner, description, schema_hint, .. } = self.stored.clone();
-        let (created_at_ms, create_revision) =
-            self.record.as_ref().map_or((0, 0), |record| (record.created_at_ms, record.create_revision));
+        let created_at_ms = self.record.as_ref().map_or(0, |record| record.created_at_ms);
+        let create_revision = self.record.as_ref().map_or(0, |record| record.create_revision);
         Ok(document::Collection {
             name: self.name.clone(),
             owner,

@@ -27,7 +27,7 @@ use crate::{
 /// Errors: `InvalidArgument` if both are the same collection, or belong to two services; `NotFound`; `PermissionDenied`
 /// without the right to administer both; `Refused` if documents refer to those of one of them, or a migration of the service
 /// is under way.
-pub fn swap(view: &View, actor: &Actor, (name, other): (&str, &str)) -> Result<Write> {
+pub fn swap_names(view: &View, actor: &Actor, name: &str, other: &str) -> Result<Write> {
     let (one, granted) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let mut guards = vec![one.guard()];
     guards.extend(granted);

@@ -120,7 +120,8 @@ impl Matcher {
 
     /// Whether every document that it matches is also matched by `other`. False if that is not evident.
     pub(super) fn implies(&self, other: &Self) -> bool {
-        let (Node::All(mine), Node::All(theirs)) = (&self.root, &other.root) else { return false };
+        let Node::All(mine) = &self.root else { return false };
+        let Node::All(theirs) = &other.root else { return false };
         // Compared as they were written: a query that wants to use a partial index repeats the index's filter.
         theirs.iter().all(|node| mine.iter().any(|own| format!("{own:?}") == format!("{node:?}")))
     }

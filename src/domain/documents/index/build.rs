@@ -25,7 +25,8 @@ pub type Build = backfill::Build<Collection>;
 /// The entries of a document in some indexes; or which of these indexes cannot hold it, and why.
 pub(in crate::documents) fn entered<'i>(
     view: &View,
-    (key, id): (&Key, &str),
+    key: &Key,
+    id: &str,
     indexes: impl Iterator<Item = &'i Index>,
     document: &Document<'_>,
 ) -> Result<std::result::Result<Vec<Entry>, Violation>> {
@@ -79,7 +80,7 @@ impl BackfillTarget for Collection {
     ) -> Result<std::result::Result<Option<Operation>, Violation>> {
         let opened = self.opened(view, key, record)?;
         let document = opened.document(record);
-        let mut entries = match entered(view, (key, &opened.id), self.indexes.iter(), &document)? {
+        let mut entries = match entered(view, key, &opened.id, self.indexes.iter(), &document)? {
             Ok(entries) => entries,
             Err(unfit) => return Ok(Err(unfit)),
         };

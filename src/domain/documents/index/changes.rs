@@ -15,8 +15,10 @@ use crate::{
 /// Plans the indexes for a migration: the scopes of those that will be dropped, and those that are added. An index on a field
 /// that the steps change has to be made anew. Errors: `InvalidArgument` if there are too many.
 pub(in crate::documents) fn replaced(
-    (present, wanted): (&[Index], Vec<IndexSpec>),
-    (steps, making): (&Steps, &Making),
+    present: &[Index],
+    wanted: Vec<IndexSpec>,
+    steps: &Steps,
+    making: &Making,
     scopes: &mut Scopes,
 ) -> Result<(Vec<u32>, Vec<Index>)> {
     check::check_count("indexes", wanted.len(), limits::INDEXES)?;

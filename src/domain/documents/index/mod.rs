@@ -401,7 +401,7 @@ impl Index {
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
         }
         match &self.text {
-            Some(text) => text.search(view, self.definition.scope, (wanted, seen)),
+            Some(text) => text.search(view, self.definition.scope, wanted, seen),
             None => Ok(Ranked::default()),
         }
     }

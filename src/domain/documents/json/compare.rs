@@ -68,12 +68,13 @@ fn lists(left: &str, right: &str) -> Ordering {
 }
 
 fn objects(left: &str, right: &str) -> Ordering {
-    let (Ok(left), Ok(right)) = (Tree::members(left), Tree::members(right)) else { return left.cmp(right) };
+    let Ok(left_members) = Tree::members(left) else { return left.cmp(right) };
+    let Ok(right_members) = Tree::members(right) else { return left.cmp(right) };
     let kind = |text: &str| Value::read(text).as_ref().map(rank);
-    let pairs = left.iter().zip(&right).map(|((left_name, left), (right_name, right))| {
+    let pairs = left_members.iter().zip(&right_members).map(|((left_name, left), (right_name, right))| {
         kind(left).cmp(&kind(right)).then_with(|| left_name.cmp(right_name)).then_with(|| texts(left, right))
     });
-    pairs.into_iter().find(|order| order.is_ne()).unwrap_or_else(|| left.len().cmp(&right.len()))
+    pairs.into_iter().find(|order| order.is_ne()).unwrap_or_else(|| left_members.len().cmp(&right_members.len()))
 }
 
 #[cfg(test)]

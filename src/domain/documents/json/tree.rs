@@ -39,7 +39,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let (mut members, mut places): (Self::Value, HashMap<String, usize>) = Default::default();
+                let mut members: Self::Value = Vec::new();
+                let mut places: HashMap<String, usize> = HashMap::new();
                 while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
                     match places.get(&name).and_then(|place| members.get_mut(*place)) {
                         Some(known) => known.1 = value,

@@ -6,7 +6,7 @@ use meshstore_api::{
         digits::Digits,
         document::{CollectionSettings, Declaration, IndexSpec, TextIndex},
         json::parsed,
-        migration::{NewCollection, Using, WrittenIndex},
+        migration::{NewCollection, Planned, Using, WrittenIndex},
         query::SortField,
         schema::{CollectionSchema, FieldRules, FieldType, Rule},
     },
@@ -245,7 +245,8 @@ impl Draft {
             let mut hit = false;
             for by in &mut index.fields {
                 if let Some(new) = renamed(&by.field) {
-                    (by.field, hit) = (new, true);
+                    by.field = new;
+                    hit = true;
                 }
             }
             if own && hit {
@@ -293,9 +294,10 @@ impl Draft {
         Ok(said)
     }
 
-    pub(super) fn drop_index(&mut self, collection: &str, name: &str) -> Result<(String, bool)> {
+    pub(super) fn drop_index(&mut self, collection: &str, name: &str) -> Result<Planned> {
         let at = self.indexes.iter().position(|index| index.name == name).ok_or_else(|| self.unknown("index", name))?;
-        Ok((format!("{collection}: loses the index {name}"), self.indexes.remove(at).unique))
+        let dropped = self.indexes.remove(at);
+        Ok(Planned { change: format!("{collection}: loses the index {name}"), breaking: dropped.unique })
     }
 
     pub(super) fn add_check(&mut self, rule: Rule) -> Result<()> {

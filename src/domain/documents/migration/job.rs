@@ -113,7 +113,7 @@ impl BackfillTarget for Moving {
         };
         if let Some(future) = &future {
             let new = collection.next().into_iter().flat_map(|next| &next.indexes);
-            match entered(view, (key, &opened.id), new, &future.document(&document))? {
+            match entered(view, key, &opened.id, new, &future.document(&document))? {
                 Ok(new) => entries.extend(new),
                 Err(Violation { why, .. }) => return unfit(format!("{why} (in {})", self.name)),
             }
@@ -134,8 +134,8 @@ impl BackfillTarget for Moving {
             return Ok(Ok(reindexed(key, record, entries)));
         }
         // To callers the document has not changed, so it keeps the time of its last write.
-        let (updated_at_ms, _) = opened.written(record);
-        let value = collection.seal((&opened.owner, opened.text()), updated_at_ms);
+        let updated_at_ms = opened.updated_at_ms(record);
+        let value = collection.seal(&opened.owner, opened.text(), updated_at_ms);
         Ok(Ok(Some(Operation::Put { key: key.clone(), put: Put { entries, references, ..Put::value(value) } })))
     }
 
@@ -154,7 +154,8 @@ impl BackfillTarget for Moving {
         let lost = || view.fault(Fault::bug(format!("a migration of {} has no work", self.service)));
         let work = head.work.as_mut().ok_or_else(lost)?;
         if let Some(task) = work.tasks.iter_mut().find(|task| task.collection == self.name) {
-            (task.done, task.behind) = (built, behind);
+            task.done = built;
+            task.behind = behind;
             task.oldest = task.oldest.min(self.oldest.get());
         }
         if work.tasks.iter().any(|task| task.behind.is_some()) {
@@ -173,8 +174,8 @@ fn take_effect(view: &View, service: &str, work: Work) -> Result<(Vec<Compare>, 
     let (migration, _) = StoredMigration::find(view, service, work.version)?;
     let applied = if work.back { migration.after } else { work.version };
     tracing::info!(service, migration = work.version, undone = work.back, "a migration has taken effect");
-    end(view, service, (applied, work, migration), |collection, scopes, task| {
-        collection.turned(scopes, (task.done, task.oldest))
+    end(view, service, applied, work, migration, |collection, scopes, task| {
+        collection.turned(scopes, task.done, task.oldest)
     })
 }
 
@@ -186,7 +187,7 @@ pub(super) fn give_up(view: &View, service: &str, head: Head, why: &str) -> Resu
     let (migration, _) = StoredMigration::find(view, service, work.version)?;
     tracing::warn!(service, migration = work.version, why, "a migration failed or was cancelled");
     let migration = StoredMigration { failed: why.into(), ..migration };
-    end(view, service, (applied, work, migration), |collection, scopes, _| Ok(collection.stayed(scopes)))
+    end(view, service, applied, work, migration, |collection, scopes, _| Ok(collection.stayed(scopes)))
 }
 
 /// Ends a migration, after which version `applied` is in effect. `becomes` makes the final collection of each. Where
@@ -194,7 +195,9 @@ pub(super) fn give_up(view: &View, service: &str, head: Head, why: &str) -> Resu
 fn end(
     view: &View,
     service: &str,
-    (applied, work, migration): (u64, Work, StoredMigration),
+    applied: u64,
+    work: Work,
+    migration: StoredMigration,
     becomes: impl Fn(&Collection, &mut Scopes, &Task) -> Result<(Collection, Vec<Operation>)>,
 ) -> Result<(Vec<Compare>, Vec<Operation>)> {
     let mut scopes = Scopes::read(view)?;

@@ -172,7 +172,7 @@ impl StoredMigration {
     }
 
     /// The migration as callers see it. `in_effect`: the versions that are.
-    fn shown(self, (head, in_effect): (&Head, &BTreeSet<u64>), version: u64, record: &Record) -> Migration {
+    fn shown(self, head: &Head, in_effect: &BTreeSet<u64>, version: u64, record: &Record) -> Migration {
         let Self { name, text, author, back, failed, .. } = self;
         let work = head.work.as_ref().filter(|work| work.version == version);
         let state = match work {
@@ -302,7 +302,7 @@ pub fn begin(
     let planned = plan.planned.clone();
     let name = new.name.clone();
     let migration = StoredMigration { name, text, author: by.into(), after, back: false, failed: String::new() };
-    let write = carry_out(view, actor, (&mut head, guard), (version, version, &migration), plan)?;
+    let write = carry_out(view, actor, &mut head, guard, version, &migration, plan)?;
     Ok((Some(write), planned))
 }
 
@@ -329,8 +329,7 @@ pub fn undo(view: &View, actor: &Actor, version: u64, rules: Rules) -> Result<(W
     let plan = Plan::new(view, actor, &changes, Basis { digits, rules, is_undone: true })?;
     let planned = plan.planned.clone();
     let migration = StoredMigration { back: true, failed: String::new(), ..migration };
-    let leads_to = migration.after;
-    let write = carry_out(view, actor, (&mut head, guard), (version, leads_to, &migration), plan)?;
+    let write = carry_out(view, actor, &mut head, guard, version, &migration, plan)?;
     Ok((write, planned))
 }
 
@@ -338,8 +337,10 @@ pub fn undo(view: &View, actor: &Actor, version: u64, rules: Rules) -> Result<(W
 fn carry_out(
     view: &View,
     actor: &Actor,
-    (head, guard): (&mut Head, Compare),
-    (version, leads_to, migration): (u64, u64, &StoredMigration),
+    head: &mut Head,
+    guard: Compare,
+    version: u64,
+    migration: &StoredMigration,
     plan: Plan,
 ) -> Result<Write> {
     let Plan { drafts, dropped, basis, .. } = plan;
@@ -368,7 +369,7 @@ fn carry_out(
                 vec![],
             );
         }
-        head.applied = leads_to;
+        head.applied = if migration.back { migration.after } else { version };
     } else {
         if !dropped.is_empty() || drafts.iter().any(|draft| draft.there.is_none()) {
             let rule = format!(
@@ -379,7 +380,7 @@ fn carry_out(
             return Err(Error::Refused(rule));
         }
         for draft in &drafts {
-            all.prepare(&draft.name, (version, &draft.wanted(&basis)?))?;
+            all.prepare(&draft.name, version, &draft.wanted(&basis)?)?;
         }
         let tasks = drafts.iter().map(|draft| Task::new(&draft.name)).collect();
         head.work = Some(Work { version, back: migration.back, paused: false, ends: false, tasks });
@@ -430,7 +431,7 @@ pub fn list(view: &View, actor: &Actor, version: u64) -> Result<(Vec<Migration>,
         let user = key.user_bytes();
         let version = user.last_chunk::<8>().ok_or_else(|| broken("its key is malformed".into()))?;
         bytes += record.value.len();
-        found.push(migration.shown((&head, &in_effect), u64::from_be_bytes(*version), &record));
+        found.push(migration.shown(&head, &in_effect, u64::from_be_bytes(*version), &record));
     }
     Ok((found, count == limits::PAGE_MAX))
 }

@@ -27,14 +27,14 @@ impl Plan {
     pub(super) fn new(view: &View, actor: &Actor, changes: &[Change], basis: Basis) -> Result<Self> {
         let mut plan = Self { basis, ..Self::default() };
         for (at, change) in changes.iter().enumerate() {
-            let (said, breaking) = plan.add(view, actor, change).map_err(|error| match error {
+            let planned = plan.add(view, actor, change).map_err(|error| match error {
                 Error::Refused(why) => Error::Refused(format!("change {}: {why}", at + 1)),
                 Error::InvalidArgument { field, value, rule } => {
                     Error::InvalidArgument { field: format!("change {}: {field}", at + 1), value, rule }
                 }
                 error => error,
             })?;
-            plan.planned.push(Planned { change: said, breaking });
+            plan.planned.push(planned);
         }
         Ok(plan)
     }
@@ -63,7 +63,9 @@ impl Plan {
         &mut self,
         view: &View,
         actor: &Actor,
-        (name, field, using): (&str, Option<&String>, Option<&Using>),
+        name: &str,
+        field: Option<&String>,
+        using: Option<&Using>,
     ) -> Result<&mut Draft> {
         let is_undone = self.basis.is_undone;
         let draft = self.draft(view, actor, name)?;
@@ -88,11 +90,11 @@ impl Plan {
     }
 
     /// Applies a change. Answers a description, and whether it may break programs that use the collection.
-    fn add(&mut self, view: &View, actor: &Actor, change: &Change) -> Result<(String, bool)> {
+    fn add(&mut self, view: &View, actor: &Actor, change: &Change) -> Result<Planned> {
         Ok(match change {
             Change::CreateCollection(new) => {
                 self.create(view, actor, new)?;
-                (format!("creates the collection {}", new.name), false)
+                Planned { change: format!("creates the collection {}", new.name), breaking: false }
             }
             Change::DropCollection(name) => {
                 let full = own_name(actor, name)?;
@@ -100,33 +102,39 @@ impl Plan {
                     return Err(Error::Refused(format!("{full} is changed by an earlier change")));
                 }
                 self.dropped.push(full);
-                (format!("drops the collection {name} with its documents"), true)
+                Planned { change: format!("drops the collection {name} with its documents"), breaking: true }
             }
             Change::SetSchema { collection, schema } => {
                 self.draft(view, actor, collection)?.set_schema(schema);
-                (format!("{collection}: gets another schema"), true)
+                Planned { change: format!("{collection}: gets another schema"), breaking: true }
             }
             Change::AddField { collection, field, rules, using } => {
-                let draft = self.with(view, actor, (collection, None, using.as_ref()))?;
+                let draft = self.with(view, actor, collection, None, using.as_ref())?;
                 let breaking = draft.add_field(field, rules, using.as_ref())?;
-                (format!("{collection}: gets the field {field}"), breaking)
+                Planned { change: format!("{collection}: gets the field {field}"), breaking }
             }
             Change::RenameField { collection, from, to } => {
-                self.with(view, actor, (collection, Some(from), None))?.rename(from, to)?;
-                (format!("{collection}: {from} is called {to}"), true)
+                self.with(view, actor, collection, Some(from), None)?.rename(from, to)?;
+                Planned { change: format!("{collection}: {from} is called {to}"), breaking: true }
             }
             Change::ChangeField { collection, field, rules, using } => {
-                let draft = self.with(view, actor, (collection, Some(field), using.as_ref()))?;
+                let draft = self.with(view, actor, collection, Some(field), using.as_ref())?;
                 draft.change_field(field, rules.as_ref(), using.as_ref())?;
-                (format!("{collection}: {field} has other rules or values"), true)
+                Planned { change: format!("{collection}: {field} has other rules or values"), breaking: true }
             }
             Change::DropField { collection, field } => {
-                self.with(view, actor, (collection, Some(field), None))?.drop_field(field)?;
-                (format!("{collection}: {field} goes, with the indexes that it is in"), true)
+                self.with(view, actor, collection, Some(field), None)?.drop_field(field)?;
+                Planned {
+                    change: format!("{collection}: {field} goes, with the indexes that it is in"),
+                    breaking: true,
+                }
             }
             Change::AddIndex(index) => {
                 let spec = specified(index, &self.basis)?;
-                (self.draft(view, actor, &index.collection)?.add_index(&index.collection, spec)?, false)
+                Planned {
+                    change: self.draft(view, actor, &index.collection)?.add_index(&index.collection, spec)?,
+                    breaking: false,
+                }
             }
             Change::DropIndex { collection, name } => {
                 self.draft(view, actor, collection)?.drop_index(collection, name)?
@@ -134,16 +142,16 @@ impl Plan {
             Change::AddCheck { collection, name, that, filter } => {
                 let rule = Rule { name: name.clone(), that: that.clone(), filter: filter.clone() };
                 self.draft(view, actor, collection)?.add_check(rule)?;
-                (format!("{collection}: gets the check {name:?}"), false)
+                Planned { change: format!("{collection}: gets the check {name:?}"), breaking: false }
             }
             Change::DropCheck { collection, name } => {
                 self.draft(view, actor, collection)?.drop_check(name)?;
-                (format!("{collection}: loses the check {name:?}"), true)
+                Planned { change: format!("{collection}: loses the check {name:?}"), breaking: true }
             }
             Change::Update { collection, filter, update } => {
                 let at = self.position(view, actor, collection)?;
                 self.drafts.get_mut(at).map_or(Ok(()), |draft| draft.update(filter, update, &self.basis))?;
-                (format!("{collection}: documents are updated"), false)
+                Planned { change: format!("{collection}: documents are updated"), breaking: false }
             }
         })
     }

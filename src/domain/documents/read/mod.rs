@@ -24,6 +24,9 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use self::{projection::Projection, related::Related, text_search::Window};
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use super::compat::{check_still, count, distinct, get};
 use super::{
     access::{
         self, Actor,
@@ -126,10 +129,8 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
     })?;
     let projection = Projection::parse(include, exclude)?;
     related::check_count(related)?;
-    let window = Window::new((*limit, *skip, cursor), fingerprint, !order.is_empty())?;
-    let actor = actor.clone();
-    let related = related.clone();
-    Ok(Search { actor, collection, matcher, order, projection, related, terms, window })
+    let window = Window::new(*limit, *skip, cursor, fingerprint, !order.is_empty())?;
+    Ok(Search { actor: actor.clone(), collection, matcher, order, projection, related: related.clone(), terms, window })
 }
 
 impl Search {
@@ -144,7 +145,7 @@ impl Search {
         let collection = readable(view, &self.actor, &self.collection)?;
         self.terms.check(view)?;
         let among = row_level::among(view, &self.actor, &collection, &self.matcher)?;
-        let related = Related::new(view, &self.actor, (&collection, &self.related))?;
+        let related = Related::new(view, &self.actor, &collection, &self.related)?;
         let documents = Documents {
             related: related.as_ref(),
             window: self.window.clone(),
@@ -188,9 +189,16 @@ impl<'s> Documents<'s> {
         projection: &'s Projection,
     ) -> Self {
         let text = matcher.text().map(|wanted| (wanted, index::of_text(collection)));
-        let seen = seen.as_ref();
-        let window = Window::default();
-        Self { collection, matcher, seen, order, projection, text, window, related: None }
+        Self {
+            collection,
+            matcher,
+            seen: seen.as_ref(),
+            order,
+            projection,
+            text,
+            window: Window::default(),
+            related: None,
+        }
     }
 
     /// Whether the caller sees the document with this id.
@@ -213,13 +221,14 @@ impl<'s> Documents<'s> {
         let (indexes, building) = index::usable(view, self.collection, self.matcher)?;
         let (plan, keys_examined) = plan(view, &indexes, &tests, self.order.by(moments).as_deref())?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
-        self.run(view, (terms, explanation), &plan)
+        self.run(view, terms, explanation, &plan)
     }
 
     fn run(
         &self,
         view: &View,
-        (terms, explanation): (&Paging, Explanation),
+        terms: &Paging,
+        explanation: Explanation,
         plan: &Plan<'_>,
     ) -> Result<ResultPage<document::Document>> {
         if terms.has_zero_limit() {
@@ -299,7 +308,7 @@ impl Searchable for Documents<'_> {
 
     fn item(&self, view: &View, key: &Key, record: &Record) -> Result<(document::Document, usize)> {
         let opened = self.collection.opened(view, key, record)?;
-        let related = self.related.map(|related| related.of(view, (key, opened.text()))).transpose()?;
+        let related = self.related.map(|related| related.of(view, key, opened.text())).transpose()?;
         let mut shown = opened.shown(record, self.projection);
         if let Some(related) = related {
             related::join(&mut shown, &related)?;
@@ -310,11 +319,13 @@ impl Searchable for Documents<'_> {
 }
 
 /// One document by its id. Errors: `InvalidArgument`; `NotFound` for the collection or the document; `PermissionDenied`.
-pub fn get(
+pub fn get_document(
     view: &View,
     actor: &Actor,
-    (name, id): (&str, &str),
-    (include, exclude): (&[String], &[String]),
+    name: &str,
+    id: &str,
+    include: &[String],
+    exclude: &[String],
 ) -> Result<document::Document> {
     let projection = Projection::parse(include, exclude)?;
     check::check_name("id", id, limits::KEY_BYTES)?;
@@ -336,7 +347,7 @@ pub(super) fn missing(collection: &Collection, id: &str) -> Error {
 /// The number of documents that a filter matches.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`.
-pub fn count(view: &View, actor: &Actor, (name, filter): (&str, &str)) -> Result<u64> {
+pub fn count_documents(view: &View, actor: &Actor, name: &str, filter: &str) -> Result<u64> {
     let matcher = Matcher::parse(filter)?;
     let collection = readable(view, actor, &actor.full_name(name)?)?;
     let among = row_level::among(view, actor, &collection, &matcher)?;
@@ -358,7 +369,7 @@ pub(super) fn held(view: &View, collection: &Collection, rows: &Rows) -> Result<
     Ok((count, bytes))
 }
 
-/// The scope of the documents of a collection; `None` if the actor sees only its own. Errors: as of [`count`].
+/// The scope of the documents of a collection; `None` if the actor sees only its own. Errors: as of [`count_documents`].
 pub fn documents_of(view: &View, actor: &Actor, name: &str) -> Result<Option<ScopeId>> {
     let collection = readable(view, actor, &actor.full_name(name)?)?;
     let rows = row_level::of(view, actor, &collection)?;
@@ -368,10 +379,10 @@ pub fn documents_of(view: &View, actor: &Actor, name: &str) -> Result<Option<Sco
 /// Checks access again before an answer is sent: what is shown is of an older state (`views.1`), and the actor's rights may
 /// have been revoked in the newest one (`views.0`). This covers the collection and the documents that are shown along by the
 /// relations that are followed. Errors: `NotFound`, `PermissionDenied`.
-pub fn check_still(views: (&View, &View), actor: &Actor, (name, followed): (&str, &[String])) -> Result<()> {
-    let collection = readable(views.0, actor, &actor.full_name(name)?)?;
-    row_level::check_still(views, actor, &collection)?;
-    related::check_still(views, actor, (&collection, followed))
+pub fn recheck_access(newest: &View, snapshot: &View, actor: &Actor, name: &str, followed: &[String]) -> Result<()> {
+    let collection = readable(newest, actor, &actor.full_name(name)?)?;
+    row_level::recheck_access(newest, snapshot, actor, &collection)?;
+    related::recheck_access(newest, snapshot, actor, &collection, followed)
 }
 
 /// Finds documents that do not fit the schema of their collection, in the part of it that begins behind the id `behind`.
@@ -400,7 +411,7 @@ pub fn misfits(view: &View, actor: &Actor, name: &str, behind: &str) -> Result<(
 /// list is a value of its own; documents without the field contribute none.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; `Refused` if they are too many.
-pub fn distinct(view: &View, actor: &Actor, name: &str, (field, filter): (&str, &str)) -> Result<Vec<String>> {
+pub fn distinct_values(view: &View, actor: &Actor, name: &str, field: &str, filter: &str) -> Result<Vec<String>> {
     let matcher = Matcher::parse(filter)?;
     let path = path::parse("field", field)?;
     let collection = readable(view, actor, &actor.full_name(name)?)?;

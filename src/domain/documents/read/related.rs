@@ -100,7 +100,7 @@ fn denied(actor: &Actor, name: &str) -> Error {
 impl Followed<'_> {
     /// The documents that are related to one, as JSON. `room`: how many bytes they may still take. Errors: `Refused` if they
     /// take more.
-    fn of(&self, view: &View, (key, text): (&Key, &str), room: &mut usize) -> Result<String> {
+    fn of(&self, view: &View, key: &Key, text: &str, room: &mut usize) -> Result<String> {
         let projection = Projection::default();
         let seen = self.rows.as_ref().map(Rows::own);
         let id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
@@ -145,7 +145,8 @@ impl Followed<'_> {
             while found.len() < REFERRERS && left > 0 {
                 let referrers = view.referrers_in(key, self.other.documents(), last.as_ref(), REFERRERS)?;
                 let Some(end) = referrers.last() else { break };
-                (last, left) = (Some(end.clone()), left.saturating_sub(referrers.len()));
+                last = Some(end.clone());
+                left = left.saturating_sub(referrers.len());
                 for referrer in &referrers {
                     if found.len() < REFERRERS {
                         found.extend(show(referrer, Some(&id))?);
@@ -180,7 +181,8 @@ impl<'q> Related<'q> {
     pub(in crate::documents) fn new(
         view: &View,
         actor: &Actor,
-        (collection, names): (&Collection, &'q [String]),
+        collection: &Collection,
+        names: &'q [String],
     ) -> Result<Option<Self>> {
         let followed = names.iter().map(|name| followed(view, actor, collection, name)).collect::<Result<Vec<_>>>()?;
         Ok(Some(Self(followed)).filter(|related| !related.0.is_empty()))
@@ -188,7 +190,7 @@ impl<'q> Related<'q> {
 
     /// The value of `_related` for a document, as JSON; `text` is the whole document. Errors: `Refused` if it is too large
     /// for one answer.
-    pub(in crate::documents) fn of(&self, view: &View, (key, text): (&Key, &str)) -> Result<String> {
+    pub(in crate::documents) fn of(&self, view: &View, key: &Key, text: &str) -> Result<String> {
         let mut related = String::from("{");
         let mut room = limits::LIST_BYTES;
         for (at, relation) in self.0.iter().enumerate() {
@@ -196,7 +198,7 @@ impl<'q> Related<'q> {
                 related.push(',');
             }
             write_name(relation.name, &mut related);
-            related.push_str(&relation.of(view, (key, text), &mut room)?);
+            related.push_str(&relation.of(view, key, text, &mut room)?);
         }
         Ok(related + "}")
     }
@@ -217,14 +219,16 @@ pub(in crate::documents) fn check_count(names: &[String]) -> Result<()> {
 
 /// Checks access again before an answer is sent: the actor must still be allowed to see the related documents, which are
 /// shown as of an older state. Relations that no longer exist are skipped. Errors: `PermissionDenied`.
-pub(in crate::documents) fn check_still(
-    (newest, shown): (&View, &View),
+pub(in crate::documents) fn recheck_access(
+    newest: &View,
+    shown: &View,
     actor: &Actor,
-    (collection, names): (&Collection, &[String]),
+    collection: &Collection,
+    names: &[String],
 ) -> Result<()> {
     for name in names {
         match followed(newest, actor, collection, name) {
-            Ok(Followed { other, .. }) => row_level::check_still((newest, shown), actor, &other)?,
+            Ok(Followed { other, .. }) => row_level::recheck_access(newest, shown, actor, &other)?,
             Err(denied @ Error::PermissionDenied(_)) => return Err(denied),
             Err(_) => {}
         }

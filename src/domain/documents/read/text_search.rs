@@ -35,11 +35,7 @@ pub(super) struct Window {
 
 impl Window {
     /// The window of a page with these terms. Errors: `InvalidArgument`, as of [`Paging::new`].
-    pub(super) fn new(
-        (limit, offset, cursor): (Option<u32>, u64, &str),
-        fingerprint: u64,
-        sorted: bool,
-    ) -> Result<Self> {
+    pub(super) fn new(limit: Option<u32>, offset: u64, cursor: &str, fingerprint: u64, sorted: bool) -> Result<Self> {
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let after = Cursor::parse(cursor, fingerprint)?.map(|cursor| cursor.position);
         // The cursor of a sorted query holds more than a key. But then all documents are needed anyway.
@@ -103,7 +99,7 @@ impl Documents<'_> {
             let part = Part { ranked, after: self.window.after.as_ref(), most };
             let scored = searched.ranked.part(view, part)?;
             let plan = searched.plan(&scored, ranked);
-            let mut found = self.run(view, (terms, searched.explanation(&plan)), &plan)?;
+            let mut found = self.run(view, terms, searched.explanation(&plan), &plan)?;
             let is_all = most.is_none_or(|most| scored.len() < most);
             // A page that ended before the last of these documents would be the same with more of them.
             if is_all || !found.next_cursor.is_empty() || terms.has_zero_limit() {

@@ -22,6 +22,9 @@ use meshstore_core::{View, constants::REPLACED_BYTES};
 use time::{Date, OffsetDateTime, format_description::well_known::Rfc3339, macros::format_description};
 
 use super::{Policy, find};
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use crate::documents::compat::look;
 use crate::{
     Write,
     documents::{
@@ -170,10 +173,8 @@ impl Looking<'_> {
                 Err(who) => return Ok(Err(who)),
             };
             for other in taken.into_iter().filter(|other| other != key) {
-                let (Some(of), Some(record)) = (self.around.get(&other.scope().scope), self.view.record(&other)?)
-                else {
-                    continue;
-                };
+                let Some(record) = self.view.record(&other)? else { continue };
+                let Some(of) = self.around.get(&other.scope().scope) else { continue };
                 bytes += record.value.len();
                 if bytes > GOING_BYTES {
                     return Ok(Err(format!("more than {GOING_BYTES} bytes go with {}", id(key))));
@@ -196,14 +197,10 @@ impl Looking<'_> {
 
 /// Searches a part of a collection, behind one id and up to another. `None`: the collection is gone, or has another policy
 /// now.
-pub fn look(
-    view: &View,
-    policy: &Policy,
-    (behind, until): (&[u8], Option<&[u8]>),
-    now_ms: u64,
-) -> Result<Option<Part>> {
+pub fn scan(view: &View, policy: &Policy, behind: &[u8], until: Option<&[u8]>, now_ms: u64) -> Result<Option<Part>> {
     let name = &policy.retained.collection;
-    let (Some(collection), Some(now)) = (Collection::find(view, name)?, find(view, name)?) else { return Ok(None) };
+    let Some(collection) = Collection::find(view, name)? else { return Ok(None) };
+    let Some(now) = find(view, name)? else { return Ok(None) };
     let retention = &policy.retained.retention;
     if now.retained.retention != *retention {
         return Ok(None);
@@ -239,7 +236,10 @@ pub fn look(
                         bytes += due.bytes;
                         part.due.push(due);
                     }
-                    Err(who) => (part.held, part.held_by) = (part.held + 1, who),
+                    Err(who) => {
+                        part.held += 1;
+                        part.held_by = who;
+                    }
                 },
             }
             if part.looked >= LOOKED || part.due.len() >= DUE || bytes >= DUE_BYTES {
@@ -269,14 +269,15 @@ pub struct Deletion {
 /// that have changed since they were found stay. `None`: the collection has another policy now.
 pub fn delete(view: &View, policy: &Policy, due: &[Due], mut most: usize) -> Result<Option<Deletion>> {
     let name = &policy.retained.collection;
-    let (Some(collection), Some(now)) = (Collection::find(view, name)?, find(view, name)?) else { return Ok(None) };
+    let Some(collection) = Collection::find(view, name)? else { return Ok(None) };
+    let Some(now) = find(view, name)? else { return Ok(None) };
     if now.retained.retention != policy.retained.retention {
         return Ok(None);
     }
     let around = schema::around(view, &collection)?;
     let looking = Looking { view, around, archive: false };
     loop {
-        let chosen = choose(&looking, &collection, (due, most))?;
+        let chosen = choose(&looking, &collection, due, most)?;
         match chosen.write(view, &now, &collection, &looking) {
             // Together they may affect too many others, or one of them cannot be deleted while the rest can. So fewer are
             // tried.
@@ -284,9 +285,7 @@ pub fn delete(view: &View, policy: &Policy, due: &[Due], mut most: usize) -> Res
                 most = chosen.found.len() / 2;
             }
             Err(error @ (Error::Refused(_) | Error::InvalidArgument { .. })) => {
-                let taken = chosen.taken;
-                let held_by = error.to_string();
-                return Ok(Some(Deletion { write: None, taken, deleted: 0, held_by }));
+                return Ok(Some(Deletion { write: None, taken: chosen.taken, deleted: 0, held_by: error.to_string() }));
             }
             made => return made.map(Some),
         }
@@ -301,7 +300,7 @@ struct Chosen {
     taken: usize,
 }
 
-fn choose(looking: &Looking<'_>, collection: &Collection, (due, most): (&[Due], usize)) -> Result<Chosen> {
+fn choose(looking: &Looking<'_>, collection: &Collection, due: &[Due], most: usize) -> Result<Chosen> {
     let mut chosen = Chosen { found: vec![], going: BTreeMap::new(), taken: 0 };
     let mut bytes = 0;
     let revisions = |due: &Due| -> BTreeMap<Key, u64> {

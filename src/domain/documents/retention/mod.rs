@@ -166,10 +166,13 @@ pub fn set(view: &View, actor: &Actor, name: &str, retention: &DocumentRetention
     let (collection, mut guards) = administered(view, actor, name)?;
     let before = find(view, collection.name())?;
     let revision = before.as_ref().map_or(0, |policy| policy.revision);
-    let (deleted, archived) = before.map_or((0, 0), |policy| (policy.retained.deleted, policy.retained.archived));
-    let collection_name = collection.name().into();
-    let retention = retention.clone();
-    let retained = Retained { collection: collection_name, retention, deleted, archived, ..Retained::default() };
+    let retained = Retained {
+        collection: collection.name().into(),
+        retention: retention.clone(),
+        deleted: before.as_ref().map_or(0, |policy| policy.retained.deleted),
+        archived: before.as_ref().map_or(0, |policy| policy.retained.archived),
+        ..Retained::default()
+    };
     let policy = Policy { retained, revision };
     guards.push(policy.guard());
     Ok(Write::guarded(guards, vec![policy.put(&collection)]))

@@ -7,9 +7,9 @@ use meshstore_api::model::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{due::look, *};
+use super::{due::scan, *};
 use crate::{
-    documents::{collection::declare, write::insert},
+    documents::{collection::declare_collection, write::insert_documents},
     mesh::testing::Pairs,
 };
 
@@ -23,11 +23,11 @@ fn shop() -> Actor {
 
 fn store(documents: &[(&str, Json)]) -> Pairs {
     let mut pairs = Pairs::default();
-    let (write, _) = declare(&pairs.view(9), &shop(), ("events", &Declaration::default(), false)).unwrap();
+    let (write, _) = declare_collection(&pairs.view(9), &shop(), "events", &Declaration::default(), false).unwrap();
     pairs.put(write.unwrap());
     for (id, document) in documents {
         let document = NewDocument { json: document.to_string(), id: (*id).into() };
-        let inserts = insert(&pairs.view(9), &shop(), "events", (&[document], false)).unwrap();
+        let inserts = insert_documents(&pairs.view(9), &shop(), "events", &[document], false).unwrap();
         pairs.put(inserts.write.unwrap());
     }
     pairs
@@ -119,7 +119,7 @@ fn a_date_is_understood_however_it_is_written() {
         ("zero", json!({"at": 0})),
     ]);
     let policy = keep(&mut pairs, "at", false);
-    let part = look(&pairs.view(9), &policy, (b"", None), NOW_MS).unwrap().unwrap();
+    let part = scan(&pairs.view(9), &policy, b"", None, NOW_MS).unwrap().unwrap();
     let ids: Vec<String> = part.due.iter().map(|due| due.id()).collect();
     assert_eq!(ids, ["day", "early", "list-old", "ms", "offset", "seconds"]);
     assert_eq!((part.undated, part.held, part.behind, part.quiet_until_ms), (11, 0, None, 0));
@@ -131,10 +131,10 @@ fn documents_go_with_what_is_counted_of_them() {
     let documents: Vec<(&str, Json)> = documents.iter().map(|(id, json)| (id.as_str(), json.clone())).collect();
     let mut pairs = store(&documents);
     let policy = keep(&mut pairs, "", true);
-    let early = look(&pairs.view(9), &policy, (b"e000", Some(b"e009")), DAY_MS).unwrap().unwrap();
+    let early = scan(&pairs.view(9), &policy, b"e000", Some(b"e009"), DAY_MS).unwrap().unwrap();
     assert_eq!((early.looked, early.due.len(), early.behind), (9, 0, None));
     assert_eq!(early.quiet_until_ms, 30 * DAY_MS + 10, "before that nothing needs to be read");
-    let part = look(&pairs.view(9), &policy, (b"e000", None), NOW_MS).unwrap().unwrap();
+    let part = scan(&pairs.view(9), &policy, b"e000", None, NOW_MS).unwrap().unwrap();
     assert_eq!((part.due.len(), part.behind), (599, None));
     let first = part.due[0].going.values().next().unwrap();
     assert_eq!((first.collection.as_str(), first.json.as_str()), ("shop.events", r#"{"_id":"e001","n":1}"#));
@@ -153,7 +153,7 @@ fn documents_go_with_what_is_counted_of_them() {
     assert!(due::delete(&pairs.view(9), &policy, &part.due, due::TOGETHER).unwrap().unwrap().write.is_none());
     // Nothing is deleted that was found by another policy.
     let other = keep(&mut pairs, "at", false);
-    assert!(look(&pairs.view(9), &policy, (b"", None), NOW_MS).unwrap().is_none());
+    assert!(scan(&pairs.view(9), &policy, b"", None, NOW_MS).unwrap().is_none());
     assert!(due::delete(&pairs.view(9), &policy, &part.due, due::TOGETHER).unwrap().is_none());
     assert_eq!(other.retained.deleted, 599, "what was counted stays");
 }

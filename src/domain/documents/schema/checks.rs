@@ -96,7 +96,7 @@ impl Constraint {
     /// Parses the check at index `at` of a schema with these fields. `written`: its filter, as it was declared.
     ///
     /// Errors: `InvalidArgument`.
-    pub(super) fn new(at: usize, (rule, written): (&Rule, &str), fields: &Fields) -> Result<Self> {
+    pub(super) fn new(at: usize, rule: &Rule, written: &str, fields: &Fields) -> Result<Self> {
         let Rule { name, that, filter } = rule;
         let place = format!("schema.checks[{at}]");
         let (said, test) = match (that.as_str(), filter) {
@@ -116,9 +116,8 @@ impl Constraint {
             Test::Lets(matcher) => matcher.matches(document),
             Test::Relates(left, operator, right) => {
                 let is_moment = [left, right].into_iter().any(|operand| operand.is_moment(document.known.moments));
-                let (Some(left), Some(right)) = (left.of(document, is_moment), right.of(document, is_moment)) else {
-                    return true;
-                };
+                let Some(left) = left.of(document, is_moment) else { return true };
+                let Some(right) = right.of(document, is_moment) else { return true };
                 // Values that cannot be compared break the rule.
                 query::check(*operator, &path::text_of(&right), "check").is_ok_and(|check| check.holds(&left))
             }
@@ -151,7 +150,7 @@ impl Constraint {
                 match (left, right) {
                     (Operand::Field(field), Operand::Constant(constant))
                     | (Operand::Constant(constant), Operand::Field(field)) => {
-                        schema.check_constant((field, *operator), constant).map_err(wrong)
+                        schema.check_constant(field, *operator, constant).map_err(wrong)
                     }
                     _ => Ok(()),
                 }
@@ -288,7 +287,7 @@ impl Schema {
     }
 
     /// Checks that a constant can be compared in this way with the values of a field. Errors: the rule that it breaks.
-    fn check_constant(&self, (path, operator): (&Path, Operator), constant: &Value<'_>) -> Result<(), String> {
+    fn check_constant(&self, path: &Path, operator: Operator, constant: &Value<'_>) -> Result<(), String> {
         let kind = self.declared.fields.get(&path.to_string()).map_or(FieldType::Any, |rules| rules.kind);
         let is_within = match constant {
             Value::Number(_) => matches!(kind, FieldType::Any | FieldType::Integer | FieldType::Number),

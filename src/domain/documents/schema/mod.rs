@@ -108,7 +108,7 @@ impl Schema {
         let fields = fields.collect::<Result<_>>()?;
         let checks = declared.checks.iter().enumerate();
         let filter = |at: usize| said(&["checks", &at.to_string(), "filter"]);
-        let checks = checks.map(|(at, rule)| Constraint::new(at, (rule, filter(at)), &declared.fields));
+        let checks = checks.map(|(at, rule)| Constraint::new(at, rule, filter(at), &declared.fields));
         let checks = checks.collect::<Result<_>>()?;
         let of = |kind: FieldType| {
             let fields = declared.fields.iter().filter(|(_, rules)| rules.kind == kind);
@@ -260,7 +260,8 @@ impl Schema {
     /// breaks.
     pub(super) fn check(
         &self,
-        (collection, relations): (&str, &[StoredRelation]),
+        collection: &str,
+        relations: &[StoredRelation],
         document: &Document<'_>,
     ) -> Result<Vec<Link>, Misfit> {
         if self.declared.level == Level::Off {

@@ -163,7 +163,7 @@ pub(in crate::documents) fn release(
     view: &View,
     known: &BTreeMap<u32, Collection>,
     going: &[Key],
-    reaches: impl Fn(&Collection, (&Key, &Key)) -> Result<()>,
+    reaches: impl Fn(&Collection, &Key, &Key) -> Result<()>,
 ) -> Result<Released> {
     let mut gone: BTreeSet<Key> = going.iter().cloned().collect();
     if known.is_empty() {
@@ -180,7 +180,7 @@ pub(in crate::documents) fn release(
             let Some(source) = known.get(&referrer.scope().scope) else { continue };
             let how = how(source, &target, &referrer, view)?;
             if matches!(how, Some(OnDelete::Cascade | OnDelete::SetNull)) && !gone.contains(&referrer) {
-                reaches(source, (&target, &referrer))?;
+                reaches(source, &target, &referrer)?;
             }
             match how {
                 Some(OnDelete::Cascade) if gone.insert(referrer.clone()) => queue.push_back(referrer),

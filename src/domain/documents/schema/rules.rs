@@ -107,11 +107,16 @@ impl Field {
         let options = jsonschema::options().should_validate_formats(true).with_pattern_options(patterns);
         let validator = options.build(&schema(rules));
         let validator = validator.map_err(|error| Error::invalid(&place, "", format!("has invalid rules: {error}")))?;
-        let unique = rules.unique;
-        let dated = rules.kind == FieldType::Datetime;
-        let exact = Exact::read(text);
-        let required = rules.required;
-        let field = Self { name: name.into(), path, text: text.into(), required, unique, dated, validator, exact };
+        let field = Self {
+            name: name.into(),
+            path,
+            text: text.into(),
+            required: rules.required,
+            unique: rules.unique,
+            dated: rules.kind == FieldType::Datetime,
+            validator,
+            exact: Exact::read(text),
+        };
         match rules.default.as_ref().and_then(|default| field.invalid(default)) {
             Some(rule) => Err(Error::invalid(format!("{place}.default"), "", rule)),
             None => Ok(field),

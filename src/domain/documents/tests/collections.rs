@@ -42,7 +42,7 @@ fn a_declaration_says_how_a_collection_is_to_be() {
         collection::Declared { name: "shop.things".into(), ..Default::default() }
     );
     let declare = |name: &str, declaration: &Declaration| {
-        collection::declare(&store.0.view(9), &shop(), (name, declaration, false))
+        collection::declare_collection(&store.0.view(9), &shop(), name, declaration, false)
     };
     for name in ["", "a/b", "..", "a b", "shop.a.b", ".a", "a.", "é", &"x".repeat(129)] {
         assert_eq!(wrong_field(declare(name, &Declaration::default())), "collection", "{name}");
@@ -80,7 +80,7 @@ fn others_may_do_what_was_granted_to_them() {
     let view = |store: &Store| store.0.view(9);
     let query = DocumentQuery::default();
     let find = |store: &Store| search(&reader, "shop.things", &query).unwrap().read(&view(store));
-    let delete = |store: &Store| write::delete(&view(store), &reader, "shop.things", ("{}", 0, None));
+    let delete = |store: &Store| write::delete_documents(&view(store), &reader, "shop.things", "{}", 0, None);
     assert!(matches!(find(&store), Err(Error::PermissionDenied(_))));
     let grant = |permission| Grant {
         collection: COLLECTION.into(),
@@ -105,9 +105,9 @@ fn others_may_do_what_was_granted_to_them() {
     assert!(access::grant(&view(&store), &reader, &others).is_ok());
     let itself = Grant { collection: "shop.things".into(), service: "reader".into(), ..grant(Permission::Admin) };
     assert_eq!(wrong_field(access::grant(&view(&store), &reader, &itself)), "service");
-    store.0.put(access::revoke(&view(&store), &shop(), (COLLECTION, "reader")).unwrap());
+    store.0.put(access::revoke_grant(&view(&store), &shop(), COLLECTION, "reader").unwrap());
     assert!(matches!(find(&store), Err(Error::PermissionDenied(_))));
-    let gone = access::revoke(&view(&store), &shop(), (COLLECTION, "reader"));
+    let gone = access::revoke_grant(&view(&store), &shop(), COLLECTION, "reader");
     assert!(matches!(gone, Err(Error::NotFound { kind: "grant", .. })));
     let own = Grant { service: "shop".into(), ..grant(Permission::Read) };
     assert_eq!(wrong_field(access::grant(&view(&store), &shop(), &own)), "service");
@@ -169,7 +169,8 @@ fn a_bound_that_differs_in_its_last_digit_is_another() {
     let mut declare = |maximum: &str| {
         let schema = Some(format!(r#"{{"fields": {{"n": {{"maximum": {maximum}}}}}}}"#));
         let declaration = Declaration { schema, ..Declaration::default() };
-        let declared = collection::declare(&store.0.view(9), &shop(), (COLLECTION, &declaration, false)).unwrap();
+        let declared =
+            collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
         declared.0.into_iter().for_each(|write| store.0.put(write));
         declared.1.changed
     };

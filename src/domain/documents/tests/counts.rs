@@ -35,12 +35,14 @@ fn a_count_reads_only_what_the_index_finds_and_each_document_once() {
     let many = limits::INDEX_PICKED as u64 + 100;
     let document = |n: u64| NewDocument { json: json!({"n": n, "odd": n % 2}).to_string(), id: n.to_string() };
     for documents in (0..many + 1_000).map(document).collect::<Vec<_>>().chunks(500) {
-        store.0.put(write::insert(&store.0.view(9), &shop(), COLLECTION, (documents, false)).unwrap().write.unwrap());
+        store.0.put(
+            write::insert_documents(&store.0.view(9), &shop(), COLLECTION, documents, false).unwrap().write.unwrap(),
+        );
     }
     let count = |store: &Store, filter: Json| {
         let (report, examined) = mpsc::channel();
         let view = View::new(9, Box::new(Reporting(store.0.view(9), report)));
-        (read::count(&view, &shop(), (COLLECTION, &filter.to_string())).unwrap(), examined.try_recv().unwrap())
+        (read::count_documents(&view, &shop(), COLLECTION, &filter.to_string()).unwrap(), examined.try_recv().unwrap())
     };
     assert_eq!(count(&store, json!({"n": {"$gte": 1_000}})), (many, many));
     assert_eq!(count(&store, json!({"n": {"$gte": 1_000}, "odd": 1})), (many / 2, many));

@@ -29,7 +29,8 @@ fn declare(store: &mut Store, schema: bool) -> collection::Declared {
     let indexes =
         vec![IndexSpec::ascending("at"), IndexSpec::of([SortField::ascending("kind"), SortField::descending("at")])];
     let declaration = Declaration { schema, indexes: Some(indexes), ..Declaration::default() };
-    let (write, declared) = collection::declare(&store.0.view(9), &shop(), (COLLECTION, &declaration, false)).unwrap();
+    let (write, declared) =
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
     write.into_iter().for_each(|write| store.0.put(write));
     store.build();
     declared
@@ -120,7 +121,8 @@ fn what_is_no_date_is_before_and_behind_none() {
     let schema =
         json!({ "fields": { "at": { "type": "datetime" }, "day": { "type": "date" }, "note": {} } }).to_string();
     let declaration = Declaration { schema: Some(schema), ..Declaration::default() };
-    let (write, _) = collection::declare(&store.0.view(9), &shop(), (COLLECTION, &declaration, false)).unwrap();
+    let (write, _) =
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
     store.0.put(write.unwrap());
     store.insert("a", &json!({ "at": "2024-10-05T10:00:00Z", "day": "2024-10-05", "note": "2024-10-05" }));
     store.insert("b", &json!({ "at": "2026-12-20T10:00:00Z", "day": "2026-12-20", "note": "2026-12-20" }));
@@ -149,14 +151,23 @@ fn what_is_no_date_is_before_and_behind_none() {
                     place,
                     "{filter}"
                 );
-                assert_eq!(field(read::count(&view, &shop(), (COLLECTION, &filter)).map(drop)), place, "{filter}");
-                assert_eq!(field(read::distinct(&view, &shop(), COLLECTION, ("at", &filter)).map(drop)), place);
+                assert_eq!(
+                    field(read::count_documents(&view, &shop(), COLLECTION, &filter).map(drop)),
+                    place,
+                    "{filter}"
+                );
+                assert_eq!(field(read::distinct_values(&view, &shop(), COLLECTION, "at", &filter).map(drop)), place);
                 assert_eq!(field(write::update(&view, &shop(), COLLECTION, &modification).map(drop)), place);
-                assert_eq!(field(write::delete(&view, &shop(), COLLECTION, (&filter, 0, None)).map(drop)), place);
+                assert_eq!(
+                    field(write::delete_documents(&view, &shop(), COLLECTION, &filter, 0, None).map(drop)),
+                    place
+                );
             }
         }
         // In a field without dates, the text is compared as a text.
-        assert!(read::count(&view, &shop(), (COLLECTION, &json!({ "note": { "$lt": text } }).to_string())).is_ok());
+        assert!(
+            read::count_documents(&view, &shop(), COLLECTION, &json!({ "note": { "$lt": text } }).to_string()).is_ok()
+        );
     }
     for (filter, ids) in [
         (json!({ "at": { "$lt": "2024-09-01" } }), ""),
@@ -178,7 +189,7 @@ fn documents_that_lack_what_is_unique_are_no_duplicates() {
         let document =
             |(at, json): (usize, &serde_json::Value)| NewDocument { json: json.to_string(), id: at.to_string() };
         let documents: Vec<NewDocument> = documents.iter().enumerate().map(document).collect();
-        super::write::insert(&store.0.view(9), &shop(), COLLECTION, (&documents, false))
+        super::write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &documents, false)
     };
     let lacking = [json!({}), json!({}), json!({ "email": null, "a": null }), json!({ "a": 1 })];
     assert!(insert(&lacking).is_ok());

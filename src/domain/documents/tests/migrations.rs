@@ -125,13 +125,15 @@ fn who_writes_meanwhile_writes_what_fits_both() {
     let up = json!([{ "changeField": { "collection": COLLECTION, "field": "n", "rules": { "type": "integer", "maximum": 9 } } }]);
     store.begin(&new(1, &up, &json!([]))).unwrap();
     store.step();
-    let other = collection::declare(&store.0.view(9), &shop(), ("other", &Declaration::default(), false)).unwrap().0;
+    let other =
+        collection::declare_collection(&store.0.view(9), &shop(), "other", &Declaration::default(), false).unwrap().0;
     store.0.put(other.unwrap());
-    let swapped = collection::swap(&store.0.view(9), &shop(), ("other", COLLECTION)).unwrap_err().to_string();
+    let swapped = collection::swap_names(&store.0.view(9), &shop(), "other", COLLECTION).unwrap_err().to_string();
     assert!(swapped.contains("migration 1 of shop is under way"), "{swapped}");
     let insert = |store: &Store, id: &str, n: Json| {
         let document = NewDocument { json: json!({ "n": n }).to_string(), id: id.into() };
-        write::insert(&store.0.view(9), &shop(), COLLECTION, (&[document], false)).map(|inserts| inserts.write.unwrap())
+        write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &[document], false)
+            .map(|inserts| inserts.write.unwrap())
     };
     let many = insert(&store, "many", json!("many")).unwrap_err().to_string();
     assert!(many.contains("document.n") && many.contains("migration 1"), "{many}");
@@ -334,12 +336,12 @@ impl Store {
     }
 
     fn text(&self, id: &str) -> String {
-        super::read::get(&self.0.view(9), &shop(), (COLLECTION, id), (&[], &[])).unwrap().json
+        super::read::get_document(&self.0.view(9), &shop(), COLLECTION, id, &[], &[]).unwrap().json
     }
 
     fn try_insert(&self, document: &str) -> Result<(), Error> {
         let document = NewDocument { json: document.into(), id: "new".into() };
-        write::insert(&self.0.view(9), &shop(), COLLECTION, (&[document], false)).map(drop)
+        write::insert_documents(&self.0.view(9), &shop(), COLLECTION, &[document], false).map(drop)
     }
 }
 

@@ -57,14 +57,14 @@ impl Store {
     fn declare(&mut self, indexes: &[IndexSpec]) -> collection::Declared {
         let declaration = Declaration { indexes: Some(indexes.to_vec()), ..Declaration::default() };
         let (write, declared) =
-            collection::declare(&self.0.view(9), &shop(), (COLLECTION, &declaration, true)).unwrap();
+            collection::declare_collection(&self.0.view(9), &shop(), COLLECTION, &declaration, true).unwrap();
         write.into_iter().for_each(|write| self.0.put(write));
         declared
     }
 
     fn insert(&mut self, id: &str, document: &Json) {
         let document = NewDocument { json: document.to_string(), id: id.into() };
-        let inserts = write::insert(&self.0.view(9), &shop(), COLLECTION, (&[document], false)).unwrap();
+        let inserts = write::insert_documents(&self.0.view(9), &shop(), COLLECTION, &[document], false).unwrap();
         self.0.put(inserts.write.unwrap());
     }
 
@@ -100,7 +100,8 @@ impl Store {
             if found.next_cursor.is_empty() {
                 return (ids, first.unwrap());
             }
-            (query.cursor, query.skip) = (found.next_cursor, 0);
+            query.cursor = found.next_cursor;
+            query.skip = 0;
         }
     }
 
@@ -272,7 +273,7 @@ proptest! {
             let query = DocumentQuery { filter: filter.to_string(), sort, limit: Some(limit), skip, ..DocumentQuery::default() };
             let (ids, explanation) = store.pages(&query);
             prop_assert_eq!(&ids, &expected[expected.len().min(skip as usize)..], "{:?} {:?}", query, explanation);
-            let counted = read::count(&store.0.view(9), &shop(), (COLLECTION, &query.filter)).unwrap();
+            let counted = read::count_documents(&store.0.view(9), &shop(), COLLECTION, &query.filter).unwrap();
             prop_assert_eq!(counted, expected.len() as u64);
             prop_assert!(explanation.building.is_empty());
         }

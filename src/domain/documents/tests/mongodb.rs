@@ -27,9 +27,9 @@ fn read<T: DeserializeOwned + Default>(line: &str, name: &str) -> T {
     part(line, name).map(|text| serde_json::from_str(text).unwrap()).unwrap_or_default()
 }
 
-fn insert(store: &mut Store, (id, document): (&str, &str)) {
+fn insert(store: &mut Store, id: &str, document: &str) {
     let document = NewDocument { json: document.into(), id: id.into() };
-    let inserts = write::insert(&store.0.view(9), &shop(), COLLECTION, (&[document], false)).unwrap();
+    let inserts = write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &[document], false).unwrap();
     store.0.put(inserts.write.unwrap());
 }
 
@@ -39,7 +39,7 @@ fn documents() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 fn store(indexes: &[IndexSpec]) -> Store {
     let mut store = Store::new(indexes);
-    documents().for_each(|document| insert(&mut store, document));
+    documents().for_each(|(id, document)| insert(&mut store, id, document));
     store
 }
 
@@ -142,8 +142,8 @@ fn updates_make_what_was_recorded() {
         let becomes = read::<Option<Json>>(line, "becomes");
         count += 1;
         let mut store = Store::new(&[]);
-        let before = documents().find(|(id, _)| *id == of).unwrap();
-        insert(&mut store, before);
+        let (id, before) = documents().find(|(id, _)| *id == of).unwrap();
+        insert(&mut store, id, before);
         let filter = part(line, "where").unwrap_or("{}").to_owned();
         let update = part(line, "update").unwrap().to_owned();
         let modification = Modification { filter, update, ..Modification::default() };
@@ -157,7 +157,7 @@ fn updates_make_what_was_recorded() {
         match (&after, &becomes) {
             (Err(_), None) => {}
             (Ok(after), Some(becomes)) if is_same(after, becomes) => {}
-            _ => wrong.push(format!("{} of {} makes {after:?}, not {becomes:?}", modification.update, before.1)),
+            _ => wrong.push(format!("{} of {} makes {after:?}, not {becomes:?}", modification.update, before)),
         }
     }
     check(&wrong, count);

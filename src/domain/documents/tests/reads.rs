@@ -86,7 +86,7 @@ fn different_values_are_each_answered_once() {
         store.insert(id, &json!({"v": value}));
     }
     store.insert("f", &json!({}));
-    let values = read::distinct(&store.0.view(9), &shop(), COLLECTION, ("v", "{}")).unwrap();
+    let values = read::distinct_values(&store.0.view(9), &shop(), COLLECTION, "v", "{}").unwrap();
     assert_eq!(values, ["null", "1", "\"x\"", "{\"o\":1}"]);
 }
 
@@ -126,7 +126,8 @@ fn what_belongs_to_documents_counts_on_their_page() {
     let refers = json!({ "references": COLLECTION });
     let schema = json!({ "fields": { "next": refers, "all": refers } }).to_string();
     let declaration = Declaration { schema: Some(schema), ..Declaration::default() };
-    let (write, _) = collection::declare(&store.0.view(9), &shop(), (COLLECTION, &declaration, false)).unwrap();
+    let (write, _) =
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
     store.0.put(write.unwrap());
     let text = "x".repeat(limits::LIST_BYTES / 5);
     store.insert("a", &json!({ "text": text }));

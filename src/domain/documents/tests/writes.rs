@@ -15,7 +15,7 @@ use crate::documents::{collection, write};
 
 fn inserted(store: &Store, text: &str) -> meshstore_api::Result<write::Inserts> {
     let document = NewDocument { json: text.into(), id: "new".into() };
-    write::insert(&store.0.view(9), &shop(), COLLECTION, (&[document], false))
+    write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &[document], false)
 }
 
 #[test]
@@ -32,16 +32,17 @@ fn what_is_no_document_is_refused() {
         assert_eq!(wrong_field(inserted(&store, text)), "_id", "{text:.40}");
     }
     assert!(matches!(
-        write::insert(
+        write::insert_documents(
             &store.0.view(9),
             &shop(),
             "nothing",
-            (&[NewDocument { json: "{}".into(), id: "a".into() }], false)
+            &[NewDocument { json: "{}".into(), id: "a".into() }],
+            false
         ),
         Err(Error::NotFound { kind: "collection", .. })
     ));
     let many = vec![NewDocument { json: "{}".into(), id: "a".into() }; 1_025];
-    assert_eq!(wrong_field(write::insert(&store.0.view(9), &shop(), COLLECTION, (&many, false))), "documents");
+    assert_eq!(wrong_field(write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &many, false)), "documents");
 }
 
 #[test]
@@ -86,7 +87,7 @@ fn of_twins_in_one_call_the_first_goes_in() {
         .enumerate()
         .map(|(at, e)| NewDocument { json: json!({"e": e}).to_string(), id: format!("d{at}") })
         .collect();
-    let inserts = write::insert(&store.0.view(9), &shop(), COLLECTION, (&documents, true)).unwrap();
+    let inserts = write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &documents, true).unwrap();
     let results = write::Inserts::results(Some(inserts), &documents, None);
     assert_eq!(results.iter().map(|one| one.error.is_empty()).collect::<Vec<_>>(), [true, false, true]);
     assert!(results[1].error.contains("d0, which has the same"), "{}", results[1].error);
@@ -96,7 +97,7 @@ fn of_twins_in_one_call_the_first_goes_in() {
         .enumerate()
         .map(|(at, json)| NewDocument { json: json.to_string(), id: format!("l{at}") })
         .collect();
-    assert!(write::insert(&store.0.view(9), &shop(), COLLECTION, (&documents, false)).is_ok());
+    assert!(write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &documents, false).is_ok());
 }
 
 #[test]
@@ -183,7 +184,8 @@ fn an_update_of_equal_values_renews_the_time_to_live() {
     assert!(write.is_none() && (modified.matched, modified.modified) == (1, 0));
     let settings = Some(CollectionSettings { ttl_ms: 60_000, ..Default::default() });
     let declaration = Declaration { settings, ..Default::default() };
-    let (declared, _) = collection::declare(&store.0.view(9), &shop(), (COLLECTION, &declaration, false)).unwrap();
+    let (declared, _) =
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
     store.0.put(declared.unwrap());
     let (write, modified) = update(&store);
     assert_eq!((modified.matched, modified.modified), (1, 0));
@@ -196,10 +198,11 @@ fn a_default_keeps_all_its_digits() {
     let mut store = Store::default();
     let schema = r#"{"fields":{"a.b":{"default":12345678901234567890.50},"c":{"default":{"d":1.0}}}}"#;
     let declaration = Declaration { schema: Some(schema.into()), ..Default::default() };
-    let (declared, _) = collection::declare(&store.0.view(9), &shop(), (COLLECTION, &declaration, false)).unwrap();
+    let (declared, _) =
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, false).unwrap();
     store.0.put(declared.unwrap());
     store.insert("d", &json!({}));
-    let document = super::read::get(&store.0.view(9), &shop(), (COLLECTION, "d"), (&[], &[])).unwrap();
+    let document = super::read::get_document(&store.0.view(9), &shop(), COLLECTION, "d", &[], &[]).unwrap();
     assert_eq!(document.json, r#"{"_id":"d","a":{"b":12345678901234567890.50},"c":{"d":1.0}}"#);
 }
 
@@ -214,7 +217,7 @@ fn a_filter_that_was_forgotten_changes_nothing() {
         let modification =
             Modification { filter, update, upsert: true, new_id: "new".into(), ..Modification::default() };
         let deleted =
-            write::delete(&view, &shop(), COLLECTION, (&modification.filter, 0, None)).map(|(write, _)| write);
+            write::delete_documents(&view, &shop(), COLLECTION, &modification.filter, 0, None).map(|(write, _)| write);
         let updated = write::update(&view, &shop(), COLLECTION, &modification).map(|(write, _)| write);
         let wanted = FindAndUpdate { modification, ..FindAndUpdate::default() };
         let first = write::find_and_update(&view, &shop(), COLLECTION, &wanted).map(|(write, _)| write);

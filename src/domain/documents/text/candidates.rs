@@ -68,9 +68,12 @@ impl Terms {
     ///
     /// Errors: `Refused` if they need too much memory.
     pub(super) fn new(
-        (view, examined): (&View, &Cell<u64>),
-        (scope, language): (u32, Language),
-        (wanted, seen): (&Wanted, Seen<'_>),
+        view: &View,
+        examined: &Cell<u64>,
+        scope: u32,
+        language: Language,
+        wanted: &Wanted,
+        seen: Seen<'_>,
     ) -> Result<Self> {
         let mut terms = Self {
             scope,
@@ -93,7 +96,7 @@ impl Terms {
                         |error| view.fault(Fault::bug(format!("a text index holds a malformed entry: {error}")));
                     let counts: Counts = codec::decode_payload(&entry.payload).map_err(broken)?;
                     if counts.word > 0 {
-                        terms.bytes += begin(&mut terms.begun, (&entry.record_key, term), counts, seen)?;
+                        terms.bytes += begin(&mut terms.begun, &entry.record_key, term, counts, seen)?;
                     }
                 }
                 if terms.bytes > limits::SORT_BYTES {
@@ -123,9 +126,9 @@ impl Terms {
     }
 
     /// The candidates. `from`: the complete key of the first one; empty for all.
-    pub(super) fn candidates<'t>(&'t self, (view, examined): (&'t View, &'t Cell<u64>), from: &[u8]) -> Candidates<'t> {
+    pub(super) fn candidates<'t>(&'t self, view: &'t View, examined: &'t Cell<u64>, from: &[u8]) -> Candidates<'t> {
         let entries = |words: &BTreeSet<String>, count: fn(&Counts) -> u32| {
-            let entries = |word: &String| Entries::new((view, examined), (self.scope, word.as_str()), count, from);
+            let entries = |word: &String| Entries::new(view, examined, self.scope, word.as_str(), count, from);
             words.iter().map(entries).collect()
         };
         Candidates {
@@ -141,7 +144,8 @@ impl Terms {
 /// Notes that a document has a word with the prefix `term`. Returns how many bytes that takes.
 fn begin(
     begun: &mut BTreeMap<Bytes, Begun>,
-    (document, term): (&Key, usize),
+    document: &Key,
+    term: usize,
     counts: Counts,
     seen: Seen<'_>,
 ) -> Result<usize> {
@@ -191,7 +195,8 @@ impl Candidates<'_> {
         }
         while let Some((key, begun)) = self.begun.next_if(|(key, _)| **key <= candidate.key) {
             if *key == candidate.key {
-                (candidate.entries, candidate.is_seen) = (begun.entries, true);
+                candidate.entries = begun.entries;
+                candidate.is_seen = true;
                 occurs.extend_from_slice(&begun.occurs);
             }
         }

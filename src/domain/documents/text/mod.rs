@@ -108,9 +108,12 @@ impl Text {
     }
 
     pub(super) fn stored(&self, scope: u32) -> StoredText {
-        let language = self.language.name().into();
-        let weights = self.weights.clone();
-        StoredText { scope, analysis: analyzer::ANALYSIS, language, weights }
+        StoredText {
+            scope,
+            analysis: analyzer::ANALYSIS,
+            language: self.language.name().into(),
+            weights: self.weights.clone(),
+        }
     }
 
     pub(super) fn declared(&self) -> TextIndex {
@@ -118,8 +121,8 @@ impl Text {
     }
 
     /// See [`Ranked::find`].
-    pub(super) fn search(&self, view: &View, scope: u32, wanted: (&Wanted, Seen<'_>)) -> Result<Ranked> {
-        Ranked::find(view, (scope, self.language), wanted)
+    pub(super) fn search(&self, view: &View, scope: u32, wanted: &Wanted, seen: Seen<'_>) -> Result<Ranked> {
+        Ranked::find(view, scope, self.language, wanted, seen)
     }
 
     /// The entries of a document, each with its payload.

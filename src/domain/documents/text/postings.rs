@@ -54,8 +54,10 @@ pub(super) struct Entries<'v> {
 impl<'v> Entries<'v> {
     /// The entries of `word` in the index `scope`. `from`: the complete key of the first document; empty for all.
     pub(super) fn new(
-        (view, examined): (&'v View, &'v Cell<u64>),
-        (scope, word): (u32, &str),
+        view: &'v View,
+        examined: &'v Cell<u64>,
+        scope: u32,
+        word: &str,
         count: fn(&Counts) -> u32,
         from: &[u8],
     ) -> Self {

@@ -99,11 +99,7 @@ impl Ranked {
     /// Searches an index. Phrases are not checked yet, only that all of their words occur.
     ///
     /// Errors: `Refused` if the documents that are found need too much memory.
-    pub(super) fn find(
-        view: &View,
-        (scope, language): (u32, Language),
-        (wanted, seen): (&Wanted, Seen<'_>),
-    ) -> Result<Self> {
+    pub(super) fn find(view: &View, scope: u32, language: Language, wanted: &Wanted, seen: Seen<'_>) -> Result<Self> {
         let examined = Cell::new(0);
         // What a caller with a row filter finds depends on the documents, too.
         let cache = seen.is_none().then(|| view.cache(ScopeId::new(keyspace::ENTRIES, scope))).flatten();
@@ -111,7 +107,7 @@ impl Ranked {
         if let Some(matches) = cache.as_ref().and_then(|cache| cache.get(&name)) {
             return Ok(Self { matches, examined });
         }
-        let matches = Arc::new(Matches::read((view, &examined), (scope, language), (wanted, seen))?);
+        let matches = Arc::new(Matches::read(view, &examined, scope, language, wanted, seen)?);
         if let Some(cache) = cache.filter(|_| examined.get() >= FREQUENT) {
             cache.put(name, Arc::clone(&matches), matches.terms.bytes() + matches.table.bytes());
         }
@@ -178,7 +174,7 @@ impl Ranked {
                 Some((kept, key)) if kept == at => key.clone(),
                 Some((kept, from)) => {
                     let near = walk.take().filter(|walk| walk.next >= kept);
-                    walk.insert(near.unwrap_or_else(|| self.walk(view, (kept, from)))).to(at)?
+                    walk.insert(near.unwrap_or_else(|| self.walk(view, kept, from))).to(at)?
                 }
                 None => return Err(lost(view)),
             };
@@ -193,8 +189,8 @@ impl Ranked {
         Ok(named)
     }
 
-    fn walk<'r>(&'r self, view: &'r View, (next, from): (usize, &Bytes)) -> Walk<'r> {
-        Walk { view, candidates: self.matches.terms.candidates((view, &self.examined), from), next, occurs: Vec::new() }
+    fn walk<'r>(&'r self, view: &'r View, next: usize, from: &Bytes) -> Walk<'r> {
+        Walk { view, candidates: self.matches.terms.candidates(view, &self.examined, from), next, occurs: Vec::new() }
     }
 
     /// The number of candidates up to the one with this key, and whether there is such a one.
@@ -203,7 +199,7 @@ impl Ranked {
         if id(from) == last {
             return Ok((kept + 1, true));
         }
-        let mut walk = self.walk(view, (kept, from));
+        let mut walk = self.walk(view, kept, from);
         let mut is_candidate = false;
         while let Some(candidate) = walk.candidates.next(&mut walk.occurs)?
             && id(&candidate.key) <= last.as_ref()
@@ -240,14 +236,17 @@ impl Ranked {
 impl Matches {
     /// Reads all entries of the words.
     fn read(
-        (view, examined): (&View, &Cell<u64>),
-        (scope, language): (u32, Language),
-        (wanted, seen): (&Wanted, Seen<'_>),
+        view: &View,
+        examined: &Cell<u64>,
+        scope: u32,
+        language: Language,
+        wanted: &Wanted,
+        seen: Seen<'_>,
     ) -> Result<Self> {
-        let terms = Terms::new((view, examined), (scope, language), (wanted, seen))?;
+        let terms = Terms::new(view, examined, scope, language, wanted, seen)?;
         let mut table = Table::new(terms.count());
         let mut scale = Scale::new(terms.count());
-        let mut candidates = terms.candidates((view, examined), &[]);
+        let mut candidates = terms.candidates(view, examined, &[]);
         let mut occurs = Vec::new();
         while let Some(candidate) = candidates.next(&mut occurs)? {
             let key = &candidate.key;

@@ -91,7 +91,9 @@ impl Update {
     fn at(mut self, ms: u64) -> Self {
         let now = i64::try_from(ms).ok().and_then(super::json::datetime::of_ms);
         for change in &mut self.changes {
-            if let (What::Now, Some(now)) = (&change.what, &now) {
+            if matches!(change.what, What::Now)
+                && let Some(now) = &now
+            {
                 change.what = What::Set(format!("\"{now}\""));
             }
         }

@@ -3,13 +3,13 @@
 use super::{parse::CHANGES, *};
 use crate::documents::json::path::Known;
 
-fn apply(id: &str, text: &str, (filter, update): (&str, &str)) -> Result<String> {
+fn apply(id: &str, text: &str, filter: &str, update: &str) -> Result<String> {
     let document = Document { id, text, known: Known::default() };
     Update::parse(update).unwrap().at(1_764_523_520_123).apply(&document, &Matcher::parse(filter).unwrap())
 }
 
 fn updated(text: &str, update: &str) -> String {
-    apply("d", text, ("{}", update)).unwrap()
+    apply("d", text, "{}", update).unwrap()
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn what_cannot_be_done_to_a_document_names_it() {
         (r#"{"a":1e2000}"#, r#"{"$inc":{"a":1}}"#, "1,000 digits"),
         (r#"{"a":1e308}"#, r#"{"$inc":{"a":1e308}}"#, "too large"),
     ] {
-        let error = apply("d7", text, ("{}", update)).unwrap_err().to_string();
+        let error = apply("d7", text, "{}", update).unwrap_err().to_string();
         assert!(error.contains(rule) && error.contains("document d7"), "{error}");
     }
 }
@@ -139,7 +139,7 @@ fn what_cannot_be_done_to_a_document_names_it() {
 #[test]
 fn the_element_that_was_found_is_changed() {
     let text = r#"{"items":[{"sku":"a","n":1},{"sku":"b","n":1}]}"#;
-    let updated = apply("d", text, (r#"{"items.sku":"b"}"#, r#"{"$inc":{"items.$.n":5}}"#)).unwrap();
+    let updated = apply("d", text, r#"{"items.sku":"b"}"#, r#"{"$inc":{"items.$.n":5}}"#).unwrap();
     assert_eq!(updated, r#"{"items":[{"sku":"a","n":1},{"sku":"b","n":6}]}"#);
     let begun = Document { id: "d", text: "{}", known: Known::default() };
     let update = Update::parse(r#"{"$setOnInsert":{"a":1},"$set":{"b":2}}"#).unwrap();

@@ -63,9 +63,9 @@ impl<'v> Batch<'v> {
         match record {
             Some(record) => {
                 let owner = target.collection.opened(view, &key, &record)?.owner;
-                target.put(view, (id, json), (&record, &owner))
+                target.put(view, id, json, &record, &owner)
             }
-            None => target.insert(view, (Some(id), id), json).map(drop),
+            None => target.insert(view, Some(id), id, json).map(drop),
         }
     }
 

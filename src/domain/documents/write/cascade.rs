@@ -61,7 +61,8 @@ impl<'a> Reach<'a> {
     pub(super) fn new(
         view: &'a View,
         actor: Option<&'a Actor>,
-        (from, around): (&'a Collection, &'a BTreeMap<u32, Collection>),
+        from: &'a Collection,
+        around: &'a BTreeMap<u32, Collection>,
     ) -> Result<Self> {
         let administers = actor.map_or(Ok(true), |actor| access::administers(view, actor, from.name()))?;
         let mut rights = BTreeMap::new();
@@ -96,8 +97,11 @@ impl<'a> Reach<'a> {
 
     /// Checks that a document (`referrer`) may be deleted or changed because the one it refers to (`target`) is deleted.
     /// Errors: `PermissionDenied`; `Refused` if the caller does not see the referrer.
-    pub(super) fn check(&self, source: &Collection, (target, referrer): (&Key, &Key)) -> Result<()> {
-        let (Some(actor), false) = (self.actor, self.administers) else { return Ok(()) };
+    pub(super) fn check(&self, source: &Collection, target: &Key, referrer: &Key) -> Result<()> {
+        if self.administers {
+            return Ok(());
+        }
+        let Some(actor) = self.actor else { return Ok(()) };
         let Some(Rights { reads, writes, rows }) = self.rights(referrer) else { return Ok(()) };
         let is_seen = match (rows, self.view.record(referrer)?) {
             _ if !reads => false,

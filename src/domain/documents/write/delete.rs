@@ -26,16 +26,18 @@ use crate::{
 ///
 /// Errors: `InvalidArgument`, of `documents` if they are too many; `NotFound` for the collection; `PermissionDenied`;
 /// `ConditionFailed`.
-pub fn delete(
+pub fn delete_documents(
     view: &View,
     actor: &Actor,
     name: &str,
-    (filter, limit, if_revision): (&str, u64, Option<u64>),
+    filter: &str,
+    limit: u64,
+    if_revision: Option<u64>,
 ) -> Result<(Option<Write>, u64)> {
     let matcher = which(filter)?;
     let target = Target::open(view, actor, name)?;
-    let found = matched(view, &target, (&matcher, limit))?;
-    found.iter().try_for_each(|(key, record)| check_revision(view, &target, (key, record), if_revision))?;
+    let found = matched(view, &target, &matcher, limit)?;
+    found.iter().try_for_each(|(key, record)| check_revision(view, &target, key, record, if_revision))?;
     without(view, target, Some(actor), &found)
 }
 
@@ -59,8 +61,9 @@ fn without(
     let going: Vec<Key> = found.iter().map(|(key, _)| key.clone()).collect();
     let collection = target.collection.clone();
     let around = schema::around(view, &collection)?;
-    let mut reach = Reach::new(view, actor, (&collection, &around))?;
-    let released = schema::release(view, &around, &going, |source, keys| reach.check(source, keys))?;
+    let mut reach = Reach::new(view, actor, &collection, &around)?;
+    let released =
+        schema::release(view, &around, &going, |source, deleted, referrer| reach.check(source, deleted, referrer))?;
     let (reached, hidden) = reach.counted(&released);
     target.guards.extend(reach.guards());
     let mut write = self::released(view, target.all(), released.changed)?;
@@ -74,7 +77,7 @@ fn without(
 pub fn hides(view: &View, actor: &Actor, name: &str) -> Result<bool> {
     let collection = Collection::existing(view, &actor.full_name(name)?)?;
     let around = schema::around(view, &collection)?;
-    Ok(!Reach::new(view, Some(actor), (&collection, &around))?.hidden().is_empty())
+    Ok(!Reach::new(view, Some(actor), &collection, &around)?.hidden().is_empty())
 }
 
 /// Deletes documents that have expired by a retention policy. There is no caller whose permissions would matter. Errors:
@@ -94,7 +97,7 @@ fn released(view: &View, mut write: Write, changed: Vec<Changed>) -> Result<Writ
         let id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
         let owner = collection.opened(view, &key, &record)?.owner;
         let mut target = Target::released(collection, &owner);
-        target.put(view, (&id, &json), (&record, &owner))?;
+        target.put(view, &id, &json, &record, &owner)?;
         target.guard(&key, Some(&record))?;
         write = write.with(target.all());
     }

@@ -29,12 +29,15 @@ use meshstore_api::{
 use meshstore_core::View;
 
 pub(super) use self::delete::expire;
-pub use self::delete::{delete, deleted, hides};
+pub use self::delete::{delete_documents, deleted, hides};
 use self::target::{Target, check_id};
 pub(crate) use self::{
     batch::Batch,
     target::{ANOTHER, document_id, held, taken},
 };
+#[expect(deprecated, reason = "keeps the released paths")]
+#[doc(hidden)] // Released name.
+pub use super::compat::{answered, delete, insert, replace};
 use super::{
     access::Actor,
     collection::Collection,
@@ -110,13 +113,19 @@ impl Inserts {
 /// Inserts documents, all or none; with `each`, those that can be inserted.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`; without `each` also `AlreadyExists`.
-pub fn insert(view: &View, actor: &Actor, name: &str, (documents, each): (&[NewDocument], bool)) -> Result<Inserts> {
+pub fn insert_documents(
+    view: &View,
+    actor: &Actor,
+    name: &str,
+    documents: &[NewDocument],
+    each: bool,
+) -> Result<Inserts> {
     check::check_some("documents", documents.len(), limits::CHANGES)?;
     let mut target = Target::open(view, actor, name)?;
     let mut items = Vec::with_capacity(documents.len());
     for NewDocument { json, id } in documents {
         let (id, inserted) = match taken_apart(json) {
-            Ok((own, text)) => match target.insert(view, (own.as_deref(), id), &text) {
+            Ok((own, text)) => match target.insert(view, own.as_deref(), id, &text) {
                 Ok(id) => (id, Ok(())),
                 Err(error) => (own.unwrap_or_else(|| id.clone()), Err(error)),
             },
@@ -190,7 +199,7 @@ fn written(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
 
 /// The documents that a filter matches, in the order of their ids: at most `limit`, or all with 0. Errors: `InvalidArgument`
 /// if they are more than one transaction can change.
-fn matched(view: &View, target: &Target, (matcher, limit): (&Matcher, u64)) -> Result<Vec<(Key, Record)>> {
+fn matched(view: &View, target: &Target, matcher: &Matcher, limit: u64) -> Result<Vec<(Key, Record)>> {
     let order = Order::default();
     let projection = Projection::default();
     let mut found = Vec::new();
@@ -223,10 +232,10 @@ fn which(filter: &str) -> Result<Matcher> {
     Matcher::parse(filter)
 }
 
-fn check_revision(view: &View, target: &Target, (key, record): (&Key, &Record), wanted: Option<u64>) -> Result<()> {
+fn check_revision(view: &View, target: &Target, key: &Key, record: &Record, wanted: Option<u64>) -> Result<()> {
     let Some(wanted) = wanted else { return Ok(()) };
     let opened = target.collection.opened(view, key, record)?;
-    let (_, revision) = opened.written(record);
+    let revision = opened.revision(record);
     if wanted == revision {
         return Ok(());
     }
@@ -246,7 +255,7 @@ fn check_none(target: &Target, wanted: Option<u64>) -> Result<()> {
 
 /// Inserts a document because none matches: the values that the filter demands by equality, changed by the update. Answers
 /// its id.
-fn upserted(view: &View, target: &mut Target, (matcher, update, new_id): (&Matcher, &Update, &str)) -> Result<String> {
+fn upserted(view: &View, target: &mut Target, matcher: &Matcher, update: &Update, new_id: &str) -> Result<String> {
     let mut tree = Tree::text("{}");
     let mut id = None;
     for (path, value) in matcher.equalities() {
@@ -270,7 +279,7 @@ fn upserted(view: &View, target: &mut Target, (matcher, update, new_id): (&Match
     let known = Known { moments: target.collection.moments(), ..Known::default() };
     let text = update.insert(&Document { id: new, text: &beginning, known })?;
     json::check_readable("filter", &text)?;
-    let id = target.insert(view, (id.as_deref(), new_id), &text)?;
+    let id = target.insert(view, id.as_deref(), new_id, &text)?;
     if !named {
         target.guards.push(Compare::unchanged_since(target.collection.documents(), view.revision()));
     }
@@ -292,15 +301,15 @@ pub fn update(
     let matcher = which(filter)?;
     let update = Update::asked(update, new_id)?;
     let mut target = Target::open(view, actor, name)?;
-    let found = matched(view, &target, (&matcher, *limit))?;
+    let found = matched(view, &target, &matcher, *limit)?;
     let mut modified = Modified { matched: found.len() as u64, ..Modified::default() };
     for (key, record) in &found {
-        check_revision(view, &target, (key, record), *if_revision)?;
-        modified.modified += u64::from(change_one(view, &mut target, (key, record), (&matcher, &update))?);
+        check_revision(view, &target, key, record, *if_revision)?;
+        modified.modified += u64::from(change_one(view, &mut target, key, record, &matcher, &update)?);
     }
     if found.is_empty() && *upsert {
         check_none(&target, *if_revision)?;
-        modified.upserted_id = upserted(view, &mut target, (&matcher, &update, new_id))?;
+        modified.upserted_id = upserted(view, &mut target, &matcher, &update, new_id)?;
     }
     Ok((target.write(), modified))
 }
@@ -310,14 +319,16 @@ pub fn update(
 fn change_one(
     view: &View,
     target: &mut Target,
-    (key, record): (&Key, &Record),
-    (matcher, update): (&Matcher, &Update),
+    key: &Key,
+    record: &Record,
+    matcher: &Matcher,
+    update: &Update,
 ) -> Result<bool> {
     let before = target.collection.opened(view, key, record)?;
     let text = update.apply(&before.document(record), matcher)?;
     let differs = !json::is_same(&text, before.text());
     if differs || target.collection.ttl_ms().is_some() {
-        target.put(view, (&before.id, &text), (record, &before.owner))?;
+        target.put(view, &before.id, &text, record, &before.owner)?;
         target.guard(key, Some(record))?;
     }
     Ok(differs)
@@ -337,7 +348,8 @@ pub fn modified_before(outcome: Option<&Outcome>) -> Modified {
                 before.upserted_id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
             }
             OperationResult::Put { .. } => {
-                (before.matched, before.modified) = (before.matched + 1, before.modified + 1)
+                before.matched += 1;
+                before.modified += 1;
             }
             // The one document that was found did not change: the transaction only read it.
             OperationResult::Records(records) if results.len() == 1 => before.matched = records.len() as u64,
@@ -347,16 +359,25 @@ pub fn modified_before(outcome: Option<&Outcome>) -> Modified {
     before
 }
 
+/// A request to replace a whole document.
+#[derive(Clone, Copy, Debug)]
+pub struct Replacement<'a> {
+    /// The id of the document.
+    pub id: &'a str,
+    /// Its new content: a JSON object.
+    pub document: &'a str,
+    /// The revision that the document must have; 0 if it must not exist.
+    pub if_revision: Option<u64>,
+    /// Whether it is inserted if it does not exist.
+    pub upsert: bool,
+}
+
 /// Replaces a document; with `upsert` it is inserted if it is not there.
 ///
 /// Errors: `InvalidArgument`; `NotFound` for the collection, and without `upsert` for the document; `PermissionDenied`;
 /// `ConditionFailed` if it was not last written at `if_revision`; `AlreadyExists` for what is unique.
-pub fn replace(
-    view: &View,
-    actor: &Actor,
-    (name, id): (&str, &str),
-    (document, if_revision, upsert): (&str, Option<u64>, bool),
-) -> Result<Write> {
+pub fn replace_document(view: &View, actor: &Actor, name: &str, replacement: &Replacement<'_>) -> Result<Write> {
+    let Replacement { id, document, if_revision, upsert } = *replacement;
     check_id(id)?;
     let (own, text) = taken_apart(document)?;
     if let Some(own) = own.filter(|own| own != id) {
@@ -371,9 +392,9 @@ pub fn replace(
     };
     match record.filter(|_| seen) {
         Some(record) => {
-            check_revision(view, &target, (&key, &record), if_revision)?;
+            check_revision(view, &target, &key, &record, if_revision)?;
             let owner = target.collection.opened(view, &key, &record)?.owner;
-            target.put(view, (id, &text), (&record, &owner))?;
+            target.put(view, id, &text, &record, &owner)?;
             target.guard(&key, Some(&record))?;
         }
         None if !upsert => return Err(missing(&target.collection, id)),
@@ -381,7 +402,7 @@ pub fn replace(
             let name = target.collection.name();
             return Err(Error::ConditionFailed(format!("{id} in {name} (it does not exist)")));
         }
-        None => target.insert(view, (Some(id), id), &text).map(drop)?,
+        None => target.insert(view, Some(id), id, &text).map(drop)?,
     }
     target.write().ok_or_else(|| Error::Unexpected("a replacement that writes nothing".into()))
 }
@@ -410,9 +431,9 @@ pub fn find_and_update(
         Some(first) => {
             let key = target.collection.key(&first.id);
             let record = view.record(&key)?.ok_or_else(|| missing(&target.collection, &first.id))?;
-            check_revision(view, &target, (&key, &record), *if_revision)?;
+            check_revision(view, &target, &key, &record, *if_revision)?;
             modified.matched = 1;
-            if change_one(view, &mut target, (&key, &record), (&matcher, &update))? {
+            if change_one(view, &mut target, &key, &record, &matcher, &update)? {
                 modified.modified = 1;
             } else {
                 target.guard(&key, Some(&record))?;
@@ -421,7 +442,7 @@ pub fn find_and_update(
         }
         None if *upsert => {
             check_none(&target, *if_revision)?;
-            modified.upserted_id = upserted(view, &mut target, (&matcher, &update, new_id))?;
+            modified.upserted_id = upserted(view, &mut target, &matcher, &update, new_id)?;
             target.collection.key(&modified.upserted_id)
         }
         None => return Ok((None, modified)),
@@ -440,11 +461,13 @@ pub fn find_and_update(
 /// The document that the outcome of [`find_and_update`] contains, in the shape that it has in a view.
 ///
 /// Errors: `InvalidArgument` for an invalid projection; `Unexpected` if the outcome contains something else.
-pub fn answered(
+pub fn returned_document(
     view: &View,
-    (actor, name): (&Actor, &str),
+    actor: &Actor,
+    name: &str,
     outcome: Option<&Outcome>,
-    (include, exclude): (&[String], &[String]),
+    include: &[String],
+    exclude: &[String],
 ) -> Result<Option<document::Document>> {
     let projection = Projection::parse(include, exclude)?;
     let Some(Outcome::Applied { results, .. }) = outcome else { return Ok(None) };

@@ -33,6 +33,12 @@ use crate::{
 /// Bytes that a guard or a deletion counts in a transaction beside its key.
 pub(super) const AROUND: usize = 24;
 
+/// The stored version of a document that is being overwritten.
+struct Existing<'a> {
+    record: &'a Record,
+    owner: &'a str,
+}
+
 /// A document, ready to be written.
 struct Sealed {
     put: Put,
@@ -65,23 +71,36 @@ impl Target {
         guards.extend(granted);
         let owner = actor.name().to_owned();
         let rows = row_level::of(view, actor, &collection)?;
-        let operations = vec![];
         if rows.is_none() && collection.has_owners() {
             // That all rows are visible may be due to the cluster's rules.
             guards.push(policy::unchanged(view));
         }
-        let written = HashSet::new();
-        let unique = HashMap::new();
-        Ok(Self { collection, owner, rows, guards, operations, written, unique, bytes: 0 })
+        Ok(Self {
+            collection,
+            owner,
+            rows,
+            guards,
+            operations: vec![],
+            written: HashSet::new(),
+            unique: HashMap::new(),
+            bytes: 0,
+        })
     }
 
     /// A target for documents that are rewritten because documents to which they refer are deleted. It needs no permission of
     /// the caller.
     pub(super) fn released(collection: Collection, owner: &str) -> Self {
         let guards = vec![collection.guard()];
-        let written = HashSet::new();
-        let unique = HashMap::new();
-        Self { collection, owner: owner.into(), rows: None, guards, operations: vec![], written, unique, bytes: 0 }
+        Self {
+            collection,
+            owner: owner.into(),
+            rows: None,
+            guards,
+            operations: vec![],
+            written: HashSet::new(),
+            unique: HashMap::new(),
+            bytes: 0,
+        }
     }
 
     /// Guards a document: the transaction is refused if it has changed since it was read. Errors: `InvalidArgument` if the
@@ -106,11 +125,11 @@ impl Target {
 
     /// Checks and encodes a document. Errors: `InvalidArgument` if it is too large, nested too deeply, does not fit the
     /// schema, or has too many index entries.
-    fn sealed(&self, (id, json): (&str, &str), before: Option<(&Record, &str)>) -> Result<Sealed> {
+    fn sealed(&self, id: &str, json: &str, before: Option<Existing<'_>>) -> Result<Sealed> {
         check::check_size("document", json.len())?;
         json::check_depth("document", json)?;
         let (owner, known) = match before {
-            Some((record, owner)) => (owner, known(record, owner)),
+            Some(Existing { record, owner }) => (owner, known(record, owner)),
             None => (self.owner.as_str(), Known { owner: &self.owner, ..Known::default() }),
         };
         let known = Known { moments: self.collection.moments(), ..known };
@@ -119,7 +138,7 @@ impl Target {
         let collection = &self.collection;
         let links = match collection.schema() {
             Some(schema) => schema
-                .check((collection.name(), collection.relations()), &document)
+                .check(collection.name(), collection.relations(), &document)
                 .map_err(|misfit| refused(collection.name(), misfit, None))?,
             None => vec![],
         };
@@ -127,7 +146,7 @@ impl Target {
         let future = collection.future(&document).map_err(|misfit| refused(collection.name(), misfit, migration))?;
         let entries = migrating::entries(collection, &document, future.as_ref())?;
         let links = migrating::linked(links, future);
-        let value = collection.seal((owner, json), 0);
+        let value = collection.seal(owner, json, 0);
         let bytes = value.len() + id.len() + entries.iter().map(|entry| entry.key.len() + AROUND).sum::<usize>();
         let references = links.iter().map(|link| link.reference.clone()).collect();
         Ok(Sealed { put: Put { entries, references, ttl_ms: collection.ttl_ms(), ..Put::value(value) }, links, bytes })
@@ -135,8 +154,8 @@ impl Target {
 
     /// Writes an existing document. Duplicates in unique indexes are left to the core, which looks for them after the last
     /// operation.
-    pub(super) fn put(&mut self, view: &View, (id, json): (&str, &str), before: (&Record, &str)) -> Result<()> {
-        let Sealed { put, links, bytes } = self.sealed((id, json), Some(before))?;
+    pub(super) fn put(&mut self, view: &View, id: &str, json: &str, record: &Record, owner: &str) -> Result<()> {
+        let Sealed { put, links, bytes } = self.sealed(id, json, Some(Existing { record, owner }))?;
         self.check_references(view, id, &links)?;
         self.weigh(bytes)?;
         let key = self.collection.key(id);
@@ -157,11 +176,10 @@ impl Target {
 
     /// A new document with its default values, and its id: the value of the primary key if the schema has one, else `own`,
     /// else `new`.
-    fn new_document(&self, (own, new): (Option<&str>, &str), text: &str) -> Result<(String, String)> {
-        let mut text = self.rows.as_ref().map_or_else(|| Ok(text.to_owned()), |rows| rows.filled(text))?;
+    fn new_document(&self, own: Option<&str>, new: &str, text: &str) -> Result<(String, String)> {
+        let text = self.rows.as_ref().map_or_else(|| Ok(text.to_owned()), |rows| rows.filled(text))?;
         let Some(schema) = self.collection.schema() else { return Ok((own.unwrap_or(new).into(), text)) };
-        let key;
-        (text, key) = schema.completed(&text)?;
+        let (text, key) = schema.completed(&text)?;
         match key {
             Some(key) if own.is_some_and(|own| own != key) => Err(Error::invalid(
                 ID,
@@ -176,8 +194,14 @@ impl Target {
     /// Inserts a document, and answers its id. If it fails nothing was added to the transaction. Errors: as of
     /// [`sealed`](Self::sealed); `AlreadyExists` for the id or a duplicate in a unique index; `InvalidArgument` if it refers
     /// to a document that does not exist.
-    pub(super) fn insert(&mut self, view: &View, id: (Option<&str>, &str), text: &str) -> Result<String> {
-        let (id, text) = self.new_document(id, text)?;
+    pub(super) fn insert(
+        &mut self,
+        view: &View,
+        explicit_id: Option<&str>,
+        generated_id: &str,
+        text: &str,
+    ) -> Result<String> {
+        let (id, text) = self.new_document(explicit_id, generated_id, text)?;
         let id = id.as_str();
         let text = text.as_str();
         check_id(id)?;
@@ -186,7 +210,7 @@ impl Target {
             let name = format!("{id} in {}", self.collection.name());
             return Err(Error::AlreadyExists { kind: kind::DOCUMENT, name });
         }
-        let Sealed { put, links, bytes } = self.sealed((id, text), None)?;
+        let Sealed { put, links, bytes } = self.sealed(id, text, None)?;
         self.check_references(view, id, &links)?;
         let unique: Vec<(u32, Bytes)> =
             put.entries.iter().filter(|entry| entry.unique).map(|entry| (entry.scope, entry.key.clone())).collect();

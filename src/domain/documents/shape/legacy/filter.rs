@@ -217,7 +217,9 @@ impl Reader {
 
     fn operators(&mut self, operators: BTreeMap<String, &RawValue>, place: &str) -> Result<Vec<Test>> {
         let options = operators.get("$options").copied();
-        if let (Some(options), false) = (options, operators.contains_key("$regex")) {
+        if let Some(options) = options
+            && !operators.contains_key("$regex")
+        {
             let rule = "can only be used together with $regex";
             return Err(Error::invalid(format!("{place}.$options"), options.get(), rule));
         }

@@ -105,7 +105,9 @@ impl Many {
         for first in (0..MANY).step_by(1_000) {
             let one = |at| NewDocument { id: id(at), json: json!({ "t": words[at].join(" "), "n": at }).to_string() };
             let all: Vec<_> = (first..first + 1_000).map(one).collect();
-            store.0.put(write::insert(&store.0.view(9), &shop(), COLLECTION, (&all, false)).unwrap().write.unwrap());
+            store.0.put(
+                write::insert_documents(&store.0.view(9), &shop(), COLLECTION, &all, false).unwrap().write.unwrap(),
+            );
         }
         Self { view: store.0.view(9), words }
     }
@@ -140,7 +142,7 @@ fn of_many_documents_only_those_of_the_page_are_read() {
         ranked.sort_unstable();
         let by_id = DocumentQuery { sort: vec![SortField::ascending("_id")], ..asked(&terms, json!({}), 700) };
         assert!(scored_pages(&many.view, &by_id) == named(&ranked), "{terms:?}");
-        let counted = read::count(&many.view, &shop(), (COLLECTION, &query(&terms, json!({})))).unwrap();
+        let counted = read::count_documents(&many.view, &shop(), COLLECTION, &query(&terms, json!({}))).unwrap();
         assert_eq!(counted, ranked.len() as u64);
     }
     let (records, pairs) = reads(&many.view, &asked(&[Term::Word("coffee")], json!({}), 20));

@@ -198,7 +198,7 @@ proptest! {
             prop_assert_eq!(&ids, &expected(None), "{:?}", terms);
             prop_assert_eq!(store.pages(&asked(json!({}), &[SortField::ascending("_id")])).0, expected(None));
             prop_assert_eq!(store.pages(&asked(json!({ "n": 1 }), &[SortField::ascending("_id")])).0, expected(Some(1)));
-            let counted = read::count(&store.0.view(9), &shop(), (COLLECTION, &query(&terms, json!({ "n": 1 })))).unwrap();
+            let counted = read::count_documents(&store.0.view(9), &shop(), COLLECTION, &query(&terms, json!({ "n": 1 }))).unwrap();
             prop_assert_eq!(counted, expected(Some(1)).len() as u64);
         }
     }
@@ -214,7 +214,8 @@ fn scored_pages(view: &View, query: &DocumentQuery) -> Vec<(String, u64)> {
         if found.next_cursor.is_empty() {
             return all;
         }
-        (query.cursor, query.skip) = (found.next_cursor, 0);
+        query.cursor = found.next_cursor;
+        query.skip = 0;
     }
 }
 
@@ -282,7 +283,7 @@ fn writes_are_decided_by_searches_too() {
     assert_eq!((modified.matched, modified.modified), (2, 2));
     assert_eq!((ids(&store, "coffee"), ids(&store, "water")), (vec![], vec!["d0".to_owned(), "d2".to_owned()]));
     let all = r#"{"$text":{"$search":"water"}}"#;
-    let (write, hidden) = write::delete(&store.0.view(9), &shop(), COLLECTION, (all, 0, None)).unwrap();
+    let (write, hidden) = write::delete_documents(&store.0.view(9), &shop(), COLLECTION, all, 0, None).unwrap();
     store.0.put(write.unwrap());
     assert_eq!((hidden, ids(&store, "water tea")), (0, vec!["d1".to_owned()]));
 }
@@ -291,7 +292,7 @@ fn writes_are_decided_by_searches_too() {
 fn what_cannot_be_is_refused() {
     let declare = |store: &Store, indexes: Vec<IndexSpec>, exactly| {
         let declaration = Declaration { indexes: Some(indexes), ..Declaration::default() };
-        collection::declare(&store.0.view(9), &shop(), (COLLECTION, &declaration, exactly))
+        collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, exactly)
     };
     let store = Store::new(&[IndexSpec::text(["t"])]);
     let text = |language: &str, weights: &[u32]| IndexSpec {
@@ -325,7 +326,7 @@ fn what_cannot_be_is_refused() {
         let asked = DocumentQuery { filter: inside.into(), ..DocumentQuery::default() };
         assert!(matches!(search(&shop(), COLLECTION, &asked), Err(Error::InvalidArgument { .. })), "{inside}");
     }
-    assert!(matches!(Watched::open(shop(), (COLLECTION, &asked.filter)), Err(Error::InvalidArgument { .. })));
+    assert!(matches!(Watched::open(shop(), COLLECTION, &asked.filter), Err(Error::InvalidArgument { .. })));
 }
 
 #[test]

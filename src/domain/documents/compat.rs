@@ -5,6 +5,7 @@ use meshstore_api::{
     model::{
         Outcome,
         document::{Declaration, Document, NewDocument, Permission},
+        insight::Retained,
     },
 };
 use meshstore_core::View;
@@ -18,7 +19,7 @@ use super::{
     read,
     retention::{
         Policy,
-        due::{self, Part},
+        due::{self, ScanResult},
     },
     write::{self, Inserts, Replacement},
 };
@@ -132,6 +133,25 @@ pub fn answered(
 
 /// Forwards to [`due::scan`].
 #[deprecated(note = "use `scan`")]
-pub fn look(view: &View, policy: &Policy, (after, until): (&[u8], Option<&[u8]>), now_ms: u64) -> Result<Option<Part>> {
+pub fn look(
+    view: &View,
+    policy: &Policy,
+    (after, until): (&[u8], Option<&[u8]>),
+    now_ms: u64,
+) -> Result<Option<ScanResult>> {
     due::scan(view, policy, after, until, now_ms)
+}
+
+impl Policy {
+    /// Forwards to [`Policy::collection_revision`].
+    #[deprecated(note = "use `collection_revision`")]
+    pub fn declared(&self, view: &View) -> Result<u64> {
+        self.collection_revision(view)
+    }
+
+    /// Forwards to [`Policy::record_findings`].
+    #[deprecated(note = "use `record_findings`")]
+    pub fn noted(&self, view: &View, found: Retained) -> Result<Option<Write>> {
+        self.record_findings(view, found)
+    }
 }

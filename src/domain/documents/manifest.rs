@@ -23,8 +23,9 @@
 //!
 //! These are the manifests of AOL's data broker, and the rules are those of its validator. Required members, ports and kinds
 //! are checked; a malformed version, a missing dependency on `aol-core`, and missing endpoints are only warned of. All
-//! problems are reported at once, each with its place. Unknown fields are refused in `dataRequirements` and below, which is
-//! the part that is used here; with `strict` also at the top of the manifest. The rest of `spec` belongs to other programs.
+//! problems are reported at once, each with its location. Unknown fields are refused in `dataRequirements` and below, which
+//! is the part that is used here; with `strict` also at the top of the manifest. The rest of `spec` belongs to other
+//! programs.
 //!
 //! A manifest is applied in one transaction: what can be done is done, and for the rest the answer says why not. A collection
 //! with `indexes` ends up with these and no others. What a manifest does not name stays as it is.
@@ -46,20 +47,20 @@ use serde_json::{Map, Value};
 
 use super::{
     access::{Actor, requests},
-    collection::{Declared, Declaring, check_part},
+    collection::{Declared, Declaring, check_name_part},
 };
 use crate::{Write, yaml};
 
 /// Largest manifest, in bytes.
-const BYTES: usize = 1 << 20;
-/// Most collections of a manifest, and most requests for access.
-const ITEMS: usize = 100;
-/// Most problems that are reported at once.
-const TOLD: usize = 20;
+const MAX_BYTES: usize = 1 << 20;
+/// Maximum number of collections of a manifest, and of requests for access.
+const MAX_ITEMS: usize = 100;
+/// Maximum number of problems that are reported at once.
+const MAX_REPORTED: usize = 20;
 const KINDS: [&str; 4] = ["AOLAgent", "AOLTool", "AOLPlugin", "AOLService"];
 const TYPES: [&str; 7] = ["string", "number", "boolean", "datetime", "object", "array", "text"];
 /// AOL's data broker can only be used with this dependency.
-const CORE: &str = "aol-core";
+const CORE_DEPENDENCY: &str = "aol-core";
 
 /// A manifest that was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,92 +81,95 @@ struct Request {
 /// The problems found so far.
 #[derive(Default)]
 struct Problems {
-    wrong: Vec<String>,
+    errors: Vec<String>,
     warnings: Vec<String>,
 }
 
 impl Problems {
-    fn add(&mut self, place: &str, rule: impl std::fmt::Display) {
-        self.wrong.push(format!("{place} {rule}"));
+    fn add(&mut self, location: &str, rule: impl std::fmt::Display) {
+        self.errors.push(format!("{location} {rule}"));
     }
 
-    fn warn(&mut self, place: &str, rule: impl std::fmt::Display) {
-        self.warnings.push(format!("{place} {rule}"));
+    fn warn(&mut self, location: &str, rule: impl std::fmt::Display) {
+        self.warnings.push(format!("{location} {rule}"));
     }
 
     /// The members of an object; `None`, and a problem, if it is missing or not an object.
-    fn object<'v>(&mut self, place: &str, value: Option<&'v Value>) -> Option<&'v Map<String, Value>> {
+    fn object<'v>(&mut self, location: &str, value: Option<&'v Value>) -> Option<&'v Map<String, Value>> {
         match value {
             Some(Value::Object(members)) => Some(members),
             Some(_) => {
-                self.add(place, "must be an object");
+                self.add(location, "must be an object");
                 None
             }
             None => {
-                self.add(place, "is required");
+                self.add(location, "is required");
                 None
             }
         }
     }
 
-    fn list<'v>(&mut self, place: &str, value: Option<&'v Value>) -> &'v [Value] {
+    fn list<'v>(&mut self, location: &str, value: Option<&'v Value>) -> &'v [Value] {
         match value {
-            Some(Value::Array(items)) if items.len() > ITEMS => {
-                self.add(place, format!("must have at most {ITEMS} items"));
+            Some(Value::Array(items)) if items.len() > MAX_ITEMS => {
+                self.add(location, format!("must have at most {MAX_ITEMS} items"));
                 &[]
             }
             Some(Value::Array(items)) => items,
             Some(Value::Null) | None => &[],
             Some(_) => {
-                self.add(place, "must be a list");
+                self.add(location, "must be a list");
                 &[]
             }
         }
     }
 
-    /// A text that must be there.
-    fn text<'v>(&mut self, place: &str, value: Option<&'v Value>) -> &'v str {
+    /// A required string, which must not be blank.
+    fn text<'v>(&mut self, location: &str, value: Option<&'v Value>) -> &'v str {
         match value.and_then(Value::as_str) {
             Some(text) if !text.trim().is_empty() => text,
             _ => {
-                self.add(place, "must be a string that is not empty");
+                self.add(location, "must be a string that is not empty");
                 ""
             }
         }
     }
 
-    /// A text that may be missing.
-    fn any_text<'v>(&mut self, place: &str, value: Option<&'v Value>) -> &'v str {
+    /// An optional string; empty if it is missing.
+    fn optional_text<'v>(&mut self, location: &str, value: Option<&'v Value>) -> &'v str {
         match value {
             None | Some(Value::Null) => "",
             Some(Value::String(text)) => text,
             Some(_) => {
-                self.add(place, "must be a string");
+                self.add(location, "must be a string");
                 ""
             }
         }
     }
 
-    fn flag(&mut self, place: &str, value: Option<&Value>) -> Option<bool> {
+    fn flag(&mut self, location: &str, value: Option<&Value>) -> Option<bool> {
         match value {
             None => None,
             Some(Value::Bool(flag)) => Some(*flag),
             Some(_) => {
-                self.add(place, "must be true or false");
+                self.add(location, "must be true or false");
                 None
             }
         }
     }
 
-    fn only(&mut self, place: &str, members: &Map<String, Value>, known: &[&str]) {
-        for name in members.keys().filter(|name| !known.contains(&name.as_str())) {
-            self.add(&joined(place, name), format!("is not a known field; the fields are: {}", known.join(", ")));
+    fn reject_unknown(&mut self, location: &str, members: &Map<String, Value>, allowed: &[&str]) {
+        for name in members.keys().filter(|name| !allowed.contains(&name.as_str())) {
+            self.add(
+                &child_location(location, name),
+                format!("is not a known field; the fields are: {}", allowed.join(", ")),
+            );
         }
     }
 }
 
-fn joined(place: &str, name: &str) -> String {
-    if place.is_empty() { name.to_owned() } else { format!("{place}.{name}") }
+fn child_location(location: &str, name: &str) -> String {
+    if location.is_empty() { name.to_owned() } else { format!("{location}.{name}") }
 }
 
 impl Manifest {
@@ -176,15 +180,15 @@ impl Manifest {
 
     /// Reads a manifest, in YAML or JSON. Errors: `InvalidArgument` with all that is wrong.
     pub fn parse(text: &str, strict: bool) -> Result<Self> {
-        Self::checked(text, strict).map_err(|error| FileKind::Manifest.refused("manifest", text, error))
+        Self::parse_and_validate(text, strict).map_err(|error| FileKind::Manifest.refused("manifest", text, error))
     }
 
-    fn checked(text: &str, strict: bool) -> Result<Self> {
-        let wrong = |rule: String| Error::invalid("manifest", "", rule);
-        if text.len() > BYTES {
-            return Err(wrong(format!("must be at most {BYTES} bytes long, is {}", text.len())));
+    fn parse_and_validate(text: &str, strict: bool) -> Result<Self> {
+        let invalid = |rule: String| Error::invalid("manifest", "", rule);
+        if text.len() > MAX_BYTES {
+            return Err(invalid(format!("must be at most {MAX_BYTES} bytes long, is {}", text.len())));
         }
-        let json = yaml::json(text).map_err(|error| wrong(format!("must be YAML or JSON: {error}")))?;
+        let json = yaml::json(text).map_err(|error| invalid(format!("must be YAML or JSON: {error}")))?;
         // Schemas keep all digits of their numbers.
         let mut digits = Digits::default();
         let mut value: Value = digits.read("manifest", &json)?;
@@ -193,8 +197,8 @@ impl Manifest {
             *version = digits.written(version)?.into();
         }
         let mut problems = Problems::default();
-        let manifest = read(&mut problems, &value, strict);
-        let Problems { wrong: all, warnings } = problems;
+        let manifest = read_manifest(&mut problems, &value, strict);
+        let Problems { errors: all, warnings } = problems;
         match (manifest, all.as_slice()) {
             (Some(mut manifest), []) => {
                 let schemas =
@@ -203,12 +207,12 @@ impl Manifest {
                 Ok(Self { warnings, ..manifest })
             }
             (_, all) => {
-                let more = all.len().saturating_sub(TOLD);
-                let mut rules: Vec<String> = all.iter().take(TOLD).cloned().collect();
+                let more = all.len().saturating_sub(MAX_REPORTED);
+                let mut rules: Vec<String> = all.iter().take(MAX_REPORTED).cloned().collect();
                 if more > 0 {
                     rules.push(format!("and {more} more"));
                 }
-                Err(wrong(rules.join("; ")))
+                Err(invalid(rules.join("; ")))
             }
         }
     }
@@ -219,10 +223,10 @@ impl Manifest {
     }
 }
 
-fn read(problems: &mut Problems, value: &Value, strict: bool) -> Option<Manifest> {
+fn read_manifest(problems: &mut Problems, value: &Value, strict: bool) -> Option<Manifest> {
     let root = problems.object("manifest", Some(value))?;
     if strict {
-        problems.only("", root, &["kind", "apiVersion", "metadata", "spec"]);
+        problems.reject_unknown("", root, &["kind", "apiVersion", "metadata", "spec"]);
     }
     let kind = problems.text("kind", root.get("kind"));
     if !kind.is_empty() && !KINDS.contains(&kind) {
@@ -231,9 +235,9 @@ fn read(problems: &mut Problems, value: &Value, strict: bool) -> Option<Manifest
     if root.get("apiVersion").and_then(Value::as_str) != Some("v1") {
         problems.add("apiVersion", "must be v1");
     }
-    let service = head(problems, root, strict);
+    let service = read_metadata(problems, root, strict);
     let spec = problems.object("spec", root.get("spec"))?;
-    endpoints(problems, spec);
+    check_endpoints(problems, spec);
     let data = match spec.get("dataRequirements") {
         None => None,
         data => problems.object("spec.dataRequirements", data),
@@ -241,39 +245,50 @@ fn read(problems: &mut Problems, value: &Value, strict: bool) -> Option<Manifest
     let mut collections = Vec::new();
     let mut requests = Vec::new();
     if let Some(data) = data {
-        let place = "spec.dataRequirements";
-        problems.only(place, data, &["enabled", "collections", "accessRequests"]);
-        let enabled = problems.flag(&joined(place, "enabled"), data.get("enabled"));
+        let location = "spec.dataRequirements";
+        problems.reject_unknown(location, data, &["enabled", "collections", "accessRequests"]);
+        let enabled = problems.flag(&child_location(location, "enabled"), data.get("enabled"));
         if data.get("enabled").is_none() {
-            problems.add(&joined(place, "enabled"), "must be true or false");
+            problems.add(&child_location(location, "enabled"), "must be true or false");
         }
-        for (at, item) in problems.list(&joined(place, "collections"), data.get("collections")).iter().enumerate() {
-            collections.extend(collection(problems, &format!("{place}.collections[{at}]"), item));
-        }
-        for (at, item) in problems.list(&joined(place, "accessRequests"), data.get("accessRequests")).iter().enumerate()
+        for (position, item) in
+            problems.list(&child_location(location, "collections"), data.get("collections")).iter().enumerate()
         {
-            requests.extend(request(problems, &format!("{place}.accessRequests[{at}]"), item));
+            collections.extend(read_collection(problems, &format!("{location}.collections[{position}]"), item));
         }
-        twice(problems, &joined(place, "collections"), collections.iter().map(|(name, _)| name.as_str()));
-        twice(problems, &joined(place, "accessRequests"), requests.iter().map(|request| request.collection.as_str()));
+        for (position, item) in
+            problems.list(&child_location(location, "accessRequests"), data.get("accessRequests")).iter().enumerate()
+        {
+            requests.extend(read_request(problems, &format!("{location}.accessRequests[{position}]"), item));
+        }
+        check_duplicates(
+            problems,
+            &child_location(location, "collections"),
+            collections.iter().map(|(name, _)| name.as_str()),
+        );
+        check_duplicates(
+            problems,
+            &child_location(location, "accessRequests"),
+            requests.iter().map(|request| request.collection.as_str()),
+        );
         if enabled == Some(false) {
             collections.clear();
             requests.clear();
         } else if !depends_on_core(spec) {
-            problems.warn(place, format!("is enabled, but {CORE} is not among spec.dependencies"));
+            problems.warn(location, format!("is enabled, but {CORE_DEPENDENCY} is not among spec.dependencies"));
         }
     }
     Some(Manifest { service: service.to_owned(), collections, requests, warnings: vec![] })
 }
 
-fn head<'v>(problems: &mut Problems, root: &'v Map<String, Value>, strict: bool) -> &'v str {
+fn read_metadata<'v>(problems: &mut Problems, root: &'v Map<String, Value>, strict: bool) -> &'v str {
     let Some(metadata) = problems.object("metadata", root.get("metadata")) else { return "" };
     if strict {
-        problems.only("metadata", metadata, &["name", "version", "labels", "annotations"]);
+        problems.reject_unknown("metadata", metadata, &["name", "version", "labels", "annotations"]);
     }
     let name = problems.text("metadata.name", metadata.get("name"));
     if !name.is_empty()
-        && let Err(Error::InvalidArgument { rule, .. }) = check_part("name", name)
+        && let Err(Error::InvalidArgument { rule, .. }) = check_name_part("name", name)
     {
         problems.add("metadata.name", rule);
     }
@@ -284,21 +299,21 @@ fn head<'v>(problems: &mut Problems, root: &'v Map<String, Value>, strict: bool)
     name
 }
 
-/// Whether a text is a version: three numbers, and possibly more behind a minus or a plus.
+/// Whether a text is a version: three numbers, and possibly more after a minus or a plus.
 fn is_version(text: &str) -> bool {
-    let (front, behind) = text.split_at(text.find(['-', '+']).unwrap_or(text.len()));
-    let numbers: Vec<&str> = front.split('.').collect();
+    let (prefix, suffix) = text.split_at(text.find(['-', '+']).unwrap_or(text.len()));
+    let numbers: Vec<&str> = prefix.split('.').collect();
     let is_number = |part: &&str| {
         !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()) && (*part == "0" || !part.starts_with('0'))
     };
     let is_rest = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
-    numbers.len() == 3 && numbers.iter().all(is_number) && behind.len() != 1 && behind.bytes().all(is_rest)
+    numbers.len() == 3 && numbers.iter().all(is_number) && suffix.len() != 1 && suffix.bytes().all(is_rest)
 }
 
-fn endpoints(problems: &mut Problems, spec: &Map<String, Value>) {
+fn check_endpoints(problems: &mut Problems, spec: &Map<String, Value>) {
     let endpoints = spec.get("endpoints").filter(|endpoints| !endpoints.is_null());
     if endpoints.is_none() {
-        // Whoever starts the service needs them; they are not used here.
+        // Only a warning: endpoints are needed to start the service, but not by the store.
         problems.warn("spec.endpoints", "is missing: it names the ports grpc and health");
         return;
     }
@@ -316,50 +331,52 @@ fn endpoints(problems: &mut Problems, spec: &Map<String, Value>) {
     }
 }
 
-/// A dependency is a name, or an object with one.
+/// Whether the dependencies include `aol-core`. Each is a name, or an object with one.
 fn depends_on_core(spec: &Map<String, Value>) -> bool {
-    let of = |dependency: &Value| match dependency {
-        Value::String(name) => name == CORE,
+    let is_core = |dependency: &Value| match dependency {
+        Value::String(name) => name == CORE_DEPENDENCY,
         Value::Object(members) => {
-            ["name", "service"].iter().any(|name| members.get(*name).is_some_and(|it| it == CORE))
+            ["name", "service"].iter().any(|name| members.get(*name).is_some_and(|it| it == CORE_DEPENDENCY))
         }
         _ => false,
     };
     match spec.get("dependencies") {
-        Some(Value::Array(dependencies)) => dependencies.iter().any(of),
-        Some(Value::Object(dependencies)) => dependencies.contains_key(CORE),
+        Some(Value::Array(dependencies)) => dependencies.iter().any(is_core),
+        Some(Value::Object(dependencies)) => dependencies.contains_key(CORE_DEPENDENCY),
         _ => false,
     }
 }
 
-fn collection(problems: &mut Problems, place: &str, item: &Value) -> Option<(String, Declaration)> {
-    let members = problems.object(place, Some(item))?;
-    problems.only(place, members, &["name", "description", "schemaHint", "schema", "indexes"]);
-    let name = problems.text(&joined(place, "name"), members.get("name"));
+fn read_collection(problems: &mut Problems, location: &str, item: &Value) -> Option<(String, Declaration)> {
+    let members = problems.object(location, Some(item))?;
+    problems.reject_unknown(location, members, &["name", "description", "schemaHint", "schema", "indexes"]);
+    let name = problems.text(&child_location(location, "name"), members.get("name"));
     if !name.is_empty()
-        && let Err(Error::InvalidArgument { rule, .. }) = check_part("name", name)
+        && let Err(Error::InvalidArgument { rule, .. }) = check_name_part("name", name)
     {
-        problems.add(&joined(place, "name"), rule);
+        problems.add(&child_location(location, "name"), rule);
     }
-    let description = problems.any_text(&joined(place, "description"), members.get("description"));
-    let hint_place = joined(place, "schemaHint");
+    let description = problems.optional_text(&child_location(location, "description"), members.get("description"));
+    let hint_location = child_location(location, "schemaHint");
     let hint = match members.get("schemaHint") {
         None | Some(Value::Null) => None,
-        hint => problems.object(&hint_place, hint),
+        hint => problems.object(&hint_location, hint),
     };
     for (field, kind) in hint.into_iter().flatten() {
         if !kind.as_str().is_some_and(|kind| TYPES.contains(&kind)) {
-            problems.add(&joined(&hint_place, field), format!("must be one of {}", TYPES.join(", ")));
+            problems.add(&child_location(&hint_location, field), format!("must be one of {}", TYPES.join(", ")));
         }
     }
-    let listed = problems.list(&joined(place, "indexes"), members.get("indexes"));
-    let specs =
-        listed.iter().enumerate().filter_map(|(at, item)| index(problems, &format!("{place}.indexes[{at}]"), item));
+    let listed = problems.list(&child_location(location, "indexes"), members.get("indexes"));
+    let specs = listed
+        .iter()
+        .enumerate()
+        .filter_map(|(position, item)| read_index(problems, &format!("{location}.indexes[{position}]"), item));
     let indexes: Vec<IndexSpec> = specs.collect();
     let declaration = Declaration {
         description: description.to_owned(),
         schema_hint: hint.map(|hint| Value::from(hint.clone()).to_string()).unwrap_or_default(),
-        schema: schema(problems, &joined(place, "schema"), members.get("schema")),
+        schema: read_schema(problems, &child_location(location, "schema"), members.get("schema")),
         settings: None,
         indexes: members.contains_key("indexes").then_some(indexes),
     };
@@ -367,55 +384,56 @@ fn collection(problems: &mut Problems, place: &str, item: &Value) -> Option<(Str
 }
 
 /// The schema of a collection, which is checked when it is declared; null: it has none.
-fn schema(problems: &mut Problems, place: &str, item: Option<&Value>) -> Option<String> {
+fn read_schema(problems: &mut Problems, location: &str, item: Option<&Value>) -> Option<String> {
     match item? {
         Value::Null => Some(String::new()),
-        item => problems.object(place, Some(item)).map(|schema| Value::from(schema.clone()).to_string()),
+        item => problems.object(location, Some(item)).map(|schema| Value::from(schema.clone()).to_string()),
     }
 }
 
-fn index(problems: &mut Problems, place: &str, item: &Value) -> Option<IndexSpec> {
-    let members = problems.object(place, Some(item))?;
-    problems.only(place, members, &["name", "fields", "type", "unique"]);
+fn read_index(problems: &mut Problems, location: &str, item: &Value) -> Option<IndexSpec> {
+    let members = problems.object(location, Some(item))?;
+    problems.reject_unknown(location, members, &["name", "fields", "type", "unique"]);
     let kind = match members.get("type") {
         None => "ascending",
-        kind => problems.text(&joined(place, "type"), kind),
+        kind => problems.text(&child_location(location, "type"), kind),
     };
     let descending = kind == "descending";
     if !kind.is_empty() && !["ascending", "descending", "compound", "unique", "text"].contains(&kind) {
-        problems.add(&joined(place, "type"), "must be one of ascending, descending, compound, unique, text");
+        problems.add(&child_location(location, "type"), "must be one of ascending, descending, compound, unique, text");
     }
-    let flagged = problems.flag(&joined(place, "unique"), members.get("unique")).unwrap_or_default();
-    let fields_place = joined(place, "fields");
-    let names = problems.list(&fields_place, members.get("fields"));
+    let flagged = problems.flag(&child_location(location, "unique"), members.get("unique")).unwrap_or_default();
+    let fields_location = child_location(location, "fields");
+    let names = problems.list(&fields_location, members.get("fields"));
     if names.is_empty() {
-        problems.add(&fields_place, "must name at least one field");
+        problems.add(&fields_location, "must name at least one field");
     }
-    let field = |(at, name): (usize, &Value)| {
-        let field = problems.text(&format!("{fields_place}[{at}]"), Some(name)).to_owned();
+    let field = |(position, name): (usize, &Value)| {
+        let field = problems.text(&format!("{fields_location}[{position}]"), Some(name)).to_owned();
         SortField { field, descending }
     };
     let fields = names.iter().enumerate().map(field).collect();
-    let name = problems.any_text(&joined(place, "name"), members.get("name")).to_owned();
+    let name = problems.optional_text(&child_location(location, "name"), members.get("name")).to_owned();
     let text = (kind == "text").then(TextIndex::default);
     Some(IndexSpec { name, fields, unique: flagged || kind == "unique", filter: String::new(), text })
 }
 
-fn request(problems: &mut Problems, place: &str, item: &Value) -> Option<Request> {
-    let members = problems.object(place, Some(item))?;
-    problems.only(place, members, &["collection", "permission", "reason"]);
-    let collection = problems.text(&joined(place, "collection"), members.get("collection")).to_owned();
-    let permission = problems.text(&joined(place, "permission"), members.get("permission"));
-    let permission = permission.parse().map_err(|rule| problems.add(&joined(place, "permission"), rule)).ok();
-    let reason = problems.any_text(&joined(place, "reason"), members.get("reason")).to_owned();
+fn read_request(problems: &mut Problems, location: &str, item: &Value) -> Option<Request> {
+    let members = problems.object(location, Some(item))?;
+    problems.reject_unknown(location, members, &["collection", "permission", "reason"]);
+    let collection = problems.text(&child_location(location, "collection"), members.get("collection")).to_owned();
+    let permission = problems.text(&child_location(location, "permission"), members.get("permission"));
+    let permission =
+        permission.parse().map_err(|rule| problems.add(&child_location(location, "permission"), rule)).ok();
+    let reason = problems.optional_text(&child_location(location, "reason"), members.get("reason")).to_owned();
     Some(Request { collection, permission: permission?, reason })
 }
 
-fn twice<'n>(problems: &mut Problems, place: &str, names: impl Iterator<Item = &'n str>) {
+fn check_duplicates<'n>(problems: &mut Problems, location: &str, names: impl Iterator<Item = &'n str>) {
     let mut seen = std::collections::BTreeSet::new();
-    let again: Vec<&str> = names.filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
-    for name in again {
-        problems.add(place, format!("must not contain {name:?} twice"));
+    let duplicates: Vec<&str> = names.filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
+    for name in duplicates {
+        problems.add(location, format!("must not contain {name:?} twice"));
     }
 }
 
@@ -429,7 +447,7 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
         let service = &manifest.service;
         return Err(Error::PermissionDenied(format!("{actor} cannot apply the manifest of {service}")));
     }
-    let mut all = Declaring::new(view, actor)?;
+    let mut batch = Declaring::new(view, actor)?;
     let mut applied = AppliedManifest {
         service: manifest.service.clone(),
         warnings: manifest.warnings.clone(),
@@ -437,7 +455,7 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
     };
     for (name, declaration) in &manifest.collections {
         let name = format!("{}.{name}", manifest.service);
-        applied.collections.push(match all.add(&name, declaration, true) {
+        applied.collections.push(match batch.add(&name, declaration, true) {
             Ok(Declared { name, created, changed, added_indexes, dropped_indexes }) => {
                 DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error: String::new() }
             }
@@ -448,10 +466,10 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
         });
     }
     for Request { collection, permission, reason } in &manifest.requests {
-        let asked = requests::ask(view, &manifest.service, collection, *permission, reason);
-        let (state, error) = match asked {
+        let submitted = requests::submit(view, &manifest.service, collection, *permission, reason);
+        let (state, error) = match submitted {
             Ok((state, guards, operations)) => {
-                all.also(guards, operations);
+                batch.extend(guards, operations);
                 (state, String::new())
             }
             Err(error @ Error::InvalidArgument { .. }) => (RequestState::Denied, error.to_string()),
@@ -464,7 +482,7 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
             error,
         });
     }
-    Ok((all.write(), applied))
+    Ok((batch.write(), applied))
 }
 
 #[cfg(test)]
@@ -498,7 +516,7 @@ spec:
       - {name: shelves, indexes: []}
 "#;
 
-    fn wrong(text: &str, strict: bool) -> String {
+    fn invalid(text: &str, strict: bool) -> String {
         match Manifest::parse(text, strict) {
             Err(Error::InvalidArgument { field, rule, .. }) if field == "manifest" => rule,
             other => panic!("{other:?}"),
@@ -538,14 +556,14 @@ spec:
 
     #[test]
     fn what_is_wrong_is_told_all_at_once() {
-        let all = wrong(
+        let all = invalid(
             r#"{"kind": "Deployment", "metadata": {"name": "a.b"}, "spec": {"endpoints": {"grpc": 0},
             "dataRequirements": {"collections": [{"name": "x/y", "ttl": 1, "indexes": [{"fields": [], "type": "hash"}]},
             {"name": "a", "schemaHint": {"f": "int"}, "indexes": [{"fields": ["b"], "type": "text", "language": "german"}]}, {"name": "a"}],
             "accessRequests": [{"collection": "s.c", "permission": "own"}]}}}"#,
             false,
         );
-        for told in [
+        for expected in [
             "kind must be one of AOLAgent",
             "apiVersion must be v1",
             "metadata.name must be letters",
@@ -562,7 +580,7 @@ spec:
             "spec.dataRequirements.collections must not contain \"a\" twice",
             "spec.dataRequirements.accessRequests[0].permission must be read, write or admin",
         ] {
-            assert!(all.contains(told), "{told}\n{all}");
+            assert!(all.contains(expected), "{expected}\n{all}");
         }
     }
 
@@ -574,13 +592,13 @@ spec:
             .replace("apiVersion", "extra: 1\napiVersion");
         let manifest = Manifest::parse(&text, false).unwrap();
         assert_eq!(manifest.warnings.len(), 2, "{:?}", manifest.warnings);
-        assert!(wrong(&text, true).contains("extra is not a known field"));
+        assert!(invalid(&text, true).contains("extra is not a known field"));
         assert!(
             Manifest::parse(&LIBRARY.replace("enabled: true", "enabled: false"), false).unwrap().collections.is_empty()
         );
-        assert!(wrong("[1, 2", false).contains("must be YAML or JSON"));
-        assert!(wrong("- 1", false).contains("must be an object"));
-        assert!(wrong(&"x".repeat(BYTES + 1), false).contains("at most"));
+        assert!(invalid("[1, 2", false).contains("must be YAML or JSON"));
+        assert!(invalid("- 1", false).contains("must be an object"));
+        assert!(invalid(&"x".repeat(MAX_BYTES + 1), false).contains("at most"));
         for (version, is) in [
             ("1.0.0", true),
             ("0.1.2-rc.1+b7", true),

@@ -6,11 +6,11 @@
 //!
 //! * [`collection`] defines collections, [`access`] who may use them, [`index`] their indexes, and [`text`] full-text
 //!   indexes.
-//! * A filter is a [`filter::Matcher`], which is evaluated on the values that a [`path`] finds. [`read`] makes pages of the
+//! * A filter is a [`filter::Matcher`], which is evaluated on the values that a [`json::path`] finds. [`read`] makes pages of the
 //!   documents that match.
 //! * [`mod@write`] inserts, changes and deletes documents; an [`update::Update`] says how one is changed.
 //! * [`watch::Watched`] reports changes to watchers.
-//! * [`retention`] deletes documents by age, [`growth`] records how collections have grown, and [`query_shape`] groups
+//! * [`retention`] deletes documents by age, [`collection::growth`] records how collections have grown, and [`read::query_shape`] groups
 //!   similar queries.
 //!
 //! Filters, updates and the treatment of lists follow MongoDB, which users of document stores know. The differences: numbers
@@ -21,7 +21,7 @@
 //! brought to the collection's current [`shape`] when it is read.
 //!
 //! Every write is decided on a view. It is guarded by all that it relied on (the collection, the grant that allows it, and
-//! the documents that it changes), so if any of these has changed when the write is applied, it is refused and decided anew.
+//! the documents that it changes), so if any of these has changed when the write is applied, it is refused and decided again.
 
 pub mod access;
 pub mod collection;
@@ -59,7 +59,7 @@ pub use self::{
     read::{query_shape, related},
 };
 use self::{
-    json::path::{Document, Known},
+    json::path::{Document, Metadata},
     read::projection::Projection,
     schema::Schema,
 };
@@ -86,7 +86,8 @@ struct ShapedDocument {
     updated_at_ms: u64,
 }
 
-fn seal(owner: &str, json: &str, shape: u32, updated_at_ms: u64) -> Bytes {
+/// Encodes a document in the oldest format that can hold it.
+fn encode_document(owner: &str, json: &str, shape: u32, updated_at_ms: u64) -> Bytes {
     let document = StoredDocument { owner: owner.into(), json: Bytes::copy_from_slice(json.as_bytes()) };
     if shape == 0 && updated_at_ms == 0 {
         return codec::encode(Kind::Document, &document);
@@ -96,23 +97,23 @@ fn seal(owner: &str, json: &str, shape: u32, updated_at_ms: u64) -> Bytes {
 }
 
 /// A stored document, decoded.
-struct Opened {
+struct DecodedDocument {
     id: String,
     owner: String,
     json: Bytes,
     shape: u32,
-    /// See [`ShapedDocument`].
+    /// The time of the last write by a caller if the store has rewritten the record since; otherwise 0.
     updated_at_ms: u64,
     /// The revision of the last migration that changed it without writing it; 0 if none did.
-    since: u64,
-    /// The schema of its collection; `None` until [`Collection::read`](collection::Collection::read) sets it.
+    migrated_revision: u64,
+    /// The schema of its collection; `None` until [`Collection::try_decode`](collection::Collection::try_decode) sets it.
     schema: Option<Arc<Schema>>,
 }
 
-/// Decodes a document as it was written. [`Collection::opened`](collection::Collection::opened) also brings it to its current
+/// Decodes a document as it was written. [`Collection::decode`](collection::Collection::decode) also brings it to its current
 /// shape.
-fn parse(key: &Key, record: &Record) -> std::result::Result<Opened, Fault> {
-    let broken = |error: &dyn std::fmt::Display| Fault::bug(format!("the document {key} cannot be read: {error}"));
+fn decode_document(key: &Key, record: &Record) -> std::result::Result<DecodedDocument, Fault> {
+    let corrupt = |error: &dyn std::fmt::Display| Fault::bug(format!("the document {key} cannot be read: {error}"));
     let read = || {
         let envelope = codec::open(&record.value, Kind::Document, 2)?;
         match envelope.version {
@@ -120,19 +121,19 @@ fn parse(key: &Key, record: &Record) -> std::result::Result<Opened, Fault> {
             _ => codec::decode_payload(envelope.payload),
         }
     };
-    let ShapedDocument { document, shape, updated_at_ms } = read().map_err(|error: DecodeError| broken(&error))?;
+    let ShapedDocument { document, shape, updated_at_ms } = read().map_err(|error: DecodeError| corrupt(&error))?;
     let StoredDocument { owner, json } = document;
-    let id = String::from_utf8(key.user_bytes().into()).map_err(|error| broken(&error))?;
-    std::str::from_utf8(&json).map_err(|error| broken(&error))?;
-    Ok(Opened { id, owner, json, shape, updated_at_ms, since: 0, schema: None })
+    let id = String::from_utf8(key.user_bytes().into()).map_err(|error| corrupt(&error))?;
+    std::str::from_utf8(&json).map_err(|error| corrupt(&error))?;
+    Ok(DecodedDocument { id, owner, json, shape, updated_at_ms, migrated_revision: 0, schema: None })
 }
 
 /// Whether the last write of a document was one by the store itself, which left its content as it was.
-fn is_kept(key: &Key, record: &Record) -> bool {
-    parse(key, record).is_ok_and(|opened| opened.updated_at_ms > 0)
+fn is_internal_rewrite(key: &Key, record: &Record) -> bool {
+    decode_document(key, record).is_ok_and(|decoded| decoded.updated_at_ms > 0)
 }
 
-impl Opened {
+impl DecodedDocument {
     fn text(&self) -> &str {
         std::str::from_utf8(&self.json).unwrap_or_default()
     }
@@ -144,25 +145,25 @@ impl Opened {
 
     /// The revision since which it has its present content.
     fn revision(&self, record: &Record) -> u64 {
-        record.mod_revision.max(self.since)
+        record.mod_revision.max(self.migrated_revision)
     }
 
     /// The document as filters, sort orders and indexes see it.
     fn document(&self, record: &Record) -> Document<'_> {
-        let known = Known {
+        let metadata = Metadata {
             created_at_ms: record.created_at_ms,
             updated_at_ms: self.updated_at_ms(record),
             revision: self.revision(record),
             owner: &self.owner,
-            moments: self.schema.as_ref().map_or(&[][..], |schema| schema.moments()),
+            datetimes: self.schema.as_ref().map_or(&[][..], |schema| schema.datetimes()),
         };
-        Document { id: &self.id, text: self.text(), known }
+        Document { id: &self.id, text: self.text(), metadata }
     }
 
     /// The document as callers see it.
-    fn shown(self, record: &Record, projection: &Projection) -> document::Document {
+    fn into_response(self, record: &Record, projection: &Projection) -> document::Document {
         document::Document {
-            json: projection.of(&self.id, self.text()),
+            json: projection.apply(&self.id, self.text()),
             created_at_ms: record.created_at_ms,
             updated_at_ms: self.updated_at_ms(record),
             revision: self.revision(record),

@@ -23,7 +23,7 @@ use super::{
     access::{self, Actor, row_level},
     collection::{self, Collection},
     filter::Matcher,
-    is_kept,
+    is_internal_rewrite,
     read::projection::Projection,
 };
 use crate::watch::{Filter, Part};
@@ -44,19 +44,20 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
-    /// Errors: `InvalidArgument`; `PermissionDenied` for a service that names another.
+    /// Prepares a watch on the documents that match a filter. Errors: `InvalidArgument`; `PermissionDenied` for a service
+    /// that names another.
     pub(crate) fn open(actor: Actor, name: &str, filter: &str) -> Result<Self> {
         let name = actor.full_name(name)?;
         let record = collection::record_key(&name);
         let grant = actor.service().map(|service| access::grant_key(&name, service));
-        Ok(Self { matcher: Matcher::parse_plain(filter)?, actor, name, record, grant, collection: None })
+        Ok(Self { matcher: Matcher::parse_without_text(filter)?, actor, name, record, grant, collection: None })
     }
 
     /// Checks that the actor may read what it watches. Errors: `NotFound`; `PermissionDenied`.
     pub(crate) fn check(&self, view: &View) -> Result<()> {
         let (collection, _) = access::open_for(view, &self.actor, &self.name, Permission::Read)?;
         self.matcher.check_dates(|path| collection.holds_dates(path))?;
-        match row_level::of(view, &self.actor, &collection)? {
+        match row_level::row_filter(view, &self.actor, &collection)? {
             None => Ok(()),
             Some(_) => {
                 let actor = self.actor.name();
@@ -96,20 +97,20 @@ impl Watched {
         Ok(())
     }
 
-    /// If a transaction changes the collection's record, moves the watch to just before it. Answers whether it does.
+    /// If a transaction changes the collection's record, moves the watch to just before it. Returns whether it does.
     pub(crate) fn stand_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         for change in &commit.changes {
             if let meshstore_core::Change::Record { key, old, .. } = change
                 && *key == self.record
             {
-                self.collection = self.opened(view, old)?;
+                self.collection = self.decode_collection(view, old)?;
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn opened(&self, view: &View, record: &Option<Record>) -> Result<Option<Collection>> {
+    fn decode_collection(&self, view: &View, record: &Option<Record>) -> Result<Option<Collection>> {
         record.as_ref().map(|record| Collection::open(view, &self.name, record.clone())).transpose()
     }
 
@@ -118,7 +119,7 @@ impl Watched {
         Some(key.scope()) == self.documents() || self.depends_on(key)
     }
 
-    /// Translates the change of a record by a transaction, and moves the watch behind it.
+    /// Translates the change of a record by a transaction, and moves the watch after it.
     ///
     /// Errors: `NotFound` when the collection is dropped; `NoLongerCovered` when a migration takes effect or the collection
     /// is swapped with another, since these change documents without writing them.
@@ -129,10 +130,10 @@ impl Watched {
         old: &Option<Record>,
         new: &Option<Record>,
         commit: &Commit,
-        previous: bool,
+        with_previous: bool,
     ) -> Result<Option<Change>> {
         if *key == self.record {
-            let now = self.opened(view, new)?;
+            let now = self.decode_collection(view, new)?;
             if let Some(before) = &self.collection {
                 let is_dropped =
                     commit.changes.contains(&meshstore_core::Change::ScopeDropped { scope: before.documents() });
@@ -153,31 +154,33 @@ impl Watched {
         // The store itself has rewritten the document, without changing it.
         if old.is_some()
             && let Some(new) = new
-            && is_kept(key, new)
+            && is_internal_rewrite(key, new)
         {
             return Ok(None);
         }
-        let side = |record: &Option<Record>| record.as_ref().map_or(Ok(None), |record| self.shown(view, key, record));
-        let now = side(new)?;
-        let before = side(old)?;
+        let matching = |record: &Option<Record>| {
+            record.as_ref().map_or(Ok(None), |record| self.matching_document(view, key, record))
+        };
+        let now = matching(new)?;
+        let before = matching(old)?;
         let Some(id) = now.as_ref().or(before.as_ref()).map(|document| document.id.clone()) else { return Ok(None) };
-        Ok(Some(Change::Document { id, now, before: before.filter(|_| previous) }))
+        Ok(Some(Change::Document { id, now, before: before.filter(|_| with_previous) }))
     }
 
     /// The document, if it matches the filter.
-    fn shown(&self, view: &View, key: &Key, record: &Record) -> Result<Option<document::Document>> {
+    fn matching_document(&self, view: &View, key: &Key, record: &Record) -> Result<Option<document::Document>> {
         let Some(collection) = &self.collection else { return Ok(None) };
-        let opened = collection.opened(view, key, record)?;
-        let wanted = self.matcher.matches(&opened.document(record));
-        Ok(wanted.then(|| opened.shown(record, &Projection::default())))
+        let decoded = collection.decode(view, key, record)?;
+        let matches = self.matcher.matches(&decoded.document(record));
+        Ok(matches.then(|| decoded.into_response(record, &Projection::default())))
     }
 
     /// A part of the present documents, beginning at a position.
     pub(crate) fn part(&self, view: &View, filter: &Filter, from: &[u8]) -> Result<Part> {
         let Some(documents) = self.documents() else { return Ok(Part::default()) };
         filter.part(view, documents, from, |key, record| {
-            let shown = self.shown(view, &key, &record)?;
-            Ok(shown.map(|now| Change::Document { id: now.id.clone(), now: Some(now), before: None }))
+            let document = self.matching_document(view, &key, &record)?;
+            Ok(document.map(|now| Change::Document { id: now.id.clone(), now: Some(now), before: None }))
         })
     }
 }

@@ -3,7 +3,7 @@
 //! A grant is a record, which the core itself deletes when it expires. A write is guarded by the grant that allows it, so
 //! none is applied that was decided before the grant ended.
 //!
-//! The cluster's own rules ([`policy`]) exist beside this. A caller to whom they allow a call is marked so
+//! The cluster's own rules ([`policy`]) exist alongside these. A caller to whom they allow a call is marked so
 //! ([`by_rule`](Actor::by_rule)), and needs neither ownership nor a grant.
 
 pub mod requests;
@@ -27,6 +27,8 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)] // Released name.
+pub use self::{owner_permission as owned, service_permissions as held};
 use super::collection::{self, Collection};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
@@ -38,10 +40,10 @@ use crate::{
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::GRANTS, NO_SCOPE);
-/// Most grants of a collection: they are deleted with it, in one transaction.
-const GRANTS: usize = 1_000;
+/// Maximum number of grants of a collection: they are deleted with it, in one transaction.
+const MAX_GRANTS: usize = 1_000;
 /// Longest reason of a grant, in bytes.
-pub(super) const REASON_BYTES: usize = 1_024;
+pub(super) const MAX_REASON_BYTES: usize = 1_024;
 
 /// Frozen (kind `Grant`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,26 +95,26 @@ pub struct Actor {
 impl Actor {
     /// The actor of a call: the service that the call names, or else the caller itself. Errors: `InvalidArgument` for an
     /// invalid name; `PermissionDenied` for a service that names another.
-    pub fn new(principal: &Principal, named: &str) -> Result<Self> {
+    pub fn new(principal: &Principal, requested: &str) -> Result<Self> {
         let text = principal.to_string();
-        let service = match (principal, named) {
+        let service = match (principal, requested) {
             (Principal::Service(own), "") => Some(own.as_str()),
-            (Principal::Service(own), named) if named != own => {
-                return Err(Error::PermissionDenied(format!("service/{own} cannot act as the service {named}")));
+            (Principal::Service(own), requested) if requested != own => {
+                return Err(Error::PermissionDenied(format!("service/{own} cannot act as the service {requested}")));
             }
             (_, "") => None,
-            (_, named) => Some(named),
+            (_, requested) => Some(requested),
         };
-        let service = service.map(|service| collection::check_part("service", service).map(str::to_owned));
+        let service = service.map(|service| collection::check_name_part("service", service).map(str::to_owned));
         Ok(Self { service: service.transpose()?, principal: text, by_rule: false })
     }
 
-    /// The store itself, which keeps data of its own in the collections of this service.
+    /// The actor for the store's internal data, which is kept in the collections of `service`.
     pub(crate) fn own(service: &str) -> Self {
         Self { service: Some(service.into()), principal: service.into(), by_rule: true }
     }
 
-    /// The same actor, to whom the cluster's rules allow the call, whoever owns the collection.
+    /// Marks the call as allowed by the cluster's rules, so that it needs neither ownership nor a grant.
     #[must_use]
     pub fn by_rule(self) -> Self {
         Self { by_rule: true, ..self }
@@ -123,24 +125,24 @@ impl Actor {
         self.service.as_deref().filter(|_| !self.by_rule)
     }
 
-    /// The same actor, acting on all collections of the service `owner`; empty: its own.
+    /// Makes the actor act on all collections of the service `owner`, or of its own service if that is empty.
     ///
     /// Errors: `InvalidArgument` if no service is named; `PermissionDenied` for another service's collections without a rule
     /// that allows it.
     pub fn within(self, owner: &str) -> Result<Self> {
-        let Some(owner) = Some(owner).filter(|owner| !owner.is_empty()).or(self.named()) else {
+        let Some(owner) = Some(owner).filter(|owner| !owner.is_empty()).or(self.default_service()) else {
             return Err(Error::invalid("service", "", "must name the service that owns the collections"));
         };
         match self.service() {
             Some(own) if own != owner => {
                 Err(Error::PermissionDenied(format!("{own} may not change all collections of {owner}")))
             }
-            _ => Ok(Self { service: Some(collection::check_part("service", owner)?.into()), ..self }),
+            _ => Ok(Self { service: Some(collection::check_name_part("service", owner)?.into()), ..self }),
         }
     }
 
     /// The service to which collection names without a dot belong.
-    pub(super) fn named(&self) -> Option<&str> {
+    pub(super) fn default_service(&self) -> Option<&str> {
         self.service.as_deref()
     }
 
@@ -167,9 +169,9 @@ impl Actor {
     /// The full name of a collection: one without a dot belongs to the actor's service. Errors: `InvalidArgument`.
     pub fn full_name(&self, name: &str) -> Result<String> {
         if name.contains('.') {
-            return collection::check_full(name).map(str::to_owned);
+            return collection::check_full_name(name).map(str::to_owned);
         }
-        collection::check_part("collection", name)?;
+        collection::check_name_part("collection", name)?;
         match &self.service {
             Some(service) => Ok(format!("{service}.{name}")),
             None => {
@@ -180,19 +182,19 @@ impl Actor {
     }
 }
 
-fn front(collection: &str) -> Vec<u8> {
-    let mut front = Vec::new();
-    key::escape(&mut front, collection.as_bytes());
-    front
+fn key_prefix(collection: &str) -> Vec<u8> {
+    let mut key_prefix = Vec::new();
+    key::escape(&mut key_prefix, collection.as_bytes());
+    key_prefix
 }
 
 /// The position of a service's grant or request for a collection, in the scope of grants or of requests.
 pub(super) fn position(collection: &str, service: &str) -> Vec<u8> {
-    [front(collection).as_slice(), service.as_bytes()].concat()
+    [key_prefix(collection).as_slice(), service.as_bytes()].concat()
 }
 
 /// The collection and the service of a [`position`].
-pub(super) fn names(position: &[u8]) -> Option<(String, String)> {
+pub(super) fn parse_position(position: &[u8]) -> Option<(String, String)> {
     let (collection, service) = key::unescape(position)?;
     Some((String::from_utf8(collection).ok()?, String::from_utf8(service.to_vec()).ok()?))
 }
@@ -202,10 +204,11 @@ pub(super) fn grant_key(collection: &str, service: &str) -> Key {
     SCOPE.key(&position(collection, service))
 }
 
-fn open(view: &View, key: &Key, record: &Record) -> Result<Grant> {
-    let broken = |why: String| view.fault(Fault::bug(format!("the grant {key} cannot be read: {why}")));
-    let (collection, service) = names(&key.user_bytes()).ok_or_else(|| broken("its key is malformed".into()))?;
-    let stored: StoredGrant = codec::decode(Kind::Grant, &record.value).map_err(|error| broken(error.to_string()))?;
+fn decode_grant(view: &View, key: &Key, record: &Record) -> Result<Grant> {
+    let corrupt = |why: String| view.fault(Fault::bug(format!("the grant {key} cannot be read: {why}")));
+    let (collection, service) =
+        parse_position(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
+    let stored: StoredGrant = codec::decode(Kind::Grant, &record.value).map_err(|error| corrupt(error.to_string()))?;
     let StoredGrant { permission, reason, granted_by, ttl_ms } = stored;
     Ok(Grant {
         collection,
@@ -218,19 +221,19 @@ fn open(view: &View, key: &Key, record: &Record) -> Result<Grant> {
     })
 }
 
-/// Checks that the actor has this permission on a collection (by its full name), and answers the guard on the grant if one is
+/// Checks that the actor has this permission on a collection (by its full name), and returns the guard on the grant if one is
 /// needed. Without any grant, the error is the same whether or not the collection exists. Errors: `PermissionDenied`.
-pub(super) fn check(view: &View, actor: &Actor, name: &str, needed: Permission) -> Result<Option<Compare>> {
+pub(super) fn check(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<Option<Compare>> {
     let owner = owner(name);
     let Some(service) = actor.service().filter(|service| *service != owner) else { return Ok(None) };
-    let (granted, guard) = granted(view, name, service)?;
-    if granted.is_some_and(|granted| granted >= needed) {
+    let (granted, guard) = granted_permission(view, name, service)?;
+    if granted.is_some_and(|granted| granted >= required) {
         return Ok(Some(guard));
     }
-    let has = granted.map_or("it has no grant".into(), |granted| format!("its grant allows only {granted}"));
+    let detail = granted.map_or("it has no grant".into(), |granted| format!("its grant allows only {granted}"));
     Err(Error::PermissionDenied(format!(
-        "{service} may not {} the collection {name}: {has}; {owner} can grant {needed}",
-        needed.verb(),
+        "{service} may not {} the collection {name}: {detail}; {owner} can grant {required}",
+        required.verb(),
     )))
 }
 
@@ -239,7 +242,7 @@ pub(super) fn owner(name: &str) -> &str {
     name.split_once('.').map_or(name, |(owner, _)| owner)
 }
 
-/// Opens a collection (by its full name) on which the actor has this permission, and answers the guard on the grant if one is
+/// Opens a collection (by its full name) on which the actor has this permission, and returns the guard on the grant if one is
 /// needed.
 ///
 /// Errors: `PermissionDenied`; `NotFound`, which only those with the permission are told.
@@ -247,34 +250,34 @@ pub(super) fn open_for(
     view: &View,
     actor: &Actor,
     name: &str,
-    needed: Permission,
+    required: Permission,
 ) -> Result<(Collection, Option<Compare>)> {
-    let guard = check(view, actor, name, needed)?;
+    let guard = check(view, actor, name, required)?;
     Ok((Collection::existing(view, name)?, guard))
 }
 
 /// Whether the actor has this permission on a collection (by its full name); false if there is no such collection.
-pub fn may(view: &View, actor: &Actor, name: &str, needed: Permission) -> bool {
-    open_for(view, actor, name, needed).is_ok()
+pub fn may(view: &View, actor: &Actor, name: &str, required: Permission) -> bool {
+    open_for(view, actor, name, required).is_ok()
 }
 
-/// Like [`check`], for a collection that the call does not name but leads to, by a reference for instance. The cluster's
-/// rules were asked only about what the call names, so they are asked here.
-pub(super) fn check_other(view: &View, actor: &Actor, name: &str, needed: Permission) -> Result<Option<Compare>> {
+/// Like [`check()`], for a collection that the call reaches indirectly, such as by a reference. The server has evaluated the
+/// cluster's rules only for the collection that the call names, so they are evaluated here.
+pub(super) fn check_indirect(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<Option<Compare>> {
     let principal = actor.principal();
     let granted = match (actor.service(), &principal) {
         (None, Principal::Anonymous) => return Ok(None),
         (None, _) => None,
-        (Some(_), _) => Some(check(view, actor, name, needed)),
+        (Some(_), _) => Some(check(view, actor, name, required)),
     };
     match granted {
         Some(Ok(guard)) => Ok(guard),
         // A principal that acts as another service has that service's permissions only.
         Some(Err(denied)) if principal != Principal::Service(actor.name().into()) => Err(denied),
-        _ if has(view, &principal, name, needed)? => Ok(Some(policy::unchanged(view))),
+        _ if has_permission(view, &principal, name, required)? => Ok(Some(policy::unchanged(view))),
         Some(denied) => denied,
         None => {
-            let verb = needed.verb();
+            let verb = required.verb();
             Err(Error::PermissionDenied(format!(
                 "{principal} may not {verb} the collection {name}, which this refers to"
             )))
@@ -284,83 +287,91 @@ pub(super) fn check_other(view: &View, actor: &Actor, name: &str, needed: Permis
 
 /// Whether the actor may administer a collection (by its full name).
 pub(super) fn administers(view: &View, actor: &Actor, name: &str) -> Result<bool> {
-    may_other(view, actor, name, Permission::Admin)
+    may_indirectly(view, actor, name, Permission::Admin)
 }
 
-/// Whether a principal may be told of a collection (by its full name) that its call has reached: only if it may read the
-/// collection.
+/// Whether a principal may read a collection (by its full name), so that an error may name it.
 pub(crate) fn knows(view: &View, principal: &str, name: &str) -> Result<bool> {
     let Ok(principal) = principal.parse() else { return Ok(false) };
     let Ok(actor) = Actor::new(&principal, "") else { return Ok(false) };
-    may_other(view, &actor, name, Permission::Read)
+    may_indirectly(view, &actor, name, Permission::Read)
 }
 
-fn may_other(view: &View, actor: &Actor, name: &str, needed: Permission) -> Result<bool> {
-    match check_other(view, actor, name, needed) {
+fn may_indirectly(view: &View, actor: &Actor, name: &str, required: Permission) -> Result<bool> {
+    match check_indirect(view, actor, name, required) {
         Err(Error::PermissionDenied(_)) => Ok(false),
         checked => checked.map(|_| true),
     }
 }
 
 /// Whether a principal has this permission on a collection: by the cluster's rules, as its owner, or by a grant.
-pub(super) fn has(view: &View, principal: &Principal, collection: &str, permission: Permission) -> Result<bool> {
-    let needed = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
-    let mut all = policy::held(view, principal)?;
+pub(super) fn has_permission(
+    view: &View,
+    principal: &Principal,
+    collection: &str,
+    permission: Permission,
+) -> Result<bool> {
+    let required = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
+    let mut permissions = policy::held(view, principal)?;
     if let Principal::Service(own) = principal {
-        all.extend(held(view, own, &needed.resource)?);
+        permissions.extend(service_permissions(view, own, &required.resource)?);
     }
-    Ok(all.iter().any(|held| held.rule.covers(&needed)))
+    Ok(permissions.iter().any(|effective| effective.rule.covers(&required)))
 }
 
 /// The permission that a service was granted on a collection, and the guard by which a write is refused if that has changed.
-pub(super) fn granted(view: &View, collection: &str, service: &str) -> Result<(Option<Permission>, Compare)> {
+pub(super) fn granted_permission(
+    view: &View,
+    collection: &str,
+    service: &str,
+) -> Result<(Option<Permission>, Compare)> {
     let key = grant_key(collection, service);
     let record = view.record(&key)?;
     let guard = Compare::written_at(key.clone(), record.as_ref().map_or(0, |record| record.mod_revision));
-    let granted = record.map(|record| open(view, &key, &record)).transpose()?;
+    let granted = record.map(|record| decode_grant(view, &key, &record)).transpose()?;
     Ok((granted.map(|grant| grant.permission), guard))
 }
 
-/// The permission that each service has on its own collections: all.
-pub fn owned(service: &str) -> Held {
+/// The `admin` permission that every service has on its own collections.
+pub fn owner_permission(service: &str) -> Held {
     let resource = Resource::beginning(Surface::Collections, &format!("{service}."));
     let to = Principal::Service(service.into()).to_string();
     Held { rule: Rule { permission: Permission::Admin, resource }, through: "owner".into(), to }
 }
 
-/// The permissions that a service has on collections beside the cluster's rules: those on its own, and what it was granted on
-/// the one that `resource` names.
-pub fn held(view: &View, service: &str, resource: &Resource) -> Result<Vec<Held>> {
-    let own = owned(service);
+/// The permissions that a service has on collections besides the cluster's rules: those on its own, and what it was granted
+/// on the one that `resource` names.
+pub fn service_permissions(view: &View, service: &str, resource: &Resource) -> Result<Vec<Held>> {
+    let own = owner_permission(service);
     let to = own.to.clone();
-    let mut held = vec![own];
+    let mut permissions = vec![own];
     if let Some(name) = resource.named(Surface::Collections) {
-        let granted = granted(view, name, service)?.0;
+        let granted = granted_permission(view, name, service)?.0;
         let rule = granted.map(|permission| Rule { permission, resource: resource.clone() });
-        held.extend(rule.map(|rule| Held { rule, through: "grant of its owner".into(), to }));
+        permissions.extend(rule.map(|rule| Held { rule, through: "grant of its owner".into(), to }));
     }
-    Ok(held)
+    Ok(permissions)
 }
 
 /// Grants a service a permission on a collection, in place of what it had. Errors: `InvalidArgument`; `NotFound` for the
 /// collection; `PermissionDenied`.
 pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
     let Grant { collection, service, permission, reason, ttl_ms, .. } = grant;
-    collection::check_part("service", service)?;
-    check::check_length("reason", reason.len(), REASON_BYTES)?;
+    collection::check_name_part("service", service)?;
+    check::check_length("reason", reason.len(), MAX_REASON_BYTES)?;
     check::check_ttl(*ttl_ms)?;
-    let (found, granted) = open_for(view, actor, &actor.full_name(collection)?, Permission::Admin)?;
+    let (found, grant_guard) = open_for(view, actor, &actor.full_name(collection)?, Permission::Admin)?;
     let mut guards = vec![found.guard()];
-    guards.extend(granted);
+    guards.extend(grant_guard);
     if actor.service() == Some(service.as_str()) {
         return Err(Error::invalid("service", service, "cannot grant itself anything"));
     }
-    let start = front(found.name());
-    let present = view.records(SCOPE, &start, prefix_end(&start).as_deref(), GRANTS)?;
-    if present.len() >= GRANTS && view.record(&grant_key(found.name(), service))?.is_none() {
+    let start = key_prefix(found.name());
+    let existing = view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_GRANTS)?;
+    if existing.len() >= MAX_GRANTS && view.record(&grant_key(found.name(), service))?.is_none() {
         let name = found.name();
         return Err(Error::Refused(format!(
-            "{name} already has {GRANTS} grants, which is the limit; revoke some first"
+            "{name} already has {MAX_GRANTS} grants, which is the limit; revoke some first"
         )));
     }
     if found.owner() == service {
@@ -378,17 +389,17 @@ pub fn grant(view: &View, actor: &Actor, grant: &Grant) -> Result<Write> {
         ..Put::value(codec::encode(Kind::Grant, &stored))
     };
     let put = Operation::Put { key: grant_key(found.name(), service), put };
-    // The grant also answers the service's request for access, if there is one.
-    Ok(Write::guarded(guards, vec![put, requests::forget(found.name(), service)]))
+    // The grant also returns the service's request for access, if there is one.
+    Ok(Write::guarded(guards, vec![put, requests::delete(found.name(), service)]))
 }
 
 /// Revokes what was granted to a service. Errors: `InvalidArgument`; `NotFound` for the collection or the grant;
 /// `PermissionDenied`.
 pub fn revoke_grant(view: &View, actor: &Actor, name: &str, service: &str) -> Result<Write> {
-    collection::check_part("service", service)?;
-    let (found, granted) = open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
+    collection::check_name_part("service", service)?;
+    let (found, grant_guard) = open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let mut guards = vec![found.guard()];
-    guards.extend(granted);
+    guards.extend(grant_guard);
     let key = grant_key(found.name(), service);
     match view.record(&key)? {
         None => Err(Error::NotFound { kind: kind::GRANT, name: format!("{service} on {}", found.name()) }),
@@ -407,10 +418,10 @@ pub struct Grants {
     walk: Walk,
 }
 
-/// Errors: `InvalidArgument`.
+/// Prepares a page of the grants on a collection. Errors: `InvalidArgument`.
 pub fn grants(actor: &Actor, collection: &str, page: &PageRequest) -> Result<Grants> {
     let collection = actor.full_name(collection)?;
-    let start = front(&collection);
+    let start = key_prefix(&collection);
     let end = prefix_end(&start);
     let walk = Walk::open(keyspace::GRANTS, &collection, Range { start, end }, page)?;
     Ok(Grants { actor: actor.clone(), collection, walk })
@@ -426,7 +437,7 @@ impl Grants {
     pub fn read(&self, view: &View) -> Result<Page<Grant>> {
         open_for(view, &self.actor, &self.collection, Permission::Read)?;
         self.walk.read(view, records(view, SCOPE), |_, (key, record)| {
-            let grant = open(view, &key, &record)?;
+            let grant = decode_grant(view, &key, &record)?;
             let bytes = grant.reason.len() + grant.collection.len() + grant.service.len();
             Ok((grant, bytes))
         })

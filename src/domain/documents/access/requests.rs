@@ -1,7 +1,7 @@
 //! Requests for access to collections, which wait until the collection's owner grants or denies them.
 //!
 //! A denied request stays denied if the same permission, or a greater one, is requested again: so a service that restarts
-//! does not bother the owner anew. The owner can still grant it. Access can be requested before the collection exists. A
+//! does not bother the owner again. The owner can still grant it. Access can be requested before the collection exists. A
 //! request is deleted when access is granted, and with the collection.
 
 use meshstore_api::{
@@ -21,7 +21,7 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
-use super::{Actor, REASON_BYTES};
+use super::{Actor, MAX_REASON_BYTES};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use crate::documents::compat::decide;
@@ -49,12 +49,12 @@ fn request_key(collection: &str, service: &str) -> Key {
     SCOPE.key(&access::position(collection, service))
 }
 
-fn open(view: &View, key: &Key, record: &Record) -> Result<AccessRequest> {
-    let broken = |why: String| view.fault(Fault::bug(format!("the access request {key} cannot be read: {why}")));
+fn decode_request(view: &View, key: &Key, record: &Record) -> Result<AccessRequest> {
+    let corrupt = |why: String| view.fault(Fault::bug(format!("the access request {key} cannot be read: {why}")));
     let (collection, service) =
-        access::names(&key.user_bytes()).ok_or_else(|| broken("its key is malformed".into()))?;
+        access::parse_position(&key.user_bytes()).ok_or_else(|| corrupt("its key is malformed".into()))?;
     let stored = codec::decode(Kind::AccessRequest, &record.value);
-    let StoredRequest { permission, reason, denied_by } = stored.map_err(|error| broken(error.to_string()))?;
+    let StoredRequest { permission, reason, denied_by } = stored.map_err(|error| corrupt(error.to_string()))?;
     let permission = permission.into();
     Ok(AccessRequest { collection, service, permission, reason, at_ms: record.updated_at_ms, denied_by })
 }
@@ -67,21 +67,21 @@ fn put(request: &AccessRequest) -> Operation {
     Operation::Put { key: request_key(collection, service), put: Put::value(value) }
 }
 
-/// Requests access for a service. Answers the state of the request, and the guards and operations for the transaction.
+/// Requests access for a service. Returns the state of the request, and the guards and operations for the transaction.
 /// Errors: `InvalidArgument`.
-pub(in crate::documents) fn ask(
+pub(in crate::documents) fn submit(
     view: &View,
     service: &str,
     collection: &str,
     permission: Permission,
     reason: &str,
 ) -> Result<(RequestState, Vec<Compare>, Vec<Operation>)> {
-    let collection = collection::check_full(collection)?;
-    check::check_length("reason", reason.len(), REASON_BYTES)?;
+    let collection = collection::check_full_name(collection)?;
+    check::check_length("reason", reason.len(), MAX_REASON_BYTES)?;
     if collection.split_once('.').is_some_and(|(owner, _)| owner == service) {
         return Err(Error::invalid("collection", collection, "is owned by the service itself"));
     }
-    let (granted, guard) = access::granted(view, collection, service)?;
+    let (granted, guard) = access::granted_permission(view, collection, service)?;
     let mut guards = vec![guard];
     if granted.is_some_and(|granted| granted >= permission) {
         return Ok((RequestState::Granted, guards, vec![]));
@@ -89,8 +89,8 @@ pub(in crate::documents) fn ask(
     let key = request_key(collection, service);
     let record = view.record(&key)?;
     guards.push(Compare::written_at(key.clone(), record.as_ref().map_or(0, |record| record.mod_revision)));
-    let before = record.map(|record| open(view, &key, &record)).transpose()?;
-    let wanted = AccessRequest {
+    let before = record.map(|record| decode_request(view, &key, &record)).transpose()?;
+    let request = AccessRequest {
         collection: collection.into(),
         service: service.into(),
         permission,
@@ -106,7 +106,7 @@ pub(in crate::documents) fn ask(
         Some(before) if before.denied_by.is_empty() && before.permission == permission && before.reason == reason => {
             (RequestState::Pending, guards, vec![])
         }
-        _ => (RequestState::Pending, guards, vec![put(&wanted)]),
+        _ => (RequestState::Pending, guards, vec![put(&request)]),
     })
 }
 
@@ -129,14 +129,14 @@ pub enum Decision {
 /// Errors: `InvalidArgument`; `NotFound` for the collection or the request; `PermissionDenied`.
 pub fn decide_request(view: &View, actor: &Actor, name: &str, service: &str, decision: Decision) -> Result<Write> {
     let name = actor.full_name(name)?;
-    let key = request_key(&name, collection::check_part("service", service)?);
+    let key = request_key(&name, collection::check_name_part("service", service)?);
     // If the collection does not exist yet, the service in its name decides.
     let mut guards: Vec<Compare> = access::check(view, actor, &name, Permission::Admin)?.into_iter().collect();
     guards.extend(Collection::find(view, &name)?.map(|found| found.guard()));
     let Some(record) = view.record(&key)? else {
         return Err(Error::NotFound { kind: kind::ACCESS_REQUEST, name: format!("{service} on {name}") });
     };
-    let request = open(view, &key, &record)?;
+    let request = decode_request(view, &key, &record)?;
     guards.push(Compare::written_at(key, record.mod_revision));
     if let Decision::Grant { permission, ttl_ms } = decision {
         let permission = permission.unwrap_or(request.permission);
@@ -152,12 +152,12 @@ pub fn decide_request(view: &View, actor: &Actor, name: &str, service: &str, dec
 }
 
 /// Deletes the request of a service for a collection.
-pub(in crate::documents) fn forget(collection: &str, service: &str) -> Operation {
+pub(in crate::documents) fn delete(collection: &str, service: &str) -> Operation {
     Operation::Delete { key: request_key(collection, service) }
 }
 
 /// Deletes all requests for a collection.
-pub(in crate::documents) fn forget_all(collection: &str) -> Operation {
+pub(in crate::documents) fn delete_all(collection: &str) -> Operation {
     let start = access::position(collection, "");
     let end = prefix_end(&start).map(|end| SCOPE.key(&end).as_bytes().clone()).unwrap_or_default();
     Operation::DeleteRange { start: SCOPE.key(&start), end }
@@ -184,7 +184,7 @@ pub fn requests(actor: &Actor, owner: &str, denied: bool, page: &PageRequest) ->
     };
     let start = match owner {
         "" => Vec::new(),
-        owner => format!("{}.", collection::check_part("owner", owner)?).into_bytes(),
+        owner => format!("{}.", collection::check_name_part("owner", owner)?).into_bytes(),
     };
     let end = prefix_end(&start);
     let walk = Walk::open(keyspace::ACCESS_REQUESTS, &(owner, denied), Range { start, end }, page)?;
@@ -197,10 +197,10 @@ impl Requests {
         self.walk.revision()
     }
 
-    /// The page.
+    /// Reads the page.
     pub fn read(&self, view: &View) -> Result<Page<AccessRequest>> {
         self.walk.read_some(view, records(view, SCOPE), |_, (key, record)| {
-            let request = open(view, &key, &record)?;
+            let request = decode_request(view, &key, &record)?;
             let bytes = request.reason.len() + request.collection.len() + request.service.len();
             Ok((self.denied || request.denied_by.is_empty()).then_some((request, bytes)))
         })

@@ -36,119 +36,123 @@ const OWNER: &str = "_owner";
 
 /// The row filter of a caller.
 #[derive(Clone, Debug)]
-pub(in crate::documents) struct Rows {
+pub(in crate::documents) struct RowFilter {
     field: String,
     /// How documents name the caller as their owner.
     name: String,
-    own: Matcher,
+    owned: Matcher,
 }
 
 /// The row filter of the actor; `None` if it sees all rows.
-pub(in crate::documents) fn of(view: &View, actor: &Actor, collection: &Collection) -> Result<Option<Rows>> {
+pub(in crate::documents) fn row_filter(
+    view: &View,
+    actor: &Actor,
+    collection: &Collection,
+) -> Result<Option<RowFilter>> {
     let Some(field) = collection.schema().and_then(|schema| schema.owner_field()) else { return Ok(None) };
     if access::administers(view, actor, collection.name())? {
         return Ok(None);
     }
-    let who = match actor.service() {
+    let principal = match actor.service() {
         Some(service) => Principal::Service(service.into()),
         None => actor.principal(),
     };
-    Rows::new(field, &who).map(Some)
+    RowFilter::new(field, &principal).map(Some)
 }
 
-/// Checks access again before an answer is sent: an actor who sees all rows in the older state that is shown must still do so
-/// in the newest, of which `collection` is. Errors: `PermissionDenied`.
+/// Refuses a read of the older `snapshot` if the actor saw all rows then, but has a row filter in `newest`. `collection` is
+/// from `newest`. Errors: `PermissionDenied`.
 pub(in crate::documents) fn recheck_access(
     newest: &View,
-    shown: &View,
+    snapshot: &View,
     actor: &Actor,
     collection: &Collection,
 ) -> Result<()> {
-    if of(newest, actor, collection)?.is_none() {
+    if row_filter(newest, actor, collection)?.is_none() {
         return Ok(());
     }
-    match Collection::find(shown, collection.name())? {
-        Some(before) if of(shown, actor, &before)?.is_none() => Err(Error::PermissionDenied(format!(
+    match Collection::find(snapshot, collection.name())? {
+        Some(before) if row_filter(snapshot, actor, &before)?.is_none() => Err(Error::PermissionDenied(format!(
             "{} may now see only documents of {} that it owns, so it cannot read revision {}, from before this rule",
             actor.name(),
             collection.name(),
-            shown.revision()
+            snapshot.revision()
         ))),
         _ => Ok(()),
     }
 }
 
 /// A filter, limited to the rows that the caller sees.
-pub(in crate::documents) struct Among<'m> {
-    pub(in crate::documents) wanted: Cow<'m, Matcher>,
+pub(in crate::documents) struct RestrictedFilter<'m> {
+    pub(in crate::documents) matcher: Cow<'m, Matcher>,
     /// Row filter of the caller; `None` if all rows are visible.
-    pub(in crate::documents) seen: Option<Matcher>,
+    pub(in crate::documents) visible: Option<Matcher>,
 }
 
 /// A filter, limited to the rows that the actor sees.
-pub(in crate::documents) fn among<'m>(
+pub(in crate::documents) fn restrict_for<'m>(
     view: &View,
     actor: &Actor,
     collection: &Collection,
     matcher: &'m Matcher,
-) -> Result<Among<'m>> {
-    Ok(within(of(view, actor, collection)?.as_ref(), matcher))
+) -> Result<RestrictedFilter<'m>> {
+    Ok(restrict(row_filter(view, actor, collection)?.as_ref(), matcher))
 }
 
 /// A filter, limited by a row filter; `None`: all rows are visible.
-pub(in crate::documents) fn within<'m>(rows: Option<&Rows>, matcher: &'m Matcher) -> Among<'m> {
+pub(in crate::documents) fn restrict<'m>(rows: Option<&RowFilter>, matcher: &'m Matcher) -> RestrictedFilter<'m> {
     match rows {
-        None => Among { wanted: Cow::Borrowed(matcher), seen: None },
-        Some(Rows { own, .. }) => {
-            Among { wanted: Cow::Owned(matcher.clone().and(own.clone())), seen: Some(own.clone()) }
+        None => RestrictedFilter { matcher: Cow::Borrowed(matcher), visible: None },
+        Some(RowFilter { owned, .. }) => {
+            RestrictedFilter { matcher: Cow::Owned(matcher.clone().and(owned.clone())), visible: Some(owned.clone()) }
         }
     }
 }
 
 /// The filter for the documents of an owner, by the field that names it.
-fn filter(field: &str, who: &Principal) -> Json {
-    let whole = who.to_string();
-    let (alone, inserted) = match who {
+fn owner_filter(field: &str, principal: &Principal) -> Json {
+    let full_name = principal.to_string();
+    let (short_name, inserted_by) = match principal {
         Principal::Service(name) if field == OWNER => return json!({ OWNER: name }),
         Principal::Service(name) => (name, json!({ "$ne": Principal::Person(name.clone()).to_string() })),
-        Principal::Person(name) if field != OWNER => (name, json!(whole)),
-        _ => return json!({ field: whole }),
+        Principal::Person(name) if field != OWNER => (name, json!(full_name)),
+        _ => return json!({ field: full_name }),
     };
-    let called = json!({ "$in": [alone, whole] });
-    if matches!(who, Principal::Person(_)) && collection::check_part("service", alone).is_err() {
-        return json!({ field: called });
+    let either_name = json!({ "$in": [short_name, full_name] });
+    if matches!(principal, Principal::Person(_)) && collection::check_name_part("service", short_name).is_err() {
+        return json!({ field: either_name });
     }
     // The condition on the field also stands alone, so that an index on the field can be used.
-    json!({ field: called, "$or": [{ field: whole }, { OWNER: inserted }] })
+    json!({ field: either_name, "$or": [{ field: full_name }, { OWNER: inserted_by }] })
 }
 
-impl Rows {
-    fn new(field: &str, who: &Principal) -> Result<Self> {
-        let name = match who {
+impl RowFilter {
+    fn new(field: &str, principal: &Principal) -> Result<Self> {
+        let name = match principal {
             Principal::Service(name) => name.clone(),
             other => other.to_string(),
         };
-        Ok(Self { field: field.into(), name, own: Matcher::parse(&filter(field, who).to_string())? })
+        Ok(Self { field: field.into(), name, owned: Matcher::parse(&owner_filter(field, principal).to_string())? })
     }
 
     /// The row filter.
-    pub(in crate::documents) fn own(&self) -> &Matcher {
-        &self.own
+    pub(in crate::documents) fn matcher(&self) -> &Matcher {
+        &self.owned
     }
 
-    /// Whether the row filter lets a document through.
+    /// Whether the row filter matches a document.
     pub(in crate::documents) fn sees(&self, document: &Document<'_>) -> bool {
-        self.own.matches(document)
+        self.owned.matches(document)
     }
 
     /// A new document, whose owner field is filled in with the caller if it is missing.
-    pub(in crate::documents) fn filled(&self, text: &str) -> Result<String> {
-        let Path::Of(path) = path::parse("schema.ownerField", &self.field)? else { return Ok(text.into()) };
+    pub(in crate::documents) fn fill_owner(&self, text: &str) -> Result<String> {
+        let Path::Member(path) = path::parse("schema.ownerField", &self.field)? else { return Ok(text.into()) };
         let mut tree = Tree::text(text);
-        let unfit =
+        let invalid =
             |why| Error::invalid(format!("document.{}", self.field), "", format!("cannot be set to the caller: {why}"));
-        if tree.get_mut(&path).map_err(unfit)?.is_none() {
-            *tree.make(&path).map_err(unfit)? = Tree::text(json!(self.name).to_string());
+        if tree.get_mut(&path).map_err(invalid)?.is_none() {
+            *tree.get_or_create(&path).map_err(invalid)? = Tree::text(json!(self.name).to_string());
         }
         Ok(tree.to_text())
     }
@@ -168,19 +172,19 @@ impl Rows {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::documents::json::path::Known;
+    use crate::documents::json::path::Metadata;
 
     /// Who owns a document with this text in its owner field, depending on who inserted it.
     fn owners(field: &str, says: &str, owner: &str) -> Vec<String> {
         let text = json!({ "by": says }).to_string();
-        let document = Document { id: "a", text: &text, known: Known { owner, ..Known::default() } };
-        let who = ["service/bob", "person/bob", "person/bob@x.org", "service/eve", "person/eve"];
-        let sees = |who: &&str| Rows::new(field, &who.parse().unwrap()).unwrap().sees(&document);
-        who.into_iter().filter(sees).map(str::to_owned).collect()
+        let document = Document { id: "a", text: &text, metadata: Metadata { owner, ..Metadata::default() } };
+        let principal = ["service/bob", "person/bob", "person/bob@x.org", "service/eve", "person/eve"];
+        let sees = |principal: &&str| RowFilter::new(field, &principal.parse().unwrap()).unwrap().sees(&document);
+        principal.into_iter().filter(sees).map(str::to_owned).collect()
     }
 
     #[test]
-    fn a_document_is_of_one_kind_of_who_is_called_so() {
+    fn an_owner_is_identified_by_kind_and_name() {
         for (says, owner, whose) in [
             ("person/bob", "shop", "person/bob"),
             ("service/bob", "person/bob", "service/bob"),

@@ -17,15 +17,15 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    Collection, DESCRIPTION_BYTES, HINT_BYTES, StoredCollection, TTL_MAX_MS, TTL_MIN_MS, check_full, check_part,
-    record_key,
+    Collection, MAX_DESCRIPTION_BYTES, MAX_HINT_BYTES, StoredCollection, TTL_MAX_MS, TTL_MIN_MS, check_full_name,
+    check_name_part, record_key,
 };
 use crate::{
     Write, check,
     documents::{
         access::{self, Actor, requests},
         index,
-        schema::{Schema, StoredRelation, links, sources},
+        schema::{Schema, StoredRelation, direct_referrers, update_relation_records},
         shape::Shapes,
     },
     json,
@@ -34,9 +34,9 @@ use crate::{
 
 fn check_declaration(declaration: &Declaration) -> Result<()> {
     let Declaration { description, schema_hint, settings, indexes, .. } = declaration;
-    check::check_length("description", description.len(), DESCRIPTION_BYTES)?;
+    check::check_length("description", description.len(), MAX_DESCRIPTION_BYTES)?;
     if !schema_hint.is_empty() {
-        json::check_object("schema_hint", schema_hint, HINT_BYTES)?;
+        json::check_object("schema_hint", schema_hint, MAX_HINT_BYTES)?;
     }
     let CollectionSettings { ttl_ms, .. } = settings.unwrap_or_default();
     if ttl_ms > TTL_MAX_MS || (1..TTL_MIN_MS).contains(&ttl_ms) {
@@ -62,7 +62,7 @@ pub struct Declared {
 }
 
 /// Creates a collection, or changes the existing one to what is declared. Missing indexes are added, and those that are
-/// declared differently are built anew; with `exactly`, those that are not declared are dropped. `None`: there is nothing to
+/// declared differently are rebuilt; with `exactly`, those that are not declared are dropped. `None`: there is nothing to
 /// change.
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied` for a collection of another service; `Refused` if there are too many
@@ -74,9 +74,9 @@ pub fn declare_collection(
     declaration: &Declaration,
     exactly: bool,
 ) -> Result<(Option<Write>, Declared)> {
-    let mut all = Declaring::new(view, actor)?;
-    let declared = all.add(name, declaration, exactly)?;
-    Ok((all.write(), declared))
+    let mut batch = Declaring::new(view, actor)?;
+    let declared = batch.add(name, declaration, exactly)?;
+    Ok((batch.write(), declared))
 }
 
 /// Several collections that are created, changed and dropped in one transaction.
@@ -106,17 +106,18 @@ impl<'v> Declaring<'v> {
         Ok(Self { view, actor, guards, scopes, operations: vec![], declared, dropped: vec![] })
     }
 
-    /// Adds a collection. Errors: as of [`declare_collection`]; then the transaction is as it was before.
+    /// Adds a declaration. Errors: see [`declare_collection`]; an error leaves the batch unchanged.
     pub(crate) fn add(&mut self, name: &str, declaration: &Declaration, exactly: bool) -> Result<Declared> {
         check_declaration(declaration)?;
         let mut scopes = self.scopes.clone();
         let name = self.actor.full_name(name)?;
-        let (mut collection, empty) = self.find(&mut scopes, &name)?;
+        let (mut collection, empty) = self.find_or_create(&mut scopes, &name)?;
         let mut declared = Declared { name, created: collection.record.is_none(), ..Declared::default() };
-        let changes = self.one(&mut scopes, &mut collection, empty, declaration, exactly, &mut declared);
-        // Callers without the right to change it are told only that, and not what else is wrong.
-        let may = |error| access::check(self.view, self.actor, &declared.name, Permission::Admin).and(Err(error));
-        let changes = changes.or_else(may)?;
+        let changes = self.plan_changes(&mut scopes, &mut collection, empty, declaration, exactly, &mut declared);
+        // `PermissionDenied` takes precedence, so that other errors reveal nothing to unauthorised callers.
+        let check_admin_first =
+            |error| access::check(self.view, self.actor, &declared.name, Permission::Admin).and(Err(error));
+        let changes = changes.or_else(check_admin_first)?;
         if !changes.operations.is_empty() {
             self.scopes = scopes;
             self.guards.extend(changes.guards);
@@ -126,20 +127,22 @@ impl<'v> Declaring<'v> {
         Ok(declared)
     }
 
-    /// Drops a collection with all its documents. Errors: as of [`drop`](super::drop).
+    /// Drops a collection with all its documents. Errors: see [`drop`](super::drop).
     pub(in crate::documents) fn drop(&mut self, name: &str) -> Result<()> {
         let name = self.actor.full_name(name)?;
-        let (found, granted) = access::open_for(self.view, self.actor, &name, Permission::Admin)?;
-        found.check_still()?;
-        let mut others = sources(self.view, found.name())?;
-        others.retain(|other| !self.dropped.contains(other));
-        if !others.is_empty() {
+        let (found, grant_guard) = access::open_for(self.view, self.actor, &name, Permission::Admin)?;
+        found.check_not_migrating()?;
+        let mut referrers = direct_referrers(self.view, found.name())?;
+        referrers.retain(|other| !self.dropped.contains(other));
+        if !referrers.is_empty() {
             let name = found.name();
-            let others = others.join(", ");
-            return Err(Error::Refused(format!("documents of {others} refer to those of {name}; drop {others} first")));
+            let referrers = referrers.join(", ");
+            return Err(Error::Refused(format!(
+                "documents of {referrers} refer to those of {name}; drop {referrers} first"
+            )));
         }
         self.guards.push(found.guard());
-        self.guards.extend(granted);
+        self.guards.extend(grant_guard);
         self.dropped.push(found.name().into());
         self.scopes.drop();
         self.operations.push(Operation::DropScope { scope: found.documents() });
@@ -147,12 +150,12 @@ impl<'v> Declaring<'v> {
             self.operations.extend(index.drop(&mut self.scopes));
         }
         self.operations
-            .extend([requests::forget_all(found.name()), Operation::Delete { key: record_key(found.name()) }]);
+            .extend([requests::delete_all(found.name()), Operation::Delete { key: record_key(found.name()) }]);
         Ok(())
     }
 
     /// The existing collection, or a new one, and whether it is empty.
-    fn find(&self, scopes: &mut Scopes, name: &str) -> Result<(Collection, bool)> {
+    fn find_or_create(&self, scopes: &mut Scopes, name: &str) -> Result<(Collection, bool)> {
         // Callers who may not read it are not told whether it exists.
         let may_read = access::check(self.view, self.actor, name, Permission::Read).is_ok();
         if let Some(found) = Collection::find(self.view, name)?.filter(|_| may_read) {
@@ -163,7 +166,9 @@ impl<'v> Declaring<'v> {
         Ok((create(name, access::owner(name).to_owned(), scopes)?, true))
     }
 
-    fn one(
+    /// Changes `collection` to match a declaration, records the differences in `declared`, and returns the guards and
+    /// operations that store the result. `empty`: the collection has no documents.
+    fn plan_changes(
         &self,
         scopes: &mut Scopes,
         collection: &mut Collection,
@@ -174,24 +179,27 @@ impl<'v> Declaring<'v> {
     ) -> Result<Changes> {
         let Self { view, actor, .. } = *self;
         let mut changes = Changes { guards: vec![collection.guard()], ..Changes::default() };
-        let expired = collection.ttl_ms();
-        let made = own_indexes(collection);
-        let mut changed = collection.change(declaration);
-        if collection.ttl_ms() != expired {
-            // The migration rewrites documents without giving them an expiry.
-            collection.check_still()?;
+        let old_ttl_ms = collection.ttl_ms();
+        let old_schema_indexes = schema_indexes(collection);
+        let mut changed = collection.apply_settings(declaration);
+        if collection.ttl_ms() != old_ttl_ms {
+            // The time to live cannot change during a migration, which rewrites documents without giving them an expiry.
+            collection.check_not_migrating()?;
         }
-        let is_held = || self.declared.values().any(|other| other.holds(collection));
+        let is_referenced = || self.declared.values().any(|other| other.blocks_deletes_in(collection));
         if collection.ttl_ms().is_some()
-            && expired.is_none()
-            && (is_held() || !sources(view, &collection.name)?.is_empty())
+            && old_ttl_ms.is_none()
+            && (is_referenced() || !direct_referrers(view, &collection.name)?.is_empty())
         {
             let rule = "must be 0: documents that others refer to must not expire";
             return Err(Error::invalid("settings.ttl_ms", "", rule));
         }
-        let held_itself = collection.holds(collection);
-        let new_schema = self.take_schema(collection, empty, declaration.schema.as_deref(), &mut changes)?;
-        if (!held_itself || expired.is_none()) && collection.ttl_ms().is_some() && collection.holds(collection) {
+        let was_self_referencing = collection.blocks_deletes_in(collection);
+        let new_schema = self.apply_schema(collection, empty, declaration.schema.as_deref(), &mut changes)?;
+        if (!was_self_referencing || old_ttl_ms.is_none())
+            && collection.ttl_ms().is_some()
+            && collection.blocks_deletes_in(collection)
+        {
             let rule = "must be 0: its documents refer to each other, which would prevent them from expiring";
             return Err(Error::invalid("settings.ttl_ms", "", rule));
         }
@@ -200,13 +208,15 @@ impl<'v> Declaring<'v> {
         if declared.created || changed {
             changes.operations.push(collection.set_scope());
         }
-        if let Some((wanted, exactly)) = wanted(collection, declaration, exactly, new_schema.then_some(made))? {
+        if let Some((specs, exactly)) =
+            target_indexes(collection, declaration, exactly, new_schema.then_some(old_schema_indexes))?
+        {
             let name = collection.name.clone();
-            let making = index::Making::of(view, collection.schema())?;
-            let mut plan = index::Plan { name: &name, scopes, declared, empty, making };
-            let (indexes, operations) = plan.carry_out(&collection.indexes, wanted, exactly)?;
+            let index_rules = index::IndexRules::for_schema(view, collection.schema())?;
+            let mut plan = index::Plan { name: &name, scopes, declared, empty, index_rules };
+            let (indexes, operations) = plan.apply(&collection.indexes, specs, exactly)?;
             if !operations.is_empty() {
-                collection.check_still()?;
+                collection.check_not_migrating()?;
             }
             collection.indexes = indexes;
             changes.operations.extend(operations);
@@ -224,21 +234,21 @@ impl<'v> Declaring<'v> {
         Ok(changes)
     }
 
-    /// Takes over the declared schema, and answers whether it differs from the present one.
-    fn take_schema(
+    /// Applies the declared schema, and returns whether it differs from the present one.
+    fn apply_schema(
         &self,
         collection: &mut Collection,
         empty: bool,
         declared: Option<&str>,
         changes: &mut Changes,
     ) -> Result<bool> {
-        let there = collection.schema().map_or("", Schema::text);
-        let Some(text) = declared.map(str::trim).filter(|text| *text != there) else { return Ok(false) };
-        let schema = Schema::parse_any(text)?;
+        let existing = collection.schema().map_or("", Schema::text);
+        let Some(text) = declared.map(str::trim).filter(|text| *text != existing) else { return Ok(false) };
+        let schema = Schema::parse_optional(text)?;
         if Schema::is_same(schema.as_deref(), collection.schema()) {
             return Ok(false);
         }
-        collection.check_still()?;
+        collection.check_not_migrating()?;
         schema.iter().try_for_each(|schema| schema.check_sense(collection.schema()))?;
         let mut relations = Vec::new();
         for (field, target, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
@@ -254,13 +264,13 @@ impl<'v> Declaring<'v> {
                 "{name} holds documents: fields that refer to other documents can only be declared or changed while it is empty"
             )));
         }
-        changes.operations.extend(links(&collection.name, &collection.relations, &relations));
+        changes.operations.extend(update_relation_records(&collection.name, &collection.relations, &relations));
         collection.schema = schema;
         collection.relations = relations;
         Ok(true)
     }
 
-    /// A field that refers to documents of a collection, which must exist or be created earlier in this transaction.
+    /// Resolves a reference field. Its target collection must exist, or be created earlier in this transaction.
     pub(super) fn relation(
         &self,
         source: &Collection,
@@ -269,28 +279,28 @@ impl<'v> Declaring<'v> {
         on_delete: OnDelete,
         guards: &mut Vec<Compare>,
     ) -> Result<StoredRelation> {
-        let place = format!("schema.fields.{field}.references");
+        let location = format!("schema.fields.{field}.references");
         let name = match target.contains('.') {
-            true => check_full(target)?.to_owned(),
-            false => format!("{}.{}", source.owner(), check_part(&place, target)?),
+            true => check_full_name(target)?.to_owned(),
+            false => format!("{}.{}", source.owner(), check_name_part(&location, target)?),
         };
         let relation = |scope| Ok(StoredRelation { field: field.into(), collection: name.clone(), scope });
         if name == source.name {
             return relation(source.stored.documents);
         }
-        let there = Collection::find(self.view, &name)?;
+        let existing = Collection::find(self.view, &name)?;
         let declared = self.declared.get(&name);
-        if there.is_some() || declared.is_none() {
-            // A reference can keep a document from being deleted, so it takes the right to write there.
-            guards.extend(access::check_other(self.view, self.actor, &name, Permission::Write)?);
-            guards.extend(there.as_ref().map(Collection::guard));
+        if existing.is_some() || declared.is_none() {
+            // A reference can block the deletion of a document, so it needs write permission on the target.
+            guards.extend(access::check_indirect(self.view, self.actor, &name, Permission::Write)?);
+            guards.extend(existing.as_ref().map(Collection::guard));
         }
-        let Some(found) = declared.or(there.as_ref()) else {
-            return Err(Error::invalid(place, name, "must be an existing collection: declare it first"));
+        let Some(found) = declared.or(existing.as_ref()) else {
+            return Err(Error::invalid(location, name, "must be an existing collection: declare it first"));
         };
         if found.ttl_ms().is_some() && on_delete != OnDelete::Cascade {
             return Err(Error::invalid(
-                place,
+                location,
                 name,
                 "has documents that expire, so references to them need onDelete: cascade",
             ));
@@ -299,12 +309,12 @@ impl<'v> Declaring<'v> {
     }
 
     /// Adds operations, with the guards that they rely on.
-    pub(in crate::documents) fn also(&mut self, guards: Vec<Compare>, operations: Vec<Operation>) {
+    pub(in crate::documents) fn extend(&mut self, guards: Vec<Compare>, operations: Vec<Operation>) {
         self.guards.extend(guards);
         self.operations.extend(operations);
     }
 
-    /// `None`: there is nothing to change.
+    /// The transaction; `None` if there is nothing to change.
     pub(crate) fn write(mut self) -> Option<Write> {
         if self.operations.is_empty() {
             return None;
@@ -315,42 +325,43 @@ impl<'v> Declaring<'v> {
 }
 
 /// The indexes that a collection has because of its schema.
-fn own_indexes(collection: &Collection) -> Vec<IndexSpec> {
+fn schema_indexes(collection: &Collection) -> Vec<IndexSpec> {
     collection.schema().map(Schema::indexes).unwrap_or_default()
 }
 
-/// The indexes that a collection is to have, and whether all others are dropped; `None`: they stay as they are. `made`: the
-/// indexes that the previous schema required, if the schema changes.
-fn wanted(
+/// The indexes that a collection is to have, and whether all others are dropped; `None`: they stay as they are.
+/// `old_schema_indexes`: the indexes that the previous schema required, if the schema changes.
+fn target_indexes(
     collection: &Collection,
     declaration: &Declaration,
     exactly: bool,
-    made: Option<Vec<IndexSpec>>,
+    old_schema_indexes: Option<Vec<IndexSpec>>,
 ) -> Result<Option<(Vec<IndexSpec>, bool)>> {
-    let own = own_indexes(collection);
-    let is_lacking = own
+    let required = schema_indexes(collection);
+    let has_failed_index = required
         .iter()
         .any(|spec| collection.indexes.iter().any(|index| index.is_failed() && index.definition.name() == spec.name));
-    if declaration.indexes.is_none() && made.is_none() && !is_lacking {
+    if declaration.indexes.is_none() && old_schema_indexes.is_none() && !has_failed_index {
         return Ok(None);
     }
-    let mut all = index::check_all(declaration.indexes.as_deref().unwrap_or_default())?;
-    let lacks = |all: &[IndexSpec], name: &str| !all.iter().any(|spec| spec.name == name);
-    if let Some(made) = made.as_ref().filter(|_| !exactly || declaration.indexes.is_none()) {
+    let mut specs = index::check_all(declaration.indexes.as_deref().unwrap_or_default())?;
+    let lacks = |specs: &[IndexSpec], name: &str| !specs.iter().any(|spec| spec.name == name);
+    if let Some(old_schema_indexes) = old_schema_indexes.as_ref().filter(|_| !exactly || declaration.indexes.is_none())
+    {
         // Existing indexes stay, except those that only the previous schema required.
         for spec in collection.indexes.iter().map(index::Index::spec) {
-            if lacks(&all, &spec.name) && lacks(made, &spec.name) {
-                all.push(spec);
+            if lacks(&specs, &spec.name) && lacks(old_schema_indexes, &spec.name) {
+                specs.push(spec);
             }
         }
     }
-    for spec in own {
-        if lacks(&all, &spec.name) {
-            all.push(spec);
+    for spec in required {
+        if lacks(&specs, &spec.name) {
+            specs.push(spec);
         }
     }
-    let exactly = made.is_some() || (exactly && declaration.indexes.is_some());
-    Ok(Some((index::check_all(&all)?, exactly)))
+    let exactly = old_schema_indexes.is_some() || (exactly && declaration.indexes.is_some());
+    Ok(Some((index::check_all(&specs)?, exactly)))
 }
 
 fn create(name: &str, owner: String, scopes: &mut Scopes) -> Result<Collection> {
@@ -377,9 +388,9 @@ fn create(name: &str, owner: String, scopes: &mut Scopes) -> Result<Collection> 
 }
 
 impl Collection {
-    /// Takes over the declaration, except for schema and indexes, and answers whether anything changed. What is left out
-    /// stays as it is.
-    fn change(&mut self, declaration: &Declaration) -> bool {
+    /// Applies the description, hint and settings of a declaration, and returns whether anything changed. Omitted ones stay
+    /// unchanged.
+    fn apply_settings(&mut self, declaration: &Declaration) -> bool {
         let Declaration { description, schema_hint, settings, .. } = declaration;
         let before = self.stored.clone();
         if !description.is_empty() {

@@ -16,14 +16,16 @@ use meshstore_core::{View, scope::Account};
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)] // Released name.
+pub use self::size_history as sized;
 use super::Collection;
 use crate::{Write, documents::retention, list::successor};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::GROWTH, NO_SCOPE);
-/// Most samples that are kept: those of more than a year.
-const SAMPLES: usize = 400;
-/// Most collections in a sample. The largest are chosen.
-const LARGEST: usize = 500;
+/// Maximum number of samples that are kept: those of more than a year.
+const MAX_SAMPLES: usize = 400;
+/// Maximum number of collections in a sample. The largest are chosen.
+const MAX_COLLECTIONS: usize = 500;
 /// A day, in milliseconds.
 pub const DAY_MS: u64 = 86_400_000;
 
@@ -49,24 +51,24 @@ fn key(day: u64) -> Key {
 
 /// Whether today's sample is still missing. Without collections there is nothing to sample.
 pub fn is_due(view: &View, now_ms: u64) -> Result<bool> {
-    let lacks = view.record(&key(now_ms / DAY_MS))?.is_none();
-    Ok(lacks && !view.records(ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE), &[], None, 1)?.is_empty())
+    let is_missing = view.record(&key(now_ms / DAY_MS))?.is_none();
+    Ok(is_missing && !view.records(ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE), &[], None, 1)?.is_empty())
 }
 
 /// Stores today's sample unless there is one, and deletes the oldest. `sizes`: the names of the collections with their
 /// accounts.
 pub fn sample(view: &View, now_ms: u64, mut sizes: Vec<(String, Account)>) -> Result<Write> {
     sizes.sort_by_key(|(_, account)| std::cmp::Reverse(account.bytes));
-    sizes.truncate(LARGEST);
+    sizes.truncate(MAX_COLLECTIONS);
     sizes.sort_by(|(one, _), (other, _)| one.cmp(other));
     let size = |(name, account): (String, Account)| StoredSize { name, documents: account.count, bytes: account.bytes };
     let stored = StoredSample { at_ms: now_ms, collections: sizes.into_iter().map(size).collect() };
     let key = key(now_ms / DAY_MS);
     let put = Operation::Put { key: key.clone(), put: Put::value(codec::encode(Kind::GrowthSample, &stored)) };
-    let kept = view.records(SCOPE, &[], None, SAMPLES + 1)?;
-    let gone = kept.iter().take((kept.len() + 1).saturating_sub(SAMPLES));
-    let gone = gone.map(|(key, _)| Operation::Delete { key: key.clone() });
-    Ok(Write::guarded(vec![Compare::Exists { key, exists: false }], gone.chain([put]).collect()))
+    let samples = view.records(SCOPE, &[], None, MAX_SAMPLES + 1)?;
+    let expired = samples.iter().take((samples.len() + 1).saturating_sub(MAX_SAMPLES));
+    let expired = expired.map(|(key, _)| Operation::Delete { key: key.clone() });
+    Ok(Write::guarded(vec![Compare::Exists { key, exists: false }], expired.chain([put]).collect()))
 }
 
 /// The newest sample that is at least this many days old.
@@ -75,9 +77,9 @@ fn days_ago(view: &View, now_ms: u64, days: u64) -> Result<Option<StoredSample>>
     for ago in days..=2 * days + 1 {
         let Some(day) = (now_ms / DAY_MS).checked_sub(ago) else { break };
         let Some(record) = view.record(&key(day))? else { continue };
-        let broken =
+        let corrupt =
             |error| view.fault(Fault::bug(format!("a sample of how collections grow cannot be read: {error}")));
-        let sample: StoredSample = codec::decode(Kind::GrowthSample, &record.value).map_err(broken)?;
+        let sample: StoredSample = codec::decode(Kind::GrowthSample, &record.value).map_err(corrupt)?;
         if sample.at_ms + days * DAY_MS <= now_ms {
             return Ok(Some(sample));
         }
@@ -85,23 +87,28 @@ fn days_ago(view: &View, now_ms: u64, days: u64) -> Result<Option<StoredSample>>
     Ok(None)
 }
 
-/// Adds to each collection how it has changed over time. Its former sizes are only included if its `bool` is true.
-pub fn sized(view: &View, now_ms: u64, collections: Vec<(document::Collection, bool)>) -> Result<Vec<CollectionSize>> {
+/// Adds to each collection its past sizes, the age of its indexes and its retention time. Past sizes are included only for
+/// collections that are paired with `true`.
+pub fn size_history(
+    view: &View,
+    now_ms: u64,
+    collections: Vec<(document::Collection, bool)>,
+) -> Result<Vec<CollectionSize>> {
     let day = days_ago(view, now_ms, 1)?;
     let week = days_ago(view, now_ms, 7)?;
     let past = |sample: &Option<StoredSample>, name: &str| {
         let sample = sample.as_ref()?;
-        let at = sample.collections.binary_search_by(|size| size.name.as_str().cmp(name)).ok()?;
-        let StoredSize { documents, bytes, .. } = sample.collections.get(at)?;
+        let position = sample.collections.binary_search_by(|size| size.name.as_str().cmp(name)).ok()?;
+        let StoredSize { documents, bytes, .. } = sample.collections.get(position)?;
         Some(PastSize { ago_ms: now_ms - sample.at_ms, documents: *documents, bytes: *bytes })
     };
-    let size = |(collection, all): (document::Collection, bool)| {
+    let size = |(collection, with_history): (document::Collection, bool)| {
         let indexed_at_ms = match Collection::find(view, &collection.name)? {
             Some(found) => found.indexes.iter().map(|index| index.declared_at_ms(view)).collect::<Result<_>>()?,
             None => vec![],
         };
         let kept_ms = retention::kept_ms(view, &collection.name)?;
-        let past = |sample| past(sample, &collection.name).filter(|_| all);
+        let past = |sample| past(sample, &collection.name).filter(|_| with_history);
         let day_ago = past(&day);
         let week_ago = past(&week);
         Ok(CollectionSize { collection, indexed_at_ms, day_ago, week_ago, kept_ms })
@@ -163,32 +170,32 @@ mod tests {
             pairs.put(write);
         };
         let now_ms = 100 * DAY_MS + 1_000;
-        let sized =
-            |pairs: &Pairs| sized(&pairs.view(1), now_ms, vec![(collection("shop.a"), true)]).unwrap().remove(0);
-        assert_eq!(sized(&pairs).day_ago, None);
+        let size_history =
+            |pairs: &Pairs| size_history(&pairs.view(1), now_ms, vec![(collection("shop.a"), true)]).unwrap().remove(0);
+        assert_eq!(size_history(&pairs).day_ago, None);
         take(&mut pairs, 100 * DAY_MS, 99);
         take(&mut pairs, 100 * DAY_MS - 1_000, 98);
-        assert_eq!(sized(&pairs).day_ago, None, "seconds say nothing of a day");
+        assert_eq!(size_history(&pairs).day_ago, None, "seconds say nothing of a day");
         take(&mut pairs, 98 * DAY_MS + 1_000, 80);
-        let found = sized(&pairs);
+        let found = size_history(&pairs);
         assert_eq!(found.day_ago, Some(PastSize { ago_ms: 2 * DAY_MS, documents: 80, bytes: 10 }));
         assert_eq!(found.day_ago.unwrap().growth(&found.collection, DAY_MS), (10, 495));
         assert_eq!(found.week_ago, None);
         take(&mut pairs, 92 * DAY_MS, 170);
-        let week = sized(&pairs).week_ago.unwrap();
+        let week = size_history(&pairs).week_ago.unwrap();
         assert_eq!(week.growth(&found.collection, 7 * DAY_MS).0, -61);
     }
 
     #[test]
     fn so_many_samples_are_kept_and_no_more() {
         let mut pairs = Pairs::default();
-        for day in 1..=SAMPLES as u64 + 5 {
+        for day in 1..=MAX_SAMPLES as u64 + 5 {
             let write = sample(&pairs.view(1), day * DAY_MS, vec![]).unwrap();
             pairs.put(write);
         }
-        let kept = pairs.view(1).records(SCOPE, &[], None, usize::MAX).unwrap();
-        assert_eq!(kept.len(), SAMPLES);
-        assert_eq!(kept.first().unwrap().0, key(6));
+        let samples = pairs.view(1).records(SCOPE, &[], None, usize::MAX).unwrap();
+        assert_eq!(samples.len(), MAX_SAMPLES);
+        assert_eq!(samples.first().unwrap().0, key(6));
         assert!(!is_due(&pairs.view(1), 405 * DAY_MS).unwrap());
         assert!(!is_due(&pairs.view(1), 406 * DAY_MS).unwrap(), "there are no collections");
     }

@@ -18,18 +18,18 @@ use meshstore_core::View;
 use super::{Collection, Declaring, stored::StoredNext};
 use crate::{
     documents::{
-        Opened,
+        DecodedDocument, access,
         index::{self, Index},
-        json::path::{Document, Known},
-        schema::{self, Link, Schema, StoredRelation, links},
+        json::path::{Document, Metadata},
+        schema::{self, Link, Schema, StoredRelation, update_relation_records},
         shape::{Step, Steps},
     },
     scopes::Scopes,
 };
 
-/// What a migration under way will make of a collection.
+/// The steps, schema and indexes that a collection gets when its running migration commits.
 #[derive(Clone, Debug)]
-pub(in crate::documents) struct Next {
+pub(in crate::documents) struct PendingMigration {
     /// The version of the migration.
     pub(in crate::documents) migration: u64,
     steps: Arc<Steps>,
@@ -42,14 +42,14 @@ pub(in crate::documents) struct Next {
 }
 
 /// A document as it will be after the migration.
-pub(in crate::documents) struct Future {
+pub(in crate::documents) struct MigratedDocument {
     text: String,
     links: Vec<Link>,
 }
 
-/// What a migration wants a collection to become.
+/// The schema, indexes and document changes that a migration specifies for a collection.
 #[derive(Clone, Debug)]
-pub(in crate::documents) struct Wanted {
+pub(in crate::documents) struct MigrationTarget {
     /// JSON, or empty.
     pub(in crate::documents) schema: String,
     pub(in crate::documents) indexes: Vec<IndexSpec>,
@@ -57,20 +57,20 @@ pub(in crate::documents) struct Wanted {
     pub(in crate::documents) steps: Vec<Step>,
 }
 
-impl Future {
-    /// The document, with the id and times of today's.
-    pub(in crate::documents) fn document<'a>(&'a self, today: &Document<'a>) -> Document<'a> {
-        Document { text: &self.text, ..*today }
+impl MigratedDocument {
+    /// The migrated JSON, with the id and metadata of `current`.
+    pub(in crate::documents) fn document<'a>(&'a self, current: &Document<'a>) -> Document<'a> {
+        Document { text: &self.text, ..*current }
     }
 }
 
-impl Next {
+impl PendingMigration {
     pub(super) fn open(stored: StoredNext) -> Result<Self> {
         let StoredNext { migration, steps, schema, relations, dropped, indexes, texts } = stored;
         Ok(Self {
             migration,
             steps: Steps::parse(&steps)?,
-            schema: Schema::parse_any(&schema)?,
+            schema: Schema::parse_optional(&schema)?,
             relations,
             dropped,
             indexes: indexes.into_iter().map(|index| Index::open(index, &texts)).collect::<Result<_>>()?,
@@ -81,7 +81,7 @@ impl Next {
         StoredNext {
             migration: self.migration,
             steps: self.steps.text().into(),
-            schema: text_of(self.schema.as_deref()),
+            schema: schema_text(self.schema.as_deref()),
             relations: self.relations.clone(),
             dropped: self.dropped.clone(),
             indexes: self.indexes.iter().map(|index| index.definition.clone()).collect(),
@@ -90,36 +90,40 @@ impl Next {
     }
 }
 
-fn text_of(schema: Option<&Schema>) -> String {
+fn schema_text(schema: Option<&Schema>) -> String {
     schema.map(|schema| schema.text().to_owned()).unwrap_or_default()
 }
 
-fn all(before: &[StoredRelation], after: &[StoredRelation]) -> Vec<StoredRelation> {
+fn concat(before: &[StoredRelation], after: &[StoredRelation]) -> Vec<StoredRelation> {
     before.iter().chain(after).cloned().collect()
 }
 
 impl Collection {
-    /// What a migration under way will make of it.
-    pub(in crate::documents) fn next(&self) -> Option<&Next> {
+    /// The migration that is running on the collection, if any.
+    pub(in crate::documents) fn pending_migration(&self) -> Option<&PendingMigration> {
         self.next.as_deref()
     }
 
     /// Decodes a document and brings it to its current shape.
-    pub(in crate::documents) fn opened(&self, view: &View, key: &Key, record: &Record) -> Result<Opened> {
-        self.read(key, record).map_err(|fault| view.fault(fault))?
+    pub(in crate::documents) fn decode(&self, view: &View, key: &Key, record: &Record) -> Result<DecodedDocument> {
+        self.try_decode(key, record).map_err(|fault| view.fault(fault))?
     }
 
-    /// What a document becomes by the migration under way; `None` if there is none. Errors: why it cannot become that.
-    pub(in crate::documents) fn future(&self, document: &Document<'_>) -> Result<Option<Future>, Misfit> {
+    /// Applies the pending migration to a document, without storing it; `None` if none is pending. Errors: the step or rule
+    /// that the document violates.
+    pub(in crate::documents) fn migrate_document(
+        &self,
+        document: &Document<'_>,
+    ) -> Result<Option<MigratedDocument>, Misfit> {
         let Some(next) = &self.next else { return Ok(None) };
-        // The steps see no metadata of the document, as when it is read later. So they yield the same then, whatever the
-        // schema says by that time.
-        let text = next.steps.apply(&Document { known: Known::default(), ..*document })?;
+        // Hide the metadata from the steps, as later reads do, so that they give the same result whatever the schema is by
+        // then.
+        let text = next.steps.apply(&Document { metadata: Metadata::default(), ..*document })?;
         let links = match &next.schema {
             Some(schema) => schema.check(&self.name, &next.relations, &Document { text: &text, ..*document })?,
             None => vec![],
         };
-        Ok(Some(Future { text, links }))
+        Ok(Some(MigratedDocument { text, links }))
     }
 
     /// The references of an existing document.
@@ -128,13 +132,14 @@ impl Collection {
     }
 
     /// Whether its documents refer to those of `other`, which may be the same collection, by references that do not cascade.
-    pub(super) fn holds(&self, other: &Self) -> bool {
-        let held = other.stored.documents;
-        meanings(self.schema(), &self.relations).any(|(_, (scope, mode))| scope == held && mode != OnDelete::Cascade)
+    pub(super) fn blocks_deletes_in(&self, other: &Self) -> bool {
+        let target_scope = other.stored.documents;
+        reference_targets(self.schema(), &self.relations)
+            .any(|(_, (scope, mode))| scope == target_scope && mode != OnDelete::Cascade)
     }
 
     /// Checks that it is not being migrated. Errors: `Refused`.
-    pub(in crate::documents) fn check_still(&self) -> Result<()> {
+    pub(in crate::documents) fn check_not_migrating(&self) -> Result<()> {
         let Some(next) = &self.next else { return Ok(()) };
         let name = &self.name;
         let migration = next.migration;
@@ -143,55 +148,63 @@ impl Collection {
         )))
     }
 
-    /// The collection after the migration, once all documents have been checked, and the operations that this takes beside
-    /// writing its record. `gone_through` is the number of documents, `oldest` the oldest shape among them.
-    pub(in crate::documents) fn turned(
+    /// The collection after its migration, and the operations needed besides writing its record. All documents must have been
+    /// checked.
+    pub(in crate::documents) fn commit_migration(
         &self,
         scopes: &mut Scopes,
-        gone_through: u64,
-        oldest: u32,
+        document_count: u64,
+        oldest_shape: u32,
     ) -> Result<(Self, Vec<Operation>)> {
         let next = self.next.as_deref().cloned();
         let next = next.ok_or_else(|| Error::Unexpected(format!("{} is not being migrated", self.name)))?;
-        let goes = |index: &&Index| next.dropped.contains(&index.scope());
+        let is_dropped = |index: &&Index| next.dropped.contains(&index.scope());
         let mut operations: Vec<Operation> =
-            self.indexes.iter().filter(goes).flat_map(|index| index.drop(scopes)).collect();
-        operations.extend(next.indexes.iter().map(|index| index.built(&self.name, gone_through)));
-        operations.extend(links(&self.name, &all(&self.relations, &next.relations), &next.relations));
-        let stay = self.indexes.iter().filter(|index| !goes(index)).cloned();
-        let turned = Self {
-            indexes: stay.chain(next.indexes).collect(),
+            self.indexes.iter().filter(is_dropped).flat_map(|index| index.drop(scopes)).collect();
+        operations.extend(next.indexes.iter().map(|index| index.mark_built(&self.name, document_count)));
+        operations.extend(update_relation_records(
+            &self.name,
+            &concat(&self.relations, &next.relations),
+            &next.relations,
+        ));
+        let retained = self.indexes.iter().filter(|index| !is_dropped(index)).cloned();
+        let migrated = Self {
+            indexes: retained.chain(next.indexes).collect(),
             schema: next.schema,
             relations: next.relations,
-            shapes: self.shapes.after(&next.steps, oldest),
+            shapes: self.shapes.after(&next.steps, oldest_shape),
             next: None,
             ..self.clone()
         };
-        Ok((turned, operations))
+        Ok((migrated, operations))
     }
 
-    /// The collection without the migration, and the operations that this takes beside writing its record.
-    pub(in crate::documents) fn stayed(&self, scopes: &mut Scopes) -> (Self, Vec<Operation>) {
+    /// The collection with its migration abandoned, and the operations needed besides writing its record.
+    pub(in crate::documents) fn abort_migration(&self, scopes: &mut Scopes) -> (Self, Vec<Operation>) {
         let Some(next) = &self.next else { return (self.clone(), vec![]) };
         let mut operations: Vec<Operation> = next.indexes.iter().flat_map(|index| index.drop(scopes)).collect();
-        operations.extend(links(&self.name, &all(&self.relations, &next.relations), &self.relations));
+        operations.extend(update_relation_records(
+            &self.name,
+            &concat(&self.relations, &next.relations),
+            &self.relations,
+        ));
         (Self { next: None, ..self.clone() }, operations)
     }
 
     /// Whether the migration changes to which documents others refer, or what happens to these references when a document is
     /// deleted.
-    pub(in crate::documents) fn refers_otherwise(&self) -> bool {
+    pub(in crate::documents) fn changes_references(&self) -> bool {
         let Some(next) = &self.next else { return false };
-        let now = meanings(self.schema(), &self.relations)
-            .map(|(field, meaning)| Some((next.steps.renamed(field)?, meaning)));
-        let then =
-            meanings(next.schema.as_deref(), &next.relations).map(|(field, meaning)| (field.to_owned(), meaning));
-        now.collect::<Option<BTreeMap<_, _>>>() != Some(then.collect())
+        let before = reference_targets(self.schema(), &self.relations)
+            .map(|(field, target)| Some((next.steps.renamed(field)?, target)));
+        let after = reference_targets(next.schema.as_deref(), &next.relations)
+            .map(|(field, target)| (field.to_owned(), target));
+        before.collect::<Option<BTreeMap<_, _>>>() != Some(after.collect())
     }
 }
 
-/// For each field that refers to documents: the scope of these, and what happens to the reference when one is deleted.
-fn meanings<'a>(
+/// Each reference field, with the scope of its target collection and its `onDelete` mode.
+fn reference_targets<'a>(
     schema: Option<&'a Schema>,
     relations: &'a [StoredRelation],
 ) -> impl Iterator<Item = (&'a str, (u32, OnDelete))> {
@@ -204,60 +217,65 @@ fn meanings<'a>(
 pub(in crate::documents) fn entries(
     collection: &Collection,
     document: &Document<'_>,
-    future: Option<&Future>,
+    migrated: Option<&MigratedDocument>,
 ) -> Result<Vec<Entry>> {
     let mut entries = index::entries(&collection.indexes, document)?;
-    entries.extend(coming(collection, document, future)?);
+    entries.extend(pending_entries(collection, document, migrated)?);
     Ok(entries)
 }
 
-/// The entries of a document in the indexes that a migration adds. Errors: as of [`entries`].
-pub(in crate::documents) fn coming(
+/// The entries of a document in the indexes that a migration adds. Errors: see [`entries`].
+pub(in crate::documents) fn pending_entries(
     collection: &Collection,
     document: &Document<'_>,
-    future: Option<&Future>,
+    migrated: Option<&MigratedDocument>,
 ) -> Result<Vec<Entry>> {
-    match (&collection.next, future) {
-        (Some(next), Some(future)) => index::entries(&next.indexes, &future.document(document)),
+    match (&collection.next, migrated) {
+        (Some(next), Some(migrated)) => index::entries(&next.indexes, &migrated.document(document)),
         _ => Ok(vec![]),
     }
 }
 
 /// The references of a document, including those that it has after the migration.
-pub(in crate::documents) fn linked(links: Vec<Link>, future: Option<Future>) -> Vec<Link> {
-    match future {
-        Some(future) => schema::joined(links, future.links),
+pub(in crate::documents) fn all_links(links: Vec<Link>, migrated: Option<MigratedDocument>) -> Vec<Link> {
+    match migrated {
+        Some(migrated) => schema::merge_links(links, migrated.links),
         None => links,
     }
 }
 
 impl Declaring<'_> {
-    /// Begins the migration of a collection: once all documents have been checked, it becomes what is wanted.
+    /// Begins to migrate a collection to `target`, which takes effect once all documents have been checked.
     ///
     /// Errors: `NotFound`; `PermissionDenied`; `InvalidArgument`; `Refused` if it is being migrated already.
-    pub(in crate::documents) fn prepare(&mut self, name: &str, migration: u64, wanted: &Wanted) -> Result<()> {
-        let (mut collection, granted) = super::access::open_for(self.view, self.actor, name, Permission::Admin)?;
-        collection.check_still()?;
+    pub(in crate::documents) fn prepare(&mut self, name: &str, migration: u64, target: &MigrationTarget) -> Result<()> {
+        let (mut collection, grant_guard) = access::open_for(self.view, self.actor, name, Permission::Admin)?;
+        collection.check_not_migrating()?;
         let mut guards = vec![collection.guard()];
-        guards.extend(granted);
-        let schema = Schema::parse_any(&wanted.schema)?;
+        guards.extend(grant_guard);
+        let schema = Schema::parse_optional(&target.schema)?;
         schema.iter().try_for_each(|schema| schema.check_sense(collection.schema()))?;
         let mut relations = Vec::new();
-        for (field, target, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
-            relations.push(self.relation(&collection, field, target, on_delete, &mut guards)?);
+        for (field, referenced, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
+            relations.push(self.relation(&collection, field, referenced, on_delete, &mut guards)?);
         }
-        let steps = Steps::new(&wanted.steps)?;
-        collection.shapes.check_room(name, &steps)?;
-        let own = schema.as_deref().map(Schema::indexes).unwrap_or_default();
-        let lacks = |spec: &IndexSpec| !wanted.indexes.iter().any(|one| one.name == spec.name);
-        let specs: Vec<IndexSpec> = wanted.indexes.iter().cloned().chain(own.into_iter().filter(lacks)).collect();
+        let steps = Steps::new(&target.steps)?;
+        collection.shapes.check_capacity(name, &steps)?;
+        let required = schema.as_deref().map(Schema::indexes).unwrap_or_default();
+        let lacks = |spec: &IndexSpec| !target.indexes.iter().any(|one| one.name == spec.name);
+        let specs: Vec<IndexSpec> = target.indexes.iter().cloned().chain(required.into_iter().filter(lacks)).collect();
         let specs = index::check_all(&specs)?;
-        let making = index::Making::of(self.view, schema.as_deref())?;
-        let (dropped, indexes) = index::replaced(&collection.indexes, specs, &steps, &making, &mut self.scopes)?;
+        let index_rules = index::IndexRules::for_schema(self.view, schema.as_deref())?;
+        let (dropped, indexes) =
+            index::plan_migration(&collection.indexes, specs, &steps, &index_rules, &mut self.scopes)?;
         let mut operations: Vec<Operation> = indexes.iter().flat_map(|index| index.create(name, true)).collect();
-        operations.extend(links(name, &collection.relations, &all(&collection.relations, &relations)));
-        collection.next = Some(Box::new(Next { migration, steps, schema, relations, dropped, indexes }));
-        if collection.refers_otherwise() && collection.ttl_ms().is_some() {
+        operations.extend(update_relation_records(
+            name,
+            &collection.relations,
+            &concat(&collection.relations, &relations),
+        ));
+        collection.next = Some(Box::new(PendingMigration { migration, steps, schema, relations, dropped, indexes }));
+        if collection.changes_references() && collection.ttl_ms().is_some() {
             let rule = format!(
                 "{name} has documents that expire: their references can only be declared, or changed by a migration, \
                  while it is empty"

@@ -31,25 +31,27 @@ use meshstore_api::{
 use meshstore_core::View;
 
 pub(crate) use self::declare::Declaring;
+#[doc(hidden)] // Released name.
+pub use self::has_datetime_fields as holds_moments;
 pub use self::{
     declare::{Declared, declare_collection},
     swap::swap_names,
 };
 use self::{
-    migrating::Next,
+    migrating::PendingMigration,
     stored::{Migrated, StoredCollection, WithSchema},
 };
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use super::compat::{declare, swap};
 use super::{
-    Opened,
+    DecodedDocument,
     access::{self, Actor, row_level},
+    decode_document, encode_document,
     index::Index,
     json::path::Path,
-    parse, read,
+    read,
     schema::{Schema, StoredRelation},
-    seal,
     shape::Shapes,
 };
 use crate::{
@@ -60,11 +62,11 @@ use crate::{
 
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::COLLECTIONS, NO_SCOPE);
 /// Longest name of a service or of a collection within it, in bytes.
-const PART_BYTES: usize = 128;
+const MAX_NAME_PART_BYTES: usize = 128;
 /// Longest description, in bytes.
-const DESCRIPTION_BYTES: usize = 4 << 10;
+const MAX_DESCRIPTION_BYTES: usize = 4 << 10;
 /// Longest schema hint, in bytes of JSON.
-const HINT_BYTES: usize = 64 << 10;
+const MAX_HINT_BYTES: usize = 64 << 10;
 /// Longest time to live of documents, in milliseconds: ten years.
 const TTL_MAX_MS: u64 = 315_360_000_000;
 /// Shortest time to live of documents, in milliseconds.
@@ -80,14 +82,14 @@ pub struct Collection {
     schema: Option<Arc<Schema>>,
     relations: Vec<StoredRelation>,
     shapes: Shapes,
-    next: Option<Box<Next>>,
+    next: Option<Box<PendingMigration>>,
     /// `None` while the collection is being created.
     record: Option<Record>,
 }
 
 /// Checks the name of a service, or of a collection without its service. Errors: `InvalidArgument` naming `field`.
-pub(super) fn check_part<'n>(field: &str, name: &'n str) -> Result<&'n str> {
-    check::check_name(field, name, PART_BYTES)?;
+pub(super) fn check_name_part<'n>(field: &str, name: &'n str) -> Result<&'n str> {
+    check::check_name(field, name, MAX_NAME_PART_BYTES)?;
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     match name.bytes().all(is_part) {
         true => Ok(name),
@@ -96,9 +98,9 @@ pub(super) fn check_part<'n>(field: &str, name: &'n str) -> Result<&'n str> {
 }
 
 /// Checks the full name of a collection. Errors: `InvalidArgument`.
-pub(super) fn check_full(name: &str) -> Result<&str> {
+pub(super) fn check_full_name(name: &str) -> Result<&str> {
     let (service, collection) = name.split_once('.').unwrap_or((name, ""));
-    let part = |part| check_part("collection", part).is_ok();
+    let part = |part| check_name_part("collection", part).is_ok();
     match part(service) && part(collection) {
         true => Ok(name),
         false => {
@@ -108,9 +110,9 @@ pub(super) fn check_full(name: &str) -> Result<&str> {
     }
 }
 
-/// Whether the schema of a collection has fields that hold [moments](super::json::datetime). Errors: those of a read.
-pub fn holds_moments(view: &View, name: &str) -> Result<bool> {
-    Ok(Collection::find(view, name)?.is_some_and(|found| !found.moments().is_empty()))
+/// Whether the schema of a collection has fields that hold [datetimes](super::json::datetime). Errors: those of a read.
+pub fn has_datetime_fields(view: &View, name: &str) -> Result<bool> {
+    Ok(Collection::find(view, name)?.is_some_and(|collection| !collection.datetimes().is_empty()))
 }
 
 /// The key of the record that defines a collection.
@@ -131,24 +133,24 @@ impl Collection {
 
     /// Decodes the record of a collection.
     pub(super) fn open(view: &View, name: &str, record: Record) -> Result<Self> {
-        let broken = |why: String| view.fault(Fault::bug(format!("the collection {name:?} cannot be read: {why}")));
+        let corrupt = |why: String| view.fault(Fault::bug(format!("the collection {name:?} cannot be read: {why}")));
         let Migrated { collection, shape, shapes, next } =
-            Migrated::decode(&record.value).map_err(|error| broken(error.to_string()))?;
+            Migrated::decode(&record.value).map_err(|error| corrupt(error.to_string()))?;
         let WithSchema { collection: stored, texts, schema, relations } = collection;
         let open = || -> Result<Self> {
             let indexes = stored.indexes.iter().map(|definition| Index::open(definition.clone(), &texts));
             Ok(Self {
                 name: name.into(),
                 indexes: indexes.collect::<Result<_>>()?,
-                schema: Schema::parse_any(&schema)?,
+                schema: Schema::parse_optional(&schema)?,
                 relations,
                 shapes: Shapes::open(shape, shapes, record.mod_revision)?,
-                next: next.map(|next| Next::open(next).map(Box::new)).transpose()?,
+                next: next.map(|next| PendingMigration::open(next).map(Box::new)).transpose()?,
                 record: Some(record),
                 stored,
             })
         };
-        open().map_err(|error| broken(error.to_string()))
+        open().map_err(|error| corrupt(error.to_string()))
     }
 
     /// Its full name.
@@ -173,12 +175,12 @@ impl Collection {
 
     /// Whether a field holds dates, with a time or without.
     pub(super) fn holds_dates(&self, path: &Path) -> bool {
-        self.schema().map_or_else(|| path.is_moment(&[]), |schema| schema.holds_dates(path))
+        self.schema().map_or_else(|| path.is_datetime(&[]), |schema| schema.holds_dates(path))
     }
 
-    /// The fields that hold [moments](super::json::datetime).
-    pub(super) fn moments(&self) -> &[Vec<Segment>] {
-        self.schema().map_or(&[], Schema::moments)
+    /// The fields that hold [datetimes](super::json::datetime).
+    pub(super) fn datetimes(&self) -> &[Vec<Segment>] {
+        self.schema().map_or(&[], Schema::datetimes)
     }
 
     /// The fields that refer to documents.
@@ -238,21 +240,21 @@ impl Collection {
 
     /// Encodes a document. `updated_at_ms` is 0, unless the store itself rewrites a document and must preserve the time of
     /// the last write by a caller.
-    pub(super) fn seal(&self, owner: &str, json: &str, updated_at_ms: u64) -> bytes::Bytes {
-        seal(owner, json, self.shapes.now(), updated_at_ms)
+    pub(super) fn encode(&self, owner: &str, json: &str, updated_at_ms: u64) -> bytes::Bytes {
+        encode_document(owner, json, self.shapes.current(), updated_at_ms)
     }
 
     /// The shape in which documents are written now.
     pub(super) fn shape(&self) -> u32 {
-        self.shapes.now()
+        self.shapes.current()
     }
 
     /// Decodes a document and brings it to its current shape. Errors: `Unexpected` if it cannot be migrated.
-    pub(super) fn read(&self, key: &Key, record: &Record) -> Result<Result<Opened>, Fault> {
-        let mut opened = parse(key, record)?;
-        opened.schema.clone_from(&self.schema);
-        let brought = self.shapes.bring(&mut opened);
-        Ok(brought.map(|()| opened).map_err(|Misfit { id, field, rule }| {
+    pub(super) fn try_decode(&self, key: &Key, record: &Record) -> Result<Result<DecodedDocument>, Fault> {
+        let mut decoded = decode_document(key, record)?;
+        decoded.schema.clone_from(&self.schema);
+        let upgraded = self.shapes.upgrade(&mut decoded);
+        Ok(upgraded.map(|()| decoded).map_err(|Misfit { id, field, rule }| {
             let name = &self.name;
             Error::Unexpected(format!("the document {id} of {name} cannot be migrated: {field} {rule}"))
         }))
@@ -260,9 +262,10 @@ impl Collection {
 
     /// The shape in which a document was written.
     pub(super) fn shape_of(&self, view: &View, key: &Key, record: &Record) -> Result<u32> {
-        parse(key, record).map(|opened| opened.shape).map_err(|fault| view.fault(fault))
+        decode_document(key, record).map(|decoded| decoded.shape).map_err(|fault| view.fault(fault))
     }
 
+    /// The operation that stores the collection's record.
     pub(super) fn put(&self) -> Operation {
         let indexes = self.indexes.iter().map(|index| index.definition.clone()).collect();
         let collection = WithSchema {
@@ -272,10 +275,11 @@ impl Collection {
             relations: self.relations.clone(),
         };
         let next = self.next.as_ref().map(|next| next.stored());
-        let stored = Migrated { collection, shape: self.shapes.now(), shapes: self.shapes.stored(), next };
+        let stored = Migrated { collection, shape: self.shapes.current(), shapes: self.shapes.stored(), next };
         Operation::Put { key: record_key(&self.name), put: Put::value(stored.encode()) }
     }
 
+    /// The operation that creates the scope of its documents, or updates the scope's limits.
     fn set_scope(&self) -> Operation {
         let StoredCollection { max_documents: max_keys, max_bytes, .. } = self.stored;
         let settings = ScopeSettings { max_keys, max_bytes, ..ScopeSettings::default() };
@@ -287,21 +291,23 @@ impl Collection {
         CollectionSettings { ttl_ms, max_documents, max_bytes }
     }
 
-    /// See [`show`].
-    fn shown_to(&self, view: &View, actor: &Actor) -> Result<(document::Collection, Option<ScopeId>)> {
-        let mut shown = self.shown(view)?;
-        let Some(rows) = row_level::of(view, actor, self)? else { return Ok((shown, Some(self.documents()))) };
-        (shown.documents, shown.bytes) = read::held(view, self, &rows)?;
+    /// Describes the collection without revealing documents that the actor may not see. The result is that of [`show`].
+    fn describe_for(&self, view: &View, actor: &Actor) -> Result<(document::Collection, Option<ScopeId>)> {
+        let mut info = self.describe(view)?;
+        let Some(row_filter) = row_level::row_filter(view, actor, self)? else {
+            return Ok((info, Some(self.documents())));
+        };
+        (info.documents, info.bytes) = read::visible_size(view, self, &row_filter)?;
         // How far an index is built, and why it failed, would reveal something about other callers' documents.
-        for index in &mut shown.indexes {
+        for index in &mut info.indexes {
             index.state = IndexState::Ready;
             index.built = 0;
         }
-        Ok((shown, None))
+        Ok((info, None))
     }
 
     /// The collection as callers see it, without the number and size of its documents.
-    fn shown(&self, view: &View) -> Result<document::Collection> {
+    fn describe(&self, view: &View) -> Result<document::Collection> {
         let StoredCollection { owner, description, schema_hint, .. } = self.stored.clone();
         let created_at_ms = self.record.as_ref().map_or(0, |record| record.created_at_ms);
         let create_revision = self.record.as_ref().map_or(0, |record| record.create_revision);
@@ -312,7 +318,7 @@ impl Collection {
             schema_hint,
             schema: self.schema().map(|schema| schema.text().to_owned()).unwrap_or_default(),
             settings: self.settings(),
-            indexes: self.indexes.iter().map(|index| index.shown(view)).collect::<Result<_>>()?,
+            indexes: self.indexes.iter().map(|index| index.describe(view)).collect::<Result<_>>()?,
             created_at_ms,
             create_revision,
             documents: 0,
@@ -331,17 +337,18 @@ pub(super) fn page(view: &View, start: &[u8]) -> Result<Vec<Collection>> {
 /// Drops a collection with all its documents at once. Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`; `Refused` if
 /// other collections refer to it, or if it is being migrated.
 pub fn drop(view: &View, actor: &Actor, name: &str) -> Result<Write> {
-    let mut all = Declaring::new(view, actor)?;
-    all.drop(name)?;
-    all.write().ok_or_else(|| Error::Unexpected("a collection that takes nothing to be dropped".into()))
+    let mut batch = Declaring::new(view, actor)?;
+    batch.drop(name)?;
+    batch.write().ok_or_else(|| Error::Unexpected("a collection that takes nothing to be dropped".into()))
 }
 
-/// One collection, and the scope of its documents, by which the caller of this function can tell their number and size. The
-/// scope is `None` if the actor sees only its own documents; their number and size are filled in then. Errors:
-/// `InvalidArgument`; `NotFound`; `PermissionDenied`.
+/// Describes a collection. Also returns the scope of its documents, whose account has their number and size. If the actor
+/// sees only its own documents, the scope is `None` and their number and size are already filled in.
+///
+/// Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`.
 pub fn show(view: &View, actor: &Actor, name: &str) -> Result<(document::Collection, Option<ScopeId>)> {
-    let (found, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Read)?;
-    found.shown_to(view, actor)
+    let (collection, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Read)?;
+    collection.describe_for(view, actor)
 }
 
 /// A page of collections, in the order of their names: those of one service, or all. A service sees only those that it may
@@ -352,11 +359,11 @@ pub struct List {
     walk: Walk,
 }
 
-/// Errors: `InvalidArgument`.
+/// Prepares a page of the collections of `service`, or of all services if it is empty. Errors: `InvalidArgument`.
 pub fn list(actor: &Actor, service: &str, page: &PageRequest) -> Result<List> {
     let start = match service {
         "" => Vec::new(),
-        service => format!("{}.", check_part("service", service)?).into_bytes(),
+        service => format!("{}.", check_name_part("service", service)?).into_bytes(),
     };
     let end = prefix_end(&start);
     let query = (service, actor.service());
@@ -370,24 +377,24 @@ impl List {
         self.walk.revision()
     }
 
-    /// The page; see [`show`].
+    /// Reads the page. Each item is what [`show`] returns for a collection.
     pub fn read(&self, view: &View) -> Result<Page<(document::Collection, Option<ScopeId>)>> {
         self.walk.read_some(view, records(view, SCOPE), |_, (key, record)| {
             let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-            let found = Collection::open(view, &name, record)?;
+            let collection = Collection::open(view, &name, record)?;
             match access::check(view, &self.actor, &name, Permission::Read) {
                 Err(Error::PermissionDenied(_)) => return Ok(None),
                 checked => checked?,
             };
-            let (shown, documents) = found.shown_to(view, &self.actor)?;
-            let of = |index: &document::CollectionIndex| {
+            let (info, documents) = collection.describe_for(view, &self.actor)?;
+            let index_bytes = |index: &document::CollectionIndex| {
                 let fields: usize = index.spec.fields.iter().map(|field| field.field.len()).sum();
                 let failed = if let IndexState::Failed(why) = &index.state { why.len() } else { 0 };
                 index.spec.name.len() + index.spec.filter.len() + fields + failed
             };
-            let indexes: usize = shown.indexes.iter().map(of).sum();
-            let bytes = shown.description.len() + shown.schema_hint.len() + indexes + name.len();
-            Ok(Some(((shown, documents), bytes)))
+            let indexes: usize = info.indexes.iter().map(index_bytes).sum();
+            let bytes = info.description.len() + info.schema_hint.len() + indexes + name.len();
+            Ok(Some(((info, documents), bytes)))
         })
     }
 }
@@ -396,7 +403,7 @@ impl List {
 pub(super) fn check_names(specs: &[IndexSpec]) -> Result<()> {
     let mut seen = BTreeSet::new();
     match specs.iter().find(|spec| !seen.insert(spec.name.as_str())) {
-        Some(twice) => Err(Error::invalid("indexes", &twice.name, "must not appear twice")),
+        Some(duplicate) => Err(Error::invalid("indexes", &duplicate.name, "must not appear twice")),
         None => Ok(()),
     }
 }

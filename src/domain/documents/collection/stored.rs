@@ -46,7 +46,7 @@ pub(super) struct Migrated {
     pub(super) collection: WithSchema,
     /// The shape in which documents are written now.
     pub(super) shape: u32,
-    /// The steps that lead there from older shapes.
+    /// The steps from older shapes to the current one.
     pub(super) shapes: Vec<StoredShape>,
     pub(super) next: Option<StoredNext>,
 }

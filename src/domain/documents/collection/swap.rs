@@ -20,59 +20,63 @@ use crate::{
     documents::{
         access::{self, Actor},
         migration,
-        schema::{links, relations, sources},
+        schema::{direct_referrers, relations_scope, update_relation_records},
     },
 };
 
+/// Exchanges the names of two collections in one transaction.
+///
 /// Errors: `InvalidArgument` if both are the same collection, or belong to two services; `NotFound`; `PermissionDenied`
 /// without the right to administer both; `Refused` if documents refer to those of one of them, or a migration of the service
 /// is under way.
 pub fn swap_names(view: &View, actor: &Actor, name: &str, other: &str) -> Result<Write> {
-    let (one, granted) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
-    let mut guards = vec![one.guard()];
-    guards.extend(granted);
-    let second = actor.full_name(other)?;
-    if one.name() == second || one.owner() != access::owner(&second) {
+    let (first, grant_guard) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
+    let mut guards = vec![first.guard()];
+    guards.extend(grant_guard);
+    let other_name = actor.full_name(other)?;
+    if first.name() == other_name || first.owner() != access::owner(&other_name) {
         return Err(Error::invalid("other", other, "must be another collection of the same service"));
     }
-    let (two, granted) = access::open_for(view, actor, &second, Permission::Admin)?;
-    guards.push(two.guard());
-    guards.extend(granted);
+    let (second, grant_guard) = access::open_for(view, actor, &other_name, Permission::Admin)?;
+    guards.push(second.guard());
+    guards.extend(grant_guard);
     // A collection that begins to refer to one of these does not change that one's record, so the guards above would not
     // notice.
-    guards.push(Compare::unchanged_since(relations(), view.revision()));
-    guards.push(migration::check_none(view, one.owner())?);
-    check_alone(view, &one, &two)?;
-    check_alone(view, &two, &one)?;
-    let mut operations = links(one.name(), &one.relations, &two.relations);
-    operations.extend(links(two.name(), &two.relations, &one.relations));
-    for swapped in [two.called(one.name()), one.called(two.name())] {
+    guards.push(Compare::unchanged_since(relations_scope(), view.revision()));
+    guards.push(migration::check_none_running(view, first.owner())?);
+    check_unreferenced(view, &first, &second)?;
+    check_unreferenced(view, &second, &first)?;
+    let mut operations = update_relation_records(first.name(), &first.relations, &second.relations);
+    operations.extend(update_relation_records(second.name(), &second.relations, &first.relations));
+    for swapped in [second.renamed(first.name()), first.renamed(second.name())] {
         operations.push(swapped.put());
         for index in &swapped.indexes {
-            operations.push(index.moved(view, swapped.name())?);
+            operations.push(index.record_rename(view, swapped.name())?);
         }
     }
     Ok(Write::guarded(guards, operations))
 }
 
-/// Checks that no documents refer to those of `of`, its own included.
-fn check_alone(view: &View, of: &Collection, with: &Collection) -> Result<()> {
-    let mut others = sources(view, of.name())?;
-    let own = [of, with].into_iter().filter(|one| one.relations().iter().any(|to| to.collection == of.name()));
-    others.extend(own.map(|one| one.name().to_owned()));
-    match others.first() {
+/// Checks that no documents refer to those of `collection`, its own included.
+fn check_unreferenced(view: &View, collection: &Collection, partner: &Collection) -> Result<()> {
+    let mut referrers = direct_referrers(view, collection.name())?;
+    let own = [collection, partner]
+        .into_iter()
+        .filter(|one| one.relations().iter().any(|to| to.collection == collection.name()));
+    referrers.extend(own.map(|one| one.name().to_owned()));
+    match referrers.first() {
         None => Ok(()),
         Some(other) => Err(Error::Refused(format!(
             "documents of {other} refer to those of {name}, and would not follow the swap: copy the missing documents \
              into {name} instead",
-            name = of.name()
+            name = collection.name()
         ))),
     }
 }
 
 impl Collection {
-    /// The same under another name.
-    fn called(&self, name: &str) -> Self {
+    /// A copy with another name.
+    fn renamed(&self, name: &str) -> Self {
         Self { name: name.into(), ..self.clone() }
     }
 }

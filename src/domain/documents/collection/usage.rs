@@ -9,21 +9,21 @@ use meshstore_core::View;
 use super::{Collection, SCOPE};
 use crate::{Write, list::successor};
 
-/// Bytes that the core's accounts count for a record beside its key and value.
-pub(in crate::documents) const AROUND: u64 = 64;
+/// Bytes that the core's accounts count for a record besides its key and value.
+pub(in crate::documents) const RECORD_OVERHEAD: u64 = 64;
 
 /// The scopes of the documents of all collections of a service.
 pub fn documents_of(view: &View, owner: &str) -> Result<Vec<ScopeId>> {
     let mut start = format!("{owner}.").into_bytes();
-    let mut found = Vec::new();
+    let mut scopes = Vec::new();
     let end = prefix_end(&start);
     loop {
         let records = view.records(SCOPE, &start, end.as_deref(), limits::PAGE_MAX)?;
-        let Some((last, _)) = records.last() else { return Ok(found) };
+        let Some((last, _)) = records.last() else { return Ok(scopes) };
         start = successor(&last.user_bytes());
         for (key, record) in records {
             let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-            found.push(Collection::open(view, &name, record)?.documents());
+            scopes.push(Collection::open(view, &name, record)?.documents());
         }
     }
 }
@@ -42,7 +42,7 @@ pub fn added(view: &View, write: &Write) -> Result<(u64, u64)> {
                 Some(record) => before += record.value.len() as u64,
                 None => {
                     documents += 1;
-                    after += key.as_bytes().len() as u64 + AROUND;
+                    after += key.as_bytes().len() as u64 + RECORD_OVERHEAD;
                 }
             }
             after += put.value.len() as u64;

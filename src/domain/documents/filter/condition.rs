@@ -10,7 +10,7 @@ use super::Matcher;
 use crate::{
     documents::json::{
         compare, datetime,
-        path::{Document, Found, Known, elements},
+        path::{Document, FoundValue, Metadata, elements},
         tree::write_name,
     },
     query::{decimal::Decimal, filter::Check, value::Value},
@@ -18,7 +18,7 @@ use crate::{
 
 /// A condition on the values that were found under a path.
 #[derive(Clone, Debug)]
-pub(super) enum Test {
+pub(super) enum Condition {
     Equal(Operand),
     In(Vec<Operand>),
     /// The value has the type of the operand, and compares to it like this.
@@ -30,47 +30,49 @@ pub(super) enum Test {
     StartsWith(Vec<u8>),
     Matches(Pattern),
     /// The value has one of these types.
-    Is(Vec<Kind>),
+    HasType(Vec<ValueType>),
     /// A number that leaves this remainder.
     Remainder {
         divisor: i64,
         remainder: i64,
     },
     /// All of these hold, possibly each for another element.
-    All(Vec<Test>),
+    All(Vec<Condition>),
     /// A list has an element for which this holds.
-    Element(Element),
+    Element(ElementMatcher),
     /// At least one of these does not hold.
-    Not(Vec<Test>),
+    Not(Vec<Condition>),
 }
 
 /// A value with which others are compared.
 #[derive(Clone, Debug)]
 pub(super) struct Operand {
     pub(super) value: Value<'static>,
-    /// Its normal spelling, if it is a moment.
-    pub(super) moment: Option<Value<'static>>,
-    /// Whether it was written as `{"$date": ...}`: then it is compared with moments only, but in every field.
-    pub(super) is_dated: bool,
+    /// Its normal spelling, if it is a datetime.
+    pub(super) datetime: Option<Value<'static>>,
+    /// Whether it was written as `{"$date": ...}`. It then matches only datetimes, whether or not the schema declares the
+    /// field.
+    pub(super) is_explicit_date: bool,
 }
 
 /// A condition on an element of a list.
 #[derive(Clone, Debug)]
-pub(in crate::documents) struct Element {
-    pub(super) what: What,
+pub(in crate::documents) struct ElementMatcher {
+    pub(super) kind: ElementTest,
     /// Whether it selects elements for `$pull`. In that case operators also examine the elements of an element that is a
     /// list, and only objects have members. To `$elemMatch`, a list is an object whose members are named 0, 1, and so on.
-    pub(super) is_pulled: bool,
+    pub(super) for_pull: bool,
 }
 
+/// What an [`ElementMatcher`] requires of an element.
 #[derive(Clone, Debug)]
-pub(super) enum What {
+pub(super) enum ElementTest {
     /// Conditions on the element itself.
-    Value(Vec<Test>),
+    Value(Vec<Condition>),
     /// A filter on its members.
     Members(Matcher),
     /// The element is equal to this value.
-    Just(Value<'static>),
+    Equals(Value<'static>),
 }
 
 /// A regular expression.
@@ -78,12 +80,12 @@ pub(super) enum What {
 pub(super) struct Pattern {
     pub(super) regex: Regex,
     /// Whether it has a `$`, which also matches in front of a newline that ends the text.
-    pub(super) has_end: bool,
+    pub(super) has_end_anchor: bool,
 }
 
 /// A type of `$type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ValueType {
     Null,
     Bool,
     /// Any number.
@@ -101,24 +103,24 @@ pub(super) enum Kind {
     Object,
 }
 
-/// Most digits that a double keeps.
+/// Maximum number of digits that a double keeps.
 const DOUBLE_DIGITS: usize = 17;
 
 impl Operand {
-    /// How a value compares to the operand; `None`: it has another type. `moments`: the field holds moments.
-    fn compare(&self, found: &Value<'_>, moments: bool) -> Option<Ordering> {
-        let same = if moments || self.is_dated { datetime::normal(found) } else { None };
-        let (found, own) = match &same {
-            Some(moment) => (moment, self.moment.as_ref().unwrap_or(&self.value)),
-            None if self.is_dated => return None,
-            None if moments => (found, self.moment.as_ref().unwrap_or(&self.value)),
+    /// How a value compares to the operand; `None`: it has another type. `is_datetime`: the field holds datetimes.
+    fn compare(&self, found: &Value<'_>, is_datetime: bool) -> Option<Ordering> {
+        let normalized = if is_datetime || self.is_explicit_date { datetime::try_normalize(found) } else { None };
+        let (found, operand) = match &normalized {
+            Some(datetime) => (datetime, self.datetime.as_ref().unwrap_or(&self.value)),
+            None if self.is_explicit_date => return None,
+            None if is_datetime => (found, self.datetime.as_ref().unwrap_or(&self.value)),
             None => (found, &self.value),
         };
-        compare::is_alike(found, own).then(|| compare::order(found, own))
+        compare::same_type(found, operand).then(|| compare::order(found, operand))
     }
 
-    fn equals(&self, found: &Value<'_>, moments: bool) -> bool {
-        self.compare(found, moments).is_some_and(Ordering::is_eq)
+    fn equals(&self, found: &Value<'_>, is_datetime: bool) -> bool {
+        self.compare(found, is_datetime).is_some_and(Ordering::is_eq)
     }
 
     pub(super) fn is_null(&self) -> bool {
@@ -126,73 +128,79 @@ impl Operand {
     }
 }
 
-impl Test {
-    /// Whether it holds for the values that were found under a path. `moments`: the field holds moments.
-    pub(super) fn holds(&self, found: &[Found<'_>], moments: bool) -> bool {
-        let any = |holds: &dyn Fn(&Value<'_>) -> bool| {
-            found.iter().any(|Found { value, spreads }| {
-                value.as_ref().is_some_and(|value| holds(value) || *spreads && elements(value).iter().any(holds))
+impl Condition {
+    /// Whether it holds for the values that were found under a path. `is_datetime`: the field holds datetimes.
+    pub(super) fn matches(&self, found: &[FoundValue<'_>], is_datetime: bool) -> bool {
+        let any = |matches: &dyn Fn(&Value<'_>) -> bool| {
+            found.iter().any(|FoundValue { value, expands_lists }| {
+                value
+                    .as_ref()
+                    .is_some_and(|value| matches(value) || *expands_lists && elements(value).iter().any(matches))
             })
         };
-        let itself =
-            |holds: &dyn Fn(&Value<'_>) -> bool| found.iter().any(|found| found.value.as_ref().is_some_and(holds));
-        let nothing = || found.iter().any(|found| found.value.is_none());
+        let any_unexpanded =
+            |matches: &dyn Fn(&Value<'_>) -> bool| found.iter().any(|found| found.value.as_ref().is_some_and(matches));
+        let is_missing = || found.iter().any(|found| found.value.is_none());
         match self {
-            Self::Equal(operand) => operand.is_null() && nothing() || any(&|value| operand.equals(value, moments)),
+            Self::Equal(operand) => {
+                operand.is_null() && is_missing() || any(&|value| operand.equals(value, is_datetime))
+            }
             Self::In(operands) => {
-                operands.iter().any(Operand::is_null) && nothing()
-                    || any(&|value| operands.iter().any(|operand| operand.equals(value, moments)))
+                operands.iter().any(Operand::is_null) && is_missing()
+                    || any(&|value| operands.iter().any(|operand| operand.equals(value, is_datetime)))
             }
             Self::Relates(relation, operand) => {
-                operand.is_null() && relation.holds(&0, &0) && nothing()
+                operand.is_null() && relation.holds(&0, &0) && is_missing()
                     || any(&|value| {
-                        operand.compare(value, moments).is_some_and(|order| relation.holds(&order, &Ordering::Equal))
+                        operand
+                            .compare(value, is_datetime)
+                            .is_some_and(|order| relation.holds(&order, &Ordering::Equal))
                     })
             }
-            Self::Exists(exists) => itself(&|_| true) == *exists,
-            Self::Size(size) => itself(&|value| match value {
+            Self::Exists(exists) => any_unexpanded(&|_| true) == *exists,
+            Self::Size(size) => any_unexpanded(&|value| match value {
                 Value::List(text) => Value::elements(text).is_some_and(|all| all.len() as u64 == *size),
                 _ => false,
             }),
-            Self::Contains(check) => itself(&|value| check.holds(value)),
-            Self::StartsWith(front) => any(&|value| matches!(value, Value::Text(text) if text.starts_with(front))),
+            Self::Contains(check) => any_unexpanded(&|value| check.holds(value)),
+            Self::StartsWith(prefix) => any(&|value| matches!(value, Value::Text(text) if text.starts_with(prefix))),
             Self::Matches(pattern) => any(&|value| match value {
                 Value::Text(text) => std::str::from_utf8(text).is_ok_and(|text| pattern.matches(text)),
                 _ => false,
             }),
-            Self::Is(kinds) => any(&|value| kinds.iter().any(|kind| kind.is_of(value))),
+            Self::HasType(kinds) => any(&|value| kinds.iter().any(|kind| kind.matches(value))),
             Self::Remainder { divisor, remainder } => any(&|value| match value {
                 Value::Number(number) => number.truncated().is_some_and(|n| n.wrapping_rem(*divisor) == *remainder),
                 _ => false,
             }),
-            Self::All(tests) => tests.iter().all(|test| test.holds(found, moments)),
+            Self::All(conditions) => conditions.iter().all(|condition| condition.matches(found, is_datetime)),
             Self::Element(element) => {
-                itself(&|value| elements(value).iter().any(|value| element.holds(value, moments)))
+                any_unexpanded(&|value| elements(value).iter().any(|value| element.matches(value, is_datetime)))
             }
-            Self::Not(tests) => !tests.iter().all(|test| test.holds(found, moments)),
+            Self::Not(conditions) => !conditions.iter().all(|condition| condition.matches(found, is_datetime)),
         }
     }
 
     /// Whether a partial index can use it.
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn suits_partial_index(&self) -> bool {
         match self {
             Self::Matches(_) => false,
-            Self::Not(tests) | Self::All(tests) => tests.iter().all(Self::is_plain),
-            Self::Element(Element { what, .. }) => match what {
-                What::Value(tests) => tests.iter().all(Self::is_plain),
-                What::Members(matcher) => matcher.root.is_plain(),
-                What::Just(_) => true,
+            Self::Not(conditions) | Self::All(conditions) => conditions.iter().all(Self::suits_partial_index),
+            Self::Element(ElementMatcher { kind, .. }) => match kind {
+                ElementTest::Value(conditions) => conditions.iter().all(Self::suits_partial_index),
+                ElementTest::Members(matcher) => matcher.root.suits_partial_index(),
+                ElementTest::Equals(_) => true,
             },
             _ => true,
         }
     }
 
     /// The value to which it requires a field to be equal, if it does.
-    pub(super) fn equal_to(&self) -> Option<&Value<'static>> {
+    pub(super) fn equality_operand(&self) -> Option<&Value<'static>> {
         match self {
             Self::Equal(operand) => Some(&operand.value),
-            Self::All(tests) => match tests.as_slice() {
-                [one] => one.equal_to(),
+            Self::All(conditions) => match conditions.as_slice() {
+                [one] => one.equality_operand(),
                 _ => None,
             },
             _ => None,
@@ -200,18 +208,18 @@ impl Test {
     }
 }
 
-impl Element {
-    /// Whether it holds for an element of a list. `moments`: the list holds moments.
-    pub(in crate::documents) fn holds(&self, element: &Value<'_>, moments: bool) -> bool {
-        match &self.what {
-            What::Just(value) => compare::equal(element, value),
-            What::Value(tests) => {
-                let found = [Found { value: Some(element.clone()), spreads: self.is_pulled }];
-                tests.iter().all(|test| test.holds(&found, moments))
+impl ElementMatcher {
+    /// Whether it holds for an element of a list. `is_datetime`: the list holds datetimes.
+    pub(in crate::documents) fn matches(&self, element: &Value<'_>, is_datetime: bool) -> bool {
+        match &self.kind {
+            ElementTest::Equals(value) => compare::equal(element, value),
+            ElementTest::Value(conditions) => {
+                let found = [FoundValue { value: Some(element.clone()), expands_lists: self.for_pull }];
+                conditions.iter().all(|condition| condition.matches(&found, is_datetime))
             }
-            What::Members(matcher) => match element {
-                Value::Object(text) => matcher.matches(&inner(text)),
-                Value::List(text) if !self.is_pulled => matcher.matches(&inner(&numbered(text))),
+            ElementTest::Members(matcher) => match element {
+                Value::Object(text) => matcher.matches(&subdocument(text)),
+                Value::List(text) if !self.for_pull => matcher.matches(&subdocument(&list_as_object(text))),
                 _ => false,
             },
         }
@@ -219,19 +227,19 @@ impl Element {
 }
 
 /// An object within a document, so that filters can be applied to it.
-fn inner(text: &str) -> Document<'_> {
-    Document { id: "", text, known: Known::default() }
+fn subdocument(text: &str) -> Document<'_> {
+    Document { id: "", text, metadata: Metadata::default() }
 }
 
 /// A list as an object whose members are named 0, 1, and so on.
-fn numbered(list: &str) -> String {
+fn list_as_object(list: &str) -> String {
     let elements: Vec<&RawValue> = serde_json::from_str(list).unwrap_or_default();
     let mut object = String::from("{");
-    for (at, element) in elements.into_iter().enumerate() {
-        if at > 0 {
+    for (position, element) in elements.into_iter().enumerate() {
+        if position > 0 {
             object.push(',');
         }
-        write_name(&at.to_string(), &mut object);
+        write_name(&position.to_string(), &mut object);
         object.push_str(element.get());
     }
     object + "}"
@@ -240,11 +248,11 @@ fn numbered(list: &str) -> String {
 impl Pattern {
     fn matches(&self, text: &str) -> bool {
         self.regex.is_match(text)
-            || self.has_end && text.strip_suffix('\n').is_some_and(|before| self.regex.is_match(before))
+            || self.has_end_anchor && text.strip_suffix('\n').is_some_and(|before| self.regex.is_match(before))
     }
 }
 
-impl Kind {
+impl ValueType {
     /// The type with this name, or with this number of MongoDB's.
     pub(super) fn parse(name: &str) -> Option<Self> {
         Some(match name {
@@ -262,7 +270,7 @@ impl Kind {
         })
     }
 
-    fn is_of(self, value: &Value<'_>) -> bool {
+    fn matches(self, value: &Value<'_>) -> bool {
         match value {
             Value::Null => self == Self::Null,
             Value::Bool(_) => self == Self::Bool,

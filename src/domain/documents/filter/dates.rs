@@ -1,11 +1,11 @@
-//! Checks what dates are compared with. A text like `31.12.2023` is no date here, but sorts behind all of them as a text. So
-//! a comparison with it would find documents that nobody meant, and perhaps delete them.
+//! Checks the bounds with which a filter compares date fields. A string like `31.12.2023` is not a valid date, but sorts
+//! after all dates as a string. A comparison with it would match unintended documents, and perhaps delete them.
 
 use meshstore_api::{Error, Result};
 
 use super::{
     Matcher,
-    condition::{Element, Operand, Test, What},
+    condition::{Condition, ElementMatcher, ElementTest, Operand},
 };
 use crate::{
     documents::json::{datetime, path::Path},
@@ -17,15 +17,15 @@ impl Matcher {
     ///
     /// Errors: `InvalidArgument` naming the field.
     pub(in crate::documents) fn check_dates(&self, holds_dates: impl Fn(&Path) -> bool) -> Result<()> {
-        let mut wrong = None;
-        self.root.any_field(&mut |path, tests| {
-            let text = if holds_dates(path) { tests.iter().find_map(misread) } else { None };
-            wrong = text.map(|text| (path.to_string(), text));
-            wrong.is_some()
+        let mut invalid = None;
+        self.root.any_field(&mut |path, conditions| {
+            let text = if holds_dates(path) { conditions.iter().find_map(invalid_date_bound) } else { None };
+            invalid = text.map(|text| (path.to_string(), text));
+            invalid.is_some()
         });
-        match wrong {
+        match invalid {
             Some((field, text)) => {
-                let rule = datetime::lacking(&text).unwrap_or(datetime::BOUND);
+                let rule = datetime::format_hint(&text).unwrap_or(datetime::EXPECTED_BOUND);
                 Err(Error::invalid(format!("filter.{field}"), text, rule))
             }
             None => Ok(()),
@@ -33,14 +33,16 @@ impl Matcher {
     }
 }
 
-/// The text that a condition compares with dates although it is none, if there is one.
-fn misread(test: &Test) -> Option<String> {
-    match test {
-        Test::Relates(_, Operand { value: Value::Text(text), .. }) => {
+/// The first string that a condition uses as a range bound and that is not a valid date.
+fn invalid_date_bound(condition: &Condition) -> Option<String> {
+    match condition {
+        Condition::Relates(_, Operand { value: Value::Text(text), .. }) => {
             Some(String::from_utf8_lossy(text).into_owned()).filter(|text| !datetime::is_bound(text))
         }
-        Test::Not(tests) | Test::All(tests) | Test::Element(Element { what: What::Value(tests), .. }) => {
-            tests.iter().find_map(misread)
+        Condition::Not(conditions)
+        | Condition::All(conditions)
+        | Condition::Element(ElementMatcher { kind: ElementTest::Value(conditions), .. }) => {
+            conditions.iter().find_map(invalid_date_bound)
         }
         _ => None,
     }

@@ -1,14 +1,14 @@
 //! Translates a filter into conditions that indexes can serve. Each of them holds for every document that the filter matches.
 //!
-//! An index either orders the moments of a field by time, under another name ([`path::moments_of`]); or, if it was declared
-//! before the field was, it orders them as texts. In the second case, everything within a day of the moment is searched. That
-//! is safe, since whatever an index finds is checked against the filter.
+//! An index either orders the datetimes of a field by time, under another name ([`path::datetime_index_path`]); or, if it was
+//! declared before the field was, it orders them as strings. In the second case, everything within a day of the datetime is
+//! searched. That is safe, since whatever an index finds is checked against the filter.
 
 use meshstore_api::model::transaction::Relation;
 
 use super::{
     Matcher, Node,
-    condition::{Element, Operand, Test, What},
+    condition::{Condition, ElementMatcher, ElementTest, Operand},
 };
 use crate::{
     documents::json::{
@@ -23,76 +23,85 @@ use crate::{
 };
 
 /// The conditions found so far.
-struct Narrowing<'m> {
-    moments: &'m [Vec<Segment>],
-    found: Vec<query::Test>,
+struct ConditionCollector<'m> {
+    datetimes: &'m [Vec<Segment>],
+    conjuncts: Vec<query::Test>,
 }
 
 impl Matcher {
-    /// The conditions that an index can serve; `moments` are the fields that hold these.
-    pub(in crate::documents) fn conjuncts(&self, moments: &[Vec<Segment>]) -> Vec<query::Test> {
-        let mut narrowing = Narrowing { moments, found: Vec::new() };
-        narrowing.node(&self.root, None);
-        narrowing.found
+    /// The conditions that an index can serve. `datetimes`: the fields that the schema declares as such.
+    pub(in crate::documents) fn conjuncts(&self, datetimes: &[Vec<Segment>]) -> Vec<query::Test> {
+        let mut collector = ConditionCollector { datetimes, conjuncts: Vec::new() };
+        collector.add_node(&self.root, None);
+        collector.conjuncts
     }
 
-    /// Whether it matches nothing that it did not match by earlier rules, which treated lists on a path, and the order of
-    /// members, differently. If so, a partial index that was built by those rules has all documents that match today.
-    pub(in crate::documents) fn is_settled(&self) -> bool {
-        is_settled(&self.root, false)
+    /// Whether every document that it matches also matched under the legacy rules, which treat lists on a path and the order
+    /// of members differently. If so, a partial index that was built under those rules misses no document.
+    pub(in crate::documents) fn is_legacy_compatible(&self) -> bool {
+        is_legacy_compatible(&self.root, false)
     }
 }
 
-fn is_settled(node: &Node, negated: bool) -> bool {
+fn is_legacy_compatible(node: &Node, negated: bool) -> bool {
     match node {
-        Node::All(nodes) | Node::Any(nodes) => nodes.iter().all(|node| is_settled(node, negated)),
-        Node::Not(node) => is_settled(node, !negated),
-        Node::Field(Path::Of(path), tests) => tests.iter().all(|test| is_settled_of(test, path, negated)),
+        Node::All(nodes) | Node::Any(nodes) => nodes.iter().all(|node| is_legacy_compatible(node, negated)),
+        Node::Not(node) => is_legacy_compatible(node, !negated),
+        Node::Field(Path::Member(path), conditions) => {
+            conditions.iter().all(|condition| condition_is_legacy_compatible(condition, path, negated))
+        }
         Node::Field(..) => true,
     }
 }
 
-fn is_settled_of(test: &Test, path: &[Segment], negated: bool) -> bool {
-    let is_simple = |operand: &Operand| operand.value.is_scalar() && !operand.is_dated;
-    match test {
-        Test::Not(tests) => tests.iter().all(|test| is_settled_of(test, path, !negated)),
-        Test::Equal(operand) if negated => path.len() == 1 && is_simple(operand),
-        Test::In(operands) if negated => path.len() == 1 && operands.iter().all(is_simple),
-        Test::Equal(_) | Test::In(_) => path.len() <= 2 || !is_of_nothing(test),
-        Test::Element(Element { what: What::Members(_), .. }) => false,
-        Test::Exists(_) | Test::Size(_) => true,
+fn condition_is_legacy_compatible(condition: &Condition, path: &[Segment], negated: bool) -> bool {
+    let is_simple = |operand: &Operand| operand.value.is_scalar() && !operand.is_explicit_date;
+    match condition {
+        Condition::Not(conditions) => {
+            conditions.iter().all(|condition| condition_is_legacy_compatible(condition, path, !negated))
+        }
+        Condition::Equal(operand) if negated => path.len() == 1 && is_simple(operand),
+        Condition::In(operands) if negated => path.len() == 1 && operands.iter().all(is_simple),
+        Condition::Equal(_) | Condition::In(_) => path.len() <= 2 || !matches_missing(condition),
+        Condition::Element(ElementMatcher { kind: ElementTest::Members(_), .. }) => false,
+        Condition::Exists(_) | Condition::Size(_) => true,
         _ => !negated || path.len() == 1,
     }
 }
 
 /// Whether it holds for a missing value.
-fn is_of_nothing(test: &Test) -> bool {
-    match test {
-        Test::Equal(operand) | Test::Relates(_, operand) => operand.is_null(),
-        Test::In(operands) => operands.iter().any(Operand::is_null),
+fn matches_missing(condition: &Condition) -> bool {
+    match condition {
+        Condition::Equal(operand) | Condition::Relates(_, operand) => operand.is_null(),
+        Condition::In(operands) => operands.iter().any(Operand::is_null),
         _ => false,
     }
 }
 
-impl Narrowing<'_> {
-    /// `front`: the list whose elements the conditions are about.
-    fn node(&mut self, node: &Node, front: Option<&[Segment]>) {
-        match (node, front) {
-            (Node::All(nodes), _) => nodes.iter().for_each(|node| self.node(node, front)),
-            (Node::Field(Path::Of(rest), tests), Some(front)) => {
+impl ConditionCollector<'_> {
+    /// Collects the conditions of a node. Within `$elemMatch`, `prefix` is the path of the list.
+    fn add_node(&mut self, node: &Node, prefix: Option<&[Segment]>) {
+        match (node, prefix) {
+            (Node::All(nodes), _) => nodes.iter().for_each(|node| self.add_node(node, prefix)),
+            (Node::Field(Path::Member(rest), conditions), Some(prefix)) => {
                 // The number may select an element of an element that is itself a list. The joined path would not lead there.
                 if rest.first().is_none_or(|first| first.element().is_some()) {
                     return;
                 }
-                let path = [front, rest].concat();
+                let path = [prefix, rest].concat();
                 // One element may lack the value while another has it. Then the index has no entry for a missing value.
-                tests.iter().filter(|test| !is_of_nothing(test)).for_each(|test| self.test(&path, test));
+                conditions
+                    .iter()
+                    .filter(|condition| !matches_missing(condition))
+                    .for_each(|condition| self.add_condition(&path, condition));
             }
-            (Node::Field(Path::Of(path), tests), None) => tests.iter().for_each(|test| self.test(path, test)),
-            (Node::Field(Path::Id, tests), None) => {
-                for test in tests {
-                    if let Some(check) = check_of(test, |operand| Some(operand.value.clone())) {
-                        self.found.push(query::Test { field: Field::Key, check });
+            (Node::Field(Path::Member(path), conditions), None) => {
+                conditions.iter().for_each(|condition| self.add_condition(path, condition))
+            }
+            (Node::Field(Path::Id, conditions), None) => {
+                for condition in conditions {
+                    if let Some(check) = index_check(condition, |operand| Some(operand.value.clone())) {
+                        self.conjuncts.push(query::Test { field: Field::Key, check });
                     }
                 }
             }
@@ -100,44 +109,49 @@ impl Narrowing<'_> {
         }
     }
 
-    fn test(&mut self, path: &[Segment], test: &Test) {
-        match test {
-            Test::All(tests) => tests.iter().for_each(|test| self.test(path, test)),
+    fn add_condition(&mut self, path: &[Segment], condition: &Condition) {
+        match condition {
+            Condition::All(conditions) => conditions.iter().for_each(|condition| self.add_condition(path, condition)),
             // An index has entries for an element of a list under the list's path, and for the element's members under
             // theirs; but none for the elements of an element that is itself a list.
-            Test::Element(Element { what: What::Value(tests), .. }) => {
-                let outermost = tests.iter().filter(|test| !matches!(test, Test::Element(_)));
-                outermost.for_each(|test| self.test(path, test));
+            Condition::Element(ElementMatcher { kind: ElementTest::Value(conditions), .. }) => {
+                let outermost = conditions.iter().filter(|condition| !matches!(condition, Condition::Element(_)));
+                outermost.for_each(|condition| self.add_condition(path, condition));
             }
-            Test::Element(Element { what: What::Members(matcher), .. }) => self.node(&matcher.root, Some(path)),
+            Condition::Element(ElementMatcher { kind: ElementTest::Members(matcher), .. }) => {
+                self.add_node(&matcher.root, Some(path))
+            }
             // A missing value also counts if a list element lacks the object that should contain it, and an index does not
             // have an entry for each of these.
-            test if path.len() > 2 && is_of_nothing(test) => {}
-            test => self.compared(path, test),
+            condition if path.len() > 2 && matches_missing(condition) => {}
+            condition => self.add_comparison(path, condition),
         }
     }
 
-    fn compared(&mut self, path: &[Segment], test: &Test) {
+    /// Adds the index conditions for a comparison. A datetime gets exact bounds for an index that orders by time, and wider
+    /// ones for an index that orders strings.
+    fn add_comparison(&mut self, path: &[Segment], condition: &Condition) {
         let mut push = |path: Vec<Segment>, check: Option<Check>| {
-            self.found.extend(check.map(|check| query::Test { field: Field::Value(path), check }));
+            self.conjuncts.extend(check.map(|check| query::Test { field: Field::Value(path), check }));
         };
-        let is_dated = match test {
-            Test::Equal(operand) | Test::Relates(_, operand) => operand.is_dated,
-            Test::In(operands) => operands.iter().any(|operand| operand.is_dated),
+        let is_explicit_date = match condition {
+            Condition::Equal(operand) | Condition::Relates(_, operand) => operand.is_explicit_date,
+            Condition::In(operands) => operands.iter().any(|operand| operand.is_explicit_date),
             _ => false,
         };
-        let holds_moments = self.moments.iter().any(|field| field == path);
-        if !holds_moments && !is_dated {
-            return push(path.to_vec(), check_of(test, |operand| Some(operand.value.clone())));
+        let holds_datetimes = self.datetimes.iter().any(|field| field == path);
+        if !holds_datetimes && !is_explicit_date {
+            return push(path.to_vec(), index_check(condition, |operand| Some(operand.value.clone())));
         }
-        if holds_moments && !matches!(test, Test::StartsWith(_)) {
-            let normal = |operand: &Operand| Some(operand.moment.clone().unwrap_or_else(|| operand.value.clone()));
-            push(path::moments_of(path), check_of(test, normal));
+        if holds_datetimes && !matches!(condition, Condition::StartsWith(_)) {
+            let normal = |operand: &Operand| Some(operand.datetime.clone().unwrap_or_else(|| operand.value.clone()));
+            push(path::datetime_index_path(path), index_check(condition, normal));
         }
-        match test {
-            Test::Equal(operand) | Test::Relates(_, operand) if matches!(operand.value, Value::Text(_)) => {
-                let Some((low, high)) = datetime::around(&operand.value) else { return };
-                let relation = if let Test::Relates(relation, _) = test { *relation } else { Relation::Equal };
+        match condition {
+            Condition::Equal(operand) | Condition::Relates(_, operand) if matches!(operand.value, Value::Text(_)) => {
+                let Some((low, high)) = datetime::string_bounds(&operand.value) else { return };
+                let relation =
+                    if let Condition::Relates(relation, _) = condition { *relation } else { Relation::Equal };
                 if !matches!(relation, Relation::Less | Relation::LessOrEqual) {
                     push(path.to_vec(), Some(Check::Relates(Relation::GreaterOrEqual, low)));
                 }
@@ -145,27 +159,27 @@ impl Narrowing<'_> {
                     push(path.to_vec(), Some(Check::Relates(Relation::Less, high)));
                 }
             }
-            // Other values than texts have one spelling only.
-            test => {
+            // Values other than strings have one spelling only.
+            condition => {
                 let plain =
                     |operand: &Operand| Some(operand.value.clone()).filter(|value| !matches!(value, Value::Text(_)));
-                push(path.to_vec(), check_of(test, plain));
+                push(path.to_vec(), index_check(condition, plain));
             }
         }
     }
 }
 
-/// The condition for an index, if it can serve the test; `of` translates each operand.
-fn check_of(test: &Test, of: impl Fn(&Operand) -> Option<Value<'static>>) -> Option<Check> {
-    match test {
-        Test::Equal(operand) => of(operand).map(Check::Equal),
+/// The condition for an index, if it can serve the condition; `translate` translates each operand.
+fn index_check(condition: &Condition, translate: impl Fn(&Operand) -> Option<Value<'static>>) -> Option<Check> {
+    match condition {
+        Condition::Equal(operand) => translate(operand).map(Check::Equal),
         // Nothing is less or greater than null, so only equality remains.
-        Test::Relates(Relation::GreaterOrEqual | Relation::LessOrEqual, operand) if operand.is_null() => {
+        Condition::Relates(Relation::GreaterOrEqual | Relation::LessOrEqual, operand) if operand.is_null() => {
             Some(Check::Equal(Value::Null))
         }
-        Test::Relates(relation, operand) => of(operand).map(|value| Check::Relates(*relation, value)),
-        Test::In(operands) => operands.iter().map(of).collect::<Option<Vec<_>>>().map(Check::In),
-        Test::StartsWith(front) => Some(Check::StartsWith(front.clone())),
+        Condition::Relates(relation, operand) => translate(operand).map(|value| Check::Relates(*relation, value)),
+        Condition::In(operands) => operands.iter().map(translate).collect::<Option<Vec<_>>>().map(Check::In),
+        Condition::StartsWith(prefix) => Some(Check::StartsWith(prefix.clone())),
         _ => None,
     }
 }

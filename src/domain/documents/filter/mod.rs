@@ -5,13 +5,13 @@
 //! ```
 //!
 //! * **A condition** holds if it is met by one of the values under its path, or by an element of such a value if that is a
-//!   list ([`path`]). `$size`, `$elemMatch` and `$contains` examine the list itself.
+//!   list ([`path`](super::json::path)). `$size`, `$elemMatch` and `$contains` examine the list itself.
 //! * **A missing value counts as null**: `{"a": null}` also matches a document without `a`. `$ne`, `$nin` and `$not` negate
 //!   the opposite condition, so they match documents without the field, too.
 //! * **Types are not converted**: a number is neither equal to a text, nor less or greater. Numbers are compared exactly, and
 //!   objects with their members in order ([`compare`](super::json::compare)).
-//! * **Moments** are compared by time, in fields that hold them, and wherever the filter says `{"$date": ...}`
-//!   ([`moment`](super::json::datetime)).
+//! * **Datetimes** are compared by time, in fields that hold them, and wherever the filter says `{"$date": ...}`
+//!   ([`datetime`](super::json::datetime)).
 //! * **`$text`**, at the top level only, searches the text index of the collection ([`text`](super::text)).
 //! * **Regular expressions** run in linear time. Look-around and back-references, which cannot, are refused.
 
@@ -28,11 +28,11 @@ use std::collections::BTreeMap;
 use meshstore_api::{Error, Result, limits, model::json::told_in};
 use serde_json::value::RawValue;
 
-pub(super) use self::condition::Element;
-use self::{condition::Test, parse::Reader};
+pub(super) use self::condition::ElementMatcher;
+use self::{condition::Condition, parse::Parser};
 use super::{
     json::path::{Document, Path},
-    text::Wanted,
+    text::TextQuery,
 };
 use crate::{
     json,
@@ -44,25 +44,27 @@ use crate::{
 pub(super) struct Matcher {
     root: Node,
     /// The search for `$text`, which the collection's text index serves.
-    text: Option<Wanted>,
+    text: Option<TextQuery>,
 }
 
+/// A node of a filter's expression tree.
 #[derive(Clone, Debug)]
 enum Node {
     All(Vec<Node>),
     Any(Vec<Node>),
     Not(Box<Node>),
     /// A field that meets all of these conditions.
-    Field(Path, Vec<Test>),
+    Field(Path, Vec<Condition>),
 }
 
-pub(super) fn members<'a>(place: &str, text: &'a str) -> Result<BTreeMap<String, &'a RawValue>> {
+/// Splits a JSON object into its members. Errors: `InvalidArgument` naming `location`.
+pub(super) fn members<'a>(location: &str, text: &'a str) -> Result<BTreeMap<String, &'a RawValue>> {
     serde_json::from_str(text)
-        .map_err(|error| Error::invalid(place, "", format!("must be a JSON object: {}", told_in(text, &error))))
+        .map_err(|error| Error::invalid(location, "", format!("must be a JSON object: {}", told_in(text, &error))))
 }
 
 impl Matcher {
-    /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the place.
+    /// Parses a filter from JSON; an empty text matches everything. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Self> {
         if text.len() > limits::FILTER_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::FILTER_BYTES, text.len());
@@ -72,13 +74,13 @@ impl Matcher {
             return Ok(Self { root: Node::All(vec![]), text: None });
         }
         json::check("filter", text)?;
-        let mut reader = Reader::new(true);
-        let root = reader.filter(text, "filter")?;
-        Ok(Self { root, text: reader.text })
+        let mut parser = Parser::new(true);
+        let root = parser.filter(text, "filter")?;
+        Ok(Self { root, text: parser.text })
     }
 
-    /// Parses a filter where no text index can be searched. Errors: `InvalidArgument`, also for `$text`.
-    pub(super) fn parse_plain(text: &str) -> Result<Self> {
+    /// Parses a filter that must not use `$text`. Errors: `InvalidArgument`.
+    pub(super) fn parse_without_text(text: &str) -> Result<Self> {
         let matcher = Self::parse(text)?;
         match matcher.text {
             Some(_) => Err(Error::invalid("filter.$text", "", "can only be used to search stored documents")),
@@ -96,13 +98,13 @@ impl Matcher {
     }
 
     /// The search for `$text`.
-    pub(super) fn text(&self) -> Option<&Wanted> {
+    pub(super) fn text(&self) -> Option<&TextQuery> {
         self.text.as_ref()
     }
 
     /// Whether a document matches, apart from `$text`.
     pub(super) fn matches(&self, document: &Document<'_>) -> bool {
-        self.root.holds(document)
+        self.root.matches(document)
     }
 
     /// The fields that the filter requires to be equal to a value, with these values. An upsert builds the new document from
@@ -114,8 +116,8 @@ impl Matcher {
     }
 
     /// Whether it can be the filter of a partial index: it uses only what is in the documents, and no regular expressions.
-    pub(super) fn can_be_of_an_index(&self) -> bool {
-        self.text.is_none() && self.root.is_plain()
+    pub(super) fn suits_partial_index(&self) -> bool {
+        self.text.is_none() && self.root.suits_partial_index()
     }
 
     /// Whether every document that it matches is also matched by `other`. False if that is not evident.
@@ -137,43 +139,45 @@ impl Matcher {
     }
 
     /// Whether it has conditions on one of these fields.
-    pub(super) fn asks_of(&self, fields: &[Vec<Segment>]) -> bool {
-        self.root.any_field(&mut |path, _| matches!(path, Path::Of(path) if fields.contains(path)))
+    pub(super) fn mentions_any(&self, fields: &[Vec<Segment>]) -> bool {
+        self.root.any_field(&mut |path, _| matches!(path, Path::Member(path) if fields.contains(path)))
     }
 }
 
 impl Node {
-    fn holds(&self, document: &Document<'_>) -> bool {
+    fn matches(&self, document: &Document<'_>) -> bool {
         match self {
-            Self::All(nodes) => nodes.iter().all(|node| node.holds(document)),
-            Self::Any(nodes) => nodes.iter().any(|node| node.holds(document)),
-            Self::Not(node) => !node.holds(document),
-            Self::Field(path, tests) => {
-                let found = path.found(document);
-                let moments = path.is_moment(document.known.moments);
-                tests.iter().all(|test| test.holds(&found, moments))
+            Self::All(nodes) => nodes.iter().all(|node| node.matches(document)),
+            Self::Any(nodes) => nodes.iter().any(|node| node.matches(document)),
+            Self::Not(node) => !node.matches(document),
+            Self::Field(path, conditions) => {
+                let found = path.filter_values(document);
+                let is_datetime = path.is_datetime(document.metadata.datetimes);
+                conditions.iter().all(|condition| condition.matches(&found, is_datetime))
             }
         }
     }
 
-    /// Whether `is` holds for one of the conditions on fields.
-    fn any_field(&self, is: &mut impl FnMut(&Path, &[Test]) -> bool) -> bool {
+    /// Whether `predicate` holds for one of the conditions on fields.
+    fn any_field(&self, predicate: &mut impl FnMut(&Path, &[Condition]) -> bool) -> bool {
         match self {
-            Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(|node| node.any_field(is)),
-            Self::Not(node) => node.any_field(is),
-            Self::Field(path, tests) => is(path, tests),
+            Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(|node| node.any_field(predicate)),
+            Self::Not(node) => node.any_field(predicate),
+            Self::Field(path, conditions) => predicate(path, conditions),
         }
     }
 
-    fn is_plain(&self) -> bool {
-        !self.any_field(&mut |path, tests| matches!(path, Path::Known(_)) || !tests.iter().all(Test::is_plain))
+    fn suits_partial_index(&self) -> bool {
+        !self.any_field(&mut |path, conditions| {
+            matches!(path, Path::Builtin(_)) || !conditions.iter().all(Condition::suits_partial_index)
+        })
     }
 
     fn equalities<'a>(&'a self, into: &mut Vec<(&'a Path, &'a Value<'static>)>) {
         match self {
             Self::All(nodes) => nodes.iter().for_each(|node| node.equalities(into)),
-            Self::Field(path, tests) => {
-                into.extend(tests.iter().filter_map(Test::equal_to).map(|value| (path, value)));
+            Self::Field(path, conditions) => {
+                into.extend(conditions.iter().filter_map(Condition::equality_operand).map(|value| (path, value)));
             }
             Self::Any(_) | Self::Not(_) => {}
         }

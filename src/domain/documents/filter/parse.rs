@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use super::{
     Matcher, Node,
-    condition::{Element, Kind, Operand, Pattern, Test, What},
+    condition::{Condition, ElementMatcher, ElementTest, Operand, Pattern, ValueType},
     members,
 };
 use crate::{
@@ -20,17 +20,17 @@ use crate::{
             datetime, extended,
             path::{self, Path},
         },
-        text::Wanted,
+        text::TextQuery,
     },
     query::{decimal::Decimal, filter as query, value::Value},
 };
 
 /// Longest pattern of a regular expression, in bytes.
-pub(super) const PATTERN_BYTES: usize = 1_024;
-/// Most memory for a compiled regular expression, in bytes.
-const REGEX_BYTES: usize = 256 << 10;
-/// Most regular expressions in a filter.
-const REGEXES: usize = 8;
+pub(super) const MAX_PATTERN_BYTES: usize = 1_024;
+/// Maximum memory for a compiled regular expression, in bytes.
+const MAX_REGEX_BYTES: usize = 256 << 10;
+/// Maximum number of regular expressions in a filter.
+const MAX_REGEXES: usize = 8;
 
 /// Whether a JSON object consists of operators: one of its members begins with `$`.
 fn is_operators(members: &BTreeMap<String, &RawValue>) -> bool {
@@ -39,18 +39,18 @@ fn is_operators(members: &BTreeMap<String, &RawValue>) -> bool {
 
 /// The state of parsing: how many conditions and regular expressions there are so far, and whether the filter is one for
 /// documents or for elements of lists.
-pub(super) struct Reader {
+pub(super) struct Parser {
     conditions: usize,
     regexes: usize,
-    documents: bool,
+    for_documents: bool,
     /// The search for `$text`.
-    pub(super) text: Option<Wanted>,
+    pub(super) text: Option<TextQuery>,
 }
 
 const OPERATORS: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin, $all, $regex (with $options), $exists, $type, $mod, $contains, \
                          $startsWith, $elemMatch, $size, $not";
 /// Operators of MongoDB that are not supported.
-const LEFT_OUT: [&str; 17] = [
+const UNSUPPORTED_OPERATORS: [&str; 17] = [
     "$bitsAllClear",
     "$bitsAllSet",
     "$bitsAnyClear",
@@ -70,272 +70,291 @@ const LEFT_OUT: [&str; 17] = [
     "$within",
 ];
 
-/// The error for an unsupported operator; `known` are those that are possible there.
-fn unknown(place: &str, name: &str, known: &str) -> Error {
-    let rule = match LEFT_OUT.contains(&name) {
-        true => format!("is an operator of MongoDB that meshstore does not support; the operators are: {known}"),
-        false => format!("is not an operator; the operators are: {known}"),
+/// The error for an unsupported operator; `supported` are those that are possible there.
+fn unsupported_operator(location: &str, name: &str, supported: &str) -> Error {
+    let rule = match UNSUPPORTED_OPERATORS.contains(&name) {
+        true => format!("is an operator of MongoDB that meshstore does not support; the operators are: {supported}"),
+        false => format!("is not an operator; the operators are: {supported}"),
     };
-    Error::invalid(place, name, rule)
+    Error::invalid(location, name, rule)
 }
 
-/// A value with which others are compared.
-fn operand(place: &str, text: &str) -> Result<Operand> {
-    let plain = extended::plain(place, text)?;
+/// Parses the operand of a comparison.
+fn operand(location: &str, text: &str) -> Result<Operand> {
+    let plain = extended::to_plain_json(location, text)?;
     let value = Value::read(&plain).map(Value::into_owned);
-    let value = value.ok_or_else(|| Error::invalid(place, text, "must not have numbers with exponents beyond 2^60"))?;
-    Ok(Operand { moment: datetime::normal(&value), is_dated: extended::is_date(text), value })
+    let value =
+        value.ok_or_else(|| Error::invalid(location, text, "must not have numbers with exponents beyond 2^60"))?;
+    Ok(Operand { datetime: datetime::try_normalize(&value), is_explicit_date: extended::is_date(text), value })
 }
 
-/// The elements of a list.
-fn items<'t>(place: &str, text: &'t str) -> Result<Vec<&'t RawValue>> {
+/// Splits a list operand into its items, and checks their number.
+fn items<'t>(location: &str, text: &'t str) -> Result<Vec<&'t RawValue>> {
     let items: Vec<&RawValue> =
-        serde_json::from_str(text).map_err(|_| Error::invalid(place, text, "must be a list"))?;
+        serde_json::from_str(text).map_err(|_| Error::invalid(location, text, "must be a list"))?;
     if items.len() > limits::FILTER_LIST {
         let rule = format!("must have at most {} items", limits::FILTER_LIST);
-        return Err(Error::invalid(place, format!("{} items", items.len()), rule));
+        return Err(Error::invalid(location, format!("{} items", items.len()), rule));
     }
     Ok(items)
 }
 
-/// A number.
-fn number(place: &str, text: &str) -> Result<Decimal> {
-    match operand(place, text)?.value {
+fn number(location: &str, text: &str) -> Result<Decimal> {
+    match operand(location, text)?.value {
         Value::Number(number) => Ok(number),
-        _ => Err(Error::invalid(place, text, "must be a number")),
+        _ => Err(Error::invalid(location, text, "must be a number")),
     }
 }
 
-impl Reader {
-    /// For a filter of documents, or of elements of lists.
-    pub(super) fn new(documents: bool) -> Self {
+impl Parser {
+    /// A parser for a filter on documents, or else for one on list elements.
+    pub(super) fn new(for_documents: bool) -> Self {
         // An update may have many filters of elements, so each gets one regular expression only.
-        let regexes = if documents { 0 } else { REGEXES - 1 };
-        Self { conditions: 0, regexes, documents, text: None }
+        let regexes = if for_documents { 0 } else { MAX_REGEXES - 1 };
+        Self { conditions: 0, regexes, for_documents, text: None }
     }
 
-    fn count(&mut self, place: &str) -> Result<()> {
+    fn count_condition(&mut self, location: &str) -> Result<()> {
         self.conditions += 1;
         if self.conditions > limits::FILTER_CONDITIONS {
             let rule = format!("must have at most {} conditions", limits::FILTER_CONDITIONS);
-            return Err(Error::invalid(place, "", rule));
+            return Err(Error::invalid(location, "", rule));
         }
         Ok(())
     }
 
-    pub(super) fn filter(&mut self, text: &str, place: &str) -> Result<Node> {
+    pub(super) fn filter(&mut self, text: &str, location: &str) -> Result<Node> {
         let mut nodes = Vec::new();
-        for (name, raw) in members(place, text)? {
-            let place = format!("{place}.{name}");
-            self.count(&place)?;
-            if place == "filter.$text" {
-                self.text = Some(Wanted::parse(raw.get(), &place)?);
+        for (name, raw) in members(location, text)? {
+            let location = format!("{location}.{name}");
+            self.count_condition(&location)?;
+            if location == "filter.$text" {
+                self.text = Some(TextQuery::parse(raw.get(), &location)?);
                 continue;
             }
             nodes.push(match name.as_str() {
-                // Comments are for people.
                 "$comment" => continue,
-                "$and" => Node::All(self.list(raw, &place)?),
-                "$or" => Node::Any(self.list(raw, &place)?),
-                "$nor" => Node::Not(Box::new(Node::Any(self.list(raw, &place)?))),
-                "$not" => Node::Not(Box::new(self.filter(raw.get(), &place)?)),
+                "$and" => Node::All(self.list(raw, &location)?),
+                "$or" => Node::Any(self.list(raw, &location)?),
+                "$nor" => Node::Not(Box::new(Node::Any(self.list(raw, &location)?))),
+                "$not" => Node::Not(Box::new(self.filter(raw.get(), &location)?)),
                 name if name.starts_with('$') => {
-                    return Err(unknown(
-                        &place,
+                    return Err(unsupported_operator(
+                        &location,
                         name,
                         "$and, $or, $nor, $not, $comment between conditions, and $text at the top",
                     ));
                 }
-                name => Node::Field(self.path(&place, name)?, self.condition(raw, &place)?),
+                name => Node::Field(self.path(&location, name)?, self.condition(raw, &location)?),
             });
         }
         Ok(Node::All(nodes))
     }
 
-    fn path(&self, place: &str, name: &str) -> Result<Path> {
-        if self.documents { path::parse(place, name) } else { path::segments(place, name).map(Path::Of) }
+    fn path(&self, location: &str, name: &str) -> Result<Path> {
+        if self.for_documents { path::parse(location, name) } else { path::segments(location, name).map(Path::Member) }
     }
 
-    fn list(&mut self, raw: &RawValue, place: &str) -> Result<Vec<Node>> {
+    fn list(&mut self, raw: &RawValue, location: &str) -> Result<Vec<Node>> {
         let items: Vec<&RawValue> = serde_json::from_str(raw.get())
-            .map_err(|_| Error::invalid(place, raw.get(), "must be a list of filters"))?;
+            .map_err(|_| Error::invalid(location, raw.get(), "must be a list of filters"))?;
         if items.is_empty() {
-            return Err(Error::invalid(place, "", "must have at least one filter"));
+            return Err(Error::invalid(location, "", "must have at least one filter"));
         }
-        items.into_iter().enumerate().map(|(at, item)| self.filter(item.get(), &format!("{place}[{at}]"))).collect()
+        items
+            .into_iter()
+            .enumerate()
+            .map(|(position, item)| self.filter(item.get(), &format!("{location}[{position}]")))
+            .collect()
     }
 
     /// The conditions on a field: operators, or a value that it must be equal to.
-    fn condition(&mut self, raw: &RawValue, place: &str) -> Result<Vec<Test>> {
+    fn condition(&mut self, raw: &RawValue, location: &str) -> Result<Vec<Condition>> {
         // `{"$date": ...}` is a value, not an operator.
-        if raw.get().starts_with('{') && extended::value_of(place, raw.get())?.is_none() {
-            let operators = members(place, raw.get())?;
+        if raw.get().starts_with('{') && extended::convert_value(location, raw.get())?.is_none() {
+            let operators = members(location, raw.get())?;
             if is_operators(&operators) {
-                return self.operators(operators, place);
+                return self.operators(operators, location);
             }
         }
-        Ok(vec![Test::Equal(operand(place, raw.get())?)])
+        Ok(vec![Condition::Equal(operand(location, raw.get())?)])
     }
 
-    fn operators(&mut self, operators: BTreeMap<String, &RawValue>, place: &str) -> Result<Vec<Test>> {
+    fn operators(&mut self, operators: BTreeMap<String, &RawValue>, location: &str) -> Result<Vec<Condition>> {
         let options = operators.get("$options").copied();
         if let Some(options) = options
             && !operators.contains_key("$regex")
         {
             return Err(Error::invalid(
-                format!("{place}.$options"),
+                format!("{location}.$options"),
                 options.get(),
                 "can only be used together with $regex",
             ));
         }
-        let mut tests = Vec::new();
+        let mut conditions = Vec::new();
         for (name, raw) in operators.into_iter().filter(|(name, _)| name != "$options") {
-            let place = format!("{place}.{name}");
-            self.count(&place)?;
-            tests.push(self.operator(&name, raw, options, &place)?);
+            let location = format!("{location}.{name}");
+            self.count_condition(&location)?;
+            conditions.push(self.operator(&name, raw, options, &location)?);
         }
-        Ok(tests)
+        Ok(conditions)
     }
 
-    fn operator(&mut self, name: &str, raw: &RawValue, options: Option<&RawValue>, place: &str) -> Result<Test> {
+    fn operator(
+        &mut self,
+        name: &str,
+        raw: &RawValue,
+        options: Option<&RawValue>,
+        location: &str,
+    ) -> Result<Condition> {
         let text = raw.get();
-        let relates = |relation| operand(place, text).map(|operand| Test::Relates(relation, operand));
-        let among =
-            || items(place, text)?.iter().map(|item| operand(place, item.get())).collect::<Result<_>>().map(Test::In);
-        let check = |operator| query::check(operator, text, place);
+        let relates = |relation| operand(location, text).map(|operand| Condition::Relates(relation, operand));
+        let one_of = || {
+            items(location, text)?
+                .iter()
+                .map(|item| operand(location, item.get()))
+                .collect::<Result<_>>()
+                .map(Condition::In)
+        };
+        let check = |operator| query::check(operator, text, location);
         match name {
-            "$eq" => operand(place, text).map(Test::Equal),
-            "$ne" => operand(place, text).map(|operand| Test::Not(vec![Test::Equal(operand)])),
+            "$eq" => operand(location, text).map(Condition::Equal),
+            "$ne" => operand(location, text).map(|operand| Condition::Not(vec![Condition::Equal(operand)])),
             "$gt" => relates(Relation::Greater),
             "$gte" => relates(Relation::GreaterOrEqual),
             "$lt" => relates(Relation::Less),
             "$lte" => relates(Relation::LessOrEqual),
-            "$in" => among(),
-            "$nin" => among().map(|among| Test::Not(vec![among])),
-            "$all" => self.all(text, place),
+            "$in" => one_of(),
+            "$nin" => one_of().map(|one_of| Condition::Not(vec![one_of])),
+            "$all" => self.all(text, location),
             "$startsWith" => match check(Operator::StartsWith)? {
-                query::Check::StartsWith(front) => Ok(Test::StartsWith(front)),
-                other => Ok(Test::Contains(other)),
+                query::Check::StartsWith(prefix) => Ok(Condition::StartsWith(prefix)),
+                other => Ok(Condition::Contains(other)),
             },
-            "$contains" => check(Operator::Contains).map(Test::Contains),
-            "$regex" if self.regexes == REGEXES => {
-                Err(Error::invalid(place, "", format!("a filter may have at most {REGEXES} regular expressions")))
-            }
+            "$contains" => check(Operator::Contains).map(Condition::Contains),
+            "$regex" if self.regexes == MAX_REGEXES => Err(Error::invalid(
+                location,
+                "",
+                format!("a filter may have at most {MAX_REGEXES} regular expressions"),
+            )),
             "$regex" => {
                 self.regexes += 1;
-                pattern(text, options.map(RawValue::get), place).map(Test::Matches)
+                parse_regex(text, options.map(RawValue::get), location).map(Condition::Matches)
             }
-            "$exists" => match operand(place, text)?.value {
-                Value::Bool(exists) => Ok(Test::Exists(exists)),
-                Value::Number(number) => Ok(Test::Exists(number.digits() > 0)),
-                _ => Err(Error::invalid(place, text, "must be true or false")),
+            "$exists" => match operand(location, text)?.value {
+                Value::Bool(exists) => Ok(Condition::Exists(exists)),
+                Value::Number(number) => Ok(Condition::Exists(number.digits() > 0)),
+                _ => Err(Error::invalid(location, text, "must be true or false")),
             },
-            "$type" => types(text, place),
-            "$mod" => remainder(text, place),
+            "$type" => parse_types(text, location),
+            "$mod" => parse_mod(text, location),
             "$size" => {
-                let size = number(place, text).ok().filter(Decimal::is_whole).and_then(|size| size.truncated());
+                let size = number(location, text).ok().filter(Decimal::is_whole).and_then(|size| size.truncated());
                 let size = size.and_then(|size| u64::try_from(size).ok());
-                size.map(Test::Size).ok_or_else(|| Error::invalid(place, text, "must be a whole number, 0 or more"))
+                size.map(Condition::Size)
+                    .ok_or_else(|| Error::invalid(location, text, "must be a whole number, 0 or more"))
             }
-            "$elemMatch" => self.element(text, place).map(Test::Element),
+            "$elemMatch" => self.element(text, location).map(Condition::Element),
             "$not" => {
-                let operators = members(place, text)?;
+                let operators = members(location, text)?;
                 if !is_operators(&operators) {
-                    return Err(Error::invalid(place, text, "must be an object of operators"));
+                    return Err(Error::invalid(location, text, "must be an object of operators"));
                 }
-                self.operators(operators, place).map(Test::Not)
+                self.operators(operators, location).map(Condition::Not)
             }
-            name => Err(unknown(place, name, OPERATORS)),
+            name => Err(unsupported_operator(location, name, OPERATORS)),
         }
     }
 
     /// `$all`: the list must contain each of these values, and for each `$elemMatch` an element that matches it.
-    fn all(&mut self, text: &str, place: &str) -> Result<Test> {
-        let mut tests = Vec::new();
-        for (at, item) in items(place, text)?.into_iter().enumerate() {
-            let place = format!("{place}[{at}]");
+    fn all(&mut self, text: &str, location: &str) -> Result<Condition> {
+        let mut conditions = Vec::new();
+        for (position, item) in items(location, text)?.into_iter().enumerate() {
+            let location = format!("{location}[{position}]");
             let element = match item.get().starts_with('{') {
-                true => members(&place, item.get())?.remove("$elemMatch"),
+                true => members(&location, item.get())?.remove("$elemMatch"),
                 false => None,
             };
-            tests.push(match element {
+            conditions.push(match element {
                 Some(element) => {
-                    self.count(&place)?;
-                    Test::Element(self.element(element.get(), &format!("{place}.$elemMatch"))?)
+                    self.count_condition(&location)?;
+                    Condition::Element(self.element(element.get(), &format!("{location}.$elemMatch"))?)
                 }
-                None => Test::Equal(operand(&place, item.get())?),
+                None => Condition::Equal(operand(&location, item.get())?),
             });
         }
         // Nothing matches an empty `$all`.
-        Ok(if tests.is_empty() { Test::In(vec![]) } else { Test::All(tests) })
+        Ok(if conditions.is_empty() { Condition::In(vec![]) } else { Condition::All(conditions) })
     }
 
     /// The conditions on an element of a list: operators, or a filter on its members.
-    pub(super) fn element(&mut self, text: &str, place: &str) -> Result<Element> {
-        let operators = members(place, text)?;
-        let between = ["$and", "$or", "$nor"];
-        if is_operators(&operators) && !operators.keys().any(|name| between.contains(&name.as_str())) {
-            let tests = self.operators(operators, place)?;
-            return Ok(Element { what: What::Value(tests), is_pulled: false });
+    pub(super) fn element(&mut self, text: &str, location: &str) -> Result<ElementMatcher> {
+        let operators = members(location, text)?;
+        let logical_operators = ["$and", "$or", "$nor"];
+        if is_operators(&operators) && !operators.keys().any(|name| logical_operators.contains(&name.as_str())) {
+            let conditions = self.operators(operators, location)?;
+            return Ok(ElementMatcher { kind: ElementTest::Value(conditions), for_pull: false });
         }
-        let documents = std::mem::replace(&mut self.documents, false);
-        let root = self.filter(text, place);
-        self.documents = documents;
-        Ok(Element { what: What::Members(Matcher { root: root?, text: None }), is_pulled: false })
+        let for_documents = std::mem::replace(&mut self.for_documents, false);
+        let root = self.filter(text, location);
+        self.for_documents = for_documents;
+        Ok(ElementMatcher { kind: ElementTest::Members(Matcher { root: root?, text: None }), for_pull: false })
     }
 }
 
-impl Element {
+impl ElementMatcher {
     /// Parses which elements `$pull` removes: those that meet operators, those whose members match a filter, or those that
-    /// are equal to a value. Errors: `InvalidArgument` naming `place`.
-    pub(in crate::documents) fn parse(text: &str, place: &str) -> Result<Self> {
+    /// are equal to a value. Errors: `InvalidArgument` naming `location`.
+    pub(in crate::documents) fn parse(text: &str, location: &str) -> Result<Self> {
         if text.trim_start().starts_with('{') {
-            return Ok(Self { is_pulled: true, ..Reader::new(false).element(text, place)? });
+            return Ok(Self { for_pull: true, ..Parser::new(false).element(text, location)? });
         }
-        Self::just(text, place)
+        Self::equal_to(text, location)
     }
 
-    /// Selects the elements that are equal to a value. Errors: `InvalidArgument` naming `place`.
-    pub(in crate::documents) fn just(text: &str, place: &str) -> Result<Self> {
-        Ok(Self { what: What::Just(operand(place, text)?.value), is_pulled: true })
+    /// Selects the elements that are equal to a value. Errors: `InvalidArgument` naming `location`.
+    pub(in crate::documents) fn equal_to(text: &str, location: &str) -> Result<Self> {
+        Ok(Self { kind: ElementTest::Equals(operand(location, text)?.value), for_pull: true })
     }
 }
 
-fn types(text: &str, place: &str) -> Result<Test> {
-    let names = if text.starts_with('[') { items(place, text)? } else { vec![] };
+fn parse_types(text: &str, location: &str) -> Result<Condition> {
+    let names = if text.starts_with('[') { items(location, text)? } else { vec![] };
     let names: Vec<&str> = if names.is_empty() { vec![text] } else { names.into_iter().map(RawValue::get).collect() };
     let kind = |text: &str| {
-        Kind::parse(text.trim_matches('"')).ok_or_else(|| {
+        ValueType::parse(text.trim_matches('"')).ok_or_else(|| {
             let rule = "must be null, bool, number, int, long, double, decimal, string, array or object, or a list of \
                         these; meshstore has no other types, and keeps dates and ids as strings";
-            Error::invalid(place, text, rule)
+            Error::invalid(location, text, rule)
         })
     };
-    names.into_iter().map(kind).collect::<Result<_>>().map(Test::Is)
+    names.into_iter().map(kind).collect::<Result<_>>().map(Condition::HasType)
 }
 
-fn remainder(text: &str, place: &str) -> Result<Test> {
-    let wrong = || Error::invalid(place, text, "must be a divisor that is not 0, and a remainder: [4, 0]");
-    let numbers = items(place, text)?.into_iter().map(|item| number(place, item.get()).ok()?.truncated());
+fn parse_mod(text: &str, location: &str) -> Result<Condition> {
+    let invalid = || Error::invalid(location, text, "must be a divisor that is not 0, and a remainder: [4, 0]");
+    let numbers = items(location, text)?.into_iter().map(|item| number(location, item.get()).ok()?.truncated());
     match numbers.collect::<Option<Vec<i64>>>().as_deref() {
-        Some([divisor, remainder]) if *divisor != 0 => Ok(Test::Remainder { divisor: *divisor, remainder: *remainder }),
-        _ => Err(wrong()),
+        Some([divisor, remainder]) if *divisor != 0 => {
+            Ok(Condition::Remainder { divisor: *divisor, remainder: *remainder })
+        }
+        _ => Err(invalid()),
     }
 }
 
-fn pattern(text: &str, options: Option<&str>, place: &str) -> Result<Pattern> {
-    let string = |text: &str, place: &str| {
-        serde_json::from_str::<String>(text).map_err(|_| Error::invalid(place, text, "must be a string"))
+fn parse_regex(text: &str, options: Option<&str>, location: &str) -> Result<Pattern> {
+    let string = |text: &str, location: &str| {
+        serde_json::from_str::<String>(text).map_err(|_| Error::invalid(location, text, "must be a string"))
     };
-    let pattern = string(text, place)?;
-    if pattern.len() > PATTERN_BYTES {
-        let rule = format!("must be a pattern of at most {PATTERN_BYTES} bytes, has {}", pattern.len());
-        return Err(Error::invalid(place, "", rule));
+    let pattern = string(text, location)?;
+    if pattern.len() > MAX_PATTERN_BYTES {
+        let rule = format!("must be a pattern of at most {MAX_PATTERN_BYTES} bytes, has {}", pattern.len());
+        return Err(Error::invalid(location, "", rule));
     }
     let mut builder = RegexBuilder::new(&pattern);
-    builder.size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES);
+    builder.size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES);
     if let Some(options) = options {
-        for option in string(options, place)?.chars() {
+        for option in string(options, location)?.chars() {
             match option {
                 'i' => builder.case_insensitive(true),
                 'm' => builder.multi_line(true),
@@ -343,20 +362,20 @@ fn pattern(text: &str, options: Option<&str>, place: &str) -> Result<Pattern> {
                 'x' => builder.ignore_whitespace(true),
                 // Texts are always Unicode.
                 'u' => &mut builder,
-                _ => return Err(Error::invalid(place, options, "must only contain the options i, m, s, x and u")),
+                _ => return Err(Error::invalid(location, options, "must only contain the options i, m, s, x and u")),
             };
         }
     }
     let regex = builder.build().map_err(|error| {
         let why = error.to_string();
         let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
-        Error::invalid(place, &pattern, format!("must be a regular expression without look-around: {why}"))
+        Error::invalid(location, &pattern, format!("must be a regular expression without look-around: {why}"))
     })?;
-    Ok(Pattern { regex, has_end: has_end(&pattern) })
+    Ok(Pattern { regex, has_end_anchor: has_end_anchor(&pattern) })
 }
 
-/// Whether a pattern has a `$` for the end of the text. If it also has `\z`, which means the very end, that decides.
-fn has_end(pattern: &str) -> bool {
+/// Whether a pattern has a `$` anchor and no `\z`, which demands the very end of the text and takes precedence.
+fn has_end_anchor(pattern: &str) -> bool {
     let mut escaped = false;
     let mut in_class = false;
     let mut found = false;

@@ -1,11 +1,11 @@
 //! Which documents filters match, which filters are refused, and which conditions an index can serve.
 
-use super::{parse::PATTERN_BYTES, *};
-use crate::documents::json::path::{self, Known};
+use super::{parse::MAX_PATTERN_BYTES, *};
+use crate::documents::json::path::{self, Metadata};
 
-fn holds(text: &str, filter: &str) -> bool {
-    let known = Known { created_at_ms: 0, updated_at_ms: 0, revision: 7, owner: "shop", moments: &[] };
-    Matcher::parse(filter).unwrap().matches(&Document { id: "d1", text, known })
+fn matches(text: &str, filter: &str) -> bool {
+    let metadata = Metadata { created_at_ms: 0, updated_at_ms: 0, revision: 7, owner: "shop", datetimes: &[] };
+    Matcher::parse(filter).unwrap().matches(&Document { id: "d1", text, metadata })
 }
 
 /// A document with fields of all types.
@@ -53,7 +53,7 @@ fn every_operator_finds_what_mongodb_says() {
         r#"{"e.x":{"$ne":null},"ll.0":[1],"l":{"$gt":[0]},"o":{"$lt":{"a":2}}}"#,
         r#"{"n":{"$numberLong":"5"},"l":{"$in":[{"$numberDouble":"1.0"}]}}"#,
     ] {
-        assert!(holds(TEXT, filter), "{filter}");
+        assert!(matches(TEXT, filter), "{filter}");
     }
 }
 
@@ -85,7 +85,7 @@ fn no_operator_finds_what_mongodb_does_not() {
         r#"{"t":{"$type":"number"}}"#,
         r#"{"n":{"$gt":null}}"#,
     ] {
-        assert!(!holds(TEXT, filter), "{filter}");
+        assert!(!matches(TEXT, filter), "{filter}");
     }
 }
 
@@ -93,8 +93,8 @@ fn no_operator_finds_what_mongodb_does_not() {
 fn what_is_no_filter_is_refused_with_its_place() {
     let many = format!("{{\"$or\":[{}]}}", vec![r#"{"a":1}"#; limits::FILTER_CONDITIONS + 1].join(","));
     let deep = format!("{}{{}}{}", r#"{"$not":"#.repeat(70), "}".repeat(70));
-    let long = format!(r#"{{"a":{{"$regex":"{}"}}}}"#, "x".repeat(PATTERN_BYTES + 1));
-    for (text, place) in [
+    let long = format!(r#"{{"a":{{"$regex":"{}"}}}}"#, "x".repeat(MAX_PATTERN_BYTES + 1));
+    for (text, location) in [
         ("[]", "filter"),
         ("{", "filter"),
         (r#"{"$where":"1"}"#, "filter.$where"),
@@ -127,7 +127,7 @@ fn what_is_no_filter_is_refused_with_its_place() {
         (&long, "filter.a.$regex"),
     ] {
         match Matcher::parse(text) {
-            Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, place, "{text}"),
+            Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, location, "{text}"),
             other => panic!("{text}: {other:?}"),
         }
     }
@@ -155,12 +155,12 @@ fn a_filter_that_repeats_another_implies_it() {
 }
 
 #[test]
-fn moments_are_compared_by_when_they_are() {
-    let moments = [path::segments("f", "at").unwrap()];
-    let holds = |at: &str, filter: &str, moments: &[Vec<Segment>]| {
+fn datetimes_are_compared_by_when_they_are() {
+    let datetimes = [path::segments("f", "at").unwrap()];
+    let matches = |at: &str, filter: &str, datetimes: &[Vec<Segment>]| {
         let text = format!(r#"{{"at":"{at}"}}"#);
-        let known = Known { moments, ..Known::default() };
-        Matcher::parse(filter).unwrap().matches(&Document { id: "d1", text: &text, known })
+        let metadata = Metadata { datetimes, ..Metadata::default() };
+        Matcher::parse(filter).unwrap().matches(&Document { id: "d1", text: &text, metadata })
     };
     for at in ["2025-11-22T00:00:00Z", "2025-11-21T20:00:00-04:00", "2025-11-22T00:00:00.000Z"] {
         for filter in [
@@ -169,25 +169,25 @@ fn moments_are_compared_by_when_they_are() {
             r#"{"at":{"$gte":"2025-11-22","$lt":"2025-11-23"}}"#,
             r#"{"at":{"$in":["2025-11-22T00:00:00Z"]}}"#,
         ] {
-            assert!(holds(at, filter, &moments), "{at} {filter}");
+            assert!(matches(at, filter, &datetimes), "{at} {filter}");
         }
-        // A moment that is marked as one is compared by time in every field.
+        // A datetime that is marked as one is compared by time in every field.
         let dated =
             r#"{"at":{"$eq":{"$date":"2025-11-22T00:00:00Z"},"$in":[{"$date":{"$numberLong":"1763769600000"}}]}}"#;
-        assert!(holds(at, dated, &[]) && holds(at, dated, &moments), "{at}");
+        assert!(matches(at, dated, &[]) && matches(at, dated, &datetimes), "{at}");
     }
-    assert!(!holds("2025-11-21T20:00:00-04:00", r#"{"at":{"$gte":"2025-11-22"}}"#, &[]), "a text is a text");
-    assert!(!holds("yesterday", r#"{"at":{"$gte":{"$date":"2025-11-22T00:00:00Z"}}}"#, &[]));
+    assert!(!matches("2025-11-21T20:00:00-04:00", r#"{"at":{"$gte":"2025-11-22"}}"#, &[]), "a text is a text");
+    assert!(!matches("yesterday", r#"{"at":{"$gte":{"$date":"2025-11-22T00:00:00Z"}}}"#, &[]));
 }
 
 #[test]
 fn the_element_that_a_filter_has_found_is_known() {
     let text = r#"{"l":[{"n":1},{"n":5,"t":"x"},{"n":5}],"p":[3,4,5],"q":[0,0,0]}"#;
     let element = |filter: &str, list: &str| {
-        let document = Document { id: "d1", text, known: Known::default() };
+        let document = Document { id: "d1", text, metadata: Metadata::default() };
         let matcher = Matcher::parse(filter).unwrap();
         assert!(matcher.matches(&document), "{filter}");
-        matcher.element(&document, &path::segments("f", list).unwrap())
+        matcher.matched_position(&document, &path::segments("f", list).unwrap())
     };
     for (filter, list, at) in [
         (r#"{"l.n":5}"#, "l", Some(1)),
@@ -205,22 +205,22 @@ fn the_element_that_a_filter_has_found_is_known() {
 }
 
 #[test]
-fn an_index_that_was_built_under_other_rules_is_asked_for_enough() {
-    let asked = |filter: &str| {
-        let moments = [path::segments("f", "at").unwrap()];
-        let tests = Matcher::parse(filter).unwrap().conjuncts(&moments);
+fn conditions_for_legacy_indexes_miss_no_document() {
+    let conditions = |filter: &str| {
+        let datetimes = [path::segments("f", "at").unwrap()];
+        let tests = Matcher::parse(filter).unwrap().conjuncts(&datetimes);
         tests.iter().map(|test| format!("{} {:?}", test.field, test.check)).collect::<Vec<_>>()
     };
-    let tests = asked(r#"{"at":{"$gte":"2025-11-22T00:00:00Z"}}"#);
+    let tests = conditions(r#"{"at":{"$gte":"2025-11-22T00:00:00Z"}}"#);
     assert!(tests[0].starts_with("$value.$date.at Relates(GreaterOrEqual"), "{tests:?}");
     assert!(tests[1].starts_with("$value.at Relates(GreaterOrEqual") && tests.len() == 2, "{tests:?}");
-    assert!(asked(r#"{"a.b.c":null}"#).is_empty());
-    assert_eq!(asked(r#"{"at":{"$startsWith":"2025"}}"#).len(), 1);
-    let settled = |filter: &str| Matcher::parse(filter).unwrap().is_settled();
+    assert!(conditions(r#"{"a.b.c":null}"#).is_empty());
+    assert_eq!(conditions(r#"{"at":{"$startsWith":"2025"}}"#).len(), 1);
+    let is_compatible = |filter: &str| Matcher::parse(filter).unwrap().is_legacy_compatible();
     for filter in [r#"{"open":true,"a.b":1}"#, r#"{"a":{"$ne":null}}"#, r#"{"a.b":{"$exists":true}}"#, "{}"] {
-        assert!(settled(filter), "{filter}");
+        assert!(is_compatible(filter), "{filter}");
     }
     for filter in [r#"{"a.b":{"$ne":1}}"#, r#"{"$nor":[{"a":{"x":1}}]}"#, r#"{"a.b.c":null}"#] {
-        assert!(!settled(filter), "{filter}");
+        assert!(!is_compatible(filter), "{filter}");
     }
 }

@@ -23,7 +23,7 @@ use crate::{
 pub type Build = backfill::Build<Collection>;
 
 /// The entries of a document in some indexes; or which of these indexes cannot hold it, and why.
-pub(in crate::documents) fn entered<'i>(
+pub(in crate::documents) fn checked_entries<'i>(
     view: &View,
     key: &Key,
     id: &str,
@@ -32,17 +32,17 @@ pub(in crate::documents) fn entered<'i>(
 ) -> Result<std::result::Result<Vec<Entry>, Violation>> {
     let mut entries = Vec::new();
     for index in indexes {
-        let unfit = |why| Ok(Err(Violation { progress: index.progress_key(), why }));
+        let violation = |why| Ok(Err(Violation { progress: index.progress_key(), why }));
         let from = entries.len();
-        match index.enter(document, &mut entries) {
-            Err(Error::InvalidArgument { rule, .. }) => return unfit(format!("a document {rule}")),
-            entered => entered?,
+        match index.add_entries(document, &mut entries) {
+            Err(Error::InvalidArgument { rule, .. }) => return violation(format!("a document {rule}")),
+            result => result?,
         }
         // Unique indexes that are still being built are checked, too: the entries of all indexes are written together.
         for entry in entries.iter().skip(from).filter(|entry| entry.unique) {
             if let Some(owner) = view.owner(entry.scope, &entry.key)?.filter(|owner| owner != key) {
                 let owner = String::from_utf8_lossy(&owner.user_bytes()).into_owned();
-                return unfit(format!("the documents {owner} and {id} have the same in its fields"));
+                return violation(format!("the documents {owner} and {id} have the same in its fields"));
             }
         }
     }
@@ -53,14 +53,14 @@ impl BackfillTarget for Collection {
     const PROGRESS: ScopeId = PROGRESS;
 
     fn checkpoint(view: &View, key: &Key, record: &Record) -> Result<Option<Checkpoint>> {
-        let broken = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
-        let progress: Progress = codec::decode(Kind::CollectionIndex, &record.value).map_err(broken)?;
-        let Progress { collection: home, built, behind, .. } = progress;
-        Ok(behind.map(|behind| Checkpoint { target: home, processed: built, last_key: behind }))
+        let corrupt = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
+        let progress: Progress = codec::decode(Kind::CollectionIndex, &record.value).map_err(corrupt)?;
+        let Progress { collection: name, built, behind, .. } = progress;
+        Ok(behind.map(|behind| Checkpoint { target: name, processed: built, last_key: behind }))
     }
 
-    fn find(view: &View, key: &Key, home: &str) -> Result<Option<Self>> {
-        let found = Self::find(view, home)?;
+    fn find(view: &View, key: &Key, name: &str) -> Result<Option<Self>> {
+        let found = Self::find(view, name)?;
         Ok(found.filter(|found| found.indexes.iter().any(|index| index.progress_key() == *key)))
     }
 
@@ -78,35 +78,35 @@ impl BackfillTarget for Collection {
         key: &Key,
         record: &Record,
     ) -> Result<std::result::Result<Option<Operation>, Violation>> {
-        let opened = self.opened(view, key, record)?;
-        let document = opened.document(record);
-        let mut entries = match entered(view, key, &opened.id, self.indexes.iter(), &document)? {
+        let decoded = self.decode(view, key, record)?;
+        let document = decoded.document(record);
+        let mut entries = match checked_entries(view, key, &decoded.id, self.indexes.iter(), &document)? {
             Ok(entries) => entries,
-            Err(unfit) => return Ok(Err(unfit)),
+            Err(violation) => return Ok(Err(violation)),
         };
-        // The indexes that a migration adds have entries, too, which must be kept. Whether the document fits the migration is
-        // for that to find out.
-        let future = self.future(&document).ok().flatten();
-        entries.extend(migrating::coming(self, &document, future.as_ref())?);
+        // Preserve the entries in the indexes that a pending migration adds. If the document does not fit the migration, the
+        // migration's own job reports that.
+        let migrated = self.migrate_document(&document).ok().flatten();
+        entries.extend(migrating::pending_entries(self, &document, migrated.as_ref())?);
         Ok(Ok(reindexed(key, record, entries)))
     }
 
-    fn give_up(&self, view: &View, unfit: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let Violation { progress, why: failed } = unfit;
+    fn give_up(&self, view: &View, violation: Violation) -> Result<(Vec<Compare>, Vec<Operation>)> {
+        let Violation { progress, why: failed } = violation;
         let missing = || view.fault(Fault::bug(format!("the record {progress} is of no index")));
         let index = self.indexes.iter().find(|index| index.progress_key() == progress).ok_or_else(missing)?;
         tracing::warn!(collection = self.name(), index = index.definition.name, failed, "an index cannot be built");
         let mut scopes = Scopes::read(view)?;
         let guards = vec![scopes.guard()];
         let mut operations = index.drop_scopes(&mut scopes);
-        let indexes = self.indexes.iter().cloned().map(|mut one| {
-            one.definition.failed |= one.progress_key() == progress;
-            one
+        let indexes = self.indexes.iter().cloned().map(|mut index| {
+            index.definition.failed |= index.progress_key() == progress;
+            index
         });
         let collection = self.name().to_owned();
         let built = index.progress(view)?.built;
         operations.extend([
-            index.note(&Progress { collection, built, behind: None, failed }),
+            index.put_progress(&Progress { collection, built, behind: None, failed }),
             self.with_indexes(indexes.collect()).put(),
             scopes.operation(),
         ]);
@@ -120,8 +120,8 @@ impl BackfillTarget for Collection {
         built: u64,
         behind: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
-        let noted = Progress { collection: self.name().into(), built, behind, failed: String::new() };
-        let put = Put::value(codec::encode(Kind::CollectionIndex, &noted));
+        let updated = Progress { collection: self.name().into(), built, behind, failed: String::new() };
+        let put = Put::value(codec::encode(Kind::CollectionIndex, &updated));
         Ok((vec![], vec![Operation::Put { key: progress.clone(), put }]))
     }
 }

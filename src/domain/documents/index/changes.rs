@@ -5,7 +5,7 @@ use meshstore_api::{
     model::{document::IndexSpec, transaction::Operation},
 };
 
-use super::{Index, Making};
+use super::{Index, IndexRules};
 use crate::{
     check,
     documents::{collection::Declared, shape::Steps},
@@ -13,24 +13,25 @@ use crate::{
 };
 
 /// Plans the indexes for a migration: the scopes of those that will be dropped, and those that are added. An index on a field
-/// that the steps change has to be made anew. Errors: `InvalidArgument` if there are too many.
-pub(in crate::documents) fn replaced(
-    present: &[Index],
-    wanted: Vec<IndexSpec>,
+/// that the steps change has to be rebuilt. Errors: `InvalidArgument` if there are too many.
+pub(in crate::documents) fn plan_migration(
+    existing: &[Index],
+    specs: Vec<IndexSpec>,
     steps: &Steps,
-    making: &Making,
+    index_rules: &IndexRules,
     scopes: &mut Scopes,
 ) -> Result<(Vec<u32>, Vec<Index>)> {
-    check::check_count("indexes", wanted.len(), limits::INDEXES)?;
-    let stays = |index: &&Index| {
-        let untouched =
-            steps.is_empty() || (index.filter.is_none() && !index.fields.iter().any(|(path, _)| steps.touch(path)));
-        untouched && !index.definition.failed && making.leaves(index) && wanted.contains(&index.spec())
+    check::check_count("indexes", specs.len(), limits::INDEXES)?;
+    let is_retained = |index: &&Index| {
+        let untouched = steps.is_empty()
+            || (index.filter.is_none() && !index.fields.iter().any(|field| steps.may_change(&field.path)));
+        untouched && !index.definition.failed && index_rules.can_keep(index) && specs.contains(&index.spec())
     };
-    let dropped = present.iter().filter(|index| !stays(index)).map(Index::scope).collect();
-    let stay: Vec<String> = present.iter().filter(stays).map(|index| index.definition.name.clone()).collect();
-    let come = wanted.iter().filter(|spec| !stay.contains(&spec.name));
-    Ok((dropped, come.map(|spec| Index::new(spec.clone(), scopes, making)).collect::<Result<_>>()?))
+    let dropped = existing.iter().filter(|index| !is_retained(index)).map(Index::scope).collect();
+    let retained: Vec<String> =
+        existing.iter().filter(is_retained).map(|index| index.definition.name.clone()).collect();
+    let added = specs.iter().filter(|spec| !retained.contains(&spec.name));
+    Ok((dropped, added.map(|spec| Index::new(spec.clone(), scopes, index_rules)).collect::<Result<_>>()?))
 }
 
 /// The change of a collection's indexes to those that are declared.
@@ -40,23 +41,24 @@ pub(in crate::documents) struct Plan<'p> {
     pub(in crate::documents) declared: &'p mut Declared,
     /// Whether the collection has no documents, so that nothing needs to be built.
     pub(in crate::documents) empty: bool,
-    pub(in crate::documents) making: Making,
+    pub(in crate::documents) index_rules: IndexRules,
 }
 
 impl Plan<'_> {
-    /// The indexes afterwards, and the operations that this takes. Errors: `Refused` if there are too many.
-    pub(in crate::documents) fn carry_out(
+    /// Returns the resulting indexes, and the operations that create and drop indexes. With `exactly`, those not in `specs`
+    /// are dropped. Errors: `Refused` if there are too many.
+    pub(in crate::documents) fn apply(
         &mut self,
-        present: &[Index],
-        wanted: Vec<IndexSpec>,
+        existing: &[Index],
+        specs: Vec<IndexSpec>,
         exactly: bool,
     ) -> Result<(Vec<Index>, Vec<Operation>)> {
         let mut indexes = Vec::new();
         let mut operations = Vec::new();
-        for index in present {
-            let spec = wanted.iter().find(|spec| spec.name == index.definition.name);
+        for index in existing {
+            let spec = specs.iter().find(|spec| spec.name == index.definition.name);
             let keep = match spec {
-                Some(spec) => *spec == index.spec() && !index.definition.failed && self.making.leaves(index),
+                Some(spec) => *spec == index.spec() && !index.definition.failed && self.index_rules.can_keep(index),
                 None => !exactly,
             };
             if keep {
@@ -66,12 +68,12 @@ impl Plan<'_> {
                 self.declared.dropped_indexes.push(index.definition.name.clone());
             }
         }
-        for spec in wanted {
+        for spec in specs {
             if indexes.iter().any(|index: &Index| index.definition.name == spec.name) {
                 continue;
             }
             self.declared.added_indexes.push(spec.name.clone());
-            let index = Index::new(spec, self.scopes, &self.making)?;
+            let index = Index::new(spec, self.scopes, &self.index_rules)?;
             operations.extend(index.create(self.name, self.empty));
             indexes.push(index);
         }

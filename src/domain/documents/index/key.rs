@@ -5,7 +5,7 @@ use meshstore_api::model::key;
 use crate::{
     documents::json::{
         datetime,
-        path::{Document, Path, elements, text_of},
+        path::{Document, Path, elements, to_json},
         tree::Tree,
     },
     query::{
@@ -14,74 +14,78 @@ use crate::{
     },
 };
 
-/// The entries for the values under a path: each value, each element of a list, and null where nothing is. They are sorted
-/// and distinct, and longer ones are cut to `most` bytes. Also answers whether one was cut.
-pub(in crate::documents) fn all(document: &Document<'_>, path: &Path, most: Option<usize>) -> (Vec<Vec<u8>>, bool) {
-    let mut all = Vec::new();
-    let mut cut = false;
+/// The index key components for a path: each value, each element of a list, and null for a missing value. They are sorted,
+/// distinct, and truncated to `max_bytes`. Also returns whether one was truncated.
+pub(in crate::documents) fn components(
+    document: &Document<'_>,
+    path: &Path,
+    max_bytes: Option<usize>,
+) -> (Vec<Vec<u8>>, bool) {
+    let mut keys = Vec::new();
+    let mut truncated = false;
     let mut add = |value: &Value<'_>| {
-        let (component, shortened) = order::component(Some(value), false, most);
-        all.push(component);
-        cut |= shortened;
+        let (component, shortened) = order::component(Some(value), false, max_bytes);
+        keys.push(component);
+        truncated |= shortened;
     };
-    for value in path.ordered(document) {
+    for value in path.sort_values(document) {
         let value = value.unwrap_or(Value::Null);
         add(&value);
         elements(&value).iter().for_each(&mut add);
     }
-    all.sort_unstable();
-    all.dedup();
-    (all, cut)
+    keys.sort_unstable();
+    keys.dedup();
+    (keys, truncated)
 }
 
-/// What must be unique of the values under a path: each value, or the elements of a list, or [nothing](NOTHING). Nothing is
-/// cut, so only equal values have equal bytes.
+/// The key components of a unique index for a path: each value, the elements of a list, or [`NULL`]. They are never
+/// truncated, so only equal values have equal bytes.
 pub(in crate::documents) fn unique(document: &Document<'_>, path: &Path) -> Vec<Vec<u8>> {
-    let mut all = Vec::new();
-    for value in path.ordered(document) {
+    let mut keys = Vec::new();
+    for value in path.sort_values(document) {
         let value = value.unwrap_or(Value::Null);
         match (&value, elements(&value)) {
-            (Value::List(_), elements) if !elements.is_empty() => all.extend(elements.iter().map(canonical)),
-            _ => all.push(canonical(&value)),
+            (Value::List(_), elements) if !elements.is_empty() => keys.extend(elements.iter().map(canonical)),
+            _ => keys.push(canonical(&value)),
         }
     }
-    all.sort_unstable();
-    all.dedup();
-    all
+    keys.sort_unstable();
+    keys.dedup();
+    keys
 }
 
 /// The entry of a missing value or null in a unique index.
-pub(in crate::documents) const NOTHING: &[u8] = &[order::NULL];
+pub(in crate::documents) const NULL: &[u8] = &[order::NULL];
 
 /// Bytes that are equal exactly if the values are equal.
-pub(in crate::documents) fn same(value: &Value<'_>) -> Vec<u8> {
-    bytes_of(value, false)
+pub(in crate::documents) fn identity(value: &Value<'_>) -> Vec<u8> {
+    encode(value, false)
 }
 
-/// Like [`same`], but objects are equal whatever the order of their members.
+/// Like [`identity`], but objects are equal whatever the order of their members.
 pub(in crate::documents) fn canonical(value: &Value<'_>) -> Vec<u8> {
-    bytes_of(value, true)
+    encode(value, true)
 }
 
-fn bytes_of(value: &Value<'_>, sorted: bool) -> Vec<u8> {
+fn encode(value: &Value<'_>, sort_members: bool) -> Vec<u8> {
     let mut bytes = order::component(Some(value), false, None).0;
     match value {
         Value::List(_) => {
             for element in elements(value) {
                 bytes.push(1);
-                bytes.extend(bytes_of(&element, sorted));
+                bytes.extend(encode(&element, sort_members));
             }
             bytes.push(0);
         }
         Value::Object(text) => {
             let mut members = Tree::members(text).unwrap_or_default();
-            if sorted {
+            if sort_members {
                 members.sort_by(|(one, _), (other, _)| one.cmp(other));
             }
             for (name, member) in members {
                 bytes.push(1);
                 key::escape(&mut bytes, name.as_bytes());
-                bytes.extend(Value::read(member).map(|value| bytes_of(&value, sorted)).unwrap_or_default());
+                bytes.extend(Value::read(member).map(|value| encode(&value, sort_members)).unwrap_or_default());
             }
             bytes.push(0);
         }
@@ -91,76 +95,76 @@ fn bytes_of(value: &Value<'_>, sorted: bool) -> Vec<u8> {
 }
 
 /// Whether a document may have several entries for a path: the path goes through a list, or ends at one.
-pub(in crate::documents) fn is_plural(document: &Document<'_>, path: &Path) -> bool {
+pub(in crate::documents) fn is_multikey(document: &Document<'_>, path: &Path) -> bool {
     let values = path.values(document);
     values.len() > 1
         || values.iter().flatten().any(|value| matches!(value, Value::List(_)))
-        || matches!(path, Path::Of(path) if crosses_a_list(document.text, path))
+        || matches!(path, Path::Member(path) if crosses_a_list(document.text, path))
 }
 
 fn crosses_a_list(text: &str, path: &[Segment]) -> bool {
     (1..path.len()).any(|end| {
-        let front = path.get(..end).and_then(|front| value::find(text, front));
-        front.is_some_and(|front| front.trim_start().starts_with('['))
+        let prefix = path.get(..end).and_then(|prefix| value::find(text, prefix));
+        prefix.is_some_and(|prefix| prefix.trim_start().starts_with('['))
     })
 }
 
 /// The distinct values under a path, with the elements of a list instead of the list: bytes that identify and order each, and
 /// its JSON text.
 pub(in crate::documents) fn distinct(document: &Document<'_>, path: &Path) -> Vec<(Vec<u8>, String)> {
-    let mut all = Vec::new();
-    let is_moment = path.is_moment(document.known.moments);
+    let mut keys = Vec::new();
+    let is_datetime = path.is_datetime(document.metadata.datetimes);
     for value in path.values(document).into_iter().flatten() {
         let elements = elements(&value);
         let values = if matches!(value, Value::List(_)) { elements } else { vec![value.clone()] };
-        all.extend(values.iter().map(|value| {
-            let text = text_of(value);
-            let normal = if is_moment { datetime::normal(value) } else { None };
-            let mut place = order::component(Some(normal.as_ref().unwrap_or(value)), false, None).0;
+        keys.extend(values.iter().map(|value| {
+            let text = to_json(value);
+            let normal = if is_datetime { datetime::try_normalize(value) } else { None };
+            let mut encoded = order::component(Some(normal.as_ref().unwrap_or(value)), false, None).0;
             if !value.is_scalar() {
                 // For lists and objects the component only says which of these they are.
-                place.extend_from_slice(text.as_bytes());
+                encoded.extend_from_slice(text.as_bytes());
             }
-            (place, text)
+            (encoded, text)
         }));
     }
-    all
+    keys
 }
 
 /// The sort key of an empty list, which comes before everything else.
-const EMPTY: u8 = 0x08;
+const EMPTY_LIST: u8 = 0x08;
 
 /// The sort key of a document for a path: of several values the least, or the greatest in descending order. A missing value
 /// counts as null, and an empty list comes before it.
-pub(in crate::documents) fn by_order(document: &Document<'_>, path: &Path, descending: bool) -> Vec<u8> {
-    let mut all = Vec::new();
-    for value in path.ordered(document) {
+pub(in crate::documents) fn sort_key(document: &Document<'_>, path: &Path, descending: bool) -> Vec<u8> {
+    let mut keys = Vec::new();
+    for value in path.sort_values(document) {
         match value {
             Some(list @ Value::List(_)) => match elements(&list) {
-                elements if elements.is_empty() => all.push(vec![EMPTY]),
-                elements => all.extend(elements.iter().map(|element| order::component(Some(element), false, None).0)),
+                elements if elements.is_empty() => keys.push(vec![EMPTY_LIST]),
+                elements => keys.extend(elements.iter().map(|element| order::component(Some(element), false, None).0)),
             },
-            value => all.push(order::component(Some(&value.unwrap_or(Value::Null)), false, None).0),
+            value => keys.push(order::component(Some(&value.unwrap_or(Value::Null)), false, None).0),
         }
     }
-    let chosen = if descending { all.into_iter().max() } else { all.into_iter().min() };
+    let chosen = if descending { keys.into_iter().max() } else { keys.into_iter().min() };
     order::directed(chosen.unwrap_or_default(), descending)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::documents::json::path::{Known, parse};
+    use crate::documents::json::path::{Metadata, parse};
 
     fn document(text: &str) -> Document<'_> {
-        Document { id: "a1", text, known: Known::default() }
+        Document { id: "a1", text, metadata: Metadata::default() }
     }
 
     #[test]
     fn what_is_equal_and_nothing_else_is_the_same() {
-        let of = |text: &str| canonical(&Value::read(text).unwrap());
+        let key_of = |text: &str| canonical(&Value::read(text).unwrap());
         for (one, other) in [("1", "1.0"), ("[1,{}]", "[1.0, {}]"), (r#"{"a":1,"b":[2]}"#, r#"{"b":[2.0],"a":1}"#)] {
-            assert_eq!(of(one), of(other), "{one} {other}");
+            assert_eq!(key_of(one), key_of(other), "{one} {other}");
         }
         let different = [
             "null",
@@ -175,8 +179,8 @@ mod tests {
             r#"{"a":[]}"#,
             r#"{"":1}"#,
         ];
-        for (at, one) in different.iter().enumerate() {
-            different[..at].iter().for_each(|other| assert_ne!(of(one), of(other), "{one} {other}"));
+        for (position, one) in different.iter().enumerate() {
+            different[..position].iter().for_each(|other| assert_ne!(key_of(one), key_of(other), "{one} {other}"));
         }
         let unique = |text: &str| unique(&document(text), &parse("f", "a").unwrap()).len();
         assert_eq!([unique("{}"), unique(r#"{"a":[]}"#), unique(r#"{"a":[1,1.0,[2]]}"#)], [1, 1, 2]);
@@ -186,7 +190,7 @@ mod tests {
     fn what_an_index_holds_of_lists() {
         let count = |text: &str, path: &str| {
             let path = parse("f", path).unwrap();
-            (all(&document(text), &path, None).0.len(), is_plural(&document(text), &path))
+            (components(&document(text), &path, None).0.len(), is_multikey(&document(text), &path))
         };
         assert_eq!(count(r#"{"a":1}"#, "a"), (1, false));
         assert_eq!(count("{}", "a"), (1, false));
@@ -198,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_list_is_ordered_by_its_least_or_greatest_element() {
-        let order = |text: &str, descending| by_order(&document(text), &parse("f", "a").unwrap(), descending);
+        let order = |text: &str, descending| sort_key(&document(text), &parse("f", "a").unwrap(), descending);
         let ascending = [r#"{"a":[]}"#, "{}", r#"{"a":-1}"#, r#"{"a":[7,0]}"#, r#"{"a":1}"#, r#"{"a":"x"}"#];
         for pair in ascending.windows(2) {
             assert!(order(pair[0], false) < order(pair[1], false), "{pair:?}");

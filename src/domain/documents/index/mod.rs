@@ -7,11 +7,11 @@
 //! there before.
 //!
 //! **Entries.** A field has an entry for every value under its path, and for every element of a value that is a list
-//! ([`key::all`]); an index on several fields has one for every combination. So one rule holds whatever a filter asks:
+//! ([`key::components`]); an index on several fields has one for every combination. So one rule holds whatever a filter asks:
 //! of every document that matches, some entry is within the ranges that the plan goes through. A document with a list in an
-//! indexed field also has the mark [`LISTS`] among its entries, and one whose value was too long and therefore cut has the
-//! mark [`TRUNCATED_MARK`]. An index with such marks gives no sort order, and with [`LISTS`] a range is narrowed by one of its bounds
-//! only, since different elements may satisfy each.
+//! indexed field also has the mark [`MULTIKEY_MARK`] among its entries, and one whose value was too long and therefore cut
+//! has the mark [`TRUNCATED_MARK`]. An index with such marks gives no sort order, and with [`MULTIKEY_MARK`] a range is
+//! narrowed by one of its bounds only, since different elements may satisfy each.
 //!
 //! **Unique indexes** have a second scope, in which the core keeps each entry unique. They need both, since unique entries
 //! cannot be walked in order. Nothing is cut there: what is too long is refused. A document whose indexed fields are all
@@ -21,11 +21,11 @@
 //!
 //! **Partial indexes** only have entries of documents that match their filter, and serve queries that imply this filter.
 //!
-//! **Moments.** For a field that the schema declares as a `datetime` an index orders values by time
-//! ([`moment`](super::json::datetime)). Its definition then names the field differently ([`path::moments_of`]). An index from before
-//! that declaration, or from before there were such indexes, holds the texts as they were written. It still narrows a search,
-//! with bounds that are a day wider, since whatever it finds is checked against the filter; but it gives no sort order until
-//! its collection is declared again.
+//! **Datetimes.** For a field that the schema declares as a `datetime` an index orders values by time
+//! ([`datetime`](super::json::datetime)). Its definition then names the field differently ([`path::datetime_index_path`]). An
+//! index from before that declaration, or from before there were such indexes, holds the texts as they were written. It still
+//! narrows a search, with bounds that are a day wider, since whatever it finds is checked against the filter; but it gives no
+//! sort order until its collection is declared again.
 //!
 //! **Text indexes** have entries of another kind, which [`text`] makes, and serve `$text` alone.
 
@@ -55,16 +55,16 @@ use serde::{Deserialize, Serialize};
 pub use self::build::Build;
 use self::definition::IndexedField;
 pub(super) use self::{
-    changes::{Plan, replaced},
-    definition::{Definition, Making},
+    changes::{Plan, plan_migration},
+    definition::{Definition, IndexRules},
     spec::{auto_name, check_all},
 };
 use super::{
     Document,
     collection::Collection,
     filter::Matcher,
-    json::path::{self, Known, Path},
-    text::{self, Ranked, Seen, StoredText, Text},
+    json::path::{self, Metadata, Path, SortPath},
+    text::{self, Ranking, StoredText, TextIndexer, Visibility},
 };
 use crate::{
     query::{
@@ -78,27 +78,27 @@ use crate::{
 
 const PROGRESS: ScopeId = ScopeId::new(keyspace::COLLECTION_INDEXES, NO_SCOPE);
 /// The mark of a document that has a list in an indexed field.
-const LISTS: &[u8] = &[keyspace::INDEX_MARK, 1];
-/// Most entries of one document in one index.
-const ENTRIES: usize = 1_000;
+const MULTIKEY_MARK: &[u8] = &[keyspace::INDEX_MARK, 1];
+/// Maximum number of entries of one document in one index.
+const MAX_ENTRIES: usize = 1_000;
 /// Longest entry of a unique index, in bytes.
-const UNIQUE_BYTES: usize = 1_024;
-/// Bytes that an entry counts beside those of its key.
-const ENTRY_AROUND: usize = 16;
-/// Most bytes of entries of one document, in all indexes.
-const ENTRY_BYTES: usize = 256 << 10;
+const MAX_UNIQUE_BYTES: usize = 1_024;
+/// Bytes that are charged for an entry in addition to its key.
+const ENTRY_OVERHEAD: usize = 16;
+/// Maximum bytes of entries of one document, in all indexes.
+const MAX_ENTRY_BYTES: usize = 256 << 10;
 /// When a text search should be repeated if its index is still being built, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 
-/// Frozen (kind `CollectionIndex`, version 1).
+/// How far an index is built. Frozen (kind `CollectionIndex`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Progress {
     collection: String,
-    /// Documents that have been entered.
+    /// The number of documents indexed so far.
     built: u64,
-    /// The id of the last of them; `None`: the index is complete.
+    /// The id of the last indexed document; `None` once the index is complete.
     behind: Option<Bytes>,
-    /// Why building was given up; empty: it was not.
+    /// Why the build failed; empty if it did not.
     failed: String,
 }
 
@@ -106,45 +106,47 @@ struct Progress {
 #[derive(Clone, Debug)]
 pub(super) struct Index {
     pub(super) definition: Definition,
-    fields: Vec<(Path, bool)>,
-    /// Those of its fields that it orders as moments.
-    moments: Vec<Vec<Segment>>,
+    fields: Vec<SortPath>,
+    /// Those of its fields that it orders as datetimes.
+    datetimes: Vec<Vec<Segment>>,
     /// The filter of a partial index.
     filter: Option<Matcher>,
-    /// `None`: an index of values, not of words.
-    text: Option<Text>,
+    /// Set for a text index.
+    text: Option<TextIndexer>,
 }
 
 impl Index {
     /// Parses a stored index. Errors: this program does not know its fields or its filter.
     pub(super) fn open(definition: Definition, texts: &[StoredText]) -> Result<Self> {
-        let field = |field: &IndexedField| Ok((path::parse("field", field.name())?, field.descending));
+        let field = |field: &IndexedField| {
+            Ok(SortPath { path: path::parse("field", field.name())?, descending: field.descending })
+        };
         let fields = definition.fields.iter().map(field).collect::<Result<_>>()?;
-        let moments = definition.fields.iter().filter(|field| field.knows_moments());
-        let moments = moments.map(|field| path::segments("field", field.name())).collect::<Result<_>>()?;
+        let datetimes = definition.fields.iter().filter(|field| field.is_datetime());
+        let datetimes = datetimes.map(|field| path::segments("field", field.name())).collect::<Result<_>>()?;
         let filter = match definition.filter.as_str() {
             "" => None,
             filter => Some(Matcher::parse(filter)?),
         };
-        let text = texts.iter().find(|text| text.scope == definition.scope).map(Text::open).transpose()?;
-        Ok(Self { definition, fields, moments, filter, text })
+        let text = texts.iter().find(|text| text.scope == definition.scope).map(TextIndexer::open).transpose()?;
+        Ok(Self { definition, fields, datetimes, filter, text })
     }
 
-    /// What is stored of a text index beside its definition.
+    /// What is stored of a text index besides its definition.
     pub(super) fn stored_text(&self) -> Option<StoredText> {
         self.text.as_ref().map(|text| text.stored(self.definition.scope))
     }
 
-    fn new(spec: IndexSpec, scopes: &mut Scopes, making: &Making) -> Result<Self> {
+    fn new(spec: IndexSpec, scopes: &mut Scopes, index_rules: &IndexRules) -> Result<Self> {
         let IndexSpec { name, fields, unique, filter, text } = spec;
-        let text = text.as_ref().map(Text::new).transpose()?;
+        let text = text.as_ref().map(TextIndexer::new).transpose()?;
         let is_text = text.is_some();
         let definition = Definition {
             name,
             scope: scopes.create()?,
             unique: if unique { scopes.create()? } else { 0 },
-            fields: fields.into_iter().map(|field| making.field(field, is_text)).collect(),
-            filter: making.filter(filter),
+            fields: fields.into_iter().map(|field| index_rules.field(field, is_text)).collect(),
+            filter: index_rules.filter(filter),
             failed: false,
         };
         Ok(Self { text, ..Self::open(definition, &[])? })
@@ -160,7 +162,7 @@ impl Index {
         let Definition { name, unique, fields, .. } = &self.definition;
         let field = |field: &IndexedField| SortField { field: field.name().to_owned(), descending: field.descending };
         let fields = fields.iter().map(field).collect();
-        let text = self.text.as_ref().map(Text::declared);
+        let text = self.text.as_ref().map(TextIndexer::to_spec);
         let filter = self.definition.declared_filter().to_owned();
         IndexSpec { name: name.clone(), fields, unique: *unique > 0, filter, text }
     }
@@ -180,29 +182,29 @@ impl Index {
         self.definition.scope
     }
 
-    /// Notes that it is complete, with this many documents.
-    pub(super) fn built(&self, collection: &str, built: u64) -> Operation {
-        self.note(&Progress { collection: collection.into(), built, behind: None, failed: String::new() })
+    /// The operation that marks the index as complete, with `built` documents.
+    pub(super) fn mark_built(&self, collection: &str, built: u64) -> Operation {
+        self.put_progress(&Progress { collection: collection.into(), built, behind: None, failed: String::new() })
     }
 
-    /// Notes the new name of its collection. If it is being built, a part may be built twice.
-    pub(super) fn moved(&self, view: &View, collection: &str) -> Result<Operation> {
-        Ok(self.note(&Progress { collection: collection.into(), ..self.progress(view)? }))
+    /// The operation that records the new name of its collection. A running build may then index some documents twice.
+    pub(super) fn record_rename(&self, view: &View, collection: &str) -> Result<Operation> {
+        Ok(self.put_progress(&Progress { collection: collection.into(), ..self.progress(view)? }))
     }
 
-    /// Creates its scopes. `all`: no [`Build`] is needed to complete it.
-    pub(super) fn create(&self, collection: &str, all: bool) -> Vec<Operation> {
+    /// The operations that create the index. `is_built`: it starts out complete, and needs no [`Build`].
+    pub(super) fn create(&self, collection: &str, is_built: bool) -> Vec<Operation> {
         let set = |scope| Operation::SetScope { scope, settings: ScopeSettings::default() };
         let progress = Progress {
             collection: collection.into(),
             built: 0,
-            behind: (!all).then(Bytes::new),
+            behind: (!is_built).then(Bytes::new),
             failed: String::new(),
         };
-        self.scopes().map(set).chain([self.note(&progress)]).collect()
+        self.scopes().map(set).chain([self.put_progress(&progress)]).collect()
     }
 
-    fn note(&self, progress: &Progress) -> Operation {
+    fn put_progress(&self, progress: &Progress) -> Operation {
         Operation::Put { key: self.progress_key(), put: Put::value(codec::encode(Kind::CollectionIndex, progress)) }
     }
 
@@ -227,10 +229,10 @@ impl Index {
 
     fn progress(&self, view: &View) -> Result<Progress> {
         let name = &self.definition.name;
-        let broken = |why: String| view.fault(Fault::bug(format!("the index {name:?} cannot be read: {why}")));
+        let corrupt = |why: String| view.fault(Fault::bug(format!("the index {name:?} cannot be read: {why}")));
         let record = view.record(&self.progress_key())?;
-        let record = record.ok_or_else(|| broken("its progress is missing".into()))?;
-        codec::decode(Kind::CollectionIndex, &record.value).map_err(|error| broken(error.to_string()))
+        let record = record.ok_or_else(|| corrupt("its progress is missing".into()))?;
+        codec::decode(Kind::CollectionIndex, &record.value).map_err(|error| corrupt(error.to_string()))
     }
 
     /// When it was declared, in milliseconds since 1970.
@@ -239,7 +241,7 @@ impl Index {
     }
 
     /// The index as callers see it.
-    pub(super) fn shown(&self, view: &View) -> Result<CollectionIndex> {
+    pub(super) fn describe(&self, view: &View) -> Result<CollectionIndex> {
         let Progress { built, behind, failed, .. } = self.progress(view)?;
         let state = match (failed.is_empty(), behind) {
             (false, _) => IndexState::Failed(failed),
@@ -256,11 +258,11 @@ impl Index {
 
     /// Adds the entries of a document to those that it has in other indexes. Errors: `InvalidArgument` if they are too many,
     /// or too large together.
-    fn enter(&self, document: &Document<'_>, into: &mut Vec<Entry>) -> Result<()> {
-        self.enter_all(document, into)?;
-        if into.iter().map(|entry| entry.key.len() + ENTRY_AROUND).sum::<usize>() > ENTRY_BYTES {
+    fn add_entries(&self, document: &Document<'_>, into: &mut Vec<Entry>) -> Result<()> {
+        self.add_entries_unbounded(document, into)?;
+        if into.iter().map(|entry| entry.key.len() + ENTRY_OVERHEAD).sum::<usize>() > MAX_ENTRY_BYTES {
             let rule = format!(
-                "would make more than {ENTRY_BYTES} bytes of index entries with the index {} (document {})",
+                "would make more than {MAX_ENTRY_BYTES} bytes of index entries with the index {} (document {})",
                 self.definition.name, document.id
             );
             return Err(Error::invalid("document", "", rule));
@@ -268,43 +270,45 @@ impl Index {
         Ok(())
     }
 
-    fn enter_all(&self, document: &Document<'_>, into: &mut Vec<Entry>) -> Result<()> {
-        // The index keeps the moments that it was declared with, whatever the schema says today.
-        let of = |moments| Document { known: Known { moments, ..document.known }, ..*document };
-        if self.definition.failed || self.filter.as_ref().is_some_and(|filter| !filter.matches(&of(&[]))) {
+    /// Adds the entries of a document, without checking their total size.
+    fn add_entries_unbounded(&self, document: &Document<'_>, into: &mut Vec<Entry>) -> Result<()> {
+        // Use the datetime fields that the index was created with, even if the schema has changed since.
+        let with_datetimes =
+            |datetimes| Document { metadata: Metadata { datetimes, ..document.metadata }, ..*document };
+        if self.definition.failed || self.filter.as_ref().is_some_and(|filter| !filter.matches(&with_datetimes(&[]))) {
             return Ok(());
         }
-        let document = &of(&self.moments);
+        let document = &with_datetimes(&self.datetimes);
         if let Some(text) = &self.text {
             let scope = self.definition.scope;
             let entry = |(key, payload)| Entry { scope, key, payload, unique: false };
             into.extend(text.entries(&self.fields, document).into_iter().map(entry));
             return Ok(());
         }
-        let mut cut = false;
-        let keys = self.combined(document, |path| {
-            let (components, shortened) = key::all(document, path, Some(order::INDEXED_LENGTH));
-            cut |= shortened;
+        let mut truncated = false;
+        let keys = self.key_combinations(document, |path| {
+            let (components, shortened) = key::components(document, path, Some(order::INDEXED_LENGTH));
+            truncated |= shortened;
             components
         })?;
         let Definition { scope, unique, .. } = self.definition;
         let entry = |scope, key: Bytes, unique| Entry { scope, key, payload: Bytes::new(), unique };
-        let lists = self.fields.iter().any(|(path, _)| key::is_plural(document, path));
-        for mark in [cut.then_some(TRUNCATED_MARK), lists.then_some(LISTS)].into_iter().flatten() {
+        let is_multikey = self.fields.iter().any(|SortPath { path, .. }| key::is_multikey(document, path));
+        for mark in [truncated.then_some(TRUNCATED_MARK), is_multikey.then_some(MULTIKEY_MARK)].into_iter().flatten() {
             into.push(entry(scope, Bytes::from_static(mark), false));
         }
         into.extend(keys.into_iter().map(|key| entry(scope, key.into(), false)));
         if unique > 0 {
-            let nothing: Vec<u8> = self
+            let null_key: Vec<u8> = self
                 .fields
                 .iter()
-                .flat_map(|(_, descending)| order::directed(key::NOTHING.to_vec(), *descending))
+                .flat_map(|SortPath { descending, .. }| order::directed(key::NULL.to_vec(), *descending))
                 .collect();
-            let keys = self.combined(document, |path| key::unique(document, path))?;
-            for key in keys.into_iter().filter(|key| *key != nothing) {
-                if key.len() > UNIQUE_BYTES {
+            let keys = self.key_combinations(document, |path| key::unique(document, path))?;
+            for key in keys.into_iter().filter(|key| *key != null_key) {
+                if key.len() > MAX_UNIQUE_BYTES {
                     let rule = format!(
-                        "must be at most {UNIQUE_BYTES} bytes in the fields of the unique index {} (in document {})",
+                        "must be at most {MAX_UNIQUE_BYTES} bytes in the fields of the unique index {} (in document {})",
                         self.definition.name, document.id
                     );
                     return Err(Error::invalid("document", "", rule));
@@ -316,73 +320,74 @@ impl Index {
     }
 
     /// Every combination of the components of its fields.
-    fn combined(
+    fn key_combinations(
         &self,
         document: &Document<'_>,
         mut components: impl FnMut(&Path) -> Vec<Vec<u8>>,
     ) -> Result<Vec<Vec<u8>>> {
         let mut keys = vec![Vec::new()];
-        for (path, descending) in &self.fields {
+        for SortPath { path, descending } in &self.fields {
             let components = components(path);
-            if keys.len().saturating_mul(components.len()) > ENTRIES {
+            if keys.len().saturating_mul(components.len()) > MAX_ENTRIES {
                 let rule = format!(
-                    "has lists in it that would make more than {ENTRIES} entries in the index {} (document {})",
+                    "has lists in it that would make more than {MAX_ENTRIES} entries in the index {} (document {})",
                     self.definition.name, document.id
                 );
                 return Err(Error::invalid("document", "", rule));
             }
             let directed: Vec<Vec<u8>> =
                 components.into_iter().map(|component| order::directed(component, *descending)).collect();
-            let joined = |key: &Vec<u8>, next: &Vec<u8>| [key.as_slice(), next.as_slice()].concat();
-            keys = keys.iter().flat_map(|key| directed.iter().map(move |next| joined(key, next))).collect();
+            let concat = |key: &Vec<u8>, next: &Vec<u8>| [key.as_slice(), next.as_slice()].concat();
+            keys = keys.iter().flat_map(|key| directed.iter().map(move |next| concat(key, next))).collect();
         }
         Ok(keys)
     }
 
     /// The entry of a document that has just one in the index.
-    pub(super) fn entry(usable: &SearchIndex, document: &Document<'_>) -> Vec<u8> {
+    pub(super) fn entry(index: &SearchIndex, document: &Document<'_>) -> Vec<u8> {
         let component = |By { field, descending }: &By| {
-            let (path, moments) = match field {
-                Field::Value(path) => match path::field_of_moments(path) {
-                    Some(path) => (Path::Of(path.to_vec()), vec![path.to_vec()]),
-                    None => (Path::Of(path.clone()), vec![]),
+            let (path, datetimes) = match field {
+                Field::Value(path) => match path::strip_datetime_prefix(path) {
+                    Some(path) => (Path::Member(path.to_vec()), vec![path.to_vec()]),
+                    None => (Path::Member(path.clone()), vec![]),
                 },
                 _ => (Path::Id, vec![]),
             };
-            let document = Document { known: Known { moments: &moments, ..document.known }, ..*document };
-            let components = key::all(&document, &path, Some(order::INDEXED_LENGTH)).0;
+            let document = Document { metadata: Metadata { datetimes: &datetimes, ..document.metadata }, ..*document };
+            let components = key::components(&document, &path, Some(order::INDEXED_LENGTH)).0;
             order::directed(components.into_iter().next().unwrap_or_default(), *descending)
         };
-        usable.by.iter().flat_map(component).collect()
+        index.by.iter().flat_map(component).collect()
     }
 
-    /// Whether it has all documents that its filter lets through by today's rules. An older index may have chosen them by
-    /// others.
-    fn is_settled(&self, filter: &Matcher) -> bool {
-        self.definition.is_settled() || filter.is_settled()
+    /// Whether a partial index has every document that its filter matches. One that was built under the legacy filter rules
+    /// may not.
+    fn is_complete_for(&self, filter: &Matcher) -> bool {
+        self.definition.uses_current_rules() || filter.is_legacy_compatible()
     }
 
-    /// Whether it has all documents that a query can want.
-    fn serves(&self, matcher: &Matcher, moments: &[Vec<Segment>]) -> bool {
-        // The filter of an index compares moments as texts, and that of the query by time.
-        let is_sure = |filter: &Matcher| self.is_settled(filter) && !filter.asks_of(moments);
-        self.filter.as_ref().is_none_or(|filter| is_sure(filter) && matcher.implies(filter))
+    /// Whether the index has every document that `matcher` can match.
+    fn serves(&self, matcher: &Matcher, datetimes: &[Vec<Segment>]) -> bool {
+        // The filter of an index compares datetimes as strings, and that of the query by time.
+        let is_reliable = |filter: &Matcher| self.is_complete_for(filter) && !filter.mentions_any(datetimes);
+        self.filter.as_ref().is_none_or(|filter| is_reliable(filter) && matcher.implies(filter))
     }
 
-    fn usable(&self, view: &View) -> Result<SearchIndex> {
-        let by = |(path, descending): &(Path, bool)| {
-            Some(By { field: path.indexed(&self.moments)?, descending: *descending })
+    /// The index as the query planner sees it.
+    fn for_planner(&self, view: &View) -> Result<SearchIndex> {
+        let by = |SortPath { path, descending }: &SortPath| {
+            Some(By { field: path.index_field(&self.datetimes)?, descending: *descending })
         };
         let by = self.fields.iter().filter_map(by);
         let name = self.definition.name.clone();
         let scope = self.definition.scope;
-        let several = !view.entries(scope, LISTS, prefix_end(LISTS).as_deref(), 1)?.is_empty();
+        let several = !view.entries(scope, MULTIKEY_MARK, prefix_end(MULTIKEY_MARK).as_deref(), 1)?.is_empty();
         Ok(SearchIndex { name, scope, by: by.collect(), several })
     }
 }
 
 /// The text index of a collection, if it has one.
-pub(super) fn of_text(collection: &Collection) -> Option<&Index> {
+pub(super) fn text_index(collection: &Collection) -> Option<&Index> {
     collection.indexes.iter().find(|index| index.text.is_some() && !index.definition.failed)
 }
 
@@ -393,7 +398,7 @@ impl Index {
     /// search.
     ///
     /// Errors: `ResourceExhausted` while the index is being built; `Refused` if too many documents match.
-    pub(super) fn search(&self, view: &View, wanted: &text::Wanted, seen: Seen<'_>) -> Result<Ranked> {
+    pub(super) fn search(&self, view: &View, query: &text::TextQuery, visibility: Visibility<'_>) -> Result<Ranking> {
         let Progress { built, behind, .. } = self.progress(view)?;
         if behind.is_some() {
             let name = &self.definition.name;
@@ -401,33 +406,32 @@ impl Index {
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
         }
         match &self.text {
-            Some(text) => text.search(view, self.definition.scope, wanted, seen),
-            None => Ok(Ranked::default()),
+            Some(text) => text.search(view, self.definition.scope, query, visibility),
+            None => Ok(Ranking::default()),
         }
     }
 
     /// Whether a document that was found has the phrases that are searched for, which the entries alone do not tell.
-    pub(super) fn has_phrases(&self, document: &Document<'_>, wanted: &text::Wanted) -> bool {
-        self.text.as_ref().is_some_and(|text| text.has_phrases(&self.fields, document, wanted))
+    pub(super) fn has_phrases(&self, document: &Document<'_>, query: &text::TextQuery) -> bool {
+        self.text.as_ref().is_some_and(|text| text.has_phrases(&self.fields, document, query))
     }
 }
 
 /// The entries of a document in some indexes. Errors: `InvalidArgument` if they are too many, or too large together.
 pub(super) fn entries(indexes: &[Index], document: &Document<'_>) -> Result<Vec<Entry>> {
     let mut entries = Vec::new();
-    indexes.iter().try_for_each(|index| index.enter(document, &mut entries))?;
+    indexes.iter().try_for_each(|index| index.add_entries(document, &mut entries))?;
     Ok(entries)
 }
 
-/// The scopes of a collection's unique indexes, with the names by which a refusal of the core is reported.
+/// The scopes of a collection's unique indexes, each with its name for duplicate errors.
 pub(crate) fn labels(collection: &Collection) -> Vec<(u32, String)> {
     let unique = collection.all_indexes().filter(|index| index.definition.unique > 0);
     unique.map(|index| (index.definition.unique, index.label(collection.name()))).collect()
 }
 
-/// The indexes that are built and have all documents that a query can want, and the names of those that are still being
-/// built.
-pub(super) fn usable(
+/// The complete indexes that can serve a filter, and the names of the indexes that are still being built.
+pub(super) fn usable_indexes(
     view: &View,
     collection: &Collection,
     matcher: &Matcher,
@@ -437,7 +441,7 @@ pub(super) fn usable(
     for index in collection.indexes.iter().filter(|index| !index.definition.failed && index.text.is_none()) {
         match index.progress(view)?.behind {
             Some(_) => building.push(index.definition.name.clone()),
-            None if index.serves(matcher, collection.moments()) => ready.push(index.usable(view)?),
+            None if index.serves(matcher, collection.datetimes()) => ready.push(index.for_planner(view)?),
             None => {}
         }
     }

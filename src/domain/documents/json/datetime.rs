@@ -1,9 +1,9 @@
-//! Moments: points in time, written as texts in the format of RFC 3339, and compared by time instead of by spelling.
+//! Datetimes: points in time, written as strings in the format of RFC 3339, and compared by time instead of by spelling.
 //!
 //! They are in fields that a schema declares as a `datetime`, and in the built-in fields `_created_at` and `_updated_at`.
-//! Each moment has one normal spelling, in UTC with nine digits behind the second, so that the order of the texts is the
-//! order in time. Other texts in such a field, or in a filter on it (`2026-12`), are compared as they are. So `$lt` and the
-//! like only accept the beginning of a moment, which sorts where one expects it ([`is_bound`]).
+//! Each datetime has one normal spelling, in UTC with nine fractional digits, so that the order of the texts is the order in
+//! time. Other texts in such a field, or in a filter on it (`2026-12`), are compared as they are. So `$lt` and the like only
+//! accept the prefix of a datetime, which sorts where one expects it ([`is_bound`]).
 
 use std::borrow::Cow;
 
@@ -11,49 +11,49 @@ use time::{Duration, OffsetDateTime, UtcOffset, format_description::well_known::
 
 use crate::query::value::Value;
 
-/// Parses a moment; `None` if the text is none.
-pub(crate) fn read(text: &str) -> Option<OffsetDateTime> {
+/// Parses an RFC 3339 datetime and converts it to UTC; `None` if it is malformed or its year is not within 0 to 9999.
+pub(crate) fn parse(text: &str) -> Option<OffsetDateTime> {
     OffsetDateTime::parse(text, &Rfc3339)
         .ok()?
         .checked_to_offset(UtcOffset::UTC)
-        .filter(|at| (0..=9_999).contains(&at.year()))
+        .filter(|instant| (0..=9_999).contains(&instant.year()))
 }
 
-/// The message for a text that is no moment.
-pub(crate) const WHOLE: &str = "must be a time with its zone: 2026-09-01T10:00:00Z";
-/// The message for a text that is not even the beginning of one.
-pub(crate) const BOUND: &str = "must be a date, alone or with its time and zone, since the field holds these: 2026-09-01, 2026-09-01T10:00:00Z, \
+/// The error message for a string that is not a datetime.
+pub(crate) const EXPECTED_DATETIME: &str = "must be a time with its zone: 2026-09-01T10:00:00Z";
+/// The error message for a string that is neither a datetime nor a prefix of one.
+pub(crate) const EXPECTED_BOUND: &str = "must be a date, alone or with its time and zone, since the field holds these: 2026-09-01, 2026-09-01T10:00:00Z, \
                                 2026-09-01T12:00:00+02:00";
-/// Completes a text that is only the beginning of a moment.
-const BEGINNING: &str = "0000-01-01T00:00:00Z";
+/// Supplies the rest of a datetime for a prefix of one, so that the prefix can be parsed.
+const PADDING: &str = "0000-01-01T00:00:00Z";
 
-/// Whether moments can be compared with a text: it is a moment, or the beginning of one in UTC (`2026`, `2026-12-22T10:30`).
+/// Whether a string can bound a range of datetimes: it is a datetime, or a prefix of one in UTC (`2026`, `2026-12-22T10:30`).
 pub(crate) fn is_bound(text: &str) -> bool {
-    // A beginning may end behind the year, month, day, hour or minute.
-    let rest = if matches!(text.len(), 4 | 7 | 10 | 13 | 16) { BEGINNING.get(text.len()..) } else { Some("Z") };
-    let is_spelled_so = text.as_bytes().get(10).is_none_or(|between| *between == b'T');
-    read(text).is_some() || is_spelled_so && rest.is_some_and(|rest| read(&format!("{text}{rest}")).is_some())
+    // A prefix may end after the year, month, day, hour or minute.
+    let rest = if matches!(text.len(), 4 | 7 | 10 | 13 | 16) { PADDING.get(text.len()..) } else { Some("Z") };
+    let has_valid_separator = text.as_bytes().get(10).is_none_or(|separator| *separator == b'T');
+    parse(text).is_some() || has_valid_separator && rest.is_some_and(|rest| parse(&format!("{text}{rest}")).is_some())
 }
 
-/// What must be added to a text to make it a moment, if it is nearly one.
-pub(crate) fn lacking(text: &str) -> Option<&'static str> {
-    let is = |rest: &str| read(text).is_none() && read(&format!("{text}{rest}")).is_some();
-    if is("Z") {
+/// An error message that says what is missing from a string that is nearly a datetime.
+pub(crate) fn format_hint(text: &str) -> Option<&'static str> {
+    let parses_with = |rest: &str| parse(text).is_none() && parse(&format!("{text}{rest}")).is_some();
+    if parses_with("Z") {
         return Some("must say its time zone: end with Z for UTC, or with an offset like +01:00");
     }
     // `date +%z` writes offsets like this.
-    if let Some((front, minutes)) = text.split_at_checked(text.len().saturating_sub(2))
-        && read(&format!("{front}:{minutes}")).is_some()
+    if let Some((prefix, minutes)) = text.split_at_checked(text.len().saturating_sub(2))
+        && parse(&format!("{prefix}:{minutes}")).is_some()
     {
         return Some("must have a colon in the offset of its time zone: +02:00");
     }
-    is("T00:00:00Z").then_some("must have a time and its zone after the date: T00:00:00Z")
+    parses_with("T00:00:00Z").then_some("must have a time and its zone after the date: T00:00:00Z")
 }
 
-/// The text of a moment in UTC, with this many digits behind the second.
-fn written(at: OffsetDateTime, digits: usize) -> String {
-    let date = at.date();
-    let time = at.time();
+/// Formats a UTC datetime with `digits` fractional digits.
+fn format_utc(instant: OffsetDateTime, digits: usize) -> String {
+    let date = instant.date();
+    let time = instant.time();
     let fraction = format!("{:09}", time.nanosecond());
     format!(
         "{:04}-{:02}-{:02}T{:02}:{:02}:{:02}.{}Z",
@@ -68,32 +68,31 @@ fn written(at: OffsetDateTime, digits: usize) -> String {
 }
 
 /// The text of a time in milliseconds since 1970, as the store writes it; `None` if the year is not within 0 to 9999.
-pub(crate) fn of_ms(ms: i64) -> Option<String> {
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok()?;
-    (0..=9_999).contains(&at.year()).then(|| written(at, 3))
+pub(crate) fn from_unix_ms(ms: i64) -> Option<String> {
+    let instant = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok()?;
+    (0..=9_999).contains(&instant.year()).then(|| format_utc(instant, 3))
 }
 
-/// The normal spelling of a value; `None` if it is no moment.
-pub(crate) fn normal(value: &Value<'_>) -> Option<Value<'static>> {
+/// A datetime in its normal form (UTC, nine fractional digits); `None` for any other value.
+pub(crate) fn try_normalize(value: &Value<'_>) -> Option<Value<'static>> {
     let Value::Text(text) = value else { return None };
-    let at = read(std::str::from_utf8(text).ok()?)?;
-    Some(Value::Text(Cow::Owned(written(at, 9).into_bytes())))
+    let instant = parse(std::str::from_utf8(text).ok()?)?;
+    Some(Value::Text(Cow::Owned(format_utc(instant, 9).into_bytes())))
 }
 
-/// The value, in its normal spelling if it is a moment.
+/// The value, in its normal spelling if it is a datetime.
 pub(crate) fn normalized(value: Value<'_>) -> Value<'_> {
-    normal(&value).unwrap_or(value)
+    try_normalize(&value).unwrap_or(value)
 }
 
-/// Two texts between which all spellings of a moment sort: the first is not behind any of them, the second is behind all. A
-/// spelling begins with the local date, which differs from that in UTC by at most one day. `None`: the value is neither a
-/// moment nor a date.
-pub(crate) fn around(value: &Value<'_>) -> Option<(Value<'static>, Value<'static>)> {
+/// A half-open range of strings that contains every spelling of a datetime. A spelling begins with the local date, which
+/// differs from the UTC date by at most one day. `None` if the value is neither a datetime nor a date.
+pub(crate) fn string_bounds(value: &Value<'_>) -> Option<(Value<'static>, Value<'static>)> {
     let Value::Text(text) = value else { return None };
     let text = std::str::from_utf8(text).ok()?;
-    let at = read(text).or_else(|| read(&format!("{text}T00:00:00Z")))?;
+    let instant = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z")))?;
     let day = |days| {
-        let date = at.checked_add(Duration::days(days))?.date();
+        let date = instant.checked_add(Duration::days(days))?.date();
         let text = format!("{:04}-{:02}-{:02}", date.year(), u8::from(date.month()), date.day());
         (0..=9_999).contains(&date.year()).then(|| Value::Text(Cow::Owned(text.into_bytes())))
     };
@@ -108,7 +107,7 @@ mod tests {
         Value::Text(Cow::Borrowed(text.as_bytes()))
     }
 
-    fn shown(value: Value<'_>) -> String {
+    fn into_string(value: Value<'_>) -> String {
         match value {
             Value::Text(text) => String::from_utf8(text.into_owned()).unwrap(),
             other => panic!("{other:?}"),
@@ -116,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_has_one_spelling() {
+    fn a_datetime_has_one_spelling() {
         for spelling in [
             "2025-11-22T00:00:00Z",
             "2025-11-22t00:00:00z",
@@ -124,32 +123,36 @@ mod tests {
             "2025-11-21T20:00:00-04:00",
             "2025-11-22T05:30:00+05:30",
         ] {
-            assert_eq!(normal(&text(spelling)).map(shown).unwrap(), "2025-11-22T00:00:00.000000000Z", "{spelling}");
+            assert_eq!(
+                try_normalize(&text(spelling)).map(into_string).unwrap(),
+                "2025-11-22T00:00:00.000000000Z",
+                "{spelling}"
+            );
         }
         for none in
             ["2025-11-22", "2025-11-22T00:00:00", "", "yesterday", "0000-01-01T00:00:00+01:00", "2025-13-01T00:00:00Z"]
         {
-            assert!(normal(&text(none)).is_none(), "{none}");
-            assert_eq!(shown(normalized(text(none))), none);
+            assert!(try_normalize(&text(none)).is_none(), "{none}");
+            assert_eq!(into_string(normalized(text(none))), none);
         }
-        assert_eq!(of_ms(1_764_523_520_123).unwrap(), "2025-11-30T17:25:20.123Z");
-        assert_eq!(of_ms(-1).unwrap(), "1969-12-31T23:59:59.999Z");
-        assert_eq!(of_ms(i64::MAX), None);
+        assert_eq!(from_unix_ms(1_764_523_520_123).unwrap(), "2025-11-30T17:25:20.123Z");
+        assert_eq!(from_unix_ms(-1).unwrap(), "1969-12-31T23:59:59.999Z");
+        assert_eq!(from_unix_ms(i64::MAX), None);
     }
 
     #[test]
-    fn what_is_missing_is_told() {
-        assert!(lacking("2025-11-22T00:00:00.123456").unwrap().contains("zone"));
-        assert!(lacking("2025-11-22").unwrap().contains("after the date"));
-        assert!(lacking("2025-11-22T00:00:00+0200").unwrap().contains("colon"));
-        assert_eq!([lacking("yesterday"), lacking("2025-11-22T00:00:00Z"), lacking("é")], [None; 3]);
+    fn a_hint_names_the_missing_part() {
+        assert!(format_hint("2025-11-22T00:00:00.123456").unwrap().contains("zone"));
+        assert!(format_hint("2025-11-22").unwrap().contains("after the date"));
+        assert!(format_hint("2025-11-22T00:00:00+0200").unwrap().contains("colon"));
+        assert_eq!([format_hint("yesterday"), format_hint("2025-11-22T00:00:00Z"), format_hint("é")], [None; 3]);
     }
 
     #[test]
-    fn a_bound_is_a_moment_or_its_beginning() {
-        let moment = "2025-11-22T10:30:05.125+02:00";
+    fn a_bound_is_a_datetime_or_its_beginning() {
+        let datetime = "2025-11-22T10:30:05.125+02:00";
         for bound in
-            ["2025", "2025-11", "2025-11-22", "2025-11-22T10", "2025-11-22T10:30", "2025-11-22T10:30:05", moment]
+            ["2025", "2025-11", "2025-11-22", "2025-11-22T10", "2025-11-22T10:30", "2025-11-22T10:30:05", datetime]
         {
             assert!(is_bound(bound), "{bound}");
         }
@@ -170,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_of_a_moment_is_around_it() {
-        let (low, high) = around(&text("2025-11-22T00:00:00Z")).unwrap();
-        let low = shown(low);
-        let high = shown(high);
+    fn every_spelling_of_a_datetime_is_around_it() {
+        let (low, high) = string_bounds(&text("2025-11-22T00:00:00Z")).unwrap();
+        let low = into_string(low);
+        let high = into_string(high);
         for spelling in ["2025-11-21T00:01:00-23:59", "2025-11-22T23:59:00+23:59", "2025-11-22T00:00:00Z"] {
-            assert!(read(spelling).unwrap() == read("2025-11-22T00:00:00Z").unwrap());
+            assert!(parse(spelling).unwrap() == parse("2025-11-22T00:00:00Z").unwrap());
             assert!(low.as_str() <= spelling && spelling < high.as_str(), "{low} {spelling} {high}");
         }
-        assert!(around(&text("2025-11-22")).is_some() && around(&text("2025-11")).is_none());
+        assert!(string_bounds(&text("2025-11-22")).is_some() && string_bounds(&text("2025-11")).is_none());
     }
 }

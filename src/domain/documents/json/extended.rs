@@ -20,29 +20,29 @@ use super::{
 };
 use crate::query::decimal::Decimal;
 
-/// The name that marks a moment.
+/// The name that marks a datetime.
 const DATE: &str = "$date";
 
 /// The name that marks a number in the steps of migrations: `{"$number": "12345678901234567890123"}`. Steps are parsed by a
 /// library that would round it.
-pub(crate) const EXACT: &str = "$number";
+pub(crate) const EXACT_NUMBER: &str = "$number";
 
 /// The JSON text of a value in a step, in which marked numbers become ordinary ones with all of their digits.
-pub(crate) fn exact(value: &serde_json::Value) -> String {
+pub(crate) fn unwrap_exact_numbers(value: &serde_json::Value) -> String {
     let json = value.to_string();
-    let mark = format!("{{\"{EXACT}\":\"");
-    let mut written = String::with_capacity(json.len());
+    let mark = format!("{{\"{EXACT_NUMBER}\":\"");
+    let mut output = String::with_capacity(json.len());
     let mut rest = json.as_str();
     while let Some((before, from)) = rest.split_once(&mark) {
         let number = from.split_once("\"}").filter(|(number, _)| is_number(number));
-        written.push_str(before);
+        output.push_str(before);
         match number {
-            Some((number, _)) => written.push_str(number),
-            None => written.push_str(&mark),
+            Some((number, _)) => output.push_str(number),
+            None => output.push_str(&mark),
         }
-        rest = number.map_or(from, |(_, behind)| behind);
+        rest = number.map_or(from, |(_, after)| after);
     }
-    written + rest
+    output + rest
 }
 
 fn is_number(text: &str) -> bool {
@@ -69,35 +69,35 @@ pub(crate) fn is_date(text: &str) -> bool {
 }
 
 /// The plain value of an object in this notation; `None` if it is an ordinary object. Errors: `InvalidArgument` naming
-/// `place`.
-pub(crate) fn value_of(place: &str, text: &str) -> Result<Option<String>> {
+/// `location`.
+pub(crate) fn convert_value(location: &str, text: &str) -> Result<Option<String>> {
     let Some((name, inner)) = only_member(text) else { return Ok(None) };
     let string = || serde_json::from_str::<String>(inner).ok();
-    let wrong = |rule: &str| Err(Error::invalid(format!("{place}.{name}"), inner, rule));
+    let invalid = |rule: &str| Err(Error::invalid(format!("{location}.{name}"), inner, rule));
     match name.as_str() {
         "$oid" | "$uuid" => match string() {
             Some(id) => Ok(Some(serde_json::Value::from(id).to_string())),
-            None => wrong("must be a string"),
+            None => invalid("must be a string"),
         },
-        DATE => match date(inner) {
+        DATE => match parse_date(inner) {
             Some(date) => Ok(Some(format!("\"{date}\""))),
-            None => wrong("must be a time with its zone (2025-11-22T00:00:00Z), or milliseconds since 1970"),
+            None => invalid("must be a time with its zone (2025-11-22T00:00:00Z), or milliseconds since 1970"),
         },
         "$numberInt" | "$numberLong" | "$numberDouble" | "$numberDecimal" => {
             match string().filter(|text| is_number(text)) {
                 Some(number) => Ok(Some(number)),
-                None => wrong("must be a number in a string; JSON has neither NaN nor Infinity"),
+                None => invalid("must be a number in a string; JSON has neither NaN nor Infinity"),
             }
         }
         _ => Ok(None),
     }
 }
 
-fn date(inner: &str) -> Option<String> {
+fn parse_date(inner: &str) -> Option<String> {
     let ms = match inner.as_bytes().first()? {
         b'"' => {
-            let at = datetime::read(&serde_json::from_str::<String>(inner).ok()?)?;
-            i64::try_from(at.unix_timestamp_nanos().div_euclid(1_000_000)).ok()?
+            let position = datetime::parse(&serde_json::from_str::<String>(inner).ok()?)?;
+            i64::try_from(position.unix_timestamp_nanos().div_euclid(1_000_000)).ok()?
         }
         b'{' => {
             let (name, ms) = only_member(inner)?;
@@ -106,49 +106,49 @@ fn date(inner: &str) -> Option<String> {
         }
         _ => inner.parse().ok()?,
     };
-    datetime::of_ms(ms)
+    datetime::from_unix_ms(ms)
 }
 
-/// The JSON text with plain values in the place of all such objects; everything else stays as it was sent. The text must be
-/// valid JSON. Errors: `InvalidArgument` naming the place.
-pub(crate) fn plain<'t>(place: &str, text: &'t str) -> Result<Cow<'t, str>> {
+/// Replaces every Extended JSON object in a text by its plain value, and leaves the rest unchanged. The text must be valid
+/// JSON. Errors: `InvalidArgument` naming the location.
+pub(crate) fn to_plain_json<'t>(location: &str, text: &'t str) -> Result<Cow<'t, str>> {
     if !text.contains("\"$") {
         return Ok(Cow::Borrowed(text));
     }
     let text = text.trim();
-    if let Some(value) = value_of(place, text)? {
+    if let Some(value) = convert_value(location, text)? {
         return Ok(Cow::Owned(value));
     }
     let mut changed = false;
-    let mut inner = |place: &str, value: &'t str, into: &mut String| -> Result<()> {
-        let value = plain(place, value)?;
+    let mut append = |location: &str, value: &'t str, into: &mut String| -> Result<()> {
+        let value = to_plain_json(location, value)?;
         changed |= matches!(value, Cow::Owned(_));
         into.push_str(&value);
         Ok(())
     };
-    let mut written = String::with_capacity(text.len());
+    let mut output = String::with_capacity(text.len());
     match text.as_bytes().first() {
         Some(b'{') => {
-            // Names that are no valid UTF-8 are refused later, when the text is used.
+            // Names that are not valid UTF-8 are refused later, when the text is used.
             let Ok(members) = Tree::members(text) else { return Ok(Cow::Borrowed(text)) };
             for (name, value) in members {
-                written.push(if written.is_empty() { '{' } else { ',' });
-                write_name(&name, &mut written);
-                inner(&format!("{place}.{name}"), value, &mut written)?;
+                output.push(if output.is_empty() { '{' } else { ',' });
+                write_name(&name, &mut output);
+                append(&format!("{location}.{name}"), value, &mut output)?;
             }
-            written.push('}');
+            output.push('}');
         }
         Some(b'[') => {
             let elements: Vec<&'t RawValue> = serde_json::from_str(text).unwrap_or_default();
-            for (at, element) in elements.into_iter().enumerate() {
-                written.push(if at == 0 { '[' } else { ',' });
-                inner(&format!("{place}[{at}]"), element.get(), &mut written)?;
+            for (position, element) in elements.into_iter().enumerate() {
+                output.push(if position == 0 { '[' } else { ',' });
+                append(&format!("{location}[{position}]"), element.get(), &mut output)?;
             }
-            written.push(']');
+            output.push(']');
         }
         _ => {}
     }
-    Ok(if changed { Cow::Owned(written) } else { Cow::Borrowed(text) })
+    Ok(if changed { Cow::Owned(output) } else { Cow::Borrowed(text) })
 }
 
 #[cfg(test)]
@@ -172,29 +172,29 @@ mod tests {
             (r#"{"a":{"$date":"2025-11-22T00:00:00Z","b":1}}"#, r#"{"a":{"$date":"2025-11-22T00:00:00Z","b":1}}"#),
             (r#"{"a":"$oid"}"#, r#"{"a":"$oid"}"#),
         ] {
-            assert_eq!(plain("document", text).unwrap(), becomes, "{text}");
+            assert_eq!(to_plain_json("document", text).unwrap(), becomes, "{text}");
         }
     }
 
     #[test]
     fn a_value_in_a_step_has_all_digits() {
         let value = serde_json::json!({ "a": [{ "$number": "1.10" }, { "$number": "x" }, { "$number": "1", "b": 2 }], "$number": "\"}" });
-        let exact = exact(&value);
-        assert!(exact.contains(r#"[1.10,{"$number":"x"},{"$number":"1","b":2}]"#), "{exact}");
-        assert_eq!(serde_json::from_str::<serde_json::Value>(&exact).unwrap()["$number"], "\"}");
+        let json = unwrap_exact_numbers(&value);
+        assert!(json.contains(r#"[1.10,{"$number":"x"},{"$number":"1","b":2}]"#), "{json}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["$number"], "\"}");
     }
 
     #[test]
     fn one_that_is_none_is_refused_with_its_place() {
-        for (text, place) in [
+        for (text, location) in [
             (r#"{"at":{"$date":"2025-11-22"}}"#, "document.at.$date"),
             (r#"{"l":[{"$numberDouble":"NaN"}]}"#, "document.l[0].$numberDouble"),
             (r#"{"n":{"$numberLong":5}}"#, "document.n.$numberLong"),
             (r#"{"n":{"$numberLong":"[5]"}}"#, "document.n.$numberLong"),
             (r#"{"_id":{"$oid":5}}"#, "document._id.$oid"),
         ] {
-            match plain("document", text) {
-                Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, place, "{text}"),
+            match to_plain_json("document", text) {
+                Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, location, "{text}"),
                 other => panic!("{text}: {other:?}"),
             }
         }

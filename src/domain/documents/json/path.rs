@@ -5,9 +5,9 @@
 //! several values. An object in a list that lacks the member counts as a missing value, and so does a number with too large
 //! an exponent to be compared.
 //!
-//! *Filters* use [`Path::found`]. It distinguishes an element that was selected by its number from other values, and finds
-//! nothing at all in a list without objects. *Sort orders and indexes* use [`Path::values`], which always yields something,
-//! if only a missing value, so that every document has a place in them.
+//! *Filters* use [`Path::filter_values`]. It distinguishes an element that was selected by its number from other values, and
+//! finds nothing at all in a list without objects. *Sort orders and indexes* use [`Path::values`], which always yields
+//! something, if only a missing value, so that every document has a place in them.
 //!
 //! Values are found in the JSON text itself: a document is never parsed as a whole.
 //!
@@ -34,12 +34,12 @@ pub(crate) struct Document<'a> {
     /// The JSON text of the document, an object without the id. It has been checked.
     pub(crate) text: &'a str,
     /// Its other built-in fields.
-    pub(crate) known: Known<'a>,
+    pub(crate) metadata: Metadata<'a>,
 }
 
-/// The built-in fields of a document, except its id, and the schema's knowledge of moments.
+/// What is known of a document besides its id and JSON: the other built-in fields, and which fields are datetimes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Known<'a> {
+pub(crate) struct Metadata<'a> {
     /// When it was inserted, in milliseconds since 1970.
     pub(crate) created_at_ms: u64,
     /// When it was last written, in milliseconds since 1970.
@@ -48,27 +48,27 @@ pub(crate) struct Known<'a> {
     pub(crate) revision: u64,
     /// The service that inserted it.
     pub(crate) owner: &'a str,
-    /// The fields that hold [moments](moment), as the schema of its collection says.
-    pub(crate) moments: &'a [Vec<Segment>],
+    /// The fields that the collection's schema declares as [`datetime`]s.
+    pub(crate) datetimes: &'a [Vec<Segment>],
 }
 
 /// The names of the built-in fields. No member of a document may have such a name.
-const KNOWN: [(&str, Stamp); 4] = [
-    ("_created_at", Stamp::CreatedAt),
-    ("_updated_at", Stamp::UpdatedAt),
-    ("_revision", Stamp::Revision),
-    ("_owner", Stamp::Owner),
+const BUILTIN_FIELDS: [(&str, BuiltinField); 4] = [
+    ("_created_at", BuiltinField::CreatedAt),
+    ("_updated_at", BuiltinField::UpdatedAt),
+    ("_revision", BuiltinField::Revision),
+    ("_owner", BuiltinField::Owner),
 ];
-/// Most names in a path.
-const SEGMENTS: usize = 32;
+/// Maximum number of names in a path.
+const MAX_SEGMENTS: usize = 32;
 /// The built-in field for the id.
 pub(crate) const ID: &str = "_id";
-/// The prefix by which an index names a field whose moments it orders. No field of a document has such a name.
-pub(crate) const MOMENTS: &str = "$date";
+/// The path prefix that marks an indexed field as ordered by time. It cannot clash with a field of a document.
+pub(crate) const DATETIME_PREFIX: &str = "$date";
 
 /// A built-in field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stamp {
+pub(crate) enum BuiltinField {
     /// When it was inserted, as `2026-11-30T17:25:20.123Z`.
     CreatedAt,
     /// When it was last written.
@@ -85,47 +85,54 @@ pub(crate) enum Path {
     /// The id.
     Id,
     /// A built-in field.
-    Known(Stamp),
+    Builtin(BuiltinField),
     /// A value in the document's text.
-    Of(Vec<Segment>),
+    Member(Vec<Segment>),
+}
+
+/// A field of a sort order or of an index, with its direction.
+#[derive(Clone, Debug)]
+pub(crate) struct SortPath {
+    pub(crate) path: Path,
+    pub(crate) descending: bool,
 }
 
 /// Whether a name is that of a built-in field, and so not allowed for members of documents.
-pub(crate) fn is_known(name: &str) -> bool {
-    KNOWN.iter().any(|(known, _)| *known == name)
+pub(crate) fn is_builtin(name: &str) -> bool {
+    BUILTIN_FIELDS.iter().any(|(builtin, _)| *builtin == name)
 }
 
-/// Parses a path into a document. Errors: `InvalidArgument` naming `place`.
-pub(crate) fn parse(place: &str, name: &str) -> Result<Path> {
+/// Parses a path into a document. Errors: `InvalidArgument` naming `location`.
+pub(crate) fn parse(location: &str, name: &str) -> Result<Path> {
     if name == ID {
         return Ok(Path::Id);
     }
-    match KNOWN.iter().find(|(known, _)| *known == name) {
-        Some((_, stamp)) => Ok(Path::Known(*stamp)),
+    match BUILTIN_FIELDS.iter().find(|(builtin, _)| *builtin == name) {
+        Some((_, field)) => Ok(Path::Builtin(*field)),
         None => {
-            let path = segments(place, name)?;
+            let path = segments(location, name)?;
             match path.first().map(Segment::name) {
-                Some(first) if first == ID || is_known(first) => {
-                    Err(Error::invalid(place, name, format!("{first} has no fields of its own")))
+                Some(first) if first == ID || is_builtin(first) => {
+                    Err(Error::invalid(location, name, format!("{first} has no fields of its own")))
                 }
-                _ => Ok(Path::Of(path)),
+                _ => Ok(Path::Member(path)),
             }
         }
     }
 }
 
-/// Parses a path into any value. Errors: `InvalidArgument` naming `place`.
-pub(crate) fn segments(place: &str, name: &str) -> Result<Vec<Segment>> {
-    let wrong = |rule: String| Error::invalid(place, name, rule);
+/// Parses a path into any value. Errors: `InvalidArgument` naming `location`.
+pub(crate) fn segments(location: &str, name: &str) -> Result<Vec<Segment>> {
+    let invalid = |rule: String| Error::invalid(location, name, rule);
     if name.len() > limits::FIELD_BYTES {
-        return Err(wrong(format!("must be at most {} bytes long, is {}", limits::FIELD_BYTES, name.len())));
+        return Err(invalid(format!("must be at most {} bytes long, is {}", limits::FIELD_BYTES, name.len())));
     }
-    let path = value::path(name).map_err(|rule| wrong(rule.into()))?;
-    if path.len() > SEGMENTS {
-        return Err(wrong(format!("must have at most {SEGMENTS} names, has {}", path.len())));
+    let path = value::path(name).map_err(|rule| invalid(rule.into()))?;
+    if path.len() > MAX_SEGMENTS {
+        return Err(invalid(format!("must have at most {MAX_SEGMENTS} names, has {}", path.len())));
     }
     if path.iter().any(|segment| segment.name().starts_with('$')) {
-        return Err(wrong("must not contain a name that begins with $, like operators do".into()));
+        return Err(invalid("must not contain a name that begins with $, like operators do".into()));
     }
     Ok(path)
 }
@@ -135,40 +142,40 @@ impl Path {
     pub(crate) fn field(&self) -> Option<Field> {
         match self {
             Self::Id => Some(Field::Key),
-            Self::Known(_) => None,
-            Self::Of(path) => Some(Field::Value(path.clone())),
+            Self::Builtin(_) => None,
+            Self::Member(path) => Some(Field::Value(path.clone())),
         }
     }
 
-    /// The field by which this path is known to an index that orders the moments of these fields.
-    pub(crate) fn indexed(&self, moments: &[Vec<Segment>]) -> Option<Field> {
+    /// The field for this path in an index that orders the fields `datetimes` by time; `None` if it cannot be indexed.
+    pub(crate) fn index_field(&self, datetimes: &[Vec<Segment>]) -> Option<Field> {
         match self {
-            Self::Of(path) if moments.contains(path) => Some(Field::Value(moments_of(path))),
+            Self::Member(path) if datetimes.contains(path) => Some(Field::Value(datetime_index_path(path))),
             path => path.field(),
         }
     }
 
-    /// Whether its values are compared as moments.
-    pub(crate) fn is_moment(&self, moments: &[Vec<Segment>]) -> bool {
+    /// Whether its values are compared as datetimes.
+    pub(crate) fn is_datetime(&self, datetimes: &[Vec<Segment>]) -> bool {
         match self {
-            Self::Known(stamp) => matches!(stamp, Stamp::CreatedAt | Stamp::UpdatedAt),
-            Self::Of(path) => moments.contains(path),
+            Self::Builtin(field) => matches!(field, BuiltinField::CreatedAt | BuiltinField::UpdatedAt),
+            Self::Member(path) => datetimes.contains(path),
             Self::Id => false,
         }
     }
 
     /// The values that a filter finds.
-    pub(crate) fn found<'a>(&self, document: &Document<'a>) -> Vec<Found<'a>> {
+    pub(crate) fn filter_values<'a>(&self, document: &Document<'a>) -> Vec<FoundValue<'a>> {
         match self {
-            Self::Of(path) => found(document.text, path),
-            _ => self.values(document).into_iter().map(Found::whole).collect(),
+            Self::Member(path) => filter_values(document.text, path),
+            _ => self.values(document).into_iter().map(FoundValue::expanded).collect(),
         }
     }
 
-    /// The values by which documents are ordered, with each moment in its normal spelling; `None` for a missing value.
-    pub(crate) fn ordered<'a>(&self, document: &Document<'a>) -> Vec<Option<Value<'a>>> {
+    /// The values by which documents are ordered, with each datetime in its normal spelling; `None` for a missing value.
+    pub(crate) fn sort_values<'a>(&self, document: &Document<'a>) -> Vec<Option<Value<'a>>> {
         let values = self.values(document);
-        if self.is_moment(document.known.moments) {
+        if self.is_datetime(document.metadata.datetimes) {
             return values.into_iter().map(|value| value.map(datetime::normalized)).collect();
         }
         values
@@ -178,8 +185,8 @@ impl Path {
     pub(crate) fn values<'a>(&self, document: &Document<'a>) -> Vec<Option<Value<'a>>> {
         match self {
             Self::Id => vec![Some(Value::Text(Cow::Borrowed(document.id.as_bytes())))],
-            Self::Known(stamp) => vec![stamp.of(&document.known)],
-            Self::Of(path) => values(document.text, path),
+            Self::Builtin(field) => vec![field.value(&document.metadata)],
+            Self::Member(path) => values(document.text, path),
         }
     }
 }
@@ -188,50 +195,51 @@ impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Id => f.write_str(ID),
-            Self::Known(stamp) => {
-                let name = KNOWN.iter().find(|(_, known)| known == stamp).map_or("", |(name, _)| name);
+            Self::Builtin(field) => {
+                let name = BUILTIN_FIELDS.iter().find(|(_, builtin)| builtin == field).map_or("", |(name, _)| name);
                 f.write_str(name)
             }
-            Self::Of(path) => f.write_str(&joined(path)),
+            Self::Member(path) => f.write_str(&to_dotted(path)),
         }
     }
 }
 
 /// The text of a path.
-pub(crate) fn joined(path: &[Segment]) -> String {
+pub(crate) fn to_dotted(path: &[Segment]) -> String {
     path.iter().map(ToString::to_string).collect::<Vec<_>>().join(".")
 }
 
-impl Stamp {
-    fn of<'a>(self, known: &Known<'a>) -> Option<Value<'a>> {
+impl BuiltinField {
+    fn value<'a>(self, metadata: &Metadata<'a>) -> Option<Value<'a>> {
         match self {
-            Self::CreatedAt => Some(Value::Text(Cow::Owned(date(known.created_at_ms).into_bytes()))),
-            Self::UpdatedAt => Some(Value::Text(Cow::Owned(date(known.updated_at_ms).into_bytes()))),
-            Self::Revision => Decimal::parse(&known.revision.to_string()).map(Value::Number),
-            Self::Owner => Some(Value::Text(Cow::Borrowed(known.owner.as_bytes()))),
+            Self::CreatedAt => Some(Value::Text(Cow::Owned(format_ms(metadata.created_at_ms).into_bytes()))),
+            Self::UpdatedAt => Some(Value::Text(Cow::Owned(format_ms(metadata.updated_at_ms).into_bytes()))),
+            Self::Revision => Decimal::parse(&metadata.revision.to_string()).map(Value::Number),
+            Self::Owner => Some(Value::Text(Cow::Borrowed(metadata.owner.as_bytes()))),
         }
     }
 }
 
-/// Milliseconds since 1970 as a moment.
-fn date(ms: u64) -> String {
-    datetime::of_ms(i64::try_from(ms).unwrap_or(i64::MAX)).unwrap_or_default()
+/// Milliseconds since 1970 as a datetime.
+fn format_ms(ms: u64) -> String {
+    datetime::from_unix_ms(i64::try_from(ms).unwrap_or(i64::MAX)).unwrap_or_default()
 }
 
-/// The name that an index gives to a field whose moments it orders.
-pub(crate) fn moments_of(path: &[Segment]) -> Vec<Segment> {
-    value::path(MOMENTS).unwrap_or_default().into_iter().chain(path.iter().cloned()).collect()
+/// Marks a path as ordered by time, by prepending [`DATETIME_PREFIX`].
+pub(crate) fn datetime_index_path(path: &[Segment]) -> Vec<Segment> {
+    value::path(DATETIME_PREFIX).unwrap_or_default().into_iter().chain(path.iter().cloned()).collect()
 }
 
-/// The field that an index means by such a name; `None`: it is an ordinary name.
-pub(crate) fn field_of_moments(path: &[Segment]) -> Option<&[Segment]> {
-    path.split_first().filter(|(first, _)| first.name() == MOMENTS).map(|(_, path)| path)
+/// The path without its [`DATETIME_PREFIX`]; `None` if it has none.
+pub(crate) fn strip_datetime_prefix(path: &[Segment]) -> Option<&[Segment]> {
+    path.split_first().filter(|(first, _)| first.name() == DATETIME_PREFIX).map(|(_, path)| path)
 }
 
 /// The values under a path in a JSON text; `None` for a missing one.
 pub(crate) fn values<'a>(text: &'a str, path: &[Segment]) -> Vec<Option<Value<'a>>> {
     let mut found = Vec::new();
-    let mut walk = Walk { show: |text: Option<&'a str>| found.push(text.and_then(Value::read)), been: HashSet::new() };
+    let mut walk =
+        ValueWalk { emit: |text: Option<&'a str>| found.push(text.and_then(Value::read)), visited: HashSet::new() };
     walk.visit(text, path);
     if found.is_empty() {
         found.push(None);
@@ -239,29 +247,29 @@ pub(crate) fn values<'a>(text: &'a str, path: &[Segment]) -> Vec<Option<Value<'a
     found
 }
 
-/// Follows a path through a text, and calls `show` with each value; `None` where an object lacks the member.
-struct Walk<F> {
-    show: F,
+/// Follows a path through a text, and calls `emit` with each value; `None` where an object lacks the member.
+struct ValueWalk<F> {
+    emit: F,
     /// Visited places: the position in the text, and how much of the path was left there. A number in a path leads to the
     /// same element twice, once by its position and once as an object of the list. Without this, the work would double on
     /// every level.
-    been: HashSet<(usize, usize)>,
+    visited: HashSet<(usize, usize)>,
 }
 
-impl<F> Walk<F> {
+impl<F> ValueWalk<F> {
     fn visit<'a>(&mut self, text: &'a str, path: &[Segment])
     where
         F: FnMut(Option<&'a str>),
     {
-        let Some((first, rest)) = path.split_first() else { return (self.show)(Some(text)) };
+        let Some((first, rest)) = path.split_first() else { return (self.emit)(Some(text)) };
         match text.trim_start().as_bytes().first() {
             Some(b'{') => match value::find(text, std::slice::from_ref(first)) {
                 Some(member) => self.visit(member, rest),
-                None => (self.show)(None),
+                None => (self.emit)(None),
             },
             Some(b'[') => {
                 let Ok(elements) = serde_json::from_str::<Vec<&'a RawValue>>(text) else { return };
-                if let Some(element) = first.element().and_then(|at| elements.get(at)) {
+                if let Some(element) = first.element().and_then(|position| elements.get(position)) {
                     self.visit_once(element.get(), rest);
                 }
                 for element in elements.iter().filter(|element| element.get().starts_with('{')) {
@@ -276,7 +284,7 @@ impl<F> Walk<F> {
     where
         F: FnMut(Option<&'a str>),
     {
-        if self.been.insert((text.as_ptr() as usize, path.len())) {
+        if self.visited.insert((text.as_ptr() as usize, path.len())) {
             self.visit(text, path);
         }
     }
@@ -289,7 +297,7 @@ pub(crate) fn elements<'v>(value: &'v Value<'_>) -> Vec<Value<'v>> {
 }
 
 /// A value as JSON text.
-pub(crate) fn text_of(value: &Value<'_>) -> String {
+pub(crate) fn to_json(value: &Value<'_>) -> String {
     match value {
         Value::Null => "null".into(),
         Value::Bool(bool) => bool.to_string(),
@@ -301,77 +309,79 @@ pub(crate) fn text_of(value: &Value<'_>) -> String {
 
 /// A value that a filter finds.
 #[derive(Clone, Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct FoundValue<'a> {
     /// `None`: the value is missing.
     pub(crate) value: Option<Value<'a>>,
     /// Whether the elements of a list are examined as well. They are not if the path has selected the list by its number in
     /// another.
-    pub(crate) spreads: bool,
+    pub(crate) expands_lists: bool,
 }
 
-impl<'a> Found<'a> {
+impl<'a> FoundValue<'a> {
     /// A value whose elements are examined as well.
-    fn whole(value: Option<Value<'a>>) -> Self {
-        Self { value, spreads: true }
+    fn expanded(value: Option<Value<'a>>) -> Self {
+        Self { value, expands_lists: true }
     }
 
     /// A value whose elements are not examined.
-    pub(crate) fn alone(value: Value<'a>) -> Self {
-        Self { value: Some(value), spreads: false }
+    pub(crate) fn unexpanded(value: Value<'a>) -> Self {
+        Self { value: Some(value), expands_lists: false }
     }
 }
 
 /// The values that a filter finds under a path of an object.
-pub(crate) fn found<'a>(text: &'a str, path: &[Segment]) -> Vec<Found<'a>> {
-    let mut search = Search { found: Vec::new(), been: HashSet::new() };
-    search.object(text, path);
-    search.found
+pub(crate) fn filter_values<'a>(text: &'a str, path: &[Segment]) -> Vec<FoundValue<'a>> {
+    let mut walk = FilterWalk { found: Vec::new(), visited: HashSet::new() };
+    walk.object(text, path);
+    walk.found
 }
 
 /// The first list on the path, or at its end, and how many names lead there; `None`: there is none.
 pub(crate) fn first_list<'a>(text: &'a str, path: &[Segment]) -> Option<(usize, &'a str)> {
     let mut text = text;
-    let mut at = 0;
+    let mut depth = 0;
     while text.trim_start().starts_with('{') {
-        text = value::find(text, std::slice::from_ref(path.get(at)?))?;
-        at += 1;
+        text = value::find(text, std::slice::from_ref(path.get(depth)?))?;
+        depth += 1;
     }
-    text.trim_start().starts_with('[').then_some((at, text))
+    text.trim_start().starts_with('[').then_some((depth, text))
 }
 
 /// Follows a path through a text, as MongoDB's filters do.
-struct Search<'a> {
-    found: Vec<Found<'a>>,
-    /// Visited places, as in [`Walk`].
-    been: HashSet<(usize, usize)>,
+struct FilterWalk<'a> {
+    found: Vec<FoundValue<'a>>,
+    /// Visited places, as in [`ValueWalk`].
+    visited: HashSet<(usize, usize)>,
 }
 
-impl<'a> Search<'a> {
+impl<'a> FilterWalk<'a> {
     fn object(&mut self, text: &'a str, path: &[Segment]) {
         let Some((first, rest)) = path.split_first() else { return };
         let Some(member) = value::find(text, std::slice::from_ref(first)) else {
-            return self.found.push(Found::whole(None));
+            return self.found.push(FoundValue::expanded(None));
         };
         match member.trim_start().as_bytes().first() {
-            _ if rest.is_empty() => self.found.push(Found::whole(Value::read(member))),
+            _ if rest.is_empty() => self.found.push(FoundValue::expanded(Value::read(member))),
             Some(b'{') => self.object(member, rest),
             Some(b'[') => self.list(member, rest),
-            _ => self.found.push(Found::whole(None)),
+            _ => self.found.push(FoundValue::expanded(None)),
         }
     }
 
     fn list(&mut self, text: &'a str, path: &[Segment]) {
         let Some((first, rest)) = path.split_first() else { return };
         let elements: Vec<&'a RawValue> = serde_json::from_str(text).unwrap_or_default();
-        for (at, element) in elements.into_iter().map(RawValue::get).enumerate() {
+        for (position, element) in elements.into_iter().map(RawValue::get).enumerate() {
             if element.starts_with('{') {
                 self.object_once(element, path);
             }
-            if first.element() != Some(at) {
+            if first.element() != Some(position) {
                 continue;
             }
             match element.as_bytes().first() {
-                _ if rest.is_empty() => self.found.push(Found { value: Value::read(element), spreads: false }),
+                _ if rest.is_empty() => {
+                    self.found.push(FoundValue { value: Value::read(element), expands_lists: false })
+                }
                 Some(b'{') => self.object_once(element, rest),
                 Some(b'[') => self.list(element, rest),
                 _ => {}
@@ -380,7 +390,7 @@ impl<'a> Search<'a> {
     }
 
     fn object_once(&mut self, text: &'a str, path: &[Segment]) {
-        if self.been.insert((text.as_ptr() as usize, path.len())) {
+        if self.visited.insert((text.as_ptr() as usize, path.len())) {
             self.object(text, path);
         }
     }
@@ -391,17 +401,17 @@ mod tests {
     use super::*;
 
     fn document(text: &str) -> Document<'_> {
-        let known = Known {
+        let metadata = Metadata {
             created_at_ms: 1_000,
             updated_at_ms: 1_764_523_520_123,
             revision: 7,
             owner: "billing",
-            ..Known::default()
+            ..Metadata::default()
         };
-        Document { id: "a1", text, known }
+        Document { id: "a1", text, metadata }
     }
 
-    fn shown(text: &str, path: &str) -> Vec<String> {
+    fn render(text: &str, path: &str) -> Vec<String> {
         let value = |value: Option<Value<'_>>| match value {
             None => "-".to_owned(),
             Some(Value::Null) => "null".into(),
@@ -436,9 +446,9 @@ mod tests {
             ("_created_at", vec!["1970-01-01T00:00:01.000Z"]),
             ("_updated_at", vec!["2025-11-30T17:25:20.123Z"]),
         ] {
-            assert_eq!(shown(text, path), found, "{path}");
+            assert_eq!(render(text, path), found, "{path}");
         }
-        assert_eq!(shown(r#"{"a":1e99999999999999999999}"#, "a"), ["-"]);
+        assert_eq!(render(r#"{"a":1e99999999999999999999}"#, "a"), ["-"]);
     }
 
     #[test]
@@ -457,21 +467,22 @@ mod tests {
         let levels = 31;
         let text = r#"{"0":["#.repeat(levels) + "7" + &"]}".repeat(levels);
         let path = ["0"; 32].join(".");
-        assert!(shown(&text, &path).len() < 2_000);
+        assert!(render(&text, &path).len() < 2_000);
         let once = ["0"; 4].join(".");
-        assert_eq!(shown(r#"{"0":[{"0":[7]}]}"#, &once), ["7"]);
+        assert_eq!(render(r#"{"0":[{"0":[7]}]}"#, &once), ["7"]);
     }
 
     #[test]
     fn a_filter_finds_what_mongodb_finds() {
         let text = r#"{"e":[],"p":[1],"n":[[1,2]],"d":[[{"b":1}]],"i":[{"b":5},{"b":{"c":1}}],"s":7,"o":{"0":[3]},"z":[{"0":[4]}]}"#;
-        let shown = |path: &str| -> Vec<String> {
-            let found = parse("field", path).unwrap().found(&Document { id: "d", text, known: Known::default() });
-            let shown = |Found { value, spreads }: Found<'_>| {
-                let value = value.as_ref().map_or("-".to_owned(), text_of);
-                if spreads { value } else { format!("={value}") }
+        let render = |path: &str| -> Vec<String> {
+            let found =
+                parse("field", path).unwrap().filter_values(&Document { id: "d", text, metadata: Metadata::default() });
+            let render = |FoundValue { value, expands_lists }: FoundValue<'_>| {
+                let value = value.as_ref().map_or("-".to_owned(), to_json);
+                if expands_lists { value } else { format!("={value}") }
             };
-            found.into_iter().map(shown).collect()
+            found.into_iter().map(render).collect()
         };
         for (path, found) in [
             ("x", vec!["-"]),
@@ -490,10 +501,10 @@ mod tests {
             ("o.0", vec!["[3]"]),
             ("z.0", vec!["[4]", r#"={"0":[4]}"#]),
         ] {
-            assert_eq!(shown(path), found, "{path}");
+            assert_eq!(render(path), found, "{path}");
         }
         let path = segments("field", "i.b.c").unwrap();
-        assert_eq!(first_list(text, &path).map(|(at, list)| (at, list.len())), Some((1, 23)));
+        assert_eq!(first_list(text, &path).map(|(position, list)| (position, list.len())), Some((1, 23)));
         assert_eq!(first_list(text, &path[1..]), None);
     }
 }

@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 
 use crate::query::value::Segment;
 
-/// How far behind the end of a list an element may be written.
-const GAP: usize = 100;
+/// How far after the end of a list an element may be written.
+const MAX_GAP: usize = 100;
 
 /// A JSON value, parsed as far as needed.
 #[derive(Clone, Debug)]
@@ -30,8 +30,8 @@ struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
     fn deserialize<D: Deserializer<'de>>(object: D) -> Result<Self, D::Error> {
-        struct Read;
-        impl<'de> Visitor<'de> for Read {
+        struct MembersVisitor;
+        impl<'de> Visitor<'de> for MembersVisitor {
             type Value = Vec<(String, &'de RawValue)>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -40,12 +40,12 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut members: Self::Value = Vec::new();
-                let mut places: HashMap<String, usize> = HashMap::new();
+                let mut positions: HashMap<String, usize> = HashMap::new();
                 while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
-                    match places.get(&name).and_then(|place| members.get_mut(*place)) {
-                        Some(known) => known.1 = value,
+                    match positions.get(&name).and_then(|position| members.get_mut(*position)) {
+                        Some(member) => member.1 = value,
                         None => {
-                            places.insert(name.clone(), members.len());
+                            positions.insert(name.clone(), members.len());
                             members.push((name, value));
                         }
                     }
@@ -53,21 +53,21 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
                 Ok(members)
             }
         }
-        object.deserialize_map(Read).map(Self)
+        object.deserialize_map(MembersVisitor).map(Self)
     }
 }
 
 /// Why a path cannot be followed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Wrong {
+pub(crate) enum PathError {
     #[error("its path leads through a value that is neither an object nor a list")]
-    InTheWay,
+    NotAContainer,
     #[error("its path leads into a list, and {0:?} is not the number of an element")]
-    NoElement(String),
-    #[error("element {0} is more than {GAP} elements beyond the end of the list")]
-    FarBehind(usize),
+    NotAnIndex(String),
+    #[error("element {0} is more than {MAX_GAP} elements beyond the end of the list")]
+    IndexTooLarge(usize),
     #[error("its path leads through a name that is not UTF-8")]
-    Unreadable,
+    InvalidName,
 }
 
 impl Tree {
@@ -76,99 +76,99 @@ impl Tree {
         Self::Text(text.into())
     }
 
-    /// The members of an object. Errors: the text is no object, or a name in it is no valid UTF-8.
-    pub(crate) fn members(text: &str) -> Result<Vec<(String, &str)>, Wrong> {
-        let Members(members) = serde_json::from_str(text).map_err(|_| Wrong::Unreadable)?;
+    /// The members of an object. Errors: the text is not an object, or a name in it is not valid UTF-8.
+    pub(crate) fn members(text: &str) -> Result<Vec<(String, &str)>, PathError> {
+        let Members(members) = serde_json::from_str(text).map_err(|_| PathError::InvalidName)?;
         Ok(members.into_iter().map(|(name, value)| (name, value.get())).collect())
     }
 
     /// Parses the outermost level of an object or a list.
-    fn open(&mut self) -> Result<(), Wrong> {
+    fn expand(&mut self) -> Result<(), PathError> {
         let Self::Text(text) = self else { return Ok(()) };
-        let opened = match text.trim_start().as_bytes().first() {
+        let expanded = match text.trim_start().as_bytes().first() {
             Some(b'{') => {
                 let members = Self::members(text)?;
                 Self::Object(members.into_iter().map(|(name, value)| (name, Self::text(value))).collect())
             }
             Some(b'[') => {
-                let elements: Vec<&RawValue> = serde_json::from_str(text).map_err(|_| Wrong::Unreadable)?;
+                let elements: Vec<&RawValue> = serde_json::from_str(text).map_err(|_| PathError::InvalidName)?;
                 Self::List(elements.into_iter().map(|element| Self::text(element.get())).collect())
             }
             _ => return Ok(()),
         };
-        *self = opened;
+        *self = expanded;
         Ok(())
     }
 
-    /// The value under a path; `None` if it is missing. Errors: as of [`Wrong`].
-    pub(crate) fn get_mut(&mut self, path: &[Segment]) -> Result<Option<&mut Self>, Wrong> {
+    /// The value under a path; `None` if it is missing.
+    pub(crate) fn get_mut(&mut self, path: &[Segment]) -> Result<Option<&mut Self>, PathError> {
         self.walk(path, false)
     }
 
-    /// Like [`get_mut`](Self::get_mut), but a value that is neither an object nor a list must not be in the way. Errors: as
-    /// of [`Wrong`].
-    pub(crate) fn reach(&mut self, path: &[Segment]) -> Result<Option<&mut Self>, Wrong> {
+    /// Like [`get_mut`](Self::get_mut), but fails if the path leads through a scalar.
+    pub(crate) fn get_mut_strict(&mut self, path: &[Segment]) -> Result<Option<&mut Self>, PathError> {
         self.walk(path, true)
     }
 
-    fn walk(&mut self, path: &[Segment], makes: bool) -> Result<Option<&mut Self>, Wrong> {
+    /// Follows a path. With `strict`, a scalar along it is an error instead of a missing value.
+    fn walk(&mut self, path: &[Segment], strict: bool) -> Result<Option<&mut Self>, PathError> {
         let Some((first, rest)) = path.split_first() else { return Ok(Some(self)) };
-        self.open()?;
+        self.expand()?;
         let inner = match self {
             Self::Object(members) => members.iter_mut().find(|(name, _)| name == first.name()).map(|(_, value)| value),
             Self::List(elements) => match first.element() {
-                Some(at) => elements.get_mut(at),
-                None => return Err(Wrong::NoElement(first.name().into())),
+                Some(position) => elements.get_mut(position),
+                None => return Err(PathError::NotAnIndex(first.name().into())),
             },
-            Self::Text(_) if makes => return Err(Wrong::InTheWay),
+            Self::Text(_) if strict => return Err(PathError::NotAContainer),
             Self::Text(_) => None,
         };
-        inner.map_or(Ok(None), |inner| inner.walk(rest, makes))
+        inner.map_or(Ok(None), |inner| inner.walk(rest, strict))
     }
 
     /// The value under a path. If it is missing it is created as null, with the objects that lead to it.
-    pub(crate) fn make(&mut self, path: &[Segment]) -> Result<&mut Self, Wrong> {
+    pub(crate) fn get_or_create(&mut self, path: &[Segment]) -> Result<&mut Self, PathError> {
         let Some((first, rest)) = path.split_first() else { return Ok(self) };
-        self.open()?;
-        let fresh = || Self::text(if rest.is_empty() { "null" } else { "{}" });
+        self.expand()?;
+        let placeholder = || Self::text(if rest.is_empty() { "null" } else { "{}" });
         match self {
             Self::Object(members) => {
-                let at = match members.iter().position(|(name, _)| name == first.name()) {
-                    Some(at) => at,
+                let position = match members.iter().position(|(name, _)| name == first.name()) {
+                    Some(position) => position,
                     None => {
-                        members.push((first.name().into(), fresh()));
+                        members.push((first.name().into(), placeholder()));
                         members.len() - 1
                     }
                 };
-                members.get_mut(at).ok_or(Wrong::InTheWay)?.1.make(rest)
+                members.get_mut(position).ok_or(PathError::NotAContainer)?.1.get_or_create(rest)
             }
             Self::List(elements) => {
-                let at = first.element().ok_or_else(|| Wrong::NoElement(first.name().into()))?;
-                if at >= elements.len() + GAP {
-                    return Err(Wrong::FarBehind(at));
+                let position = first.element().ok_or_else(|| PathError::NotAnIndex(first.name().into()))?;
+                if position >= elements.len() + MAX_GAP {
+                    return Err(PathError::IndexTooLarge(position));
                 }
-                while elements.len() < at {
+                while elements.len() < position {
                     elements.push(Self::text("null"));
                 }
-                if elements.len() == at {
-                    elements.push(fresh());
+                if elements.len() == position {
+                    elements.push(placeholder());
                 }
-                elements.get_mut(at).ok_or(Wrong::InTheWay)?.make(rest)
+                elements.get_mut(position).ok_or(PathError::NotAContainer)?.get_or_create(rest)
             }
-            Self::Text(_) => Err(Wrong::InTheWay),
+            Self::Text(_) => Err(PathError::NotAContainer),
         }
     }
 
-    /// Like [`make`](Self::make), but a null on the way is replaced by an object. Errors: as of [`Wrong`].
-    pub(crate) fn make_through_null(&mut self, path: &[Segment]) -> Result<&mut Self, Wrong> {
-        for way in (1..path.len()).filter_map(|end| path.get(..end)) {
-            if let Some(value) = self.get_mut(way)?
+    /// Like [`get_or_create`](Self::get_or_create), but replaces a null along the path by an object.
+    pub(crate) fn get_or_create_through_null(&mut self, path: &[Segment]) -> Result<&mut Self, PathError> {
+        for ancestor in (1..path.len()).filter_map(|end| path.get(..end)) {
+            if let Some(value) = self.get_mut(ancestor)?
                 && value.is_null()
             {
                 *value = Self::text("{}");
             }
         }
-        self.make(path)
+        self.get_or_create(path)
     }
 
     fn is_null(&self) -> bool {
@@ -176,14 +176,14 @@ impl Tree {
     }
 
     /// Removes the value under a path: a member of an object is removed, an element of a list becomes null.
-    pub(crate) fn remove(&mut self, path: &[Segment]) -> Result<(), Wrong> {
-        let Some((last, front)) = path.split_last() else { return Ok(()) };
-        let Some(home) = self.get_mut(front)? else { return Ok(()) };
-        home.open()?;
-        match home {
+    pub(crate) fn remove(&mut self, path: &[Segment]) -> Result<(), PathError> {
+        let Some((last, prefix)) = path.split_last() else { return Ok(()) };
+        let Some(parent) = self.get_mut(prefix)? else { return Ok(()) };
+        parent.expand()?;
+        match parent {
             Self::Object(members) => members.retain(|(name, _)| name != last.name()),
             Self::List(elements) => {
-                if let Some(element) = last.element().and_then(|at| elements.get_mut(at)) {
+                if let Some(element) = last.element().and_then(|position| elements.get_mut(position)) {
                     *element = Self::text("null");
                 }
             }
@@ -192,9 +192,9 @@ impl Tree {
         Ok(())
     }
 
-    /// The elements of a list; `None` if the value is no list.
-    pub(crate) fn list_mut(&mut self) -> Result<Option<&mut Vec<Self>>, Wrong> {
-        self.open()?;
+    /// The elements of a list; `None` if the value is not a list.
+    pub(crate) fn list_mut(&mut self) -> Result<Option<&mut Vec<Self>>, PathError> {
+        self.expand()?;
         Ok(match self {
             Self::List(elements) => Some(elements),
             _ => None,
@@ -213,8 +213,8 @@ impl Tree {
             Self::Text(text) => into.push_str(text),
             Self::Object(members) => {
                 into.push('{');
-                for (at, (name, value)) in members.iter().enumerate() {
-                    if at > 0 {
+                for (position, (name, value)) in members.iter().enumerate() {
+                    if position > 0 {
                         into.push(',');
                     }
                     write_name(name, into);
@@ -224,8 +224,8 @@ impl Tree {
             }
             Self::List(elements) => {
                 into.push('[');
-                for (at, element) in elements.iter().enumerate() {
-                    if at > 0 {
+                for (position, element) in elements.iter().enumerate() {
+                    if position > 0 {
                         into.push(',');
                     }
                     element.write(into);
@@ -236,7 +236,7 @@ impl Tree {
     }
 }
 
-/// Writes the name of a member, and the colon behind it.
+/// Writes the name of a member, and the colon after it.
 pub(crate) fn write_name(name: &str, into: &mut String) {
     into.push_str(&serde_json::Value::from(name).to_string());
     into.push(':');
@@ -254,9 +254,9 @@ mod tests {
     #[test]
     fn what_is_not_changed_stays_as_it_was_sent() {
         let mut tree = Tree::text(r#"{ "n": 1.0,"a": {"b": [1, {"c":90071992547409931}]},"n2":  1e2 }"#);
-        *tree.make(&path("a.b.1.d")).unwrap() = Tree::text("true");
-        *tree.make(&path("x.y")).unwrap() = Tree::text("\"é\"");
-        *tree.make(&path("a.b.3")).unwrap() = Tree::text("4");
+        *tree.get_or_create(&path("a.b.1.d")).unwrap() = Tree::text("true");
+        *tree.get_or_create(&path("x.y")).unwrap() = Tree::text("\"é\"");
+        *tree.get_or_create(&path("a.b.3")).unwrap() = Tree::text("4");
         tree.remove(&path("a.b.0")).unwrap();
         tree.remove(&path("n2")).unwrap();
         tree.remove(&path("nothing.here")).unwrap();
@@ -269,9 +269,9 @@ mod tests {
     #[test]
     fn a_path_that_leads_nowhere_is_told() {
         let mut tree = Tree::text(r#"{"n":1,"l":[1]}"#);
-        assert_eq!(tree.make(&path("n.x")).err(), Some(Wrong::InTheWay));
-        assert_eq!(tree.make(&path("l.x")).err(), Some(Wrong::NoElement("x".into())));
-        assert_eq!(tree.make(&path("l.200")).err(), Some(Wrong::FarBehind(200)));
+        assert_eq!(tree.get_or_create(&path("n.x")).err(), Some(PathError::NotAContainer));
+        assert_eq!(tree.get_or_create(&path("l.x")).err(), Some(PathError::NotAnIndex("x".into())));
+        assert_eq!(tree.get_or_create(&path("l.200")).err(), Some(PathError::IndexTooLarge(200)));
         assert_eq!(tree.to_text(), r#"{"n":1,"l":[1]}"#);
     }
 }

@@ -13,13 +13,13 @@ use meshstore_api::{
 };
 use serde_json::{Number, Value};
 
-use super::datetimes::dated;
+use super::datetimes::mark_datetimes;
 use crate::{
     documents::{
-        collection::{Collection, migrating::Wanted},
+        collection::{Collection, migrating::MigrationTarget},
         filter::Matcher,
         index::{auto_name, check_all},
-        json::extended::EXACT,
+        json::extended::EXACT_NUMBER,
         shape::{Rules, Step},
     },
     query::decimal::Decimal,
@@ -27,16 +27,16 @@ use crate::{
 
 /// What all changes of a migration have in common.
 #[derive(Default)]
-pub(in crate::documents) struct Basis {
+pub(in crate::documents) struct Context {
     /// The exact digits of the numbers in the changes, and in the schemas that they change.
     pub(super) digits: Digits,
     /// The rules for updates.
     pub(super) rules: Rules,
     /// Whether the changes undo a migration. That must be possible whatever has happened to the documents since.
-    pub(super) is_undone: bool,
+    pub(super) is_undo: bool,
 }
 
-impl Basis {
+impl Context {
     /// The JSON text of a filter.
     fn filter(&self, filter: Option<&Value>) -> Result<String> {
         filter.map_or_else(|| Ok(String::new()), |filter| self.digits.written(filter))
@@ -44,8 +44,8 @@ impl Basis {
 
     /// A step in its stored form, in which numbers keep all of their digits. Errors: `Refused` if some member of the cluster
     /// cannot read that form yet.
-    fn exact(&self, step: &Step) -> Result<Step> {
-        let form = if matches!(step, Step::Update { .. }) { "$numberDecimal" } else { EXACT };
+    fn stored_step(&self, step: &Step) -> Result<Step> {
+        let form = if matches!(step, Step::Update { .. }) { "$numberDecimal" } else { EXACT_NUMBER };
         if self.rules == Rules::MongoDb {
             let text = self.digits.written_as(step, |number| format!(r#"{{"{form}":"{number}"}}"#))?;
             return parsed("step", &text);
@@ -67,12 +67,12 @@ impl Basis {
     }
 }
 
-/// See the module's text.
+/// A working copy of a collection's schema and indexes, and the document steps collected so far.
 pub(super) struct Draft {
     /// `service.collection`.
     pub(super) name: String,
     /// The existing collection; `None` if it is created.
-    pub(super) there: Option<Collection>,
+    pub(super) existing: Option<Collection>,
     description: String,
     settings: Option<CollectionSettings>,
     pub(super) schema: Option<CollectionSchema>,
@@ -83,8 +83,8 @@ pub(super) struct Draft {
     pub(super) steps: Vec<Step>,
 }
 
-/// The spec of an index as a migration writes it.
-pub(super) fn specified(index: &WrittenIndex, basis: &Basis) -> Result<IndexSpec> {
+/// Converts an index of a migration file to a spec.
+pub(super) fn index_spec(index: &WrittenIndex, context: &Context) -> Result<IndexSpec> {
     let field = |name: &String| match name.strip_prefix('-') {
         Some(name) => SortField { field: name.into(), descending: true },
         None => SortField { field: name.clone(), descending: false },
@@ -93,7 +93,7 @@ pub(super) fn specified(index: &WrittenIndex, basis: &Basis) -> Result<IndexSpec
         name: index.name.clone(),
         fields: index.fields.iter().map(field).collect(),
         unique: index.unique,
-        filter: basis.filter(index.filter.as_ref())?,
+        filter: context.filter(index.filter.as_ref())?,
         text: index.text.clone().map(|language| TextIndex { language, ..TextIndex::default() }),
     })
 }
@@ -104,32 +104,32 @@ pub(super) fn is_within(name: &str, field: &str) -> bool {
 }
 
 /// The indexes of a collection, without those that its schema requires.
-fn own_indexes(there: &Collection) -> Vec<IndexSpec> {
-    let made = there.schema().map(|schema| schema.indexes()).unwrap_or_default();
-    let specs = there.indexes.iter().map(|index| index.spec());
-    specs.filter(|spec| !made.iter().any(|one| one.name == spec.name)).collect()
+fn explicit_indexes(existing: &Collection) -> Vec<IndexSpec> {
+    let required = existing.schema().map(|schema| schema.indexes()).unwrap_or_default();
+    let specs = existing.indexes.iter().map(|index| index.spec());
+    specs.filter(|spec| !required.iter().any(|one| one.name == spec.name)).collect()
 }
 
 impl Draft {
-    pub(super) fn of(there: Collection, basis: &mut Basis) -> Result<Self> {
-        let schema = there.schema().map(|schema| basis.digits.read("schema", schema.text())).transpose()?;
+    pub(super) fn for_existing(existing: Collection, context: &mut Context) -> Result<Self> {
+        let schema = existing.schema().map(|schema| context.digits.read("schema", schema.text())).transpose()?;
         Ok(Self {
-            name: there.name().into(),
+            name: existing.name().into(),
             description: String::new(),
             settings: None,
             before: schema.clone(),
             schema,
-            indexes: own_indexes(&there),
+            indexes: explicit_indexes(&existing),
             steps: vec![],
-            there: Some(there),
+            existing: Some(existing),
         })
     }
 
     /// The draft of a new collection.
-    pub(super) fn created(name: String, new: &NewCollection, basis: &Basis) -> Result<Self> {
+    pub(super) fn for_new_collection(name: String, new: &NewCollection, context: &Context) -> Result<Self> {
         Ok(Self {
             name,
-            there: None,
+            existing: None,
             description: new.description.clone(),
             settings: (new.ttl_seconds > 0).then(|| CollectionSettings {
                 ttl_ms: new.ttl_seconds.saturating_mul(1_000),
@@ -137,38 +137,38 @@ impl Draft {
             }),
             schema: new.schema.clone(),
             before: None,
-            indexes: new.indexes.iter().map(|index| specified(index, basis)).collect::<Result<_>>()?,
+            indexes: new.indexes.iter().map(|index| index_spec(index, context)).collect::<Result<_>>()?,
             steps: vec![],
         })
     }
 
-    fn schema_text(&self, basis: &Basis) -> Result<String> {
-        self.schema.as_ref().map_or_else(|| Ok(String::new()), |schema| basis.digits.written(schema))
+    fn schema_text(&self, context: &Context) -> Result<String> {
+        self.schema.as_ref().map_or_else(|| Ok(String::new()), |schema| context.digits.written(schema))
     }
 
     /// The declaration of the collection, if no documents are affected.
-    pub(super) fn declaration(&self, basis: &Basis) -> Result<Declaration> {
+    pub(super) fn declaration(&self, context: &Context) -> Result<Declaration> {
         Ok(Declaration {
             description: self.description.clone(),
             schema_hint: String::new(),
-            schema: Some(self.schema_text(basis)?),
+            schema: Some(self.schema_text(context)?),
             settings: self.settings,
             indexes: Some(self.indexes.clone()),
         })
     }
 
     /// What the collection will become once all of its documents have been checked.
-    pub(super) fn wanted(&self, basis: &Basis) -> Result<Wanted> {
-        let steps = self.steps.iter().map(|step| basis.exact(step)).collect::<Result<_>>()?;
-        Ok(Wanted { schema: self.schema_text(basis)?, indexes: self.indexes.clone(), steps })
+    pub(super) fn target(&self, context: &Context) -> Result<MigrationTarget> {
+        let steps = self.steps.iter().map(|step| context.stored_step(step)).collect::<Result<_>>()?;
+        Ok(MigrationTarget { schema: self.schema_text(context)?, indexes: self.indexes.clone(), steps })
     }
 
-    /// Whether existing documents have to be gone through.
-    pub(super) fn concerns_documents(&self) -> Result<bool> {
-        let Some(there) = &self.there else { return Ok(false) };
-        let before = own_indexes(there);
-        let fresh = check_all(&self.indexes)?.into_iter().any(|spec| !before.contains(&spec));
-        Ok(fresh || !self.steps.is_empty() || self.schema != self.before)
+    /// Whether the migration job has to scan the existing documents.
+    pub(super) fn affects_documents(&self) -> Result<bool> {
+        let Some(existing) = &self.existing else { return Ok(false) };
+        let before = explicit_indexes(existing);
+        let adds_index = check_all(&self.indexes)?.into_iter().any(|spec| !before.contains(&spec));
+        Ok(adds_index || !self.steps.is_empty() || self.schema != self.before)
     }
 
     pub(super) fn set_schema(&mut self, schema: &CollectionSchema) {
@@ -177,36 +177,36 @@ impl Draft {
 
     /// Adds an update of documents. Errors: `InvalidArgument` for an invalid filter, or one that compares a date with
     /// something else.
-    pub(super) fn update(&mut self, filter: &Value, update: &Value, basis: &Basis) -> Result<()> {
+    pub(super) fn update(&mut self, filter: &Value, update: &Value, context: &Context) -> Result<()> {
         let fields = self.schema.iter().flat_map(|schema| &schema.fields);
-        let of = |kinds: &[FieldType]| -> Vec<&String> {
+        let fields_of_type = |kinds: &[FieldType]| -> Vec<&String> {
             fields.clone().filter(|(_, rules)| kinds.contains(&rules.kind)).map(|(name, _)| name).collect()
         };
-        let dates = of(&[FieldType::Date, FieldType::Datetime]);
-        let moments = of(&[FieldType::Datetime]);
+        let dates = fields_of_type(&[FieldType::Date, FieldType::Datetime]);
+        let datetimes = fields_of_type(&[FieldType::Datetime]);
         let mut filter = filter.clone();
-        if basis.rules == Rules::MongoDb {
-            let matcher = Matcher::parse(&basis.digits.written(&filter)?)?;
+        if context.rules == Rules::MongoDb {
+            let matcher = Matcher::parse(&context.digits.written(&filter)?)?;
             matcher.check_dates(|path| dates.contains(&&path.to_string()))?;
-            filter = dated(&filter, &|name| moments.iter().any(|moment| *moment == name));
+            filter = mark_datetimes(&filter, &|name| datetimes.iter().any(|datetime| *datetime == name));
         }
-        self.steps.push(Step::Update { filter, update: update.clone(), rules: basis.rules });
+        self.steps.push(Step::Update { filter, update: update.clone(), rules: context.rules });
         Ok(())
     }
 
-    fn unknown(&self, what: &str, name: &str) -> Error {
+    fn not_found(&self, what: &str, name: &str) -> Error {
         Error::Refused(format!("{} has no {what} {name}", self.name))
     }
 
     /// Checks that no check and no partial index names a field that is removed or renamed. Errors: `Refused`.
-    fn check_unnamed(&self, field: &str) -> Result<()> {
-        let speaks = |text: &str| {
+    fn check_unused(&self, field: &str) -> Result<()> {
+        let mentions = |text: &str| {
             text.split(|one: char| !(one.is_alphanumeric() || matches!(one, '_' | '-' | '.')))
                 .any(|name| is_within(name, field))
         };
         let checks = self.schema.iter().flat_map(|schema| &schema.checks);
         let mut checks = checks.filter(|check| {
-            speaks(&check.that) || check.filter.as_ref().is_some_and(|filter| speaks(&filter.to_string()))
+            mentions(&check.that) || check.filter.as_ref().is_some_and(|filter| mentions(&filter.to_string()))
         });
         if let Some(check) = checks.next() {
             let name = &self.name;
@@ -215,7 +215,7 @@ impl Draft {
                 "the check {check:?} of {name} uses {field}: drop the check before this change, and add it again afterwards"
             )));
         }
-        match self.indexes.iter().find(|index| speaks(&index.filter)) {
+        match self.indexes.iter().find(|index| mentions(&index.filter)) {
             Some(index) => Err(Error::Refused(format!(
                 "the index {} of {} has a filter on {field}: drop the index before this change, and add it again afterwards",
                 index.name, self.name
@@ -224,8 +224,9 @@ impl Draft {
         }
     }
 
+    /// Renames a field in the schema, the indexes and the documents.
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<()> {
-        self.check_unnamed(from)?;
+        self.check_unused(from)?;
         let renamed =
             |name: &str| is_within(name, from).then(|| format!("{to}{}", name.get(from.len()..).unwrap_or_default()));
         if let Some(schema) = &mut self.schema {
@@ -241,15 +242,15 @@ impl Draft {
             }
         }
         for index in &mut self.indexes {
-            let own = index.name == auto_name(index);
-            let mut hit = false;
+            let has_auto_name = index.name == auto_name(index);
+            let mut is_affected = false;
             for by in &mut index.fields {
                 if let Some(new) = renamed(&by.field) {
                     by.field = new;
-                    hit = true;
+                    is_affected = true;
                 }
             }
-            if own && hit {
+            if has_auto_name && is_affected {
                 index.name = auto_name(index);
             }
         }
@@ -258,7 +259,7 @@ impl Draft {
     }
 
     pub(super) fn drop_field(&mut self, field: &str) -> Result<()> {
-        self.check_unnamed(field)?;
+        self.check_unused(field)?;
         if let Some(schema) = &mut self.schema {
             for (name, what) in [(&schema.primary_key, "primary key"), (&schema.owner_field, "owner field")] {
                 if !name.is_empty() && is_within(name, field) {
@@ -273,6 +274,7 @@ impl Draft {
         Ok(())
     }
 
+    /// Adds a field. Returns whether that is a breaking change: the field is required, and gets no value.
     pub(super) fn add_field(&mut self, field: &str, rules: &FieldRules, using: Option<&Using>) -> Result<bool> {
         let schema = self.schema.get_or_insert_default();
         if schema.fields.insert(field.into(), rules.clone()).is_some() {
@@ -284,19 +286,21 @@ impl Draft {
         Ok(breaking)
     }
 
+    /// Adds an index, and returns a description of the change.
     pub(super) fn add_index(&mut self, collection: &str, spec: IndexSpec) -> Result<String> {
         let name = if spec.name.is_empty() { auto_name(&spec) } else { spec.name.clone() };
         if self.indexes.iter().any(|one| one.name == name) {
             return Err(Error::Refused(format!("{} already has an index {name}", self.name)));
         }
-        let said = format!("{collection}: gets the index {name}");
+        let description = format!("{collection}: gets the index {name}");
         self.indexes.push(IndexSpec { name, ..spec });
-        Ok(said)
+        Ok(description)
     }
 
     pub(super) fn drop_index(&mut self, collection: &str, name: &str) -> Result<Planned> {
-        let at = self.indexes.iter().position(|index| index.name == name).ok_or_else(|| self.unknown("index", name))?;
-        let dropped = self.indexes.remove(at);
+        let position =
+            self.indexes.iter().position(|index| index.name == name).ok_or_else(|| self.not_found("index", name))?;
+        let dropped = self.indexes.remove(position);
         Ok(Planned { change: format!("{collection}: loses the index {name}"), breaking: dropped.unique })
     }
 
@@ -312,12 +316,13 @@ impl Draft {
     pub(super) fn drop_check(&mut self, name: &str) -> Result<()> {
         let checks = self.schema.as_ref().map_or(&[][..], |schema| &schema.checks);
         if !checks.iter().any(|check| check.name == name) {
-            return Err(self.unknown("check", name));
+            return Err(self.not_found("check", name));
         }
         self.schema.iter_mut().for_each(|schema| schema.checks.retain(|check| check.name != name));
         Ok(())
     }
 
+    /// Changes the rules or values of a field. A new type without `using` converts the existing values.
     pub(super) fn change_field(
         &mut self,
         field: &str,
@@ -328,8 +333,8 @@ impl Draft {
         if let Some(rules) = rules {
             let schema = self.schema.get_or_insert_default();
             let before = schema.fields.insert(field.into(), rules.clone());
-            let another = before.is_none_or(|before| before.kind != rules.kind);
-            kind = Some(rules.kind).filter(|kind| another && *kind != FieldType::Any);
+            let type_changes = before.is_none_or(|before| before.kind != rules.kind);
+            kind = Some(rules.kind).filter(|kind| type_changes && *kind != FieldType::Any);
         }
         match using.cloned().or_else(|| kind.map(Using::Type)) {
             Some(using) => self.steps.push(Step::Change { field: field.into(), using }),

@@ -2,7 +2,7 @@
 //! its version.
 //!
 //! A field exists if the schema or an index names it, if an earlier change creates it, or if a document has it. If the schema
-//! is open, it may also be in a document beyond those that were examined ([`LOOKED_AT`]), or the collection may still be
+//! is open, it may also be in a document beyond those that were examined ([`MAX_EXAMINED`]), or the collection may still be
 //! empty: then it is taken to exist.
 //!
 //! Changes that undo a migration are not checked: undoing must be possible whatever has happened to the documents since.
@@ -17,16 +17,16 @@ use crate::{
     query::value,
 };
 
-/// Most documents that are searched for a field.
-const LOOKED_AT: usize = 10_000;
-/// Most fields that the error names.
-const NAMED: usize = 20;
+/// Maximum number of documents that are searched for a field.
+const MAX_EXAMINED: usize = 10_000;
+/// Maximum number of fields that the error names.
+const MAX_LISTED_FIELDS: usize = 20;
 
 /// The result of searching the documents for a field.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum Presence {
     /// A document has it.
-    There,
+    Present,
     /// No document has it.
     Missing,
     /// There are no documents, or too many to search.
@@ -35,22 +35,23 @@ enum Found {
 
 impl Draft {
     /// Checks that a field exists. Errors: `Refused`.
-    pub(super) fn check_there(&self, view: &View, field: &str) -> Result<()> {
-        if self.names(field) {
+    pub(super) fn check_field_exists(&self, view: &View, field: &str) -> Result<()> {
+        if self.declares(field) {
             return Ok(());
         }
-        let found = self.there.as_ref().map_or(Ok(Found::Unknown), |there| look(view, there, field))?;
+        let presence =
+            self.existing.as_ref().map_or(Ok(Presence::Unknown), |existing| search_documents(view, existing, field))?;
         let schema = self.schema.as_ref();
         let is_closed = schema.is_some_and(|schema| schema.closed);
-        if found == Found::There || found == Found::Unknown && !is_closed {
+        if presence == Presence::Present || presence == Presence::Unknown && !is_closed {
             return Ok(());
         }
         let names: Vec<&str> = schema.into_iter().flat_map(|schema| schema.fields.keys()).map(String::as_str).collect();
-        let known = match names.get(..NAMED).unwrap_or(&names) {
+        let hint = match names.get(..MAX_LISTED_FIELDS).unwrap_or(&names) {
             [] => String::new(),
             some => format!("; its schema names {}", some.join(", ")),
         };
-        Err(Error::Refused(format!("{} has no field {field}{known}", self.name)))
+        Err(Error::Refused(format!("{} has no field {field}{hint}", self.name)))
     }
 
     /// Checks that the fields exist from which a new value is made. Errors: `Refused`.
@@ -58,43 +59,43 @@ impl Draft {
         let Some(Using::Template(template)) = using else { return Ok(()) };
         let template = template.replace("{{", "");
         let mut fields = template.split('{').skip(1).filter_map(|part| part.split_once('}'));
-        fields.try_for_each(|(field, _)| self.check_there(view, field.trim()))
+        fields.try_for_each(|(field, _)| self.check_field_exists(view, field.trim()))
     }
 
     /// Whether the schema or an index names the field or a part of it, or an earlier change may create it.
-    fn names(&self, field: &str) -> bool {
+    fn declares(&self, field: &str) -> bool {
         let schema = self.schema.iter().flat_map(|schema| {
             schema.fields.keys().chain([&schema.primary_key, &schema.owner_field]).map(String::as_str)
         });
         let indexes = self.indexes.iter().flat_map(|index| &index.fields).map(|by| by.field.as_str());
-        let is_made = |step: &Step| match step {
-            Step::Rename { to: made, .. } | Step::Fill { field: made, .. } | Step::Change { field: made, .. } => {
-                is_within(made, field) || is_within(field, made)
-            }
+        let creates_field = |step: &Step| match step {
+            Step::Rename { to: created, .. }
+            | Step::Fill { field: created, .. }
+            | Step::Change { field: created, .. } => is_within(created, field) || is_within(field, created),
             Step::Update { .. } => true,
             Step::Drop { .. } => false,
         };
-        schema.chain(indexes).any(|name| is_within(name, field)) || self.steps.iter().any(is_made)
+        schema.chain(indexes).any(|name| is_within(name, field)) || self.steps.iter().any(creates_field)
     }
 }
 
-fn look(view: &View, there: &Collection, field: &str) -> Result<Found> {
+fn search_documents(view: &View, existing: &Collection, field: &str) -> Result<Presence> {
     let names = path::segments("field", field)?;
-    let mut looked_at = 0;
+    let mut examined = 0;
     let mut start = Vec::new();
     loop {
-        let records = view.records(there.documents(), &start, None, limits::PAGE_MAX)?;
+        let records = view.records(existing.documents(), &start, None, limits::PAGE_MAX)?;
         for (key, record) in &records {
-            if value::find(there.opened(view, key, record)?.text(), &names).is_some() {
-                return Ok(Found::There);
+            if value::find(existing.decode(view, key, record)?.text(), &names).is_some() {
+                return Ok(Presence::Present);
             }
             start = successor(&key.user_bytes());
         }
-        looked_at += records.len();
+        examined += records.len();
         match records.len() {
-            _ if looked_at == 0 || looked_at >= LOOKED_AT => return Ok(Found::Unknown),
+            _ if examined == 0 || examined >= MAX_EXAMINED => return Ok(Presence::Unknown),
             limits::PAGE_MAX => {}
-            _ => return Ok(Found::Missing),
+            _ => return Ok(Presence::Missing),
         }
     }
 }

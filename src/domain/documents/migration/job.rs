@@ -16,22 +16,22 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_store::codec::Kind;
 
-use super::{HEADS, Head, SCOPE, StoredMigration, Task, Work, head, stored};
+use super::{HEAD_PREFIX, Head, SCOPE, StoredMigration, Task, Work, read_head, read_record};
 use crate::{
     documents::{
         collection::{Collection, migrating, record_key},
-        index::{self, build::entered},
+        index::{self, build::checked_entries},
         schema::Link,
     },
     scopes::Scopes,
     search::backfill::{self, BackfillTarget, Checkpoint, Violation, reindexed},
 };
 
-/// The job.
-pub type Migrate = backfill::Build<Moving>;
+/// The background job that validates and reindexes the documents of migrating collections.
+pub type Migrate = backfill::Build<MigratingCollection>;
 
 /// A collection whose documents the job goes through.
-pub struct Moving {
+pub struct MigratingCollection {
     service: String,
     head: Head,
     name: String,
@@ -44,36 +44,36 @@ pub struct Moving {
 /// The service to which the record of a [`Head`] belongs; `None`: the key is of another record.
 fn service_of(key: &Key) -> Option<String> {
     let user = key.user_bytes();
-    let (front, service) = user.split_first()?;
-    (*front == HEADS).then(|| String::from_utf8_lossy(service).into_owned())
+    let (prefix, service) = user.split_first()?;
+    (*prefix == HEAD_PREFIX).then(|| String::from_utf8_lossy(service).into_owned())
 }
 
 fn references(links: &[Link]) -> Vec<Reference> {
     links.iter().map(|link| link.reference.clone()).collect()
 }
 
-impl BackfillTarget for Moving {
+impl BackfillTarget for MigratingCollection {
     const PROGRESS: ScopeId = SCOPE;
 
     fn checkpoint(view: &View, key: &Key, _: &Record) -> Result<Option<Checkpoint>> {
         if service_of(key).is_none() {
             return Ok(None);
         }
-        let Some((Head { work: Some(work), .. }, _)) = stored::<Head>(view, key, Kind::MigrationHead)? else {
+        let Some((Head { work: Some(work), .. }, _)) = read_record::<Head>(view, key, Kind::MigrationHead)? else {
             return Ok(None);
         };
-        let open = work.tasks.into_iter().filter(|_| !work.paused);
-        let unfinished = |Task { collection: home, done: built, behind, .. }| {
-            behind.map(|behind| Checkpoint { target: home, processed: built, last_key: behind })
+        let active = work.tasks.into_iter().filter(|_| !work.paused);
+        let checkpoint = |Task { collection: name, done: built, behind, .. }| {
+            behind.map(|behind| Checkpoint { target: name, processed: built, last_key: behind })
         };
-        Ok(open.filter_map(unfinished).next())
+        Ok(active.filter_map(checkpoint).next())
     }
 
-    fn find(view: &View, key: &Key, home: &str) -> Result<Option<Self>> {
+    fn find(view: &View, key: &Key, name: &str) -> Result<Option<Self>> {
         let Some(service) = service_of(key) else { return Ok(None) };
-        let (head, _) = head(view, &service)?;
-        let collection = Collection::find(view, home)?;
-        Ok(Some(Self { service, head, name: home.into(), collection, oldest: Cell::new(u32::MAX) }))
+        let (head, _) = read_head(view, &service)?;
+        let collection = Collection::find(view, name)?;
+        Ok(Some(Self { service, head, name: name.into(), collection, oldest: Cell::new(u32::MAX) }))
     }
 
     fn guard(&self) -> Compare {
@@ -94,14 +94,14 @@ impl BackfillTarget for Moving {
         record: &Record,
     ) -> Result<std::result::Result<Option<Operation>, Violation>> {
         let Some(collection) = &self.collection else { return Ok(Ok(None)) };
-        let unfit = |why| Ok(Err(Violation { progress: key.clone(), why }));
+        let violation = |why| Ok(Err(Violation { progress: key.clone(), why }));
         self.oldest.set(self.oldest.get().min(collection.shape_of(view, key, record)?));
-        let opened = collection.opened(view, key, record)?;
-        let document = opened.document(record);
-        let future = match collection.future(&document) {
-            Ok(future) => future,
+        let decoded = collection.decode(view, key, record)?;
+        let document = decoded.document(record);
+        let migrated = match collection.migrate_document(&document) {
+            Ok(migrated) => migrated,
             Err(Misfit { id, field, rule }) => {
-                return unfit(format!("{field} {rule} (in document {id} of {})", self.name));
+                return violation(format!("{field} {rule} (in document {id} of {})", self.name));
             }
         };
         let mut entries = match index::entries(&collection.indexes, &document) {
@@ -109,22 +109,22 @@ impl BackfillTarget for Moving {
             // The migration has already taken effect, and this pass only removes references, so the document keeps the
             // entries that it has.
             Err(_) if self.head.work.as_ref().is_some_and(|work| work.ends) => record.entries.clone(),
-            Err(error) => return unfit(format!("{error} (in document {} of {})", opened.id, self.name)),
+            Err(error) => return violation(format!("{error} (in document {} of {})", decoded.id, self.name)),
         };
-        if let Some(future) = &future {
-            let new = collection.next().into_iter().flat_map(|next| &next.indexes);
-            match entered(view, key, &opened.id, new, &future.document(&document))? {
+        if let Some(migrated) = &migrated {
+            let new = collection.pending_migration().into_iter().flat_map(|next| &next.indexes);
+            match checked_entries(view, key, &decoded.id, new, &migrated.document(&document))? {
                 Ok(new) => entries.extend(new),
-                Err(Violation { why, .. }) => return unfit(format!("{why} (in {})", self.name)),
+                Err(Violation { why, .. }) => return violation(format!("{why} (in {})", self.name)),
             }
         }
-        let links = migrating::linked(collection.links_of(opened.text()), future);
+        let links = migrating::all_links(collection.links_of(decoded.text()), migrated);
         for Link { reference, field, collection } in &links {
             if !record.references.contains(reference) && view.record(&reference.key)?.is_none() {
                 let missing = String::from_utf8_lossy(&reference.key.user_bytes()).into_owned();
-                let id = &opened.id;
+                let id = &decoded.id;
                 let name = &self.name;
-                return unfit(format!(
+                return violation(format!(
                     "{field} refers to {missing}, which {collection} has not (in document {id} of {name})"
                 ));
             }
@@ -134,8 +134,8 @@ impl BackfillTarget for Moving {
             return Ok(Ok(reindexed(key, record, entries)));
         }
         // To callers the document has not changed, so it keeps the time of its last write.
-        let updated_at_ms = opened.updated_at_ms(record);
-        let value = collection.seal(&opened.owner, opened.text(), updated_at_ms);
+        let updated_at_ms = decoded.updated_at_ms(record);
+        let value = collection.encode(&decoded.owner, decoded.text(), updated_at_ms);
         Ok(Ok(Some(Operation::Put { key: key.clone(), put: Put { entries, references, ..Put::value(value) } })))
     }
 
@@ -151,8 +151,8 @@ impl BackfillTarget for Moving {
         behind: Option<Bytes>,
     ) -> Result<(Vec<Compare>, Vec<Operation>)> {
         let mut head = self.head.clone();
-        let lost = || view.fault(Fault::bug(format!("a migration of {} has no work", self.service)));
-        let work = head.work.as_mut().ok_or_else(lost)?;
+        let no_work = || view.fault(Fault::bug(format!("a migration of {} has no work", self.service)));
+        let work = head.work.as_mut().ok_or_else(no_work)?;
         if let Some(task) = work.tasks.iter_mut().find(|task| task.collection == self.name) {
             task.done = built;
             task.behind = behind;
@@ -169,13 +169,13 @@ impl BackfillTarget for Moving {
     }
 }
 
-/// Turns the collections into what they are to become, all at once.
+/// Commits a migration: switches all of its collections to their new definitions in one transaction.
 fn take_effect(view: &View, service: &str, work: Work) -> Result<(Vec<Compare>, Vec<Operation>)> {
     let (migration, _) = StoredMigration::find(view, service, work.version)?;
     let applied = if work.back { migration.after } else { work.version };
     tracing::info!(service, migration = work.version, undone = work.back, "a migration has taken effect");
-    end(view, service, applied, work, migration, |collection, scopes, task| {
-        collection.turned(scopes, task.done, task.oldest)
+    finish(view, service, applied, work, migration, |collection, scopes, task| {
+        collection.commit_migration(scopes, task.done, task.oldest)
     })
 }
 
@@ -187,18 +187,18 @@ pub(super) fn give_up(view: &View, service: &str, head: Head, why: &str) -> Resu
     let (migration, _) = StoredMigration::find(view, service, work.version)?;
     tracing::warn!(service, migration = work.version, why, "a migration failed or was cancelled");
     let migration = StoredMigration { failed: why.into(), ..migration };
-    end(view, service, applied, work, migration, |collection, scopes, _| Ok(collection.stayed(scopes)))
+    finish(view, service, applied, work, migration, |collection, scopes, _| Ok(collection.abort_migration(scopes)))
 }
 
-/// Ends a migration, after which version `applied` is in effect. `becomes` makes the final collection of each. Where
-/// references differ, the documents are gone through once more, to remove those that they do not need any more.
-fn end(
+/// Ends a migration, after which version `applied` is in effect. `finalize` commits or aborts it for one collection.
+/// Collections whose references differ get a cleanup pass, which removes the obsolete ones.
+fn finish(
     view: &View,
     service: &str,
     applied: u64,
     work: Work,
     migration: StoredMigration,
-    becomes: impl Fn(&Collection, &mut Scopes, &Task) -> Result<(Collection, Vec<Operation>)>,
+    finalize: impl Fn(&Collection, &mut Scopes, &Task) -> Result<(Collection, Vec<Operation>)>,
 ) -> Result<(Vec<Compare>, Vec<Operation>)> {
     let mut scopes = Scopes::read(view)?;
     let mut guards = vec![scopes.guard()];
@@ -207,12 +207,12 @@ fn end(
     for task in &work.tasks {
         let collection = Collection::existing(view, &task.collection)?;
         guards.push(collection.guard());
-        if collection.refers_otherwise() {
+        if collection.changes_references() {
             tasks.push(Task::new(&task.collection));
         }
-        let (now, needed) = becomes(&collection, &mut scopes, task)?;
-        operations.extend(needed);
-        operations.push(now.put());
+        let (finalized, index_operations) = finalize(&collection, &mut scopes, task)?;
+        operations.extend(index_operations);
+        operations.push(finalized.put());
     }
     operations.push(migration.put(service, work.version));
     let rest = (!tasks.is_empty()).then_some(Work { ends: true, paused: false, tasks, ..work });

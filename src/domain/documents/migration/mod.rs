@@ -2,10 +2,10 @@
 //! undone.
 //!
 //! A migration that affects no existing documents is one transaction. Otherwise each collection notes what it is to become
-//! ([`next`](super::collection)), and the leader runs a job ([`run`]) through its documents. The job checks that each of them
-//! can be migrated, and gives it the index entries and references that it will need. Once all have been checked, a single
-//! transaction turns the collections into what they are to become. So at no time are some documents migrated and others not.
-//! If one of them cannot be migrated, or the migration is cancelled, everything stays as it was.
+//! ([`migrating`](super::collection::migrating)), and the leader runs a job ([`job`]) through its documents. The job checks
+//! that each of them can be migrated, and gives it the index entries and references that it will need. Once all have been
+//! checked, a single transaction turns the collections into what they are to become. So at no time are some documents
+//! migrated and others not. If one of them cannot be migrated, or the migration is cancelled, everything stays as it was.
 //!
 //! What is written in the meantime must fit the collection both before and after the migration. Otherwise it is refused, with
 //! the migration that is in its way.
@@ -43,21 +43,22 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 pub use self::job::Migrate;
-use self::{draft::Basis, plan::Plan};
+use self::{draft::Context, plan::Plan};
 pub use super::shape::Rules;
 use super::{access::Actor, collection::Declaring};
 use crate::{Write, check, yaml};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::MIGRATIONS, NO_SCOPE);
 /// The key prefix of the records that say how far a service is ([`Head`]).
-const HEADS: u8 = b'h';
-const MIGRATIONS: u8 = b'm';
+const HEAD_PREFIX: u8 = b'h';
+/// The key prefix of the records that hold a [`StoredMigration`].
+const MIGRATION_PREFIX: u8 = b'm';
 /// Largest migration, in bytes.
-const BYTES: usize = 256 << 10;
-/// Most changes of a migration.
-const CHANGES: usize = 256;
-/// Stands in place of the changes that would undo a migration, if it cannot be undone.
-const NEVER: &str = "irreversible";
+const MAX_BYTES: usize = 256 << 10;
+/// Maximum number of changes of a migration.
+const MAX_CHANGES: usize = 256;
+/// The value of `down` for a migration that cannot be undone.
+const IRREVERSIBLE: &str = "irreversible";
 
 /// The migrations of a service. Frozen (kind `MigrationHead`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,8 +75,8 @@ struct Work {
     /// Whether it is being undone.
     back: bool,
     paused: bool,
-    /// Whether it has already taken effect or was given up. Its documents are then gone through once more, to remove
-    /// references that they only needed for it.
+    /// Whether this is the cleanup pass after the migration took effect or was abandoned. It removes the references that
+    /// documents needed only during the migration.
     ends: bool,
     tasks: Vec<Task>,
 }
@@ -87,9 +88,9 @@ struct Task {
     collection: String,
     /// Documents that have been processed.
     done: u64,
-    /// The id of the last of them; `None`: all have been processed.
+    /// The id of the last processed document; `None` once all are processed.
     behind: Option<Bytes>,
-    /// The oldest shape among them.
+    /// The oldest shape among the processed documents.
     oldest: u32,
 }
 
@@ -102,9 +103,9 @@ struct StoredMigration {
     author: String,
     /// The version that was in effect before it.
     after: u64,
-    /// Whether it was last being undone, and not applied.
+    /// Whether the last attempt was to undo it, not to apply it.
     back: bool,
-    /// Why that failed; empty: it did not fail.
+    /// Why the last attempt failed; empty if it did not.
     failed: String,
 }
 
@@ -115,29 +116,30 @@ impl Task {
 }
 
 fn head_key(service: &str) -> Key {
-    SCOPE.key(&[&[HEADS], service.as_bytes()].concat())
+    SCOPE.key(&[&[HEAD_PREFIX], service.as_bytes()].concat())
 }
 
-fn front(service: &str) -> Vec<u8> {
-    let mut front = vec![MIGRATIONS];
-    key::escape(&mut front, service.as_bytes());
-    front
+fn key_prefix(service: &str) -> Vec<u8> {
+    let mut prefix = vec![MIGRATION_PREFIX];
+    key::escape(&mut prefix, service.as_bytes());
+    prefix
 }
 
 fn migration_key(service: &str, version: u64) -> Key {
-    SCOPE.key(&[front(service).as_slice(), &version.to_be_bytes()].concat())
+    SCOPE.key(&[key_prefix(service).as_slice(), &version.to_be_bytes()].concat())
 }
 
 /// A decoded record of this module; `None` if there is none.
-fn stored<T: serde::de::DeserializeOwned>(view: &View, key: &Key, kind: Kind) -> Result<Option<(T, Record)>> {
+fn read_record<T: serde::de::DeserializeOwned>(view: &View, key: &Key, kind: Kind) -> Result<Option<(T, Record)>> {
     let Some(record) = view.record(key)? else { return Ok(None) };
-    let broken = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
-    Ok(Some((codec::decode(kind, &record.value).map_err(broken)?, record)))
+    let corrupt = |error| view.fault(Fault::bug(format!("the record {key} cannot be read: {error}")));
+    Ok(Some((codec::decode(kind, &record.value).map_err(corrupt)?, record)))
 }
 
-fn head(view: &View, service: &str) -> Result<(Head, Compare)> {
+/// The migration state of a service, and a guard that it is unchanged.
+fn read_head(view: &View, service: &str) -> Result<(Head, Compare)> {
     let key = head_key(service);
-    let (head, revision) = stored::<Head>(view, &key, Kind::MigrationHead)?
+    let (head, revision) = read_record::<Head>(view, &key, Kind::MigrationHead)?
         .map_or_else(Default::default, |(head, record)| (head, record.mod_revision));
     Ok((head, Compare::written_at(key, revision)))
 }
@@ -146,12 +148,12 @@ impl Head {
     /// The versions that are in effect: the last one, and each that preceded it. A version that was undone is not among them,
     /// even if a later one is in effect.
     fn in_effect(&self, view: &View, service: &str) -> Result<BTreeSet<u64>> {
-        let mut all = BTreeSet::new();
+        let mut versions = BTreeSet::new();
         let mut last = self.applied;
-        while last > 0 && all.insert(last) {
+        while last > 0 && versions.insert(last) {
             last = StoredMigration::find(view, service, last)?.0.after;
         }
-        Ok(all)
+        Ok(versions)
     }
 
     fn put(&self, service: &str) -> Operation {
@@ -163,7 +165,7 @@ impl StoredMigration {
     fn find(view: &View, service: &str, version: u64) -> Result<(Self, Record)> {
         let key = migration_key(service, version);
         let missing = || Error::NotFound { kind: kind::MIGRATION, name: format!("{version} of {service}") };
-        stored(view, &key, Kind::Migration)?.ok_or_else(missing)
+        read_record(view, &key, Kind::Migration)?.ok_or_else(missing)
     }
 
     fn put(&self, service: &str, version: u64) -> Operation {
@@ -171,8 +173,8 @@ impl StoredMigration {
         Operation::Put { key: migration_key(service, version), put }
     }
 
-    /// The migration as callers see it. `in_effect`: the versions that are.
-    fn shown(self, head: &Head, in_effect: &BTreeSet<u64>, version: u64, record: &Record) -> Migration {
+    /// The migration as callers see it. `in_effect`: all versions that are currently applied.
+    fn describe(self, head: &Head, in_effect: &BTreeSet<u64>, version: u64, record: &Record) -> Migration {
         let Self { name, text, author, back, failed, .. } = self;
         let work = head.work.as_ref().filter(|work| work.version == version);
         let state = match work {
@@ -198,13 +200,15 @@ impl StoredMigration {
 }
 
 fn service_of(actor: &Actor) -> Result<&str> {
-    actor.named().ok_or_else(|| Error::invalid("service", "", "must name the service whose migrations are meant"))
+    actor
+        .default_service()
+        .ok_or_else(|| Error::invalid("service", "", "must name the service whose migrations are meant"))
 }
 
-/// Parses a migration from YAML or JSON. Also answers the exact digits of its numbers. Errors: `InvalidArgument` with the
-/// place.
-fn read(text: &str) -> Result<(MigrationFile, Digits)> {
-    check::check_length("migration", text.len(), BYTES)?;
+/// Parses a migration from YAML or JSON. Also returns the exact digits of its numbers. Errors: `InvalidArgument` with the
+/// location.
+fn parse_file(text: &str) -> Result<(MigrationFile, Digits)> {
+    check::check_length("migration", text.len(), MAX_BYTES)?;
     let refused = |error| FileKind::Migration.refused("migration", text, error);
     let unreadable = |error| refused(Error::invalid("migration", "", format!("must be YAML or JSON: {error}")));
     let json = yaml::json(text).map_err(unreadable)?;
@@ -212,11 +216,11 @@ fn read(text: &str) -> Result<(MigrationFile, Digits)> {
     parsed::<MigrationFile>("migration", &json).map_err(refused)?;
     let mut digits = Digits::default();
     let file: MigrationFile = digits.read("migration", &json)?;
-    check::check_count("migration.up", file.up.len(), CHANGES)?;
+    check::check_count("migration.up", file.up.len(), MAX_CHANGES)?;
     match &file.down {
-        Down::Changes(changes) => check::check_count("migration.down", changes.len(), CHANGES)?,
-        Down::Never(word) if word != NEVER => {
-            let rule = format!("must be a list of changes, or the word {NEVER}");
+        Down::Changes(changes) => check::check_count("migration.down", changes.len(), MAX_CHANGES)?,
+        Down::Never(word) if word != IRREVERSIBLE => {
+            let rule = format!("must be a list of changes, or the word {IRREVERSIBLE}");
             return Err(Error::invalid("migration.down", word, rule));
         }
         Down::Never(_) => {}
@@ -234,10 +238,10 @@ fn check_idle(service: &str, head: &Head) -> Result<()> {
     }
 }
 
-/// Checks that the documents of a service are not being gone through by a migration, not even by one that has already taken
-/// effect. Answers the guard on that. Errors: `Refused`.
-pub(super) fn check_none(view: &View, service: &str) -> Result<Compare> {
-    let (head, guard) = head(view, service)?;
+/// Checks that no migration of a service is running, not even its cleanup pass, and returns a guard on that. Errors:
+/// `Refused`.
+pub(super) fn check_none_running(view: &View, service: &str) -> Result<Compare> {
+    let (head, guard) = read_head(view, service)?;
     check_idle(service, &head).map(|()| guard)
 }
 
@@ -246,7 +250,7 @@ pub fn text(view: &View, actor: &Actor, version: u64) -> Result<String> {
     StoredMigration::find(view, service_of(actor)?, version).map(|(migration, _)| migration.text)
 }
 
-/// Begins a migration whose updates follow these rules. Answers the write and what the migration will do; `None`: it is
+/// Begins a migration whose updates follow these rules. Returns the write and what the migration will do; `None`: it is
 /// already in effect.
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied`; `NotFound` for a collection; `Refused` if another migration is under way,
@@ -256,18 +260,18 @@ pub fn begin(
     view: &View,
     actor: &Actor,
     new: &NewMigration,
-    by: &str,
+    author: &str,
     rules: Rules,
 ) -> Result<(Option<Write>, Vec<Planned>)> {
     let service = service_of(actor)?;
-    let (file, digits) = read(&new.text)?;
+    let (file, digits) = parse_file(&new.text)?;
     let text = digits.written(&file)?;
     let NewMigration { version, after, .. } = *new;
     check::check_name("name", &new.name, limits::ID_BYTES)?;
     if version == 0 {
         return Err(Error::invalid("version", "0", "must be greater than 0"));
     }
-    let (mut head, guard) = head(view, service)?;
+    let (mut head, guard) = read_head(view, service)?;
     if version <= head.applied {
         if !head.in_effect(view, service)?.contains(&version) {
             return Err(Error::Refused(format!(
@@ -276,8 +280,8 @@ pub fn begin(
                 head.applied
             )));
         }
-        let (there, _) = StoredMigration::find(view, service, version)?;
-        return match MigrationFile::is_same(&there.text, &text) {
+        let (existing, _) = StoredMigration::find(view, service, version)?;
+        return match MigrationFile::is_same(&existing.text, &text) {
             true => Ok((None, vec![])),
             false => Err(Error::Refused(format!(
                 "migration {version} of {service} was changed since it was applied: restore its text, and write the \
@@ -297,19 +301,19 @@ pub fn begin(
             ),
         }));
     }
-    let basis = Basis { digits, rules, is_undone: false };
-    let plan = Plan::new(view, actor, &file.up, basis)?;
+    let context = Context { digits, rules, is_undo: false };
+    let plan = Plan::new(view, actor, &file.up, context)?;
     let planned = plan.planned.clone();
     let name = new.name.clone();
-    let migration = StoredMigration { name, text, author: by.into(), after, back: false, failed: String::new() };
-    let write = carry_out(view, actor, &mut head, guard, version, &migration, plan)?;
+    let migration = StoredMigration { name, text, author: author.into(), after, back: false, failed: String::new() };
+    let write = execute_plan(view, actor, &mut head, guard, version, &migration, plan)?;
     Ok((Some(write), planned))
 }
 
-/// Begins to undo a migration. Errors: as of [`begin`]; `Refused` if it is not the last one in effect, or cannot be undone.
+/// Begins to undo a migration. Errors: see [`begin`]; `Refused` if it is not the last one in effect, or cannot be undone.
 pub fn undo(view: &View, actor: &Actor, version: u64, rules: Rules) -> Result<(Write, Vec<Planned>)> {
     let service = service_of(actor)?;
-    let (mut head, guard) = head(view, service)?;
+    let (mut head, guard) = read_head(view, service)?;
     check_idle(service, &head)?;
     if version != head.applied || version == 0 {
         let applied = head.applied;
@@ -321,20 +325,20 @@ pub fn undo(view: &View, actor: &Actor, version: u64, rules: Rules) -> Result<(W
         }));
     }
     let (migration, _) = StoredMigration::find(view, service, version)?;
-    let (MigrationFile { down: Down::Changes(changes), .. }, digits) = read(&migration.text)? else {
+    let (MigrationFile { down: Down::Changes(changes), .. }, digits) = parse_file(&migration.text)? else {
         return Err(Error::Refused(format!(
-            "migration {version} of {service} is marked {NEVER}: restore a backup, or write a new migration that repairs the data"
+            "migration {version} of {service} is marked {IRREVERSIBLE}: restore a backup, or write a new migration that repairs the data"
         )));
     };
-    let plan = Plan::new(view, actor, &changes, Basis { digits, rules, is_undone: true })?;
+    let plan = Plan::new(view, actor, &changes, Context { digits, rules, is_undo: true })?;
     let planned = plan.planned.clone();
     let migration = StoredMigration { back: true, failed: String::new(), ..migration };
-    let write = carry_out(view, actor, &mut head, guard, version, &migration, plan)?;
+    let write = execute_plan(view, actor, &mut head, guard, version, &migration, plan)?;
     Ok((write, planned))
 }
 
 /// Carries out a plan in one transaction if no documents are affected, and else begins the job that goes through them.
-fn carry_out(
+fn execute_plan(
     view: &View,
     actor: &Actor,
     head: &mut Head,
@@ -343,57 +347,60 @@ fn carry_out(
     migration: &StoredMigration,
     plan: Plan,
 ) -> Result<Write> {
-    let Plan { drafts, dropped, basis, .. } = plan;
+    let Plan { drafts, dropped, context, .. } = plan;
     let service = service_of(actor)?;
-    let mut all = Declaring::new(view, actor)?;
-    let mut concerned = Vec::new();
+    let mut batch = Declaring::new(view, actor)?;
+    let mut affected = Vec::new();
     for draft in &drafts {
-        let there = draft.there.as_ref();
-        let holds = there.map_or(Ok(false), |there| {
-            view.records(there.documents(), &[], None, 1).map(|documents| !documents.is_empty())
+        let existing = draft.existing.as_ref();
+        let has_documents = existing.map_or(Ok(false), |existing| {
+            view.records(existing.documents(), &[], None, 1).map(|documents| !documents.is_empty())
         });
-        if holds? && draft.concerns_documents()? {
-            concerned.push(draft.name.as_str());
+        if has_documents? && draft.affects_documents()? {
+            affected.push(draft.name.as_str());
         }
     }
-    if concerned.is_empty() {
+    if affected.is_empty() {
         for name in &dropped {
-            all.drop(name)?;
+            batch.drop(name)?;
         }
         for draft in &drafts {
-            all.add(&draft.name, &draft.declaration(&basis)?, true)?;
+            batch.add(&draft.name, &draft.declaration(&context)?, true)?;
             // This relies on the collection having no documents, so it is guarded by that.
-            let scope = draft.there.as_ref().filter(|_| draft.concerns_documents().unwrap_or(true));
-            all.also(
-                scope.map(|there| Compare::unchanged_since(there.documents(), view.revision())).into_iter().collect(),
+            let scope = draft.existing.as_ref().filter(|_| draft.affects_documents().unwrap_or(true));
+            batch.extend(
+                scope
+                    .map(|existing| Compare::unchanged_since(existing.documents(), view.revision()))
+                    .into_iter()
+                    .collect(),
                 vec![],
             );
         }
         head.applied = if migration.back { migration.after } else { version };
     } else {
-        if !dropped.is_empty() || drafts.iter().any(|draft| draft.there.is_none()) {
+        if !dropped.is_empty() || drafts.iter().any(|draft| draft.existing.is_none()) {
             let rule = format!(
                 "this migration has to rewrite the documents of {}, so it cannot create or drop collections at the \
                  same time: do that in a migration of its own",
-                concerned.join(", ")
+                affected.join(", ")
             );
             return Err(Error::Refused(rule));
         }
         for draft in &drafts {
-            all.prepare(&draft.name, version, &draft.wanted(&basis)?)?;
+            batch.prepare(&draft.name, version, &draft.target(&context)?)?;
         }
         let tasks = drafts.iter().map(|draft| Task::new(&draft.name)).collect();
         head.work = Some(Work { version, back: migration.back, paused: false, ends: false, tasks });
     }
-    all.also(vec![guard], vec![head.put(service), migration.put(service, version)]);
-    all.write().ok_or_else(|| Error::Unexpected("a migration that writes nothing".into()))
+    batch.extend(vec![guard], vec![head.put(service), migration.put(service, version)]);
+    batch.write().ok_or_else(|| Error::Unexpected("a migration that writes nothing".into()))
 }
 
 /// Pauses, resumes or cancels a migration that is under way. Errors: `Refused` if there is none, or if it has already taken
 /// effect.
 pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
     let service = service_of(actor)?;
-    let (mut head, guard) = head(view, service)?;
+    let (mut head, guard) = read_head(view, service)?;
     let Some(work) = head.work.as_mut().filter(|work| !work.ends) else {
         return Err(Error::Refused(format!("no migration of {service} is under way")));
     };
@@ -409,15 +416,15 @@ pub fn steer(view: &View, actor: &Actor, steer: Steer) -> Result<Write> {
     Ok(Write::guarded(vec![guard], vec![head.put(service)]))
 }
 
-/// A page of the migrations that a service has begun, in the order of their versions, beginning behind `version`. Also
-/// answers whether there are more.
+/// A page of the migrations that a service has begun, in the order of their versions, beginning after `version`. Also returns
+/// whether there are more.
 pub fn list(view: &View, actor: &Actor, version: u64) -> Result<(Vec<Migration>, bool)> {
     let service = service_of(actor)?;
-    let (head, _) = head(view, service)?;
-    let front = front(service);
+    let (head, _) = read_head(view, service)?;
+    let prefix = key_prefix(service);
     let in_effect = head.in_effect(view, service)?;
-    let start = [front.as_slice(), &version.saturating_add(1).to_be_bytes()].concat();
-    let records = view.records(SCOPE, &start, prefix_end(&front).as_deref(), limits::PAGE_MAX)?;
+    let start = [prefix.as_slice(), &version.saturating_add(1).to_be_bytes()].concat();
+    let records = view.records(SCOPE, &start, prefix_end(&prefix).as_deref(), limits::PAGE_MAX)?;
     let mut found = Vec::new();
     let mut bytes = 0;
     let count = records.len();
@@ -425,13 +432,13 @@ pub fn list(view: &View, actor: &Actor, version: u64) -> Result<(Vec<Migration>,
         if bytes >= limits::PAGE_BYTES {
             return Ok((found, true));
         }
-        let broken = |why: String| view.fault(Fault::bug(format!("the record {key} cannot be read: {why}")));
+        let corrupt = |why: String| view.fault(Fault::bug(format!("the record {key} cannot be read: {why}")));
         let migration: StoredMigration =
-            codec::decode(Kind::Migration, &record.value).map_err(|error| broken(error.to_string()))?;
+            codec::decode(Kind::Migration, &record.value).map_err(|error| corrupt(error.to_string()))?;
         let user = key.user_bytes();
-        let version = user.last_chunk::<8>().ok_or_else(|| broken("its key is malformed".into()))?;
+        let version = user.last_chunk::<8>().ok_or_else(|| corrupt("its key is malformed".into()))?;
         bytes += record.value.len();
-        found.push(migration.shown(&head, &in_effect, u64::from_be_bytes(*version), &record));
+        found.push(migration.describe(&head, &in_effect, u64::from_be_bytes(*version), &record));
     }
     Ok((found, count == limits::PAGE_MAX))
 }

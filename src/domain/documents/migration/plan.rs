@@ -9,7 +9,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::draft::{Basis, Draft, specified};
+use super::draft::{Context, Draft, index_spec};
 use crate::documents::{access::Actor, collection::Collection};
 
 /// The result of all changes.
@@ -20,17 +20,17 @@ pub(super) struct Plan {
     /// Full names of the collections that are dropped.
     pub(super) dropped: Vec<String>,
     pub(super) planned: Vec<Planned>,
-    pub(super) basis: Basis,
+    pub(super) context: Context,
 }
 
 impl Plan {
-    pub(super) fn new(view: &View, actor: &Actor, changes: &[Change], basis: Basis) -> Result<Self> {
-        let mut plan = Self { basis, ..Self::default() };
-        for (at, change) in changes.iter().enumerate() {
+    pub(super) fn new(view: &View, actor: &Actor, changes: &[Change], context: Context) -> Result<Self> {
+        let mut plan = Self { context, ..Self::default() };
+        for (index, change) in changes.iter().enumerate() {
             let planned = plan.add(view, actor, change).map_err(|error| match error {
-                Error::Refused(why) => Error::Refused(format!("change {}: {why}", at + 1)),
+                Error::Refused(why) => Error::Refused(format!("change {}: {why}", index + 1)),
                 Error::InvalidArgument { field, value, rule } => {
-                    Error::InvalidArgument { field: format!("change {}: {field}", at + 1), value, rule }
+                    Error::InvalidArgument { field: format!("change {}: {field}", index + 1), value, rule }
                 }
                 error => error,
             })?;
@@ -40,26 +40,26 @@ impl Plan {
     }
 
     fn draft(&mut self, view: &View, actor: &Actor, name: &str) -> Result<&mut Draft> {
-        let at = self.position(view, actor, name)?;
-        self.drafts.get_mut(at).ok_or_else(|| Error::Unexpected("a draft that is not there".into()))
+        let index = self.position(view, actor, name)?;
+        self.drafts.get_mut(index).ok_or_else(|| Error::Unexpected("a draft that is not there".into()))
     }
 
     /// The index of a collection's draft.
     fn position(&mut self, view: &View, actor: &Actor, name: &str) -> Result<usize> {
-        let full = own_name(actor, name)?;
-        if self.dropped.contains(&full) {
-            return Err(Error::Refused(format!("{full} is dropped by an earlier change")));
+        let full_name = own_name(actor, name)?;
+        if self.dropped.contains(&full_name) {
+            return Err(Error::Refused(format!("{full_name} is dropped by an earlier change")));
         }
-        if let Some(at) = self.drafts.iter().position(|draft| draft.name == full) {
-            return Ok(at);
+        if let Some(index) = self.drafts.iter().position(|draft| draft.name == full_name) {
+            return Ok(index);
         }
-        self.drafts.push(Draft::of(Collection::existing(view, &full)?, &mut self.basis)?);
+        self.drafts.push(Draft::for_existing(Collection::existing(view, &full_name)?, &mut self.context)?);
         Ok(self.drafts.len() - 1)
     }
 
     /// The draft of a collection. Checks that it has the field that is changed, and those from which a new value is made.
     /// Errors: also `Refused`.
-    fn with(
+    fn checked_draft(
         &mut self,
         view: &View,
         actor: &Actor,
@@ -67,10 +67,10 @@ impl Plan {
         field: Option<&String>,
         using: Option<&Using>,
     ) -> Result<&mut Draft> {
-        let is_undone = self.basis.is_undone;
+        let is_undo = self.context.is_undo;
         let draft = self.draft(view, actor, name)?;
-        if !is_undone {
-            field.map_or(Ok(()), |field| draft.check_there(view, field))?;
+        if !is_undo {
+            field.map_or(Ok(()), |field| draft.check_field_exists(view, field))?;
             draft.check_sources(view, using)?;
         }
         Ok(draft)
@@ -85,11 +85,11 @@ impl Plan {
             let rule = "must not be named: an index of createCollection belongs to the new collection";
             return Err(Error::invalid("createCollection.indexes", &index.collection, rule));
         }
-        self.drafts.push(Draft::created(name, new, &self.basis)?);
+        self.drafts.push(Draft::for_new_collection(name, new, &self.context)?);
         Ok(())
     }
 
-    /// Applies a change. Answers a description, and whether it may break programs that use the collection.
+    /// Applies a change. Returns a description, and whether it may break programs that use the collection.
     fn add(&mut self, view: &View, actor: &Actor, change: &Change) -> Result<Planned> {
         Ok(match change {
             Change::CreateCollection(new) => {
@@ -97,11 +97,11 @@ impl Plan {
                 Planned { change: format!("creates the collection {}", new.name), breaking: false }
             }
             Change::DropCollection(name) => {
-                let full = own_name(actor, name)?;
-                if self.drafts.iter().any(|draft| draft.name == full) {
-                    return Err(Error::Refused(format!("{full} is changed by an earlier change")));
+                let full_name = own_name(actor, name)?;
+                if self.drafts.iter().any(|draft| draft.name == full_name) {
+                    return Err(Error::Refused(format!("{full_name} is changed by an earlier change")));
                 }
-                self.dropped.push(full);
+                self.dropped.push(full_name);
                 Planned { change: format!("drops the collection {name} with its documents"), breaking: true }
             }
             Change::SetSchema { collection, schema } => {
@@ -109,28 +109,28 @@ impl Plan {
                 Planned { change: format!("{collection}: gets another schema"), breaking: true }
             }
             Change::AddField { collection, field, rules, using } => {
-                let draft = self.with(view, actor, collection, None, using.as_ref())?;
+                let draft = self.checked_draft(view, actor, collection, None, using.as_ref())?;
                 let breaking = draft.add_field(field, rules, using.as_ref())?;
                 Planned { change: format!("{collection}: gets the field {field}"), breaking }
             }
             Change::RenameField { collection, from, to } => {
-                self.with(view, actor, collection, Some(from), None)?.rename(from, to)?;
+                self.checked_draft(view, actor, collection, Some(from), None)?.rename(from, to)?;
                 Planned { change: format!("{collection}: {from} is called {to}"), breaking: true }
             }
             Change::ChangeField { collection, field, rules, using } => {
-                let draft = self.with(view, actor, collection, Some(field), using.as_ref())?;
+                let draft = self.checked_draft(view, actor, collection, Some(field), using.as_ref())?;
                 draft.change_field(field, rules.as_ref(), using.as_ref())?;
                 Planned { change: format!("{collection}: {field} has other rules or values"), breaking: true }
             }
             Change::DropField { collection, field } => {
-                self.with(view, actor, collection, Some(field), None)?.drop_field(field)?;
+                self.checked_draft(view, actor, collection, Some(field), None)?.drop_field(field)?;
                 Planned {
                     change: format!("{collection}: {field} goes, with the indexes that it is in"),
                     breaking: true,
                 }
             }
             Change::AddIndex(index) => {
-                let spec = specified(index, &self.basis)?;
+                let spec = index_spec(index, &self.context)?;
                 Planned {
                     change: self.draft(view, actor, &index.collection)?.add_index(&index.collection, spec)?,
                     breaking: false,
@@ -149,8 +149,8 @@ impl Plan {
                 Planned { change: format!("{collection}: loses the check {name:?}"), breaking: true }
             }
             Change::Update { collection, filter, update } => {
-                let at = self.position(view, actor, collection)?;
-                self.drafts.get_mut(at).map_or(Ok(()), |draft| draft.update(filter, update, &self.basis))?;
+                let index = self.position(view, actor, collection)?;
+                self.drafts.get_mut(index).map_or(Ok(()), |draft| draft.update(filter, update, &self.context))?;
                 Planned { change: format!("{collection}: documents are updated"), breaking: false }
             }
         })
@@ -159,9 +159,9 @@ impl Plan {
 
 /// The full name of a collection of the service that is migrated. Errors: `InvalidArgument` for another service's.
 fn own_name(actor: &Actor, name: &str) -> Result<String> {
-    let full = actor.full_name(name)?;
-    match (actor.named(), full.split_once('.')) {
-        (Some(service), Some((owner, _))) if owner == service => Ok(full),
+    let full_name = actor.full_name(name)?;
+    match (actor.default_service(), full_name.split_once('.')) {
+        (Some(service), Some((owner, _))) if owner == service => Ok(full_name),
         _ => {
             Err(Error::invalid("collection", name, "must be a collection of the service that the migration belongs to"))
         }

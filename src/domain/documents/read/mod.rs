@@ -1,8 +1,8 @@
 //! Reads: documents by id, pages of those that a filter matches, their number, and the distinct values of a field.
 //!
-//! How a search was executed (its index, how much it examined) is reported to the view by `View::searched`, and not
-//! returned. A handler that wants to know listens on its view. So nothing between the two has to pass it on, even if a search
-//! is restarted on another thread, or decided anew because another write was faster.
+//! How a search was executed (its index, how much it examined) is reported to the view by `View::searched`, and not returned.
+//! A handler that wants to know listens on its view. So nothing between the two has to pass it on, even if a search is
+//! restarted on another thread, or decided again because another write was faster.
 
 pub(super) mod projection;
 pub mod query_shape;
@@ -30,13 +30,13 @@ pub use super::compat::{check_still, count, distinct, get};
 use super::{
     access::{
         self, Actor,
-        row_level::{self, Among, Rows},
+        row_level::{self, RestrictedFilter, RowFilter},
     },
     collection::{Collection, usage},
     filter::Matcher,
     index::{self, Index, key},
-    json::path::{self, Document, Path},
-    text::Wanted,
+    json::path::{self, Document, Path, SortPath},
+    text::TextQuery,
 };
 use crate::{
     check,
@@ -45,9 +45,9 @@ use crate::{
     search::{Executor, Paging, Plan, ResultPage, SearchIndex, Searchable, plan, plan_count},
 };
 
-/// Most different values that are answered at once, and most bytes of them.
-const DISTINCT: usize = 10_000;
-const DISTINCT_BYTES: usize = limits::PAGE_BYTES;
+/// Limits on the result of [`distinct_values`]: the number of values, and their bytes.
+const MAX_DISTINCT: usize = 10_000;
+const MAX_DISTINCT_BYTES: usize = limits::PAGE_BYTES;
 
 /// A page of a query.
 #[derive(Debug)]
@@ -57,41 +57,41 @@ pub struct Search {
     matcher: Matcher,
     order: Order,
     projection: Projection,
-    /// The relations whose documents are shown along with each document.
+    /// The relations whose documents are returned with each document.
     related: Vec<String>,
-    terms: Paging,
-    /// The same terms for a text index.
+    paging: Paging,
+    /// The hits to fetch first if the filter has `$text`.
     window: Window,
 }
 
 /// Fields by which documents are ordered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Order {
-    by: Vec<(Path, bool)>,
-    /// Whether the caller asks for an order, be it only that of the ids, for which `by` may be empty.
-    is_asked: bool,
+    by: Vec<SortPath>,
+    /// Whether the caller specified an order. `by` is empty also for an explicit ascending order by id.
+    is_explicit: bool,
 }
 
 impl Order {
-    /// Errors: `InvalidArgument`.
+    /// Parses the sort fields of a query. Errors: `InvalidArgument`.
     pub(super) fn parse(sort: &[SortField]) -> Result<Self> {
         check::check_count("sort", sort.len(), limits::SORT_FIELDS)?;
-        let mut order: Vec<(Path, bool)> = Vec::new();
-        for (at, SortField { field, descending }) in sort.iter().enumerate() {
-            let place = format!("sort[{at}]");
-            let path = path::parse(&place, field)?;
-            if order.iter().any(|(before, _)| *before == path) {
-                return Err(Error::invalid(place, field, "must not appear twice"));
+        let mut order: Vec<SortPath> = Vec::new();
+        for (position, SortField { field, descending }) in sort.iter().enumerate() {
+            let location = format!("sort[{position}]");
+            let path = path::parse(&location, field)?;
+            if order.iter().any(|earlier| earlier.path == path) {
+                return Err(Error::invalid(location, field, "must not appear twice"));
             }
-            order.push((path, *descending));
+            order.push(SortPath { path, descending: *descending });
         }
         // Ids are unique, so whatever follows them does not matter; and documents with equal fields are in the order of their
         // ids anyway.
-        if let Some(at) = order.iter().position(|(path, _)| *path == Path::Id) {
-            let descending = order.get(at).is_some_and(|(_, descending)| *descending);
-            order.truncate(if descending { at + 1 } else { at });
+        if let Some(position) = order.iter().position(|SortPath { path, .. }| *path == Path::Id) {
+            let descending = order.get(position).is_some_and(|SortPath { descending, .. }| *descending);
+            order.truncate(if descending { position + 1 } else { position });
         }
-        Ok(Self { by: order, is_asked: !sort.is_empty() })
+        Ok(Self { by: order, is_explicit: !sort.is_empty() })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -99,15 +99,16 @@ impl Order {
     }
 
     /// The sort key of a document: that of each field, concatenated.
-    fn of(&self, document: &Document<'_>) -> Vec<u8> {
-        self.by.iter().flat_map(|(path, descending)| key::by_order(document, path, *descending)).collect()
+    fn sort_key(&self, document: &Document<'_>) -> Vec<u8> {
+        self.by.iter().flat_map(|SortPath { path, descending }| key::sort_key(document, path, *descending)).collect()
     }
 
-    /// The order in the terms of an index, where `moments` are the fields that hold moments; `None` if no index can hold one
-    /// of the fields.
-    fn by(&self, moments: &[Vec<Segment>]) -> Option<Vec<By>> {
-        let by =
-            |(path, descending): &(Path, bool)| Some(By { field: path.indexed(moments)?, descending: *descending });
+    /// The order in the terms of an index, where `datetimes` are the fields that hold datetimes; `None` if no index can hold
+    /// one of the fields.
+    fn index_order(&self, datetimes: &[Vec<Segment>]) -> Option<Vec<By>> {
+        let by = |SortPath { path, descending }: &SortPath| {
+            Some(By { field: path.index_field(datetimes)?, descending: *descending })
+        };
         self.by.iter().map(by).collect()
     }
 }
@@ -121,7 +122,7 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
     let order = Order::parse(sort)?;
     let fields: Vec<(&str, bool)> = sort.iter().map(|by| (by.field.as_str(), by.descending)).collect();
     let fingerprint = fingerprint(keyspace::DOCUMENTS, &(&collection, filter.trim(), fields));
-    let terms = Paging::new(*limit, *skip, cursor, fingerprint, !order.is_empty()).map_err(|error| match error {
+    let paging = Paging::new(*limit, *skip, cursor, fingerprint, !order.is_empty()).map_err(|error| match error {
         Error::InvalidArgument { field, value, rule } if field == "offset" => {
             Error::InvalidArgument { field: "skip".into(), value, rule }
         }
@@ -130,29 +131,38 @@ pub fn search(actor: &Actor, collection: &str, query: &DocumentQuery) -> Result<
     let projection = Projection::parse(include, exclude)?;
     related::check_count(related)?;
     let window = Window::new(*limit, *skip, cursor, fingerprint, !order.is_empty())?;
-    Ok(Search { actor: actor.clone(), collection, matcher, order, projection, related: related.clone(), terms, window })
+    Ok(Search {
+        actor: actor.clone(),
+        collection,
+        matcher,
+        order,
+        projection,
+        related: related.clone(),
+        paging,
+        window,
+    })
 }
 
 impl Search {
     /// The revision at which the page must be read: that of the pages before it.
     pub fn revision(&self) -> Option<u64> {
-        self.terms.revision()
+        self.paging.revision()
     }
 
     /// The page. Errors: `NotFound` for the collection; `PermissionDenied`; `InvalidArgument` for a cursor of another store;
     /// `Refused` if more would have to be sorted than there is room for.
     pub fn read(&self, view: &View) -> Result<FoundDocuments> {
-        let collection = readable(view, &self.actor, &self.collection)?;
-        self.terms.check(view)?;
-        let among = row_level::among(view, &self.actor, &collection, &self.matcher)?;
+        let collection = open_readable(view, &self.actor, &self.collection)?;
+        self.paging.check(view)?;
+        let restricted = row_level::restrict_for(view, &self.actor, &collection, &self.matcher)?;
         let related = Related::new(view, &self.actor, &collection, &self.related)?;
         let documents = Documents {
             related: related.as_ref(),
             window: self.window.clone(),
-            ..Documents::new(&collection, &among, &self.order, &self.projection)
+            ..Documents::new(&collection, &restricted, &self.order, &self.projection)
         };
-        let ResultPage { items, next_cursor, mut explanation } = documents.page(view, &self.terms)?;
-        if among.seen.is_some() {
+        let ResultPage { items, next_cursor, mut explanation } = documents.page(view, &self.paging)?;
+        if restricted.visible.is_some() {
             // How the search was executed would reveal something about other callers' documents.
             explanation = Explanation { returned: explanation.returned, ..Explanation::default() };
         }
@@ -161,7 +171,7 @@ impl Search {
 }
 
 /// A collection that the actor may read. Errors: `NotFound`; `PermissionDenied`.
-fn readable(view: &View, actor: &Actor, name: &str) -> Result<Collection> {
+fn open_readable(view: &View, actor: &Actor, name: &str) -> Result<Collection> {
     access::open_for(view, actor, name, Permission::Read).map(|(collection, _)| collection)
 }
 
@@ -170,29 +180,29 @@ pub(super) struct Documents<'s> {
     collection: &'s Collection,
     matcher: &'s Matcher,
     /// Row filter of the caller; `None` if all rows are visible.
-    seen: Option<&'s Matcher>,
+    visible: Option<&'s Matcher>,
     order: &'s Order,
     projection: &'s Projection,
     /// The text that is searched for, and the text index.
-    text: Option<(&'s Wanted, Option<&'s Index>)>,
-    /// Which of the documents that the text index finds the page probably needs.
+    text: Option<(&'s TextQuery, Option<&'s Index>)>,
+    /// The text search hits to fetch first.
     window: Window,
-    /// The related documents that are shown along with each document.
+    /// The related documents that are returned with each document.
     related: Option<&'s Related<'s>>,
 }
 
 impl<'s> Documents<'s> {
     pub(super) fn new(
         collection: &'s Collection,
-        Among { wanted: matcher, seen }: &'s Among<'_>,
+        RestrictedFilter { matcher, visible }: &'s RestrictedFilter<'_>,
         order: &'s Order,
         projection: &'s Projection,
     ) -> Self {
-        let text = matcher.text().map(|wanted| (wanted, index::of_text(collection)));
+        let text = matcher.text().map(|text_query| (text_query, index::text_index(collection)));
         Self {
             collection,
             matcher,
-            seen: seen.as_ref(),
+            visible: visible.as_ref(),
             order,
             projection,
             text,
@@ -203,47 +213,48 @@ impl<'s> Documents<'s> {
 
     /// Whether the caller sees the document with this id.
     fn sees(&self, view: &View, id: &[u8]) -> Result<bool> {
-        let Some(seen) = self.seen else { return Ok(true) };
+        let Some(visible) = self.visible else { return Ok(true) };
         let key = self.collection.documents().key(id);
         let Some(record) = view.record(&key)? else { return Ok(false) };
-        Ok(seen.matches(&self.collection.opened(view, &key, &record)?.document(&record)))
+        Ok(visible.matches(&self.collection.decode(view, &key, &record)?.document(&record)))
     }
 
     /// A page of the documents that match.
-    pub(super) fn page(&self, view: &View, terms: &Paging) -> Result<ResultPage<document::Document>> {
+    pub(super) fn page(&self, view: &View, paging: &Paging) -> Result<ResultPage<document::Document>> {
         self.matcher.check_dates(|path| self.collection.holds_dates(path))?;
-        if let Some(found) = self.page_by_text(view, terms)? {
+        if let Some(found) = self.page_by_text(view, paging)? {
             return Ok(found);
         }
-        let moments = self.collection.moments();
-        let tests = self.matcher.conjuncts(moments);
-        let tests: Vec<_> = tests.iter().collect();
-        let (indexes, building) = index::usable(view, self.collection, self.matcher)?;
-        let (plan, keys_examined) = plan(view, &indexes, &tests, self.order.by(moments).as_deref())?;
+        let datetimes = self.collection.datetimes();
+        let conjuncts = self.matcher.conjuncts(datetimes);
+        let conjuncts: Vec<_> = conjuncts.iter().collect();
+        let (indexes, building) = index::usable_indexes(view, self.collection, self.matcher)?;
+        let (plan, keys_examined) = plan(view, &indexes, &conjuncts, self.order.index_order(datetimes).as_deref())?;
         let explanation = Explanation { access: plan.access(), keys_examined, building, ..Explanation::default() };
-        self.run(view, terms, explanation, &plan)
+        self.run(view, paging, explanation, &plan)
     }
 
+    /// Executes a plan for one page, and reports its statistics to the view.
     fn run(
         &self,
         view: &View,
-        terms: &Paging,
+        paging: &Paging,
         explanation: Explanation,
         plan: &Plan<'_>,
     ) -> Result<ResultPage<document::Document>> {
-        if terms.has_zero_limit() {
+        if paging.has_zero_limit() {
             return Ok(ResultPage { items: vec![], next_cursor: String::new(), explanation });
         }
-        let mut run = Executor::new(self, view, terms, explanation);
-        let filled = run.fill(plan);
-        // Reported even if the search failed: that is when somebody will want to know.
-        view.searched(self.collection.name(), run.explanation());
-        filled.map(|()| run.into_page())
+        let mut executor = Executor::new(self, view, paging, explanation);
+        let result = executor.fill(plan);
+        // Report the statistics even if the search failed, since they help to explain why.
+        view.searched(self.collection.name(), executor.explanation());
+        result.map(|()| executor.into_page())
     }
 
-    /// Calls `visit` with each document that matches, in any order, until it answers false.
+    /// Calls `visit` with each document that matches, in any order, until it returns false.
     pub(super) fn visit(&self, view: &View, visit: impl FnMut(Key, Record) -> Result<bool>) -> Result<()> {
-        self.visit_by(view, |indexes, tests| plan(view, indexes, tests, Some(&[])), visit)
+        self.visit_by(view, |indexes, conjuncts| plan(view, indexes, conjuncts, Some(&[])), visit)
     }
 
     /// The number of documents that match.
@@ -253,10 +264,11 @@ impl<'s> Documents<'s> {
             count += 1;
             Ok(true)
         };
-        self.visit_by(view, |indexes, tests| plan_count(view, indexes, tests), visit)?;
+        self.visit_by(view, |indexes, conjuncts| plan_count(view, indexes, conjuncts), visit)?;
         Ok(count)
     }
 
+    /// Like [`visit`](Self::visit), with `plan` as the query planner.
     fn visit_by(
         &self,
         view: &View,
@@ -267,16 +279,16 @@ impl<'s> Documents<'s> {
         if self.visit_by_text(view, &mut visit)? {
             return Ok(());
         }
-        let tests = self.matcher.conjuncts(self.collection.moments());
-        let tests: Vec<_> = tests.iter().collect();
-        let (indexes, _) = index::usable(view, self.collection, self.matcher)?;
-        let (plan, keys_examined) = plan(&indexes, &tests)?;
-        let terms = Paging::all();
+        let conjuncts = self.matcher.conjuncts(self.collection.datetimes());
+        let conjuncts: Vec<_> = conjuncts.iter().collect();
+        let (indexes, _) = index::usable_indexes(view, self.collection, self.matcher)?;
+        let (plan, keys_examined) = plan(&indexes, &conjuncts)?;
+        let paging = Paging::all();
         let access = plan.access();
-        let mut run =
-            Executor::new(self, view, &terms, Explanation { access, keys_examined, ..Explanation::default() });
-        let visited = run.visit(&plan, visit);
-        view.searched(self.collection.name(), run.explanation());
+        let mut executor =
+            Executor::new(self, view, &paging, Explanation { access, keys_examined, ..Explanation::default() });
+        let visited = executor.visit(&plan, visit);
+        view.searched(self.collection.name(), executor.explanation());
         visited
     }
 }
@@ -289,32 +301,32 @@ impl Searchable for Documents<'_> {
     }
 
     fn sort_key_if_match(&self, view: &View, key: &Key, record: &Record) -> Result<Option<Vec<u8>>> {
-        let opened = self.collection.opened(view, key, record)?;
-        let document = opened.document(record);
-        let has_phrases = |(wanted, index): (&Wanted, Option<&Index>)| {
-            index.is_some_and(|index| index.has_phrases(&document, wanted))
+        let decoded = self.collection.decode(view, key, record)?;
+        let document = decoded.document(record);
+        let has_phrases = |(text_query, index): (&TextQuery, Option<&Index>)| {
+            index.is_some_and(|index| index.has_phrases(&document, text_query))
         };
         let matches = self.matcher.matches(&document) && self.text.is_none_or(has_phrases);
-        Ok(matches.then(|| self.order.of(&document)))
+        Ok(matches.then(|| self.order.sort_key(&document)))
     }
 
     fn sort_key(&self, view: &View, key: &Key, record: &Record) -> Result<Vec<u8>> {
-        Ok(self.order.of(&self.collection.opened(view, key, record)?.document(record)))
+        Ok(self.order.sort_key(&self.collection.decode(view, key, record)?.document(record)))
     }
 
     fn entry(&self, view: &View, index: &SearchIndex, key: &Key, record: &Record) -> Result<Vec<u8>> {
-        Ok(Index::entry(index, &self.collection.opened(view, key, record)?.document(record)))
+        Ok(Index::entry(index, &self.collection.decode(view, key, record)?.document(record)))
     }
 
     fn item(&self, view: &View, key: &Key, record: &Record) -> Result<(document::Document, usize)> {
-        let opened = self.collection.opened(view, key, record)?;
-        let related = self.related.map(|related| related.of(view, key, opened.text())).transpose()?;
-        let mut shown = opened.shown(record, self.projection);
+        let decoded = self.collection.decode(view, key, record)?;
+        let related = self.related.map(|related| related.fetch(view, key, decoded.text())).transpose()?;
+        let mut document = decoded.into_response(record, self.projection);
         if let Some(related) = related {
-            related::join(&mut shown, &related)?;
+            related::attach(&mut document, &related)?;
         }
-        let bytes = shown.id.len() + shown.json.len() + shown.owner.len();
-        Ok((shown, bytes))
+        let bytes = document.id.len() + document.json.len() + document.owner.len();
+        Ok((document, bytes))
     }
 }
 
@@ -329,18 +341,18 @@ pub fn get_document(
 ) -> Result<document::Document> {
     let projection = Projection::parse(include, exclude)?;
     check::check_name("id", id, limits::KEY_BYTES)?;
-    let collection = readable(view, actor, &actor.full_name(name)?)?;
+    let collection = open_readable(view, actor, &actor.full_name(name)?)?;
     let key = collection.key(id);
-    let rows = row_level::of(view, actor, &collection)?;
-    let Some(record) = view.record(&key)? else { return Err(missing(&collection, id)) };
-    let opened = collection.opened(view, &key, &record)?;
-    match rows {
-        Some(rows) if !rows.sees(&opened.document(&record)) => Err(missing(&collection, id)),
-        _ => Ok(opened.shown(&record, &projection)),
+    let row_filter = row_level::row_filter(view, actor, &collection)?;
+    let Some(record) = view.record(&key)? else { return Err(not_found(&collection, id)) };
+    let decoded = collection.decode(view, &key, &record)?;
+    match row_filter {
+        Some(row_filter) if !row_filter.sees(&decoded.document(&record)) => Err(not_found(&collection, id)),
+        _ => Ok(decoded.into_response(&record, &projection)),
     }
 }
 
-pub(super) fn missing(collection: &Collection, id: &str) -> Error {
+pub(super) fn not_found(collection: &Collection, id: &str) -> Error {
     Error::NotFound { kind: kind::DOCUMENT, name: format!("{id} in {}", collection.name()) }
 }
 
@@ -349,59 +361,59 @@ pub(super) fn missing(collection: &Collection, id: &str) -> Error {
 /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`.
 pub fn count_documents(view: &View, actor: &Actor, name: &str, filter: &str) -> Result<u64> {
     let matcher = Matcher::parse(filter)?;
-    let collection = readable(view, actor, &actor.full_name(name)?)?;
-    let among = row_level::among(view, actor, &collection, &matcher)?;
-    Documents::new(&collection, &among, &Order::default(), &Projection::default()).count(view)
+    let collection = open_readable(view, actor, &actor.full_name(name)?)?;
+    let restricted = row_level::restrict_for(view, actor, &collection, &matcher)?;
+    Documents::new(&collection, &restricted, &Order::default(), &Projection::default()).count(view)
 }
 
-/// The number of documents that a row filter lets through, and their bytes as the core's accounts count them.
-pub(super) fn held(view: &View, collection: &Collection, rows: &Rows) -> Result<(u64, u64)> {
+/// The number of documents that a row filter matches, and their bytes as the core's accounts count them.
+pub(super) fn visible_size(view: &View, collection: &Collection, row_filter: &RowFilter) -> Result<(u64, u64)> {
     let order = Order::default();
     let projection = Projection::default();
     let mut count = 0;
     let mut bytes = 0;
-    let own = Among { wanted: Cow::Borrowed(rows.own()), seen: None };
+    let own = RestrictedFilter { matcher: Cow::Borrowed(row_filter.matcher()), visible: None };
     Documents::new(collection, &own, &order, &projection).visit(view, |key, record| {
         count += 1;
-        bytes += (key.as_bytes().len() + record.value.len()) as u64 + usage::AROUND;
+        bytes += (key.as_bytes().len() + record.value.len()) as u64 + usage::RECORD_OVERHEAD;
         Ok(true)
     })?;
     Ok((count, bytes))
 }
 
-/// The scope of the documents of a collection; `None` if the actor sees only its own. Errors: as of [`count_documents`].
+/// The scope of the documents of a collection; `None` if the actor sees only its own. Errors: see [`count_documents`].
 pub fn documents_of(view: &View, actor: &Actor, name: &str) -> Result<Option<ScopeId>> {
-    let collection = readable(view, actor, &actor.full_name(name)?)?;
-    let rows = row_level::of(view, actor, &collection)?;
-    Ok(rows.is_none().then(|| collection.documents()))
+    let collection = open_readable(view, actor, &actor.full_name(name)?)?;
+    let row_filter = row_level::row_filter(view, actor, &collection)?;
+    Ok(row_filter.is_none().then(|| collection.documents()))
 }
 
-/// Checks access again before an answer is sent: what is shown is of an older state (`views.1`), and the actor's rights may
-/// have been revoked in the newest one (`views.0`). This covers the collection and the documents that are shown along by the
-/// relations that are followed. Errors: `NotFound`, `PermissionDenied`.
+/// Checks access again before a response that was read from the older `snapshot` is sent, since the actor's permissions may
+/// have been revoked in `newest`. This covers the collection, and those of the `followed` relations.
+///
+/// Errors: `NotFound`; `PermissionDenied`.
 pub fn recheck_access(newest: &View, snapshot: &View, actor: &Actor, name: &str, followed: &[String]) -> Result<()> {
-    let collection = readable(newest, actor, &actor.full_name(name)?)?;
+    let collection = open_readable(newest, actor, &actor.full_name(name)?)?;
     row_level::recheck_access(newest, snapshot, actor, &collection)?;
     related::recheck_access(newest, snapshot, actor, &collection, followed)
 }
 
-/// Finds documents that do not fit the schema of their collection, in the part of it that begins behind the id `behind`.
-/// Answers how many documents were examined, those that do not fit, and the last id, behind which the next part begins; it is
-/// empty after the last part.
+/// Validates one page of documents, starting after the id `after`, against the schema of their collection. Returns the number
+/// examined, the violations, and the cursor for the next page, which is empty after the last.
 ///
 /// Errors: `NotFound` for the collection; `PermissionDenied` without the right to administer it.
-pub fn misfits(view: &View, actor: &Actor, name: &str, behind: &str) -> Result<(u64, Vec<Misfit>, String)> {
+pub fn misfits(view: &View, actor: &Actor, name: &str, after: &str) -> Result<(u64, Vec<Misfit>, String)> {
     let (collection, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let Some(schema) = collection.schema() else { return Ok((0, vec![], String::new())) };
-    let start = if behind.is_empty() { Vec::new() } else { successor(behind.as_bytes()) };
+    let start = if after.is_empty() { Vec::new() } else { successor(after.as_bytes()) };
     let records = view.records(collection.documents(), &start, None, limits::PAGE_MAX)?;
     let mut found = Vec::new();
     let count = records.len();
     let mut last = String::new();
     for (key, record) in records {
-        let opened = collection.opened(view, &key, &record)?;
-        found.extend(schema.misfit(&opened.document(&record)));
-        last = opened.id;
+        let decoded = collection.decode(view, &key, &record)?;
+        found.extend(schema.misfit(&decoded.document(&record)));
+        last = decoded.id;
     }
     let next = if count == limits::PAGE_MAX { last } else { String::new() };
     Ok((count as u64, found, next))
@@ -414,22 +426,22 @@ pub fn misfits(view: &View, actor: &Actor, name: &str, behind: &str) -> Result<(
 pub fn distinct_values(view: &View, actor: &Actor, name: &str, field: &str, filter: &str) -> Result<Vec<String>> {
     let matcher = Matcher::parse(filter)?;
     let path = path::parse("field", field)?;
-    let collection = readable(view, actor, &actor.full_name(name)?)?;
-    let among = row_level::among(view, actor, &collection, &matcher)?;
+    let collection = open_readable(view, actor, &actor.full_name(name)?)?;
+    let restricted = row_level::restrict_for(view, actor, &collection, &matcher)?;
     let order = Order::default();
     let projection = Projection::default();
     let mut found = BTreeMap::new();
     let mut bytes = 0;
-    Documents::new(&collection, &among, &order, &projection).visit(view, |key, record| {
-        let opened = collection.opened(view, &key, &record)?;
-        for (place, text) in key::distinct(&opened.document(&record), &path) {
+    Documents::new(&collection, &restricted, &order, &projection).visit(view, |key, record| {
+        let decoded = collection.decode(view, &key, &record)?;
+        for (sort_key, text) in key::distinct(&decoded.document(&record), &path) {
             let length = text.len();
-            if found.insert(place, text).is_none() {
+            if found.insert(sort_key, text).is_none() {
                 bytes += length;
             }
-            if found.len() > DISTINCT || bytes > DISTINCT_BYTES {
+            if found.len() > MAX_DISTINCT || bytes > MAX_DISTINCT_BYTES {
                 return Err(Error::Refused(format!(
-                    "there are more than {DISTINCT} distinct values, or more than {DISTINCT_BYTES} bytes of them; \
+                    "there are more than {MAX_DISTINCT} distinct values, or more than {MAX_DISTINCT_BYTES} bytes of them; \
                      narrow the filter"
                 )));
             }

@@ -1,4 +1,4 @@
-//! Projections: which fields of a document are included in an answer.
+//! Projections: which fields of a document are included in a response.
 
 use meshstore_api::{Error, Result, limits};
 
@@ -11,8 +11,8 @@ use crate::{
     query::value::Segment,
 };
 
-/// Most fields of a projection.
-const FIELDS: usize = 256;
+/// Maximum number of fields of a projection.
+const MAX_FIELDS: usize = 256;
 
 /// A parsed projection. Without fields, the whole document is included.
 #[derive(Clone, Debug, Default)]
@@ -28,21 +28,21 @@ impl Projection {
     /// combined only to leave out `_id`. Errors: `InvalidArgument`.
     pub(in crate::documents) fn parse(include: &[String], exclude: &[String]) -> Result<Self> {
         let mut projection = Self { include: !include.is_empty(), ..Self::default() };
-        for (place, names) in [("projection.include", include), ("projection.exclude", exclude)] {
-            check::check_count(place, names.len(), FIELDS)?;
+        for (location, names) in [("projection.include", include), ("projection.exclude", exclude)] {
+            check::check_count(location, names.len(), MAX_FIELDS)?;
             for name in names {
                 if name.as_str() == ID {
-                    projection.without_id = place == "projection.exclude";
+                    projection.without_id = location == "projection.exclude";
                     continue;
                 }
-                match path::parse(place, name)? {
-                    Path::Of(path) if projection.include && place == "projection.exclude" => {
+                match path::parse(location, name)? {
+                    Path::Member(path) if projection.include && location == "projection.exclude" => {
                         let rule = "cannot be excluded together with included fields; only _id can";
-                        return Err(Error::invalid(place, path::joined(&path), rule));
+                        return Err(Error::invalid(location, path::to_dotted(&path), rule));
                     }
-                    Path::Of(path) => projection.paths.push(path),
-                    Path::Id | Path::Known(_) => {
-                        return Err(Error::invalid(place, name, "is always returned, next to the document"));
+                    Path::Member(path) => projection.paths.push(path),
+                    Path::Id | Path::Builtin(_) => {
+                        return Err(Error::invalid(location, name, "is always returned, next to the document"));
                     }
                 }
             }
@@ -51,59 +51,59 @@ impl Projection {
     }
 
     /// The included part of a document: a JSON object that begins with its id.
-    pub(in crate::documents) fn of(&self, id: &str, text: &str) -> String {
-        let mut shown = String::with_capacity(text.len().min(limits::VALUE_BYTES) + id.len() + 16);
-        shown.push('{');
+    pub(in crate::documents) fn apply(&self, id: &str, text: &str) -> String {
+        let mut output = String::with_capacity(text.len().min(limits::VALUE_BYTES) + id.len() + 16);
+        output.push('{');
         if !self.without_id {
-            write_name(ID, &mut shown);
-            shown.push_str(&serde_json::Value::from(id).to_string());
+            write_name(ID, &mut output);
+            output.push_str(&serde_json::Value::from(id).to_string());
         }
         let inner = if self.paths.is_empty() && !self.include {
             text.to_owned()
         } else {
             let paths: Vec<&[Segment]> = self.paths.iter().map(Vec::as_slice).collect();
-            self.object(text, &paths)
+            self.project_object(text, &paths)
         };
         let inner = inner.trim().strip_prefix('{').and_then(|inner| inner.strip_suffix('}')).unwrap_or_default();
         if !inner.trim().is_empty() {
             if !self.without_id {
-                shown.push(',');
+                output.push(',');
             }
-            shown.push_str(inner);
+            output.push_str(inner);
         }
-        shown.push('}');
-        shown
+        output.push('}');
+        output
     }
 
-    fn object(&self, text: &str, paths: &[&[Segment]]) -> String {
+    fn project_object(&self, text: &str, paths: &[&[Segment]]) -> String {
         let Ok(members) = Tree::members(text) else { return "{}".into() };
-        let mut shown = String::from("{");
+        let mut output = String::from("{");
         for (name, value) in members {
-            let below = paths.iter().filter(|path| path.first().is_some_and(|first| first.name() == name));
-            let below: Vec<&[Segment]> = below.filter_map(|path| path.get(1..)).collect();
-            let Some(value) = self.value(value, &below) else { continue };
-            if shown.len() > 1 {
-                shown.push(',');
+            let subpaths = paths.iter().filter(|path| path.first().is_some_and(|first| first.name() == name));
+            let subpaths: Vec<&[Segment]> = subpaths.filter_map(|path| path.get(1..)).collect();
+            let Some(value) = self.project_value(value, &subpaths) else { continue };
+            if output.len() > 1 {
+                output.push(',');
             }
-            write_name(&name, &mut shown);
-            shown.push_str(&value);
+            write_name(&name, &mut output);
+            output.push_str(&value);
         }
-        shown.push('}');
-        shown
+        output.push('}');
+        output
     }
 
-    /// The included part of a value; `below` are the rest of the paths that lead into it.
-    fn value(&self, text: &str, below: &[&[Segment]]) -> Option<String> {
-        if below.iter().any(|path| path.is_empty()) || below.is_empty() {
+    /// The included part of a value; `subpaths` are the rest of the paths that lead into it.
+    fn project_value(&self, text: &str, subpaths: &[&[Segment]]) -> Option<String> {
+        if subpaths.iter().any(|path| path.is_empty()) || subpaths.is_empty() {
             // The value itself is named, or neither it nor anything in it is.
-            return (below.is_empty() != self.include).then(|| text.to_owned());
+            return (subpaths.is_empty() != self.include).then(|| text.to_owned());
         }
         match text.trim_start().as_bytes().first() {
-            Some(b'{') => Some(self.object(text, below)),
+            Some(b'{') => Some(self.project_object(text, subpaths)),
             Some(b'[') => {
                 let elements: Vec<&serde_json::value::RawValue> = serde_json::from_str(text).unwrap_or_default();
                 let elements = elements.into_iter().filter_map(|element| match element.get().as_bytes().first() {
-                    Some(b'{' | b'[') => self.value(element.get(), below),
+                    Some(b'{' | b'[') => self.project_value(element.get(), subpaths),
                     _ => (!self.include).then(|| element.get().to_owned()),
                 });
                 Some(format!("[{}]", elements.collect::<Vec<_>>().join(",")))
@@ -117,22 +117,22 @@ impl Projection {
 mod tests {
     use super::*;
 
-    fn shown(include: &[&str], exclude: &[&str]) -> String {
+    fn project(include: &[&str], exclude: &[&str]) -> String {
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
         let text = r#" {"a":1.0, "b":{"c":[{"d":1,"e":2},3,{"e":4}],"f":5} } "#;
-        Projection::parse(&names(include), &names(exclude)).unwrap().of("x\"y", text)
+        Projection::parse(&names(include), &names(exclude)).unwrap().apply("x\"y", text)
     }
 
     #[test]
     fn fields_are_answered_or_left_out() {
-        assert_eq!(shown(&[], &[]), r#"{"_id":"x\"y","a":1.0, "b":{"c":[{"d":1,"e":2},3,{"e":4}],"f":5} }"#);
-        assert_eq!(shown(&["a"], &[]), r#"{"_id":"x\"y","a":1.0}"#);
-        assert_eq!(shown(&["a", "nothing"], &["_id"]), r#"{"a":1.0}"#);
-        assert_eq!(shown(&["b.c.e"], &[]), r#"{"_id":"x\"y","b":{"c":[{"e":2},{"e":4}]}}"#);
-        assert_eq!(shown(&["_id"], &[]), r#"{"_id":"x\"y"}"#);
-        assert_eq!(shown(&[], &["b"]), r#"{"_id":"x\"y","a":1.0}"#);
-        assert_eq!(shown(&[], &["b.c.e", "a"]), r#"{"_id":"x\"y","b":{"c":[{"d":1},3,{}],"f":5}}"#);
-        assert_eq!(shown(&[], &["_id", "b"]), r#"{"a":1.0}"#);
+        assert_eq!(project(&[], &[]), r#"{"_id":"x\"y","a":1.0, "b":{"c":[{"d":1,"e":2},3,{"e":4}],"f":5} }"#);
+        assert_eq!(project(&["a"], &[]), r#"{"_id":"x\"y","a":1.0}"#);
+        assert_eq!(project(&["a", "nothing"], &["_id"]), r#"{"a":1.0}"#);
+        assert_eq!(project(&["b.c.e"], &[]), r#"{"_id":"x\"y","b":{"c":[{"e":2},{"e":4}]}}"#);
+        assert_eq!(project(&["_id"], &[]), r#"{"_id":"x\"y"}"#);
+        assert_eq!(project(&[], &["b"]), r#"{"_id":"x\"y","a":1.0}"#);
+        assert_eq!(project(&[], &["b.c.e", "a"]), r#"{"_id":"x\"y","b":{"c":[{"d":1},3,{}],"f":5}}"#);
+        assert_eq!(project(&[], &["_id", "b"]), r#"{"a":1.0}"#);
     }
 
     #[test]

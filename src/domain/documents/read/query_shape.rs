@@ -13,6 +13,8 @@ use meshstore_api::{
 };
 use serde_json::value::RawValue;
 
+#[doc(hidden)] // Released name.
+pub use self::suggested_index as wanted;
 use crate::{
     documents::{
         filter::Matcher,
@@ -22,49 +24,48 @@ use crate::{
 };
 
 /// Longest shape, in bytes. Longer ones are cut.
-const SHAPE_BYTES: usize = 512;
+const MAX_SHAPE_BYTES: usize = 512;
 /// Stands for a value.
-const VALUE: char = '?';
+const PLACEHOLDER: char = '?';
 /// Operators that combine filters.
-const BETWEEN: [&str; 3] = ["$and", "$or", "$nor"];
+const LOGICAL_OPERATORS: [&str; 3] = ["$and", "$or", "$nor"];
 
 /// The shape of a valid filter; empty if it matches everything.
 pub fn of_filter(filter: &str) -> String {
     let mut shape = String::new();
     filter_shape(filter, &mut shape);
-    if shape == "{}" { String::new() } else { shortened(&shape, SHAPE_BYTES) }
+    if shape == "{}" { String::new() } else { shortened(&shape, MAX_SHAPE_BYTES) }
 }
 
 /// The shape of a sort order: its fields, with a minus for descending ones.
 pub fn of_sort(sort: &[SortField]) -> String {
-    let written =
-        |SortField { field, descending }: &SortField| format!("{}{field}", if *descending { "-" } else { "" });
-    shortened(&sort.iter().map(written).collect::<Vec<_>>().join(","), SHAPE_BYTES)
+    let render = |SortField { field, descending }: &SortField| format!("{}{field}", if *descending { "-" } else { "" });
+    shortened(&sort.iter().map(render).collect::<Vec<_>>().join(","), MAX_SHAPE_BYTES)
 }
 
 fn members(text: &str) -> BTreeMap<String, &RawValue> {
     serde_json::from_str(text).unwrap_or_default()
 }
 
-fn object<'m>(
+fn write_object<'m>(
     members: impl IntoIterator<Item = (String, &'m RawValue)>,
     into: &mut String,
     member: impl Fn(&str, &str, &mut String),
 ) {
-    let mut between = '{';
+    let mut separator = '{';
     for (name, value) in members {
-        into.push(between);
+        into.push(separator);
         write_name(&name, into);
         member(&name, value.get(), into);
-        between = ',';
+        separator = ',';
     }
-    into.push_str(if between == '{' { "{}" } else { "}" });
+    into.push_str(if separator == '{' { "{}" } else { "}" });
 }
 
 /// Writes the shape of a filter, in which operators may combine others.
 fn filter_shape(text: &str, into: &mut String) {
-    object(members(text), into, |name, value, into| match name {
-        name if BETWEEN.contains(&name) => {
+    write_object(members(text), into, |name, value, into| match name {
+        name if LOGICAL_OPERATORS.contains(&name) => {
             let items: Vec<&RawValue> = serde_json::from_str(value).unwrap_or_default();
             let shape = |item: &&RawValue| {
                 let mut shape = String::new();
@@ -77,7 +78,7 @@ fn filter_shape(text: &str, into: &mut String) {
             into.push(']');
         }
         "$not" => filter_shape(value, into),
-        name if name.starts_with('$') => into.push(VALUE),
+        name if name.starts_with('$') => into.push(PLACEHOLDER),
         _ => condition_shape(value, into),
     });
 }
@@ -86,24 +87,26 @@ fn filter_shape(text: &str, into: &mut String) {
 fn condition_shape(text: &str, into: &mut String) {
     let operators = if text.starts_with('{') { members(text) } else { BTreeMap::new() };
     if !operators.keys().any(|name| name.starts_with('$')) {
-        return into.push(VALUE);
+        return into.push(PLACEHOLDER);
     }
-    let counted = operators.into_iter().filter(|(name, _)| name != "$options");
-    object(counted, into, |name, value, into| match name {
+    let significant = operators.into_iter().filter(|(name, _)| name != "$options");
+    write_object(significant, into, |name, value, into| match name {
         "$not" => condition_shape(value, into),
         "$elemMatch"
-            if members(value).keys().any(|name| !name.starts_with('$') || BETWEEN.contains(&name.as_str())) =>
+            if members(value)
+                .keys()
+                .any(|name| !name.starts_with('$') || LOGICAL_OPERATORS.contains(&name.as_str())) =>
         {
             filter_shape(value, into);
         }
         "$elemMatch" => condition_shape(value, into),
-        _ => into.push(VALUE),
+        _ => into.push(PLACEHOLDER),
     });
 }
 
 /// The fields of the index that would serve a query best: first those that must be equal to a value, then those of the sort
 /// order, or else one with bounds. Empty if no index would serve it.
-pub fn wanted(filter: &str, sort: &[SortField]) -> Vec<SortField> {
+pub fn suggested_index(filter: &str, sort: &[SortField]) -> Vec<SortField> {
     let Ok(matcher) = Matcher::parse(filter) else { return vec![] };
     if matcher.text().is_some() {
         return vec![];
@@ -113,20 +116,20 @@ pub fn wanted(filter: &str, sort: &[SortField]) -> Vec<SortField> {
     for test in matcher.conjuncts(&[]) {
         let Field::Value(path) = &test.field else { return vec![] };
         match test.check {
-            Check::Equal(_) | Check::In(_) => equal.push(path::joined(path)),
-            _ => bounded.push(path::joined(path)),
+            Check::Equal(_) | Check::In(_) => equal.push(path::to_dotted(path)),
+            _ => bounded.push(path::to_dotted(path)),
         }
     }
     let ascending = |field: String| SortField { field, descending: false };
     let sorted = sort.iter().filter(|by| !by.field.starts_with('_')).cloned();
-    let mut all: Vec<SortField> = equal.into_iter().map(ascending).chain(sorted).collect();
-    if sort.is_empty() || all.is_empty() {
-        all.extend(bounded.into_iter().take(1).map(ascending));
+    let mut fields: Vec<SortField> = equal.into_iter().map(ascending).chain(sorted).collect();
+    if sort.is_empty() || fields.is_empty() {
+        fields.extend(bounded.into_iter().take(1).map(ascending));
     }
-    let mut seen = BTreeSet::new();
-    all.retain(|by| seen.insert(by.field.clone()));
-    all.truncate(limits::INDEX_FIELDS);
-    all
+    let mut unique = BTreeSet::new();
+    fields.retain(|by| unique.insert(by.field.clone()));
+    fields.truncate(limits::INDEX_FIELDS);
+    fields
 }
 
 #[cfg(test)]
@@ -154,21 +157,21 @@ mod tests {
             assert_eq!(of_filter(filter), shape, "{filter}");
         }
         let long = format!("{{\"{}\":1}}", "x".repeat(2_000));
-        assert!(of_filter(&long).len() <= SHAPE_BYTES);
+        assert!(of_filter(&long).len() <= MAX_SHAPE_BYTES);
         assert_eq!(of_sort(&[SortField::descending("at"), SortField::ascending("item")]), "-at,item");
     }
 
     #[test]
     fn the_index_that_is_wanted_serves_equality_first() {
-        let wanted = |filter: &str, sort: &[SortField]| of_sort(&wanted(filter, sort));
+        let suggested_index = |filter: &str, sort: &[SortField]| of_sort(&suggested_index(filter, sort));
         let by_time = [SortField::descending("at")];
-        assert_eq!(wanted(r#"{"customer_id":7}"#, &[]), "customer_id");
-        assert_eq!(wanted(r#"{"total":{"$gt":1},"customer_id":{"$in":[7]}}"#, &[]), "customer_id,total");
-        assert_eq!(wanted(r#"{"total":{"$gt":1},"customer_id":7}"#, &by_time), "customer_id,-at");
-        assert_eq!(wanted(r#"{"at":{"$gt":1}}"#, &by_time), "-at");
-        assert_eq!(wanted("", &by_time), "-at");
+        assert_eq!(suggested_index(r#"{"customer_id":7}"#, &[]), "customer_id");
+        assert_eq!(suggested_index(r#"{"total":{"$gt":1},"customer_id":{"$in":[7]}}"#, &[]), "customer_id,total");
+        assert_eq!(suggested_index(r#"{"total":{"$gt":1},"customer_id":7}"#, &by_time), "customer_id,-at");
+        assert_eq!(suggested_index(r#"{"at":{"$gt":1}}"#, &by_time), "-at");
+        assert_eq!(suggested_index("", &by_time), "-at");
         for none in ["", r#"{"_id":"x","a":1}"#, r#"{"a":{"$regex":"x"}}"#, r#"{"$or":[{"a":1}]}"#, "nonsense"] {
-            assert_eq!(wanted(none, &[]), "", "{none}");
+            assert_eq!(suggested_index(none, &[]), "", "{none}");
         }
     }
 }

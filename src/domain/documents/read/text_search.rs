@@ -13,139 +13,139 @@ use super::Documents;
 use crate::{
     documents::{
         index::Index,
-        text::{Part, Ranked, Scored},
+        text::{Hit, HitRange, Ranking},
     },
     list::{Cursor, page_limit},
     search::{Candidates, Executor, Paging, Plan, ResultPage},
 };
 
-/// By how many times more documents are looked up when the filter has left too few for a page.
-const MORE: usize = 8;
+/// The factor by which more hits are fetched when the rest of the filter leaves too few for a page.
+const GROWTH_FACTOR: usize = 8;
 /// How many documents are looked up at once to visit all of them. That many fit in memory even if their ids are long.
-const VISITED: usize = limits::SORT_BYTES / (2 * limits::KEY_BYTES);
+const VISIT_BATCH: usize = limits::SORT_BYTES / (2 * limits::KEY_BYTES);
 
-/// Which of the documents that a text index finds a page probably needs.
+/// The range of hits that a page needs if the rest of the filter rejects none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Window {
     /// How many documents the page shows or skips.
-    full: usize,
+    size: usize,
     /// The last document of the page before.
     after: Option<Bytes>,
 }
 
 impl Window {
-    /// The window of a page with these terms. Errors: `InvalidArgument`, as of [`Paging::new`].
+    /// The window of a page with these terms. Errors: `InvalidArgument`, see [`Paging::new`].
     pub(super) fn new(limit: Option<u32>, offset: u64, cursor: &str, fingerprint: u64, sorted: bool) -> Result<Self> {
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let after = Cursor::parse(cursor, fingerprint)?.map(|cursor| cursor.position);
         // The cursor of a sorted query holds more than a key. But then all documents are needed anyway.
         Ok(Self {
-            full: page_limit(limit.unwrap_or_default())?.saturating_add(offset),
+            size: page_limit(limit.unwrap_or_default())?.saturating_add(offset),
             after: after.filter(|_| !sorted),
         })
     }
 
     /// How many documents to look up first: also the last one of the page before, and one that tells whether there is a next
     /// page.
-    fn likely(&self) -> usize {
-        self.full.max(1).saturating_add(2)
+    fn initial_limit(&self) -> usize {
+        self.size.max(1).saturating_add(2)
     }
 }
 
 /// A text index, and what it has found.
-struct Searched<'s> {
+struct TextResult<'s> {
     index: &'s Index,
-    ranked: Ranked,
+    ranking: Ranking,
 }
 
-impl Searched<'_> {
-    fn plan(&self, scored: &[Scored], ranked: bool) -> Plan<'static> {
-        let keys = scored.iter().map(|found| found.key.clone()).collect();
+impl TextResult<'_> {
+    fn plan(&self, hits: &[Hit], ranked: bool) -> Plan<'static> {
+        let keys = hits.iter().map(|found| found.key.clone()).collect();
         Plan::Candidates(Candidates {
             index: self.index.definition.name().into(),
-            ranges: self.ranked.looked_up(),
+            ranges: self.ranking.lookup_count(),
             keys,
             ranked,
         })
     }
 
     fn explanation(&self, plan: &Plan<'_>) -> Explanation {
-        Explanation { access: plan.access(), keys_examined: self.ranked.examined(), ..Explanation::default() }
+        Explanation { access: plan.access(), keys_examined: self.ranking.examined(), ..Explanation::default() }
     }
 }
 
 impl Documents<'_> {
     /// What the text index finds for `$text`; `None` if the query has none.
     ///
-    /// Errors: `Refused` if there is no such index; as of [`Index::search`].
-    fn searched(&self, view: &View) -> Result<Option<Searched<'_>>> {
-        let Some((wanted, index)) = self.text else { return Ok(None) };
+    /// Errors: `Refused` if there is no such index; see [`Index::search`].
+    fn search_text(&self, view: &View) -> Result<Option<TextResult<'_>>> {
+        let Some((text_query, index)) = self.text else { return Ok(None) };
         let index = index.ok_or_else(|| {
             let name = self.collection.name();
             Error::Refused(format!("{name} has no text index, which $text needs; declare one on the fields to search"))
         })?;
         let sees = |id: &Bytes| self.sees(view, id);
-        let ranked = index.search(view, wanted, self.seen.map(|_| &sees as _))?;
-        Ok(Some(Searched { index, ranked }))
+        let ranking = index.search(view, text_query, self.visible.map(|_| &sees as _))?;
+        Ok(Some(TextResult { index, ranking }))
     }
 
     /// A page of a query with `$text`; `None` if it has none.
-    pub(super) fn page_by_text(&self, view: &View, terms: &Paging) -> Result<Option<ResultPage<Document>>> {
-        let Some(searched) = self.searched(view)? else { return Ok(None) };
-        let ranked = !self.order.is_asked;
+    pub(super) fn page_by_text(&self, view: &View, paging: &Paging) -> Result<Option<ResultPage<Document>>> {
+        let Some(result) = self.search_text(view)? else { return Ok(None) };
+        let ranked = !self.order.is_explicit;
         // Documents that are sorted by their fields must all be read.
-        let mut most = self.order.is_empty().then_some(self.window.likely());
+        let mut limit = self.order.is_empty().then_some(self.window.initial_limit());
         loop {
-            let part = Part { ranked, after: self.window.after.as_ref(), most };
-            let scored = searched.ranked.part(view, part)?;
-            let plan = searched.plan(&scored, ranked);
-            let mut found = self.run(view, terms, searched.explanation(&plan), &plan)?;
-            let is_all = most.is_none_or(|most| scored.len() < most);
+            let range = HitRange { ranked, after: self.window.after.as_ref(), limit };
+            let hits = result.ranking.hits(view, range)?;
+            let plan = result.plan(&hits, ranked);
+            let mut found = self.run(view, paging, result.explanation(&plan), &plan)?;
+            let is_exhausted = limit.is_none_or(|limit| hits.len() < limit);
             // A page that ended before the last of these documents would be the same with more of them.
-            if is_all || !found.next_cursor.is_empty() || terms.has_zero_limit() {
-                show_scores(&mut found.items, &scored);
+            if is_exhausted || !found.next_cursor.is_empty() || paging.has_zero_limit() {
+                attach_scores(&mut found.items, &hits);
                 return Ok(Some(found));
             }
-            most = most.map(|most| most.saturating_mul(MORE));
+            limit = limit.map(|limit| limit.saturating_mul(GROWTH_FACTOR));
         }
     }
 
-    /// Calls `visit` with each document that matches a query with `$text`, until it answers false. Returns whether the query
+    /// Calls `visit` with each document that matches a query with `$text`, until it returns false. Returns whether the query
     /// has one.
     pub(super) fn visit_by_text(
         &self,
         view: &View,
         mut visit: impl FnMut(Key, Record) -> Result<bool>,
     ) -> Result<bool> {
-        let Some(searched) = self.searched(view)? else { return Ok(false) };
-        let terms = Paging::all();
-        let none = searched.plan(&[], false);
-        let mut run = Executor::new(self, view, &terms, searched.explanation(&none));
+        let Some(result) = self.search_text(view)? else { return Ok(false) };
+        let paging = Paging::all();
+        let empty_plan = result.plan(&[], false);
+        let mut executor = Executor::new(self, view, &paging, result.explanation(&empty_plan));
         let mut visit_all = || -> Result<bool> {
             let mut after = None;
-            let mut goes_on = true;
-            while goes_on {
-                let part = Part { ranked: false, after: after.as_ref(), most: Some(VISITED) };
-                let scored = searched.ranked.part(view, part)?;
-                run.visit(&searched.plan(&scored, false), |key, record| {
-                    goes_on = visit(key, record)?;
-                    Ok(goes_on)
+            let mut has_more = true;
+            while has_more {
+                let range = HitRange { ranked: false, after: after.as_ref(), limit: Some(VISIT_BATCH) };
+                let hits = result.ranking.hits(view, range)?;
+                executor.visit(&result.plan(&hits, false), |key, record| {
+                    has_more = visit(key, record)?;
+                    Ok(has_more)
                 })?;
-                goes_on &= scored.len() == VISITED;
-                after = scored.last().map(|last| last.key.clone());
+                has_more &= hits.len() == VISIT_BATCH;
+                after = hits.last().map(|last| last.key.clone());
             }
             Ok(true)
         };
         let visited = visit_all();
-        view.searched(self.collection.name(), run.explanation());
+        view.searched(self.collection.name(), executor.explanation());
         visited
     }
 }
 
-fn show_scores(documents: &mut [Document], scored: &[Scored]) {
+fn attach_scores(documents: &mut [Document], hits: &[Hit]) {
     let by_id = documents.iter_mut().map(|document| (document.id.clone().into_bytes(), document));
     let mut by_id: BTreeMap<Vec<u8>, &mut Document> = by_id.collect();
-    for Scored { key, score_millionths } in scored {
+    for Hit { key, score_millionths } in hits {
         if let Some(document) = by_id.get_mut::<[u8]>(key) {
             document.score_millionths = *score_millionths;
         }

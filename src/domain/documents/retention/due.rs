@@ -21,6 +21,10 @@ use meshstore_api::{
 use meshstore_core::{View, constants::REPLACED_BYTES};
 use time::{Date, OffsetDateTime, format_description::well_known::Rfc3339, macros::format_description};
 
+#[doc(hidden)] // Released name.
+pub use self::{
+    DocumentToDelete as Going, ExpiredDocument as Due, MAX_BATCH as TOGETHER, MAX_SCANNED as LOOKED, ScanResult as Part,
+};
 use super::{Policy, find};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
@@ -28,7 +32,7 @@ pub use crate::documents::compat::look;
 use crate::{
     Write,
     documents::{
-        Opened,
+        DecodedDocument,
         collection::Collection,
         json::path::{self, Path},
         read::projection::Projection,
@@ -39,39 +43,38 @@ use crate::{
 };
 
 /// Documents that are read at once.
-const READ: usize = 64;
-/// A part ends after this many documents, after [`DUE`] expired ones, or after [`DUE_BYTES`] of these.
-pub const LOOKED: usize = 2_048;
-const DUE: usize = 1_000;
-const DUE_BYTES: usize = 8 << 20;
-/// Most documents that one transaction deletes, and the bytes after which it takes no more.
-pub const TOGETHER: usize = 250;
-const TOGETHER_BYTES: usize = 8 << 20;
-/// Most bytes of documents that are deleted along with one.
-const GOING_BYTES: usize = 48 << 20;
-const _: () = assert!(TOGETHER_BYTES + GOING_BYTES < REPLACED_BYTES);
-/// Lesser numbers are no dates, but years (2026), days (20260131) or something else. As seconds since 1970 they would be in
-/// 1970 to 1973.
-const NO_DATE: u64 = 100_000_000;
-/// Numbers from there up to this are seconds since 1970 (this would be the year 5138), and greater ones are milliseconds
-/// (this would be 1973).
-const SECONDS: u64 = 100_000_000_000;
-/// Numbers that are no dates either: 202601312359 is a minute of 2026, and not a millisecond of 1976.
-const MINUTES: Range<u64> = 190_000_000_000..220_000_000_000;
+const PAGE_SIZE: usize = 64;
+/// A part ends after this many documents, after [`MAX_EXPIRED`] expired ones, or after [`MAX_EXPIRED_BYTES`] of these.
+pub const MAX_SCANNED: usize = 2_048;
+const MAX_EXPIRED: usize = 1_000;
+const MAX_EXPIRED_BYTES: usize = 8 << 20;
+/// Maximum number of documents that one transaction deletes, and the bytes after which it takes no more.
+pub const MAX_BATCH: usize = 250;
+const MAX_BATCH_BYTES: usize = 8 << 20;
+/// Maximum bytes of documents that are deleted along with one.
+const MAX_CASCADE_BYTES: usize = 48 << 20;
+const _: () = assert!(MAX_BATCH_BYTES + MAX_CASCADE_BYTES < REPLACED_BYTES);
+/// Smaller numbers are not taken for timestamps: they may be years (2026) or days (20260131). As seconds since 1970 they
+/// would be in 1970 to 1973.
+const MIN_TIMESTAMP: u64 = 100_000_000;
+/// Timestamps below this are in seconds since 1970 (up to the year 5138), others in milliseconds (from 1973 on).
+const MAX_TIMESTAMP_SECONDS: u64 = 100_000_000_000;
+/// Numbers in this range are not taken for timestamps: 202601312359 is a minute of 2026, not a millisecond of 1976.
+const COMPACT_DATETIMES: Range<u64> = 190_000_000_000..220_000_000_000;
 
 /// An expired document, and what is deleted with it.
 #[derive(Clone, Debug)]
-pub struct Due {
+pub struct ExpiredDocument {
     key: Key,
     /// All documents that are deleted, by their keys. The expired one is among them.
-    pub going: BTreeMap<Key, Going>,
-    /// The size of all of them.
+    pub going: BTreeMap<Key, DocumentToDelete>,
+    /// The total size of the deleted documents, in bytes.
     pub bytes: usize,
-    /// The revision at which its collection was last declared or migrated. If that has changed, its date may be another.
-    declared: u64,
+    /// The revision at which its collection was last declared or migrated. A later migration may change the document's date.
+    collection_revision: u64,
 }
 
-impl Due {
+impl ExpiredDocument {
     /// Its id.
     pub fn id(&self) -> String {
         id(&self.key)
@@ -84,7 +87,7 @@ fn id(key: &Key) -> String {
 
 /// A document that is to be deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Going {
+pub struct DocumentToDelete {
     /// Its collection.
     pub collection: String,
     /// The revision at which it was last written.
@@ -95,12 +98,12 @@ pub struct Going {
 
 /// The result of searching a part of a collection.
 #[derive(Clone, Debug, Default)]
-pub struct Part {
+pub struct ScanResult {
     /// Expired documents that can be deleted.
-    pub due: Vec<Due>,
-    /// Expired documents that cannot be deleted because others refer to them. `held_by` is the reason for the last one.
+    pub due: Vec<ExpiredDocument>,
+    /// The number of expired documents that cannot be deleted because others refer to them.
     pub held: u64,
-    /// See [`held`](Self::held).
+    /// Why the last of the [`held`](Self::held) documents cannot be deleted.
     pub held_by: String,
     /// Documents without a date.
     pub undated: u64,
@@ -108,14 +111,14 @@ pub struct Part {
     pub looked: usize,
     /// Nothing in this part expires before this time, in milliseconds since 1970.
     pub quiet_until_ms: u64,
-    /// The id behind which the next part begins; `None`: this was the last part.
+    /// The id after which the next part begins; `None`: this was the last part.
     pub behind: Option<Bytes>,
 }
 
 /// The date of a document, from the field that the policy names, in milliseconds since 1970. Of several dates the latest
-/// counts. `None`: it has none, or something that is no date.
-fn dated_ms(path: &Path, opened: &Opened, record: &Record) -> Option<u64> {
-    let document = opened.document(record);
+/// counts. `None`: it has none, or something that is not a date.
+fn document_date_ms(path: &Path, decoded: &DecodedDocument, record: &Record) -> Option<u64> {
+    let document = decoded.document(record);
     let mut latest: Option<u64> = None;
     for value in path.values(&document) {
         let value = value?;
@@ -127,23 +130,22 @@ fn dated_ms(path: &Path, opened: &Opened, record: &Record) -> Option<u64> {
     latest
 }
 
-/// A date in milliseconds since 1970. Whatever may be something else is no date: a document that is kept can still be deleted
-/// later, but not the reverse.
+/// A date in milliseconds since 1970. Ambiguous values are not taken for dates, since a wrong deletion cannot be undone.
 fn time_ms(value: &Value<'_>) -> Option<u64> {
     match value {
         Value::Number(number) => {
             let since_1970: u64 = number.to_json().parse().ok()?;
-            if since_1970 < NO_DATE || MINUTES.contains(&since_1970) {
+            if since_1970 < MIN_TIMESTAMP || COMPACT_DATETIMES.contains(&since_1970) {
                 return None;
             }
             // Documents dated in seconds would otherwise all seem to be from 1970, and be deleted.
-            Some(if since_1970 < SECONDS { since_1970 * 1_000 } else { since_1970 })
+            Some(if since_1970 < MAX_TIMESTAMP_SECONDS { since_1970 * 1_000 } else { since_1970 })
         }
         Value::Text(text) => {
             let text = std::str::from_utf8(text).ok()?;
             let day = || Date::parse(text, format_description!("[year]-[month]-[day]")).ok();
             let at = OffsetDateTime::parse(text, &Rfc3339).ok().or_else(|| Some(day()?.midnight().assume_utc()))?;
-            // Programs write the beginning of their calendar if there is no date.
+            // Programs write year 1 or the Unix epoch for an unset date.
             if at.year() <= 1 || at == OffsetDateTime::UNIX_EPOCH {
                 return None;
             }
@@ -154,95 +156,106 @@ fn time_ms(value: &Value<'_>) -> Option<u64> {
     }
 }
 
-/// What is needed to examine the documents of a collection; `around`: the collections that refer to it, directly or through
-/// others.
-struct Looking<'v> {
+/// What is needed to examine the documents of a collection; `collections`: the collections that refer to it, directly or
+/// through others.
+struct Scanner<'v> {
     view: &'v View,
-    around: BTreeMap<u32, Collection>,
+    collections: BTreeMap<u32, Collection>,
     archive: bool,
 }
 
-impl Looking<'_> {
+impl Scanner<'_> {
     /// An expired document with all that is deleted with it; or the reason why it cannot be deleted.
-    fn due(&self, collection: &Collection, key: &Key, record: &Record) -> Result<std::result::Result<Due, String>> {
+    fn expired_document(
+        &self,
+        collection: &Collection,
+        key: &Key,
+        record: &Record,
+    ) -> Result<std::result::Result<ExpiredDocument, String>> {
         let mut bytes = record.value.len();
-        let mut going = BTreeMap::from([(key.clone(), self.going(collection, key, record)?)]);
-        if !self.around.is_empty() {
-            let taken = match schema::taken(self.view, &self.around, key)? {
-                Ok(taken) => taken,
-                Err(who) => return Ok(Err(who)),
+        let mut going = BTreeMap::from([(key.clone(), self.document_to_delete(collection, key, record)?)]);
+        if !self.collections.is_empty() {
+            let cascade = match schema::cascade_set(self.view, &self.collections, key)? {
+                Ok(cascade) => cascade,
+                Err(reason) => return Ok(Err(reason)),
             };
-            for other in taken.into_iter().filter(|other| other != key) {
+            for other in cascade.into_iter().filter(|other| other != key) {
                 let Some(record) = self.view.record(&other)? else { continue };
-                let Some(of) = self.around.get(&other.scope().scope) else { continue };
+                let Some(source) = self.collections.get(&other.scope().scope) else { continue };
                 bytes += record.value.len();
-                if bytes > GOING_BYTES {
-                    return Ok(Err(format!("more than {GOING_BYTES} bytes go with {}", id(key))));
+                if bytes > MAX_CASCADE_BYTES {
+                    return Ok(Err(format!("more than {MAX_CASCADE_BYTES} bytes go with {}", id(key))));
                 }
-                let one = self.going(of, &other, &record)?;
+                let one = self.document_to_delete(source, &other, &record)?;
                 going.insert(other, one);
             }
         }
-        Ok(Ok(Due { key: key.clone(), going, bytes, declared: collection.revision() }))
+        Ok(Ok(ExpiredDocument { key: key.clone(), going, bytes, collection_revision: collection.revision() }))
     }
 
-    fn going(&self, collection: &Collection, key: &Key, record: &Record) -> Result<Going> {
+    fn document_to_delete(&self, collection: &Collection, key: &Key, record: &Record) -> Result<DocumentToDelete> {
         let json = match self.archive {
-            true => collection.opened(self.view, key, record)?.shown(record, &Projection::default()).json,
+            true => collection.decode(self.view, key, record)?.into_response(record, &Projection::default()).json,
             false => String::new(),
         };
-        Ok(Going { collection: collection.name().into(), revision: record.mod_revision, json })
+        Ok(DocumentToDelete { collection: collection.name().into(), revision: record.mod_revision, json })
     }
 }
 
-/// Searches a part of a collection, behind one id and up to another. `None`: the collection is gone, or has another policy
-/// now.
-pub fn scan(view: &View, policy: &Policy, behind: &[u8], until: Option<&[u8]>, now_ms: u64) -> Result<Option<Part>> {
+/// Scans a part of a collection for expired documents, from after the id `after` up to and including `until`. `None` if the
+/// collection is gone, or its policy has changed.
+pub fn scan(
+    view: &View,
+    policy: &Policy,
+    after: &[u8],
+    until: Option<&[u8]>,
+    now_ms: u64,
+) -> Result<Option<ScanResult>> {
     let name = &policy.retained.collection;
     let Some(collection) = Collection::find(view, name)? else { return Ok(None) };
-    let Some(now) = find(view, name)? else { return Ok(None) };
+    let Some(current) = find(view, name)? else { return Ok(None) };
     let retention = &policy.retained.retention;
-    if now.retained.retention != *retention {
+    if current.retained.retention != *retention {
         return Ok(None);
     }
     let field = Some(&retention.field).filter(|field| !field.is_empty());
     let field = field.map(|field| path::parse("field", field)).transpose()?;
-    let around = schema::around(view, &collection)?;
-    let looking = Looking { view, around, archive: retention.archive };
-    // New documents expire after their time at the earliest, if that counts from their insertion. A date field can have any
-    // value, and can change.
+    let collections = schema::referring_collections(view, &collection)?;
+    let scanner = Scanner { view, collections, archive: retention.archive };
+    // If age counts from insertion, a new document cannot expire before a full retention period has passed. A date field
+    // gives no such bound: it can have any value, and can change.
     let quiet_until_ms = if field.is_none() { now_ms.saturating_add(retention.after_ms) } else { 0 };
-    let mut part = Part { quiet_until_ms, ..Part::default() };
+    let mut part = ScanResult { quiet_until_ms, ..ScanResult::default() };
     let mut bytes = 0;
-    let mut start = if behind.is_empty() { vec![] } else { successor(behind) };
+    let mut start = if after.is_empty() { vec![] } else { successor(after) };
     let end = until.map(successor);
     loop {
-        let page = view.records(collection.documents(), &start, end.as_deref(), READ)?;
-        let ended = page.len() < READ;
+        let page = view.records(collection.documents(), &start, end.as_deref(), PAGE_SIZE)?;
+        let ended = page.len() < PAGE_SIZE;
         for (key, record) in &page {
             part.looked += 1;
             start = successor(&key.user_bytes());
             let since_ms = match &field {
                 None => Some(record.created_at_ms),
-                Some(path) => dated_ms(path, &collection.opened(view, key, record)?, record),
+                Some(path) => document_date_ms(path, &collection.decode(view, key, record)?, record),
             };
             let due_ms = since_ms.map(|since_ms| since_ms.saturating_add(retention.after_ms));
             part.quiet_until_ms = part.quiet_until_ms.min(due_ms.unwrap_or(u64::MAX));
             match due_ms {
                 None => part.undated += 1,
                 Some(due_ms) if due_ms > now_ms => {}
-                Some(_) => match looking.due(&collection, key, record)? {
+                Some(_) => match scanner.expired_document(&collection, key, record)? {
                     Ok(due) => {
                         bytes += due.bytes;
                         part.due.push(due);
                     }
-                    Err(who) => {
+                    Err(reason) => {
                         part.held += 1;
-                        part.held_by = who;
+                        part.held_by = reason;
                     }
                 },
             }
-            if part.looked >= LOOKED || part.due.len() >= DUE || bytes >= DUE_BYTES {
+            if part.looked >= MAX_SCANNED || part.due.len() >= MAX_EXPIRED || bytes >= MAX_EXPIRED_BYTES {
                 part.behind = Some(key.user_bytes());
                 return Ok(Some(part));
             }
@@ -257,7 +270,7 @@ pub fn scan(view: &View, policy: &Policy, behind: &[u8], until: Option<&[u8]>, n
 pub struct Deletion {
     /// Deletes the documents that have not changed since they were found; `None`: there are none.
     pub write: Option<Write>,
-    /// How many of the documents this deals with, counted from the first.
+    /// How many of the given documents were handled, counted from the first.
     pub taken: usize,
     /// How many documents are deleted, including those that refer to others.
     pub deleted: u64,
@@ -265,87 +278,96 @@ pub struct Deletion {
     pub held_by: String,
 }
 
-/// Deletes expired documents, beginning with the first: at most `most`, and no more than fit in one transaction. Documents
+/// Deletes expired documents, beginning with the first: at most `limit`, and no more than fit in one transaction. Documents
 /// that have changed since they were found stay. `None`: the collection has another policy now.
-pub fn delete(view: &View, policy: &Policy, due: &[Due], mut most: usize) -> Result<Option<Deletion>> {
+pub fn delete(view: &View, policy: &Policy, due: &[ExpiredDocument], mut limit: usize) -> Result<Option<Deletion>> {
     let name = &policy.retained.collection;
     let Some(collection) = Collection::find(view, name)? else { return Ok(None) };
-    let Some(now) = find(view, name)? else { return Ok(None) };
-    if now.retained.retention != policy.retained.retention {
+    let Some(current) = find(view, name)? else { return Ok(None) };
+    if current.retained.retention != policy.retained.retention {
         return Ok(None);
     }
-    let around = schema::around(view, &collection)?;
-    let looking = Looking { view, around, archive: false };
+    let collections = schema::referring_collections(view, &collection)?;
+    let scanner = Scanner { view, collections, archive: false };
     loop {
-        let chosen = choose(&looking, &collection, due, most)?;
-        match chosen.write(view, &now, &collection, &looking) {
+        let batch = select_batch(&scanner, &collection, due, limit)?;
+        match batch.write(view, &current, &collection, &scanner) {
             // Together they may affect too many others, or one of them cannot be deleted while the rest can. So fewer are
             // tried.
-            Err(Error::Refused(_) | Error::InvalidArgument { .. }) if chosen.found.len() > 1 => {
-                most = chosen.found.len() / 2;
+            Err(Error::Refused(_) | Error::InvalidArgument { .. }) if batch.found.len() > 1 => {
+                limit = batch.found.len() / 2;
             }
             Err(error @ (Error::Refused(_) | Error::InvalidArgument { .. })) => {
-                return Ok(Some(Deletion { write: None, taken: chosen.taken, deleted: 0, held_by: error.to_string() }));
+                return Ok(Some(Deletion { write: None, taken: batch.taken, deleted: 0, held_by: error.to_string() }));
             }
-            made => return made.map(Some),
+            result => return result.map(Some),
         }
     }
 }
 
 /// Documents that are deleted in one transaction.
-struct Chosen {
+struct Batch {
     found: Vec<(Key, Record)>,
     /// All documents that are deleted, with the revisions at which they were last written.
     going: BTreeMap<Key, u64>,
     taken: usize,
 }
 
-fn choose(looking: &Looking<'_>, collection: &Collection, due: &[Due], most: usize) -> Result<Chosen> {
-    let mut chosen = Chosen { found: vec![], going: BTreeMap::new(), taken: 0 };
+/// Selects up to `limit` expired documents for one transaction, skipping those that changed since the scan.
+fn select_batch(
+    scanner: &Scanner<'_>,
+    collection: &Collection,
+    due: &[ExpiredDocument],
+    limit: usize,
+) -> Result<Batch> {
+    let mut batch = Batch { found: vec![], going: BTreeMap::new(), taken: 0 };
     let mut bytes = 0;
-    let revisions = |due: &Due| -> BTreeMap<Key, u64> {
+    let revisions = |due: &ExpiredDocument| -> BTreeMap<Key, u64> {
         due.going.iter().map(|(key, going)| (key.clone(), going.revision)).collect()
     };
-    for one in due {
-        if chosen.found.len() >= most || chosen.going.len() >= TOGETHER || bytes >= TOGETHER_BYTES {
+    for expired in due {
+        if batch.found.len() >= limit || batch.going.len() >= MAX_BATCH || bytes >= MAX_BATCH_BYTES {
             break;
         }
-        chosen.taken += 1;
-        let Some(record) = looking.view.record(&one.key)? else { continue };
-        let seen = revisions(one);
+        batch.taken += 1;
+        let Some(record) = scanner.view.record(&expired.key)? else { continue };
+        let scanned = revisions(expired);
         // The document, or one that would be deleted with it, may have changed, or another may have come to refer to it.
-        if one.declared == collection.revision()
-            && looking.due(collection, &one.key, &record)?.is_ok_and(|now| revisions(&now) == seen)
+        if expired.collection_revision == collection.revision()
+            && scanner
+                .expired_document(collection, &expired.key, &record)?
+                .is_ok_and(|current| revisions(&current) == scanned)
         {
-            bytes += one.bytes;
-            chosen.going.extend(seen);
-            chosen.found.push((one.key.clone(), record));
+            bytes += expired.bytes;
+            batch.going.extend(scanned);
+            batch.found.push((expired.key.clone(), record));
         }
     }
-    Ok(chosen)
+    Ok(batch)
 }
 
-impl Chosen {
-    fn write(&self, view: &View, now: &Policy, of: &Collection, looking: &Looking<'_>) -> Result<Deletion> {
+impl Batch {
+    /// The transaction that deletes the batch, and adds it to the counts of the policy.
+    fn write(&self, view: &View, current: &Policy, collection: &Collection, scanner: &Scanner<'_>) -> Result<Deletion> {
         let taken = self.taken;
         let deleted = self.going.len() as u64;
-        let Some(mut write) = write::expire(view, of.clone(), &self.found)? else {
+        let Some(mut write) = write::expire(view, collection.clone(), &self.found)? else {
             return Ok(Deletion { write: None, taken, deleted: 0, held_by: String::new() });
         };
-        let mut after = now.clone();
+        let mut after = current.clone();
         after.retained.deleted += deleted;
-        if now.retained.retention.archive {
+        if current.retained.retention.archive {
             after.retained.archived += deleted;
             write.guards.extend(self.going.iter().map(|(key, revision)| Compare::written_at(key.clone(), *revision)));
             let cascades = |one: &&Collection| {
                 one.schema().is_some_and(|schema| schema.references().any(|(.., mode)| mode == OnDelete::Cascade))
             };
-            let taking = looking.around.values().filter(cascades);
-            let scopes = taking.map(Collection::documents).chain([schema::relations()]);
+            let cascading = scanner.collections.values().filter(cascades);
+            let scopes = cascading.map(Collection::documents).chain([schema::relations_scope()]);
             write.guards.extend(scopes.map(|scope| Compare::unchanged_since(scope, view.revision())));
         }
-        write.guards.push(now.guard());
-        write.transaction.then.push(after.put(of));
+        write.guards.push(current.guard());
+        write.transaction.then.push(after.put(collection));
         Ok(Deletion { write: Some(write), taken, deleted, held_by: String::new() })
     }
 }

@@ -28,10 +28,12 @@ use meshstore_core::View;
 use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)] // Released name.
+pub use self::authorize_archive_access as archived_of;
 use super::{
     access::{self, Actor, row_level},
     collection::{self, Collection},
-    json::path::{self, Path, Stamp},
+    json::path::{self, BuiltinField, Path},
 };
 use crate::{Write, list::successor};
 
@@ -40,7 +42,7 @@ pub const SCOPE: ScopeId = ScopeId::new(keyspace::DOCUMENT_RETENTION, NO_SCOPE);
 /// Longest time to keep documents, in milliseconds: a hundred years.
 const AFTER_MAX_MS: u64 = 3_155_760_000_000;
 
-/// Frozen (kind `DocumentRetention`, version 1).
+/// A policy and its counts; see [`Retained`] for their meaning. Frozen (kind `DocumentRetention`, version 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Stored {
     after_ms: u64,
@@ -68,22 +70,22 @@ fn key(collection: &str) -> Key {
     SCOPE.key(collection.as_bytes())
 }
 
-fn open(view: &View, collection: &str, record: &Record) -> Result<Policy> {
-    let broken = |error| view.fault(Fault::bug(format!("how long {collection} is kept cannot be read: {error}")));
+fn decode_policy(view: &View, collection: &str, record: &Record) -> Result<Policy> {
+    let corrupt = |error| view.fault(Fault::bug(format!("how long {collection} is kept cannot be read: {error}")));
     let Stored { after_ms, field, archive, deleted, archived, held, held_by, undated, problem } =
-        codec::decode(Kind::DocumentRetention, &record.value).map_err(broken)?;
+        codec::decode(Kind::DocumentRetention, &record.value).map_err(corrupt)?;
     let retention = DocumentRetention { after_ms, field, archive };
     let collection = collection.into();
     let retained = Retained { collection, retention, deleted, archived, held, held_by, undated, problem };
     Ok(Policy { retained, revision: record.mod_revision })
 }
 
-/// The policy of a collection (by its full name); `None`: its documents are kept for good.
+/// The policy of a collection (by its full name); `None`: its documents are kept forever.
 pub fn find(view: &View, collection: &str) -> Result<Option<Policy>> {
-    view.record(&key(collection))?.map(|record| open(view, collection, &record)).transpose()
+    view.record(&key(collection))?.map(|record| decode_policy(view, collection, &record)).transpose()
 }
 
-/// How long the documents of a collection are kept, in milliseconds; 0: for good.
+/// How long the documents of a collection are kept, in milliseconds; 0: forever.
 pub(super) fn kept_ms(view: &View, collection: &str) -> Result<u64> {
     Ok(find(view, collection)?.map_or(0, |policy| policy.retained.retention.after_ms))
 }
@@ -97,14 +99,14 @@ pub fn all(view: &View) -> Result<Vec<Policy>> {
         let Some((last, _)) = page.last() else { return Ok(found) };
         start = successor(&last.user_bytes());
         for (key, record) in &page {
-            found.push(open(view, &String::from_utf8_lossy(&key.user_bytes()), record)?);
+            found.push(decode_policy(view, &String::from_utf8_lossy(&key.user_bytes()), record)?);
         }
     }
 }
 
 impl Policy {
     /// The revision at which the collection was last declared, migrated, or swapped with another.
-    pub fn declared(&self, view: &View) -> Result<u64> {
+    pub fn collection_revision(&self, view: &View) -> Result<u64> {
         let record = view.record(&collection::record_key(&self.retained.collection))?;
         Ok(record.map_or(0, |record| record.mod_revision))
     }
@@ -127,22 +129,22 @@ impl Policy {
     }
 
     /// Stores the findings of a pass through the documents. `None` if there is nothing new, or the collection is gone.
-    pub fn noted(&self, view: &View, found: Retained) -> Result<Option<Write>> {
+    pub fn record_findings(&self, view: &View, found: Retained) -> Result<Option<Write>> {
         let Some(collection) = Collection::find(view, &self.retained.collection)? else { return Ok(None) };
         if found == self.retained {
             return Ok(None);
         }
-        let noted = Self { retained: found, revision: self.revision };
-        Ok(Some(Write::guarded(vec![collection.guard(), self.guard()], vec![noted.put(&collection)])))
+        let updated = Self { retained: found, revision: self.revision };
+        Ok(Some(Write::guarded(vec![collection.guard(), self.guard()], vec![updated.put(&collection)])))
     }
 }
 
-/// Opens a collection whose policy the actor may change, because it administers the collection. Also answers the guards on
+/// Opens a collection whose policy the actor may change, because it administers the collection. Also returns the guards on
 /// that.
-fn administered(view: &View, actor: &Actor, name: &str) -> Result<(Collection, Vec<Compare>)> {
-    let (found, granted) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
+fn open_as_admin(view: &View, actor: &Actor, name: &str) -> Result<(Collection, Vec<Compare>)> {
+    let (found, grant_guard) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Admin)?;
     let mut guards = vec![found.guard()];
-    guards.extend(granted);
+    guards.extend(grant_guard);
     Ok((found, guards))
 }
 
@@ -151,19 +153,19 @@ fn administered(view: &View, actor: &Actor, name: &str) -> Result<(Collection, V
 /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`.
 pub fn set(view: &View, actor: &Actor, name: &str, retention: &DocumentRetention) -> Result<Write> {
     let DocumentRetention { after_ms, field, .. } = retention;
-    let least = limits::RETENTION_AGE_MIN_MS;
-    if !(least..=AFTER_MAX_MS).contains(after_ms) {
-        let rule = format!("must be from {least} to {AFTER_MAX_MS} (one second to a hundred years)");
+    let min_ms = limits::RETENTION_AGE_MIN_MS;
+    if !(min_ms..=AFTER_MAX_MS).contains(after_ms) {
+        let rule = format!("must be from {min_ms} to {AFTER_MAX_MS} (one second to a hundred years)");
         return Err(Error::invalid("after_ms", after_ms.to_string(), rule));
     }
-    let dates = [Stamp::CreatedAt, Stamp::UpdatedAt].map(Path::Known);
+    let dates = [BuiltinField::CreatedAt, BuiltinField::UpdatedAt].map(Path::Builtin);
     if !field.is_empty()
-        && let known @ (Path::Id | Path::Known(_)) = path::parse("field", field)?
-        && !dates.contains(&known)
+        && let builtin @ (Path::Id | Path::Builtin(_)) = path::parse("field", field)?
+        && !dates.contains(&builtin)
     {
         return Err(Error::invalid("field", field, "must be a field with a date in it"));
     }
-    let (collection, mut guards) = administered(view, actor, name)?;
+    let (collection, mut guards) = open_as_admin(view, actor, name)?;
     let before = find(view, collection.name())?;
     let revision = before.as_ref().map_or(0, |policy| policy.revision);
     let retained = Retained {
@@ -178,29 +180,31 @@ pub fn set(view: &View, actor: &Actor, name: &str, retention: &DocumentRetention
     Ok(Write::guarded(guards, vec![policy.put(&collection)]))
 }
 
-/// Removes the policy of a collection: its documents are kept for good.
+/// Removes the policy of a collection: its documents are kept forever.
 ///
 /// Errors: `NotFound` for the collection, or if it has no policy; `PermissionDenied`.
 pub fn clear(view: &View, actor: &Actor, name: &str) -> Result<Write> {
-    let (collection, mut guards) = administered(view, actor, name)?;
-    let policy = find(view, collection.name())?.ok_or_else(|| missing(&collection))?;
+    let (collection, mut guards) = open_as_admin(view, actor, name)?;
+    let policy = find(view, collection.name())?.ok_or_else(|| no_policy(&collection))?;
     guards.push(policy.guard());
     Ok(Write::guarded(guards, vec![Operation::Delete { key: key(collection.name()) }]))
 }
 
-/// The policy of a collection, and what happened to its documents. Errors: as of [`clear`].
+/// The policy of a collection, and what happened to its documents. Errors: see [`clear`].
 pub fn show(view: &View, actor: &Actor, name: &str) -> Result<Retained> {
     let (collection, _) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Read)?;
     let Retained { collection: name, retention, .. } = match find(view, collection.name())? {
-        None => return Err(missing(&collection)),
-        Some(Policy { retained, .. }) if row_level::of(view, actor, &collection)?.is_none() => return Ok(retained),
+        None => return Err(no_policy(&collection)),
+        Some(Policy { retained, .. }) if row_level::row_filter(view, actor, &collection)?.is_none() => {
+            return Ok(retained);
+        }
         Some(Policy { retained, .. }) => retained,
     };
-    // The counts include documents of other owners.
+    // Hide the counts from a caller with a row filter: they include documents of other owners.
     Ok(Retained { collection: name, retention, ..Retained::default() })
 }
 
-fn missing(collection: &Collection) -> Error {
+fn no_policy(collection: &Collection) -> Error {
     Error::NotFound {
         kind: kind::DOCUMENT_RETENTION,
         name: format!("{} keeps its documents forever", collection.name()),
@@ -210,7 +214,7 @@ fn missing(collection: &Collection) -> Error {
 /// The full name of a collection whose archived documents the actor may see. The collection may have been dropped.
 ///
 /// Errors: `InvalidArgument`; `PermissionDenied`.
-pub fn archived_of(view: &View, actor: &Actor, name: &str) -> Result<String> {
+pub fn authorize_archive_access(view: &View, actor: &Actor, name: &str) -> Result<String> {
     let name = actor.full_name(name)?;
     access::check(view, actor, &name, Permission::Admin)?;
     Ok(name)

@@ -41,7 +41,7 @@ fn keep(pairs: &mut Pairs, field: &str, archive: bool) -> Policy {
 }
 
 #[test]
-fn what_is_said_has_exactly_these_bytes() {
+fn a_policy_has_exactly_these_bytes() {
     let mut pairs = store(&[]);
     let write = set(
         &pairs.view(9),
@@ -55,8 +55,8 @@ fn what_is_said_has_exactly_these_bytes() {
     assert_eq!(put.value.get(..5).unwrap(), [0x4D, 0x53, 69, 1, 0]);
     assert_eq!(put.value.get(13..).unwrap(), [251, 0xE8, 0x03, 2, b'a', b't', 1, 0, 0, 0, 0, 0, 0]);
     pairs.put(write);
-    let shown = show(&pairs.view(9), &shop(), "events").unwrap();
-    assert_eq!((shown.retention.after_ms, shown.retention.archive, shown.deleted), (1_000, true, 0));
+    let retained = show(&pairs.view(9), &shop(), "events").unwrap();
+    assert_eq!((retained.retention.after_ms, retained.retention.archive, retained.deleted), (1_000, true, 0));
     assert_eq!(kept_ms(&pairs.view(9), "shop.events").unwrap(), 1_000);
     let write = clear(&pairs.view(9), &shop(), "events").unwrap();
     pairs.put(write);
@@ -65,13 +65,13 @@ fn what_is_said_has_exactly_these_bytes() {
 }
 
 #[test]
-fn only_what_can_be_meant_is_taken() {
+fn invalid_policies_are_refused() {
     let pairs = store(&[]);
-    let said = |after_ms, field: &str| {
+    let set_policy = |after_ms, field: &str| {
         let retention = DocumentRetention { after_ms, field: field.into(), archive: false };
         set(&pairs.view(9), &shop(), "events", &retention)
     };
-    for (after_ms, field, wrong) in [
+    for (after_ms, field, invalid) in [
         (0, "", "after_ms"),
         (999, "", "after_ms"),
         (AFTER_MAX_MS + 1, "", "after_ms"),
@@ -81,10 +81,10 @@ fn only_what_can_be_meant_is_taken() {
         (DAY_MS, "a..b", "field"),
         (DAY_MS, "$at", "field"),
     ] {
-        let refused = said(after_ms, field);
-        assert!(matches!(&refused, Err(Error::InvalidArgument { field, .. }) if field == wrong), "{refused:?}");
+        let refused = set_policy(after_ms, field);
+        assert!(matches!(&refused, Err(Error::InvalidArgument { field, .. }) if field == invalid), "{refused:?}");
     }
-    assert!(said(DAY_MS, "_updated_at").is_ok() && said(DAY_MS, "times.at").is_ok());
+    assert!(set_policy(DAY_MS, "_updated_at").is_ok() && set_policy(DAY_MS, "times.at").is_ok());
     let stranger = Actor::new(&Principal::Anonymous, "stranger").unwrap();
     let retention = DocumentRetention { after_ms: DAY_MS, ..DocumentRetention::default() };
     let refused = set(&pairs.view(9), &stranger, "shop.events", &retention);
@@ -126,7 +126,7 @@ fn a_date_is_understood_however_it_is_written() {
 }
 
 #[test]
-fn documents_go_with_what_is_counted_of_them() {
+fn deletions_update_the_counts_of_the_policy() {
     let documents: Vec<(String, Json)> = (0..600).map(|n| (format!("e{n:03}"), json!({ "n": n }))).collect();
     let documents: Vec<(&str, Json)> = documents.iter().map(|(id, json)| (id.as_str(), json.clone())).collect();
     let mut pairs = store(&documents);
@@ -141,7 +141,7 @@ fn documents_go_with_what_is_counted_of_them() {
     let mut rest = part.due.as_slice();
     let mut transactions = 0;
     while !rest.is_empty() {
-        let deletion = due::delete(&pairs.view(9), &policy, rest, due::TOGETHER).unwrap().unwrap();
+        let deletion = due::delete(&pairs.view(9), &policy, rest, due::MAX_BATCH).unwrap().unwrap();
         rest = &rest[deletion.taken..];
         pairs.put(deletion.write.unwrap());
         transactions += 1;
@@ -150,10 +150,10 @@ fn documents_go_with_what_is_counted_of_them() {
     let after = find(&pairs.view(9), "shop.events").unwrap().unwrap();
     assert_eq!((after.retained.deleted, after.retained.archived), (599, 599));
     // Deleting the same documents again has no effect.
-    assert!(due::delete(&pairs.view(9), &policy, &part.due, due::TOGETHER).unwrap().unwrap().write.is_none());
+    assert!(due::delete(&pairs.view(9), &policy, &part.due, due::MAX_BATCH).unwrap().unwrap().write.is_none());
     // Nothing is deleted that was found by another policy.
     let other = keep(&mut pairs, "at", false);
     assert!(scan(&pairs.view(9), &policy, b"", None, NOW_MS).unwrap().is_none());
-    assert!(due::delete(&pairs.view(9), &policy, &part.due, due::TOGETHER).unwrap().is_none());
+    assert!(due::delete(&pairs.view(9), &policy, &part.due, due::MAX_BATCH).unwrap().is_none());
     assert_eq!(other.retained.deleted, 599, "what was counted stays");
 }

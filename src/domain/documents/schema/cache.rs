@@ -8,29 +8,33 @@ use std::{
 
 use meshstore_api::Result;
 
-/// Most entries of a cache.
-const READY: usize = 64;
+/// Maximum number of entries of a cache.
+const CAPACITY: usize = 64;
 
-/// See the module's text.
-pub(in crate::documents) struct Ready<T>(Mutex<BTreeMap<String, Arc<T>>>);
+/// Parsed values by their source text. It is cleared when it is full.
+pub(in crate::documents) struct ParseCache<T>(Mutex<BTreeMap<String, Arc<T>>>);
 
-impl<T> Ready<T> {
+impl<T> ParseCache<T> {
     pub(in crate::documents) const fn new() -> Self {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// The cached value for a text, or else what `read` makes of it. Errors: those of `read`.
-    pub(in crate::documents) fn of(&self, text: &str, read: impl FnOnce(&str) -> Result<T>) -> Result<Arc<T>> {
-        let ready = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(found) = ready().get(text) {
-            return Ok(Arc::clone(found));
+    /// The cached value for a text, or else what `parse` makes of it. Errors: those of `parse`.
+    pub(in crate::documents) fn get_or_parse(
+        &self,
+        text: &str,
+        parse: impl FnOnce(&str) -> Result<T>,
+    ) -> Result<Arc<T>> {
+        let entries = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(parsed) = entries().get(text) {
+            return Ok(Arc::clone(parsed));
         }
-        let found = Arc::new(read(text)?);
-        let mut ready = ready();
-        if ready.len() >= READY {
-            ready.clear();
+        let parsed = Arc::new(parse(text)?);
+        let mut entries = entries();
+        if entries.len() >= CAPACITY {
+            entries.clear();
         }
-        ready.insert(text.into(), Arc::clone(&found));
-        Ok(found)
+        entries.insert(text.into(), Arc::clone(&parsed));
+        Ok(parsed)
     }
 }

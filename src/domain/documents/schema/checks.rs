@@ -34,8 +34,8 @@ use crate::{
     },
 };
 
-/// The comparison signs. Longer ones come first, since shorter ones are a part of them.
-const RELATIONS: [(&str, Operator); 6] = [
+/// The comparison operators. Longer ones come first, since shorter ones are a part of them.
+const OPERATORS: [(&str, Operator); 6] = [
     ("<=", Operator::Lte),
     (">=", Operator::Gte),
     ("!=", Operator::Ne),
@@ -43,15 +43,15 @@ const RELATIONS: [(&str, Operator); 6] = [
     (">", Operator::Gt),
     ("=", Operator::Eq),
 ];
-/// The characters of those signs.
-const SIGNS: [char; 4] = ['<', '>', '=', '!'];
+/// The characters of which comparison operators consist.
+const OPERATOR_CHARS: [char; 4] = ['<', '>', '=', '!'];
 /// The message that describes a valid comparison.
-const FORM: &str = "must be a field, one of <= >= != < > =, and a field or a constant: starts_at <= ends_at, age >= \
+const EXPECTED_COMPARISON: &str = "must be a field, one of <= >= != < > =, and a field or a constant: starts_at <= ends_at, age >= \
                     18, state != 'closed', at >= 2026-01-01; write several conditions as several checks, and anything \
                     else as a `filter`";
 /// Words that are not taken for names of fields, unless such a field is declared: they show that somebody wrote SQL, for
 /// instance.
-const WORDS: [&str; 14] = [
+const RESERVED_WORDS: [&str; 14] = [
     "and",
     "or",
     "not",
@@ -71,17 +71,17 @@ const WORDS: [&str; 14] = [
 /// A check of a whole document.
 #[derive(Debug)]
 pub(super) struct Constraint {
-    /// Its name, or else its place in the schema.
+    /// Its name, or else its position in the schema.
     pub(super) name: String,
     /// Its text, for messages.
-    pub(super) said: String,
-    test: Test,
+    pub(super) text: String,
+    predicate: Predicate,
 }
 
 #[derive(Debug)]
-enum Test {
-    Lets(Matcher),
-    Relates(Operand, Operator, Operand),
+enum Predicate {
+    Filter(Matcher),
+    Comparison(Operand, Operator, Operand),
 }
 
 #[derive(Debug)]
@@ -93,64 +93,68 @@ enum Operand {
 type Fields = BTreeMap<String, FieldRules>;
 
 impl Constraint {
-    /// Parses the check at index `at` of a schema with these fields. `written`: its filter, as it was declared.
+    /// Parses the check at index `position` of a schema with these fields. `filter_json`: its filter, as it was declared.
     ///
     /// Errors: `InvalidArgument`.
-    pub(super) fn new(at: usize, rule: &Rule, written: &str, fields: &Fields) -> Result<Self> {
+    pub(super) fn new(position: usize, rule: &Rule, filter_json: &str, fields: &Fields) -> Result<Self> {
         let Rule { name, that, filter } = rule;
-        let place = format!("schema.checks[{at}]");
-        let (said, test) = match (that.as_str(), filter) {
+        let location = format!("schema.checks[{position}]");
+        let (text, predicate) = match (that.as_str(), filter) {
             ("", Some(_)) => {
-                let matcher = Matcher::parse_plain(written).map_err(|error| within(&place, error))?;
-                (written.to_owned(), Test::Lets(matcher))
+                let matcher =
+                    Matcher::parse_without_text(filter_json).map_err(|error| prefix_error(&location, error))?;
+                (filter_json.to_owned(), Predicate::Filter(matcher))
             }
-            (that, None) if !that.is_empty() => (that.to_owned(), relation(&format!("{place}.that"), that, fields)?),
-            _ => return Err(Error::invalid(place, "", "must have either `that` or `filter`")),
+            (that, None) if !that.is_empty() => {
+                (that.to_owned(), parse_comparison(&format!("{location}.that"), that, fields)?)
+            }
+            _ => return Err(Error::invalid(location, "", "must have either `that` or `filter`")),
         };
-        let name = if name.is_empty() { format!("checks[{at}]") } else { name.clone() };
-        Ok(Self { name, said, test })
+        let name = if name.is_empty() { format!("checks[{position}]") } else { name.clone() };
+        Ok(Self { name, text, predicate })
     }
 
     pub(super) fn holds(&self, document: &Document<'_>) -> bool {
-        match &self.test {
-            Test::Lets(matcher) => matcher.matches(document),
-            Test::Relates(left, operator, right) => {
-                let is_moment = [left, right].into_iter().any(|operand| operand.is_moment(document.known.moments));
-                let Some(left) = left.of(document, is_moment) else { return true };
-                let Some(right) = right.of(document, is_moment) else { return true };
+        match &self.predicate {
+            Predicate::Filter(matcher) => matcher.matches(document),
+            Predicate::Comparison(left, operator, right) => {
+                let is_datetime =
+                    [left, right].into_iter().any(|operand| operand.is_datetime(document.metadata.datetimes));
+                let Some(left) = left.value(document, is_datetime) else { return true };
+                let Some(right) = right.value(document, is_datetime) else { return true };
                 // Values that cannot be compared break the rule.
-                query::check(*operator, &path::text_of(&right), "check").is_ok_and(|check| check.holds(&left))
+                query::check(*operator, &path::to_json(&right), "check").is_ok_and(|check| check.holds(&left))
             }
         }
     }
 
     /// Checks that documents with this schema can have the fields that it names, and that its constants suit them. Errors:
     /// `InvalidArgument`.
-    pub(super) fn check_sense(&self, at: usize, schema: &Schema) -> Result<()> {
-        let place = format!("schema.checks[{at}]");
-        match &self.test {
-            Test::Lets(matcher) => {
-                matcher.check_dates(|path| schema.holds_dates(path)).map_err(|error| within(&place, error))?;
+    pub(super) fn check_sense(&self, position: usize, schema: &Schema) -> Result<()> {
+        let location = format!("schema.checks[{position}]");
+        match &self.predicate {
+            Predicate::Filter(matcher) => {
+                matcher.check_dates(|path| schema.holds_dates(path)).map_err(|error| prefix_error(&location, error))?;
                 match matcher.paths().into_iter().find(|path| !schema.can_have(path)) {
-                    Some(path) => Err(Error::invalid(format!("{place}.filter"), path.to_string(), UNKNOWN)),
+                    Some(path) => Err(Error::invalid(format!("{location}.filter"), path.to_string(), UNKNOWN_FIELD)),
                     None => Ok(()),
                 }
             }
-            Test::Relates(left, operator, right) => {
-                let wrong = |rule: String| Error::invalid(format!("{place}.that"), &self.said, rule);
+            Predicate::Comparison(left, operator, right) => {
+                let invalid = |rule: String| Error::invalid(format!("{location}.that"), &self.text, rule);
                 for operand in [left, right] {
                     let Operand::Field(field) = operand else { continue };
-                    if !schema.names(field) && !is_name(&field.to_string()) {
-                        return Err(wrong(FORM.into()));
+                    if !schema.declares(field) && !is_name(&field.to_string()) {
+                        return Err(invalid(EXPECTED_COMPARISON.into()));
                     }
                     if !schema.can_have(field) {
-                        return Err(wrong(format!("{field} {UNKNOWN}; write a string in quotes")));
+                        return Err(invalid(format!("{field} {UNKNOWN_FIELD}; write a string in quotes")));
                     }
                 }
                 match (left, right) {
                     (Operand::Field(field), Operand::Constant(constant))
                     | (Operand::Constant(constant), Operand::Field(field)) => {
-                        schema.check_constant(field, *operator, constant).map_err(wrong)
+                        schema.check_constant(field, *operator, constant).map_err(invalid)
                     }
                     _ => Ok(()),
                 }
@@ -160,55 +164,58 @@ impl Constraint {
 }
 
 /// The message for a field that no document can have.
-const UNKNOWN: &str = "is not a field of the collection, and its schema is closed";
+const UNKNOWN_FIELD: &str = "is not a field of the collection, and its schema is closed";
 
-/// The same error, with the place of the check in front of its field.
-fn within(place: &str, error: Error) -> Error {
+/// Prepends `location` to the field of an `InvalidArgument` error.
+fn prefix_error(location: &str, error: Error) -> Error {
     match error {
         Error::InvalidArgument { field, value, rule } => {
-            Error::InvalidArgument { field: format!("{place}.{field}"), value, rule }
+            Error::InvalidArgument { field: format!("{location}.{field}"), value, rule }
         }
         error => error,
     }
 }
 
 impl Operand {
-    fn is_moment(&self, moments: &[Vec<Segment>]) -> bool {
-        matches!(self, Self::Field(path) if path.is_moment(moments))
+    fn is_datetime(&self, datetimes: &[Vec<Segment>]) -> bool {
+        matches!(self, Self::Field(path) if path.is_datetime(datetimes))
     }
 
     /// Its value for a document; `None` if the field is missing or null.
-    fn of<'a>(&'a self, document: &Document<'a>, is_moment: bool) -> Option<Value<'a>> {
+    fn value<'a>(&'a self, document: &Document<'a>, is_datetime: bool) -> Option<Value<'a>> {
         match self {
             Self::Field(path) => {
-                path.ordered(document).into_iter().next().flatten().filter(|value| !matches!(value, Value::Null))
+                path.sort_values(document).into_iter().next().flatten().filter(|value| !matches!(value, Value::Null))
             }
-            Self::Constant(constant) if is_moment => Some(datetime::normalized(constant.clone())),
+            Self::Constant(constant) if is_datetime => Some(datetime::normalized(constant.clone())),
             Self::Constant(constant) => Some(constant.clone()),
         }
     }
 }
 
-/// Parses a comparison. Errors: `InvalidArgument` for a text that could not be stored by any version.
-fn relation(place: &str, that: &str, fields: &Fields) -> Result<Test> {
-    if let Some((left, operator, right)) = parted(that) {
-        let left = operand(place, left, fields)?;
-        let right = operand(place, right, fields)?;
+/// Parses a comparison leniently, so that every stored schema stays readable. Errors: `InvalidArgument` only for a text that
+/// no version could have stored.
+fn parse_comparison(location: &str, expression: &str, fields: &Fields) -> Result<Predicate> {
+    if let Some((left, operator, right)) = split_comparison(expression) {
+        let left = parse_operand(location, left, fields)?;
+        let right = parse_operand(location, right, fields)?;
         if !matches!((&left, &right), (Operand::Constant(_), Operand::Constant(_))) {
-            return Ok(Test::Relates(left, operator, right));
+            return Ok(Predicate::Comparison(left, operator, right));
         }
     }
-    let found = RELATIONS.iter().find_map(|(sign, operator)| Some((that.split_once(sign)?, operator)));
-    let Some(((left, right), operator)) = found else { return Err(Error::invalid(place, that, FORM)) };
-    let field = |name: &str| path::parse(place, name.trim()).map(Operand::Field);
-    Ok(Test::Relates(field(left)?, *operator, field(right)?))
+    let found = OPERATORS.iter().find_map(|(sign, operator)| Some((expression.split_once(sign)?, operator)));
+    let Some(((left, right), operator)) = found else {
+        return Err(Error::invalid(location, expression, EXPECTED_COMPARISON));
+    };
+    let field = |name: &str| path::parse(location, name.trim()).map(Operand::Field);
+    Ok(Predicate::Comparison(field(left)?, *operator, field(right)?))
 }
 
 /// Splits a comparison into its operands and its operator; `None` if it is malformed.
-fn parted(that: &str) -> Option<(&str, Operator, &str)> {
-    let (left, rest) = first_operand(that)?;
-    let (sign, rest) = rest.split_at(rest.find(|char| !SIGNS.contains(&char))?);
-    let (_, operator) = RELATIONS.iter().find(|(known, _)| *known == sign)?;
+fn split_comparison(expression: &str) -> Option<(&str, Operator, &str)> {
+    let (left, rest) = first_operand(expression)?;
+    let (sign, rest) = rest.split_at(rest.find(|char| !OPERATOR_CHARS.contains(&char))?);
+    let (_, operator) = OPERATORS.iter().find(|(symbol, _)| *symbol == sign)?;
     let (right, rest) = first_operand(rest)?;
     rest.is_empty().then_some((left, *operator, right))
 }
@@ -217,71 +224,75 @@ fn parted(that: &str) -> Option<(&str, Operator, &str)> {
 fn first_operand(text: &str) -> Option<(&str, &str)> {
     let text = text.trim();
     let end = match text.chars().next()? {
-        quote @ ('\'' | '"') => quoted(text, quote)?.1,
-        _ => text.find(SIGNS).unwrap_or(text.len()),
+        quote @ ('\'' | '"') => parse_quoted(text, quote)?.1,
+        _ => text.find(OPERATOR_CHARS).unwrap_or(text.len()),
     };
     let (operand, rest) = text.split_at(end);
     Some((operand.trim(), rest.trim_start())).filter(|(operand, _)| !operand.is_empty())
 }
 
-/// The text in quotes at the beginning of another, and where it ends. A quote within it is written twice.
-fn quoted(text: &str, quote: char) -> Option<(String, usize)> {
+/// Parses the quoted string at the start of `text`: its content and its end offset. Quotes are escaped by doubling.
+fn parse_quoted(text: &str, quote: char) -> Option<(String, usize)> {
     let mut inner = String::new();
     let mut characters = text.char_indices().skip(1).peekable();
-    while let Some((at, character)) = characters.next() {
+    while let Some((position, character)) = characters.next() {
         if character != quote {
             inner.push(character);
         } else if characters.next_if(|(_, next)| *next == quote).is_some() {
             inner.push(quote);
         } else {
-            return Some((inner, at + 1));
+            return Some((inner, position + 1));
         }
     }
     None
 }
 
-fn operand(place: &str, text: &str, fields: &Fields) -> Result<Operand> {
-    match constant(text).filter(|_| !fields.contains_key(text)) {
+fn parse_operand(location: &str, text: &str, fields: &Fields) -> Result<Operand> {
+    match parse_constant(text).filter(|_| !fields.contains_key(text)) {
         Some(constant) => Ok(Operand::Constant(constant)),
-        None => path::parse(place, text).map(Operand::Field),
+        None => path::parse(location, text).map(Operand::Field),
     }
 }
 
-fn constant(text: &str) -> Option<Value<'static>> {
-    let said = |text: &str| Value::Text(Cow::Owned(text.as_bytes().to_vec()));
+fn parse_constant(text: &str) -> Option<Value<'static>> {
+    let string_value = |text: &str| Value::Text(Cow::Owned(text.as_bytes().to_vec()));
     match text.chars().next()? {
         quote @ ('\'' | '"') => {
-            quoted(text, quote).filter(|(_, end)| *end == text.len()).map(|(inner, _)| said(&inner))
+            parse_quoted(text, quote).filter(|(_, end)| *end == text.len()).map(|(inner, _)| string_value(&inner))
         }
         _ if matches!(text, "true" | "false") => Some(Value::Bool(text == "true")),
         _ => {
             let number = || text.parse::<serde_json::Number>().ok().and_then(|_| Decimal::parse(text));
-            number().map(Value::Number).or_else(|| datetime::is_bound(text).then(|| said(text)))
+            number().map(Value::Number).or_else(|| datetime::is_bound(text).then(|| string_value(text)))
         }
     }
 }
 
-/// Whether a text can be the name of an undeclared field, and is no value and no part of a formula.
+/// Whether a text can be the name of an undeclared field, and is not a value and no part of a formula.
 fn is_name(text: &str) -> bool {
     let is_quoted = text.starts_with(['\'', '"']);
-    let begins_as_value = text.starts_with(|one: char| one.is_ascii_digit() || matches!(one, '-' | '+' | '.'));
-    let is_word =
-        |word: &str| WORDS.contains(&word.to_lowercase().as_str()) || matches!(word, "-" | "/" | "%" | "&&" | "||");
+    let begins_as_value =
+        text.starts_with(|character: char| character.is_ascii_digit() || matches!(character, '-' | '+' | '.'));
+    let is_word = |word: &str| {
+        RESERVED_WORDS.contains(&word.to_lowercase().as_str()) || matches!(word, "-" | "/" | "%" | "&&" | "||")
+    };
     // A function call, like `length(name)`.
-    let is_call = text.split_once('(').is_some_and(|(name, _)| name.ends_with(|one: char| one.is_alphanumeric()));
-    let is_value = begins_as_value && (text.contains(' ') || !text.contains(|one: char| one.is_alphabetic()));
-    !is_quoted && !is_value && !is_call && !text.contains(SIGNS) && !text.split_whitespace().any(is_word)
+    let is_call =
+        text.split_once('(').is_some_and(|(name, _)| name.ends_with(|character: char| character.is_alphanumeric()));
+    let is_value =
+        begins_as_value && (text.contains(' ') || !text.contains(|character: char| character.is_alphabetic()));
+    !is_quoted && !is_value && !is_call && !text.contains(OPERATOR_CHARS) && !text.split_whitespace().any(is_word)
 }
 
 impl Schema {
     /// Whether a field is declared, or is one of the store's built-in fields.
-    fn names(&self, path: &Path) -> bool {
-        !matches!(path, Path::Of(_)) || self.declared.fields.contains_key(&path.to_string())
+    fn declares(&self, path: &Path) -> bool {
+        !matches!(path, Path::Member(_)) || self.declared.fields.contains_key(&path.to_string())
     }
 
     /// Whether documents with this schema can have a field.
     pub(in crate::documents) fn can_have(&self, path: &Path) -> bool {
-        let Path::Of(segments) = path else { return true };
+        let Path::Member(segments) = path else { return true };
         let is_first = |field: &String| field.split('.').next() == segments.first().map(Segment::name);
         !self.declared.closed || self.declared.fields.keys().any(is_first)
     }
@@ -289,28 +300,28 @@ impl Schema {
     /// Checks that a constant can be compared in this way with the values of a field. Errors: the rule that it breaks.
     fn check_constant(&self, path: &Path, operator: Operator, constant: &Value<'_>) -> Result<(), String> {
         let kind = self.declared.fields.get(&path.to_string()).map_or(FieldType::Any, |rules| rules.kind);
-        let is_within = match constant {
+        let type_matches = match constant {
             Value::Number(_) => matches!(kind, FieldType::Any | FieldType::Integer | FieldType::Number),
             Value::Bool(_) => matches!(kind, FieldType::Any | FieldType::Boolean),
             _ => matches!(kind, FieldType::Any | FieldType::String | FieldType::Date | FieldType::Datetime),
         };
-        let quotes = match (constant, kind) {
+        let hint = match (constant, kind) {
             (Value::Number(_) | Value::Bool(_), FieldType::String) => ": write a string in quotes",
             (Value::Number(_), FieldType::Date | FieldType::Datetime) => ": write a date as 2026-01-31",
             (Value::Text(_), FieldType::Integer | FieldType::Number) => ": write a number without quotes",
             _ => "",
         };
-        if !is_within {
-            return Err(format!("compares {path} with a value of another type{quotes}"));
+        if !type_matches {
+            return Err(format!("compares {path} with a value of another type{hint}"));
         }
         let Value::Text(text) = constant else { return Ok(()) };
         let text = String::from_utf8_lossy(text);
         let is_equality = matches!(operator, Operator::Eq | Operator::Ne);
-        if is_equality && path.is_moment(&self.moments) && datetime::read(&text).is_none() {
-            return Err(format!("the value that {path} is tested for equality with {}", datetime::WHOLE));
+        if is_equality && path.is_datetime(&self.datetimes) && datetime::parse(&text).is_none() {
+            return Err(format!("the value that {path} is tested for equality with {}", datetime::EXPECTED_DATETIME));
         }
         if !is_equality && self.holds_dates(path) && !datetime::is_bound(&text) {
-            return Err(format!("the value that {path} is compared with {}", datetime::BOUND));
+            return Err(format!("the value that {path} is compared with {}", datetime::EXPECTED_BOUND));
         }
         Ok(())
     }
@@ -353,7 +364,7 @@ mod tests {
         ] {
             let schema = schema(that);
             schema.check_sense(None).unwrap();
-            let misfit = |text: &str| schema.misfit(&Document { id: "a", text, known: Default::default() });
+            let misfit = |text: &str| schema.misfit(&Document { id: "a", text, metadata: Default::default() });
             assert_eq!(misfit(good), None, "{that}");
             assert_eq!(misfit("{}"), None, "{that}: nothing is there");
             assert!(misfit(bad).unwrap().rule.contains(that), "{that}");
@@ -398,13 +409,13 @@ mod tests {
 
     #[test]
     fn a_filter_asks_for_what_is_there() {
-        let sense = |filter: serde_json::Value| {
+        let check = |filter: serde_json::Value| {
             let fields = json!({ "at": { "type": "datetime" } });
             let text = json!({ "closed": true, "fields": fields, "checks": [{ "filter": filter }] }).to_string();
             Schema::read(&text).unwrap().check_sense(None)
         };
-        assert!(sense(json!({ "at": { "$gte": "2026" }, "_owner": "shop" })).is_ok());
-        assert!(sense(json!({ "$or": [{ "att": { "$gte": "2026" } }] })).is_err());
-        assert!(sense(json!({ "at": { "$gte": "1.1.2026" } })).is_err());
+        assert!(check(json!({ "at": { "$gte": "2026" }, "_owner": "shop" })).is_ok());
+        assert!(check(json!({ "$or": [{ "att": { "$gte": "2026" } }] })).is_err());
+        assert!(check(json!({ "at": { "$gte": "1.1.2026" } })).is_err());
     }
 }

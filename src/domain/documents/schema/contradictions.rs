@@ -13,82 +13,84 @@ use serde_json::value::RawValue;
 use super::{Schema, exact::Bound, rules::Field, value};
 use crate::documents::json::path::{self, Path};
 
-/// The name of the wrong rule, and what is wrong with it.
-type Wrong = (&'static str, String);
+/// The keyword of the offending rule, and the error message.
+type Contradiction = (&'static str, String);
 
 impl Schema {
-    /// Checks that documents can meet the schema. Checks that the previous schema `before` has, too, are accepted as they
-    /// are. Errors: `InvalidArgument` naming the wrong rule.
+    /// Checks that documents can meet the schema. Document checks that the previous schema (`before`) already had are not
+    /// examined again. Errors: `InvalidArgument` naming the offending rule.
     pub(in crate::documents) fn check_sense(&self, before: Option<&Self>) -> Result<()> {
         let CollectionSchema { fields, primary_key, owner_field, checks, .. } = &self.declared;
         for ((name, rules), field) in fields.iter().zip(&self.fields) {
-            let wrong = own(rules).or_else(|| bounds(rules, field)).or_else(|| values(rules, field));
-            let wrong = wrong.or_else(|| self.around(name, rules));
-            if let Some((rule, why)) = wrong {
+            let contradiction = inapplicable_rule(rules)
+                .or_else(|| empty_range(rules, field))
+                .or_else(|| invalid_listed_value(rules, field));
+            let contradiction = contradiction.or_else(|| self.conflict_with_other_fields(name, rules));
+            if let Some((rule, why)) = contradiction {
                 return Err(Error::invalid(format!("schema.fields.{name}.{rule}"), "", why));
             }
         }
-        for (place, named) in [("schema.primaryKey", primary_key), ("schema.ownerField", owner_field)] {
-            self.check_named(place, named)?;
+        for (location, named) in [("schema.primaryKey", primary_key), ("schema.ownerField", owner_field)] {
+            self.check_key_field(location, named)?;
         }
-        for (at, (check, rule)) in self.checks.iter().zip(checks).enumerate() {
+        for (position, (check, rule)) in self.checks.iter().zip(checks).enumerate() {
             if !before.is_some_and(|before| before.declared.checks.contains(rule)) {
-                check.check_sense(at, self)?;
+                check.check_sense(position, self)?;
             }
         }
-        let twice = checks.iter().enumerate().find(|(at, check)| {
-            !check.name.is_empty() && checks.iter().take(*at).any(|before| before.name == check.name)
+        let duplicate = checks.iter().enumerate().find(|(position, check)| {
+            !check.name.is_empty() && checks.iter().take(*position).any(|before| before.name == check.name)
         });
-        match twice {
-            Some((at, check)) => {
-                Err(Error::invalid(format!("schema.checks[{at}].name"), &check.name, "must not appear twice"))
+        match duplicate {
+            Some((position, check)) => {
+                Err(Error::invalid(format!("schema.checks[{position}].name"), &check.name, "must not appear twice"))
             }
             None => Ok(()),
         }
     }
 
-    /// What is wrong with a field because of the other fields.
-    fn around(&self, name: &str, rules: &FieldRules) -> Option<Wrong> {
+    /// Finds a field whose parent is not an object, or that has a default although it is unique.
+    fn conflict_with_other_fields(&self, name: &str, rules: &FieldRules) -> Option<Contradiction> {
         let is_within = |other: &String| name.strip_prefix(other.as_str()).is_some_and(|rest| rest.starts_with('.'));
         let fields = self.declared.fields.iter();
-        let mut holders = fields
+        let mut parents = fields
             .filter(|(other, rules)| is_within(other) && !matches!(rules.kind, FieldType::Any | FieldType::Object));
-        if let Some((holder, _)) = holders.next() {
+        if let Some((parent, _)) = parents.next() {
             return Some((
                 "type",
-                format!("can never have a value: {holder}, which would contain it, is not an object"),
+                format!("can never have a value: {parent}, which would contain it, is not an object"),
             ));
         }
-        let is_alone = rules.unique || self.declared.primary_key == name;
+        let is_unique = rules.unique || self.declared.primary_key == name;
         let rule = "must be left out: the field is unique, so only one document could have the default";
-        (is_alone && rules.default.is_some()).then(|| ("default", rule.into()))
+        (is_unique && rules.default.is_some()).then(|| ("default", rule.into()))
     }
 
     /// Checks that documents can have the field that is the primary key or names the owner.
-    fn check_named(&self, place: &str, name: &str) -> Result<()> {
-        if name.is_empty() || !matches!(path::parse(place, name)?, Path::Of(_)) {
+    fn check_key_field(&self, location: &str, name: &str) -> Result<()> {
+        if name.is_empty() || !matches!(path::parse(location, name)?, Path::Member(_)) {
             return Ok(());
         }
         let top = |name: &str| name.split('.').next().map(str::to_owned);
         if self.declared.closed && !self.declared.fields.keys().any(|field| top(field) == top(name)) {
-            return Err(Error::invalid(place, name, "must be a declared field, because the schema is closed"));
+            return Err(Error::invalid(location, name, "must be a declared field, because the schema is closed"));
         }
         match self.declared.fields.get(name).map(|rules| rules.kind) {
             Some(FieldType::Boolean | FieldType::Object | FieldType::Array) => {
-                Err(Error::invalid(place, name, "must be a string or a whole number, but has another type"))
+                Err(Error::invalid(location, name, "must be a string or a whole number, but has another type"))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// What is wrong with the rules of a field, regardless of their values.
-fn own(rules: &FieldRules) -> Option<Wrong> {
+/// Finds a rule that does not apply to the field's type, or that another of its rules excludes.
+fn inapplicable_rule(rules: &FieldRules) -> Option<Contradiction> {
     use FieldType::{Any, Array, Boolean, Date, Datetime, Integer, Number, Object, String};
     let FieldRules { kind, references, on_delete, required, .. } = rules;
-    let of = |kinds: &[FieldType], there: &[(&'static str, bool)], what: &str| {
-        let (name, _) = there.iter().find(|(_, is_there)| *is_there && *kind != Any && !kinds.contains(kind))?;
-        Some((*name, format!("is a rule for {what}, but the field has another type")))
+    let only_for = |kinds: &[FieldType], keywords: &[(&'static str, bool)], type_name: &str| {
+        let (name, _) = keywords.iter().find(|(_, is_set)| *is_set && *kind != Any && !kinds.contains(kind))?;
+        Some((*name, format!("is a rule for {type_name}, but the field has another type")))
     };
     let numbers = [
         ("minimum", rules.minimum.is_some()),
@@ -107,9 +109,9 @@ fn own(rules: &FieldRules) -> Option<Wrong> {
         ("items", rules.items.is_some()),
     ];
     let refers = !references.is_empty();
-    of(&[Integer, Number], &numbers, "numbers")
-        .or_else(|| of(&[String, Date, Datetime], &texts, "texts"))
-        .or_else(|| of(&[Array], &lists, "lists"))
+    only_for(&[Integer, Number], &numbers, "numbers")
+        .or_else(|| only_for(&[String, Date, Datetime], &texts, "texts"))
+        .or_else(|| only_for(&[Array], &lists, "lists"))
         .or_else(|| {
             (refers && matches!(kind, Boolean | Object | Date | Datetime)).then(|| {
                 ("references", "needs a field that can hold the ids of documents, but this type cannot".into())
@@ -126,34 +128,34 @@ fn own(rules: &FieldRules) -> Option<Wrong> {
 }
 
 /// Upper and lower bounds that leave no value between them.
-fn bounds(rules: &FieldRules, field: &Field) -> Option<Wrong> {
+fn empty_range(rules: &FieldRules, field: &Field) -> Option<Contradiction> {
     let (upper, lower): (Vec<&Bound>, Vec<&Bound>) = field.bounds().iter().partition(|bound| bound.is_upper);
-    let leaves_nothing = |upper: &Bound, lower: &Bound| match upper.number.cmp(&lower.number) {
+    let is_empty_range = |upper: &Bound, lower: &Bound| match upper.number.cmp(&lower.number) {
         Ordering::Less => true,
         Ordering::Equal => upper.is_exclusive || lower.is_exclusive,
         Ordering::Greater => false,
     };
-    if let Some(upper) = upper.into_iter().find(|upper| lower.iter().any(|lower| leaves_nothing(upper, lower))) {
+    if let Some(upper) = upper.into_iter().find(|upper| lower.iter().any(|lower| is_empty_range(upper, lower))) {
         return Some((upper.name, "allows no value together with the lower bound".into()));
     }
     let counts = [("maxLength", rules.min_length, rules.max_length), ("maxItems", rules.min_items, rules.max_items)];
-    let (name, ..) = counts.into_iter().find(|(_, least, most)| least.zip(*most).is_some_and(|(a, b)| a > b))?;
+    let (name, ..) = counts.into_iter().find(|(_, min, max)| min.zip(*max).is_some_and(|(a, b)| a > b))?;
     Some((name, "allows no value together with the lower bound".into()))
 }
 
 /// A default, or values of an `enum`, that the other rules refuse.
-fn values(rules: &FieldRules, field: &Field) -> Option<Wrong> {
-    let wrong = |text: &str| {
+fn invalid_listed_value(rules: &FieldRules, field: &Field) -> Option<Contradiction> {
+    let violation = |text: &str| {
         let value = value::read(text).ok().filter(|value| !value.is_null())?;
-        field.wrong(&value, text)
+        field.violation(&value, text)
     };
-    if let Some(why) = field.said("default").and_then(wrong) {
+    if let Some(why) = field.rule_json("default").and_then(violation) {
         return Some(("default", why));
     }
     if rules.values.as_ref()?.is_empty() {
         return Some(("enum", "must contain at least one value".into()));
     }
-    let values: Vec<&RawValue> = serde_json::from_str(field.said("enum")?).ok()?;
-    let why = values.into_iter().find_map(|value| wrong(value.get()))?;
+    let values: Vec<&RawValue> = serde_json::from_str(field.rule_json("enum")?).ok()?;
+    let why = values.into_iter().find_map(|value| violation(value.get()))?;
     Some(("enum", format!("contains a value that the other rules do not allow: {why}")))
 }

@@ -165,7 +165,7 @@ mod tests {
         let schema = Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap();
         schema.check_sense(None).unwrap();
         let text = format!(r#"{{"n": {value} }}"#);
-        schema.misfit(&Document { id: "a", text: &text, known: Default::default() }).map(|misfit| misfit.rule)
+        schema.misfit(&Document { id: "a", text: &text, metadata: Default::default() }).map(|misfit| misfit.rule)
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A [schema](meshstore_api::model::schema) is stored in the record of its collection as it was declared, and applies to what is
 //! written from then on: whoever writes a document has read that record, and is guarded by it.
 //!
-//! The rules of fields become JSON Schemas ([`rules`]), and those of whole documents [`constraint`]s. Unique fields are
+//! The rules of fields become JSON Schemas ([`rules`]), and those of whole documents [`checks`]. Unique fields are
 //! unique indexes, and fields that refer to documents are references of the core ([`relation`]). So both hold even between
 //! writers that know nothing of each other.
 
@@ -32,10 +32,13 @@ use meshstore_api::{
 };
 use serde_json::Value;
 
-pub(super) use self::relation::{Changed, Released, StoredRelation, around, links, relations, release, sources, taken};
-use self::{cache::Ready, checks::Constraint, rules::Field};
+pub(super) use self::relation::{
+    DeletionEffects, NulledReferrer, StoredRelation, cascade_set, deletion_effects, direct_referrers,
+    referring_collections, relations_scope, update_relation_records,
+};
+use self::{cache::ParseCache, checks::Constraint, rules::Field};
 use super::json::{
-    path::{self, Document, Known, Path},
+    path::{self, Document, Metadata, Path},
     tree::Tree,
 };
 use crate::{
@@ -44,11 +47,11 @@ use crate::{
 };
 
 /// Largest schema, in bytes of JSON.
-pub(super) const BYTES: usize = 64 << 10;
-/// Most fields, and also most checks of whole documents.
-const FIELDS: usize = 256;
+pub(super) const MAX_BYTES: usize = 64 << 10;
+/// Maximum number of fields, and of checks of whole documents.
+const MAX_FIELDS: usize = 256;
 /// The prefix of the names of indexes that a schema requires.
-const UNIQUE: &str = "unique_";
+const UNIQUE_INDEX_PREFIX: &str = "unique_";
 
 /// A parsed schema.
 #[derive(Debug)]
@@ -58,13 +61,13 @@ pub(super) struct Schema {
     text: String,
     fields: Vec<Field>,
     checks: Vec<Constraint>,
-    /// The fields that hold moments.
-    moments: Vec<Vec<Segment>>,
+    /// The fields that hold datetimes.
+    datetimes: Vec<Vec<Segment>>,
     /// The fields that hold dates without a time.
-    days: Vec<Vec<Segment>>,
+    dates: Vec<Vec<Segment>>,
 }
 
-static SCHEMAS: Ready<Schema> = Ready::new();
+static SCHEMAS: ParseCache<Schema> = ParseCache::new();
 
 /// A reference that a field of a document makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,50 +79,50 @@ pub(super) struct Link {
 }
 
 impl Schema {
-    /// Parses a schema. Errors: `InvalidArgument` naming the place.
+    /// Parses a schema. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Arc<Self>> {
-        SCHEMAS.of(text, Self::read)
+        SCHEMAS.get_or_parse(text, Self::read)
     }
 
-    /// Parses a schema, or an empty text, which is none. Errors: as of [`Schema::parse`].
-    pub(super) fn parse_any(text: &str) -> Result<Option<Arc<Self>>> {
+    /// Parses a schema; `None` for an empty text. Errors: see [`Schema::parse`].
+    pub(super) fn parse_optional(text: &str) -> Result<Option<Arc<Self>>> {
         Some(text).filter(|text| !text.is_empty()).map(Self::parse).transpose()
     }
 
     fn read(text: &str) -> Result<Self> {
-        check::check_length("schema", text.len(), BYTES)?;
+        check::check_length("schema", text.len(), MAX_BYTES)?;
         let declared: CollectionSchema =
             parsed("schema", text).map_err(|error| FileKind::Schema.refused("schema", text, error))?;
-        check::check_count("schema.fields", declared.fields.len(), FIELDS)?;
-        check::check_count("schema.checks", declared.checks.len(), FIELDS)?;
-        for (place, field) in
+        check::check_count("schema.fields", declared.fields.len(), MAX_FIELDS)?;
+        check::check_count("schema.checks", declared.checks.len(), MAX_FIELDS)?;
+        for (location, field) in
             [("schema.primaryKey", &declared.primary_key), ("schema.ownerField", &declared.owner_field)]
         {
-            if !field.is_empty() && !matches!(path::parse(place, field)?, Path::Of(_) | Path::Known(_)) {
-                return Err(Error::invalid(place, field, "must be a field"));
+            if !field.is_empty() && !matches!(path::parse(location, field)?, Path::Member(_) | Path::Builtin(_)) {
+                return Err(Error::invalid(location, field, "must be a field"));
             }
         }
-        let said = |path: &[&str]| {
+        let json_at = |path: &[&str]| {
             let path: Vec<Segment> = path.iter().map(|name| Segment::named((*name).into())).collect();
             query::value::find(text, &path).unwrap_or_default()
         };
         let fields =
-            declared.fields.iter().map(|(name, rules)| Field::new(name, rules, said(&["fields", name.as_str()])));
+            declared.fields.iter().map(|(name, rules)| Field::new(name, rules, json_at(&["fields", name.as_str()])));
         let fields = fields.collect::<Result<_>>()?;
         let checks = declared.checks.iter().enumerate();
-        let filter = |at: usize| said(&["checks", &at.to_string(), "filter"]);
-        let checks = checks.map(|(at, rule)| Constraint::new(at, rule, filter(at), &declared.fields));
+        let filter = |position: usize| json_at(&["checks", &position.to_string(), "filter"]);
+        let checks = checks.map(|(position, rule)| Constraint::new(position, rule, filter(position), &declared.fields));
         let checks = checks.collect::<Result<_>>()?;
-        let of = |kind: FieldType| {
+        let fields_of_type = |kind: FieldType| {
             let fields = declared.fields.iter().filter(|(_, rules)| rules.kind == kind);
             fields.map(|(name, _)| path::segments("schema.fields", name)).collect::<Result<_>>()
         };
-        let moments = of(FieldType::Datetime)?;
-        let days = of(FieldType::Date)?;
-        Ok(Self { text: text.into(), fields, checks, moments, days, declared })
+        let datetimes = fields_of_type(FieldType::Datetime)?;
+        let dates = fields_of_type(FieldType::Date)?;
+        Ok(Self { text: text.into(), fields, checks, datetimes, dates, declared })
     }
 
-    /// As it was declared.
+    /// The JSON that was declared.
     pub(super) fn text(&self) -> &str {
         &self.text
     }
@@ -132,14 +135,14 @@ impl Schema {
         read(one) == read(other)
     }
 
-    /// The fields that hold [moments](super::json::datetime).
-    pub(super) fn moments(&self) -> &[Vec<Segment>] {
-        &self.moments
+    /// The fields that hold [datetimes](super::json::datetime).
+    pub(super) fn datetimes(&self) -> &[Vec<Segment>] {
+        &self.datetimes
     }
 
     /// Whether a field holds dates, with a time or without.
     pub(super) fn holds_dates(&self, path: &Path) -> bool {
-        path.is_moment(&self.moments) || matches!(path, Path::Of(path) if self.days.contains(path))
+        path.is_datetime(&self.datetimes) || matches!(path, Path::Member(path) if self.dates.contains(path))
     }
 
     /// The field that names the owner of a document.
@@ -151,7 +154,7 @@ impl Schema {
     pub(super) fn indexes(&self) -> Vec<IndexSpec> {
         let unique = self.declared.fields.iter().filter(|(_, rules)| rules.unique);
         let spec = |(name, rules): (&String, &FieldRules)| IndexSpec {
-            name: format!("{UNIQUE}{name}"),
+            name: format!("{UNIQUE_INDEX_PREFIX}{name}"),
             fields: vec![SortField { field: name.clone(), descending: false }],
             unique: true,
             filter: if rules.required { String::new() } else { format!(r#"{{"{name}":{{"$ne":null}}}}"#) },
@@ -160,17 +163,16 @@ impl Schema {
         unique.map(spec).collect()
     }
 
-    /// The fields that refer to documents, each with the collection of these and what happens when one is deleted. Only a
-    /// strict schema has any.
+    /// The reference fields, each with its target collection and its `onDelete` mode. Only a strict schema has any.
     pub(super) fn references(&self) -> impl Iterator<Item = (&str, &str, OnDelete)> {
         let strict = self.declared.level == Level::Strict;
         let fields = self.declared.fields.iter().filter(move |(_, rules)| strict && !rules.references.is_empty());
         fields.map(|(name, rules)| (name.as_str(), rules.references.as_str(), rules.on_delete))
     }
 
-    /// Adds the default values to a new document. Also answers its id, if the schema has a primary key. Errors:
+    /// Adds the default values to a new document. Also returns its id, if the schema has a primary key. Errors:
     /// `InvalidArgument` if that has no usable value.
-    pub(super) fn completed(&self, text: &str) -> Result<(String, Option<String>)> {
+    pub(super) fn apply_defaults(&self, text: &str) -> Result<(String, Option<String>)> {
         let CollectionSchema { level, primary_key, fields, .. } = &self.declared;
         let defaults: Vec<(&String, &Value)> =
             fields.iter().filter_map(|(name, rules)| Some((name, rules.default.as_ref()?))).collect();
@@ -183,7 +185,7 @@ impl Schema {
             "" => None,
             key => {
                 let default = || defaults.iter().find(|(name, _)| *name == key).map(|(_, value)| *value);
-                Some(self.id_in(rules::find(&document, key).or_else(default))?)
+                Some(self.id_from_primary_key(rules::find(&document, key).or_else(default))?)
             }
         };
         let mut tree = Tree::text(text);
@@ -192,17 +194,19 @@ impl Schema {
             return Ok((text.into(), id));
         }
         for (name, value) in missing {
-            let unfit =
+            let invalid =
                 |why| Error::invalid(format!("document.{name}"), "", format!("cannot be set to its default: {why}"));
             let field = self.fields.iter().find(|field| field.name == *name);
-            let said = field.and_then(|field| field.said("default")).map_or_else(|| value.to_string(), str::to_owned);
-            *tree.make_through_null(&path::segments("schema", name)?).map_err(unfit)? = Tree::text(said);
+            let default_json =
+                field.and_then(|field| field.rule_json("default")).map_or_else(|| value.to_string(), str::to_owned);
+            *tree.get_or_create_through_null(&path::segments("schema", name)?).map_err(invalid)? =
+                Tree::text(default_json);
         }
         Ok((tree.to_text(), id))
     }
 
     /// The id that a value of the primary key stands for.
-    fn id_in(&self, value: Option<&Value>) -> Result<String> {
+    fn id_from_primary_key(&self, value: Option<&Value>) -> Result<String> {
         match value {
             Some(Value::String(id)) if !id.is_empty() => Ok(id.clone()),
             Some(Value::Number(id)) if id.is_u64() || id.is_i64() => Ok(id.to_string()),
@@ -216,47 +220,48 @@ impl Schema {
 
     /// The first rule that a document breaks, if any.
     pub(super) fn misfit(&self, document: &Document<'_>) -> Option<Misfit> {
-        self.hold(document).err()
+        self.validate(document).err()
     }
 
-    /// Checks a document, and answers it as a parsed value. Errors: the rule that it breaks.
-    fn hold(&self, document: &Document<'_>) -> Result<Value, Misfit> {
-        let wrong = |field: &str, rule: String| Err(Misfit { id: document.id.into(), field: field.into(), rule });
+    /// Checks a document, and returns it as a parsed value. Errors: the rule that it breaks.
+    fn validate(&self, document: &Document<'_>) -> Result<Value, Misfit> {
+        let violation = |field: &str, rule: String| Err(Misfit { id: document.id.into(), field: field.into(), rule });
         let value = match value::read(document.text) {
             Ok(value) => value,
-            Err(error) => return wrong("", format!("cannot be checked against the schema: {error}")),
+            Err(error) => return violation("", format!("cannot be checked against the schema: {error}")),
         };
-        let is_named = |name: &str| self.declared.fields.keys().any(|field| field.split('.').next() == Some(name));
+        let is_declared = |name: &str| self.declared.fields.keys().any(|field| field.split('.').next() == Some(name));
         if self.declared.closed
-            && let Some(other) = value.as_object().and_then(|members| members.keys().find(|name| !is_named(name)))
+            && let Some(other) = value.as_object().and_then(|members| members.keys().find(|name| !is_declared(name)))
         {
-            return wrong(other, "is not a field of the collection".into());
+            return violation(other, "is not a field of the collection".into());
         }
         // The text is split into its members once, and not for each field.
-        let counts = self.fields.iter().any(Field::counts_digits);
-        let members = if counts { Tree::members(document.text).unwrap_or_default() } else { vec![] };
+        let has_exact_rules = self.fields.iter().any(Field::has_exact_rules);
+        let members = if has_exact_rules { Tree::members(document.text).unwrap_or_default() } else { vec![] };
         let members = members.into_iter().collect();
         if let Some((name, rule)) =
             self.fields.iter().find_map(|field| Some((&field.name, field.misfit(&value, &members)?)))
         {
-            return wrong(name, rule);
+            return violation(name, rule);
         }
-        let document = &Document { known: Known { moments: &self.moments, ..document.known }, ..*document };
+        let document =
+            &Document { metadata: Metadata { datetimes: &self.datetimes, ..document.metadata }, ..*document };
         if let Some(check) = self.checks.iter().find(|check| !check.holds(document)) {
-            return wrong(&check.name, format!("must be true: {}", check.said));
+            return violation(&check.name, format!("must be true: {}", check.text));
         }
         let key = &self.declared.primary_key;
         if key.is_empty() || self.declared.level == Level::Off {
             return Ok(value);
         }
-        match self.id_in(rules::find(&value, key)) {
-            Ok(id) if id != document.id => wrong(key, "is the primary key, which cannot change".into()),
-            Err(Error::InvalidArgument { rule, .. }) => wrong(key, rule),
+        match self.id_from_primary_key(rules::find(&value, key)) {
+            Ok(id) if id != document.id => violation(key, "is the primary key, which cannot change".into()),
+            Err(Error::InvalidArgument { rule, .. }) => violation(key, rule),
             _ => Ok(value),
         }
     }
 
-    /// Checks a document as strictly as the schema's level demands, and answers its references. Errors: the rule that it
+    /// Checks a document as strictly as the schema's level demands, and returns its references. Errors: the rule that it
     /// breaks.
     pub(super) fn check(
         &self,
@@ -267,7 +272,7 @@ impl Schema {
         if self.declared.level == Level::Off {
             return Ok(vec![]);
         }
-        match self.hold(document) {
+        match self.validate(document) {
             Ok(value) => Ok(self.links(relations, &value)),
             Err(Misfit { id, field, rule }) if self.declared.level == Level::Warn => {
                 tracing::warn!(
@@ -312,15 +317,15 @@ impl Schema {
 
 /// The error for a document that breaks a rule. `migration`: the rule is not one of the present schema, but of the one that
 /// this migration introduces.
-pub(super) fn refused(collection: &str, Misfit { id, field, rule }: Misfit, migration: Option<u64>) -> Error {
-    let place = if field.is_empty() { "document".into() } else { format!("document.{field}") };
+pub(super) fn violation_error(collection: &str, Misfit { id, field, rule }: Misfit, migration: Option<u64>) -> Error {
+    let location = if field.is_empty() { "document".into() } else { format!("document.{field}") };
     let why = migration.map(|version| format!(", whose schema migration {version} is changing")).unwrap_or_default();
-    Error::invalid(place, "", format!("{rule} (in document {id} of {collection}{why})"))
+    Error::invalid(location, "", format!("{rule} (in document {id} of {collection}{why})"))
 }
 
 /// The references of a document while its collection is migrated: those before and those after. Where the two differ, the
 /// reference restricts: the document that it names cannot be deleted until the migration has ended.
-pub(super) fn joined(before: Vec<Link>, after: Vec<Link>) -> Vec<Link> {
+pub(super) fn merge_links(before: Vec<Link>, after: Vec<Link>) -> Vec<Link> {
     let mut all: BTreeMap<Key, Link> = BTreeMap::new();
     let same = |one: &Link, others: &[Link]| others.iter().any(|other| other.reference == one.reference);
     for link in before.iter().filter(|one| same(one, &after)) {
@@ -333,7 +338,7 @@ pub(super) fn joined(before: Vec<Link>, after: Vec<Link>) -> Vec<Link> {
     all.into_values().collect()
 }
 
-/// What counts if several fields refer to the same document: one that restricts its deletion does so whatever the others say.
+/// The mode that applies if several fields refer to the same document: restrict wins over cascade, and cascade over set null.
 fn strictest(modes: impl IntoIterator<Item = OnDelete>) -> Option<OnDelete> {
     modes.into_iter().min_by_key(|mode| match mode {
         OnDelete::Restrict => 0,
@@ -358,7 +363,7 @@ fn value_of(text: &str) -> Value {
 }
 
 /// The ids that a field of a document refers to.
-pub(super) fn refers(document: &Value, field: &str) -> Vec<String> {
+pub(super) fn referenced_ids(document: &Value, field: &str) -> Vec<String> {
     rules::find(document, field).map(ids).unwrap_or_default()
 }
 

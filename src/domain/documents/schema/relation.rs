@@ -31,10 +31,10 @@ use crate::documents::{
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::RELATIONS, NO_SCOPE);
-/// Most collections that refer to the same one.
-const SOURCES: usize = 256;
-/// Most documents that are deleted or changed because of a deletion.
-const TOUCHED: usize = 1_000;
+/// Maximum number of collections that refer to the same one.
+const MAX_SOURCES: usize = 256;
+/// Maximum number of documents that are deleted or changed because of a deletion.
+const MAX_AFFECTED: usize = 1_000;
 
 /// A field that refers to documents of a collection. Frozen (in kind `Collection`, version 3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,38 +47,42 @@ pub(in crate::documents) struct StoredRelation {
 }
 
 /// The scope of the records that note which collections refer to which.
-pub(in crate::documents) const fn relations() -> ScopeId {
+pub(in crate::documents) const fn relations_scope() -> ScopeId {
     SCOPE
 }
 
-fn front(target: &str) -> Vec<u8> {
-    let mut front = Vec::new();
-    key::escape(&mut front, target.as_bytes());
-    front
+fn key_prefix(target: &str) -> Vec<u8> {
+    let mut key_prefix = Vec::new();
+    key::escape(&mut key_prefix, target.as_bytes());
+    key_prefix
 }
 
 /// Updates the records that note to which collections `source` refers.
-pub(in crate::documents) fn links(source: &str, before: &[StoredRelation], after: &[StoredRelation]) -> Vec<Operation> {
-    let of = |relations: &[StoredRelation]| -> BTreeSet<String> {
+pub(in crate::documents) fn update_relation_records(
+    source: &str,
+    before: &[StoredRelation],
+    after: &[StoredRelation],
+) -> Vec<Operation> {
+    let targets = |relations: &[StoredRelation]| -> BTreeSet<String> {
         relations.iter().map(|relation| relation.collection.clone()).filter(|target| target != source).collect()
     };
-    let before = of(before);
-    let after = of(after);
-    let key = |target: &str| SCOPE.key(&[front(target).as_slice(), source.as_bytes()].concat());
-    let gone = before.difference(&after).map(|target| Operation::Delete { key: key(target) });
+    let before = targets(before);
+    let after = targets(after);
+    let key = |target: &str| SCOPE.key(&[key_prefix(target).as_slice(), source.as_bytes()].concat());
+    let deleted = before.difference(&after).map(|target| Operation::Delete { key: key(target) });
     let new = after.difference(&before).map(|target| {
-        let held = Reference { key: record_key(target), mode: ReferenceMode::Restrict };
-        let own = Reference { key: record_key(source), mode: ReferenceMode::Cascade };
-        let put = Put { references: vec![held, own], ..Put::value(Bytes::new()) };
+        let to_target = Reference { key: record_key(target), mode: ReferenceMode::Restrict };
+        let to_source = Reference { key: record_key(source), mode: ReferenceMode::Cascade };
+        let put = Put { references: vec![to_target, to_source], ..Put::value(Bytes::new()) };
         Operation::Put { key: key(target), put }
     });
-    gone.chain(new).collect()
+    deleted.chain(new).collect()
 }
 
 /// The other collections that refer to a collection.
-pub(in crate::documents) fn sources(view: &View, target: &str) -> Result<Vec<String>> {
-    let start = front(target);
-    let records = view.records(SCOPE, &start, prefix_end(&start).as_deref(), SOURCES)?;
+pub(in crate::documents) fn direct_referrers(view: &View, target: &str) -> Result<Vec<String>> {
+    let start = key_prefix(target);
+    let records = view.records(SCOPE, &start, prefix_end(&start).as_deref(), MAX_SOURCES)?;
     let name = |(key, _): (Key, Record)| {
         key.user_bytes().get(start.len()..).map(|name| String::from_utf8_lossy(name).into_owned())
     };
@@ -86,7 +90,7 @@ pub(in crate::documents) fn sources(view: &View, target: &str) -> Result<Vec<Str
 }
 
 /// A document that is rewritten because a document to which it refers is deleted.
-pub(in crate::documents) struct Changed {
+pub(in crate::documents) struct NulledReferrer {
     pub(in crate::documents) collection: Collection,
     pub(in crate::documents) key: Key,
     pub(in crate::documents) record: Record,
@@ -95,112 +99,118 @@ pub(in crate::documents) struct Changed {
 
 /// A collection and all that refer to it, directly or through others, by the scopes of their documents. Empty if none of them
 /// has references.
-pub(in crate::documents) fn around(view: &View, collection: &Collection) -> Result<BTreeMap<u32, Collection>> {
-    let mut known: BTreeMap<u32, Collection> = BTreeMap::new();
-    let mut open: VecDeque<String> = [collection.name().to_owned()].into();
+pub(in crate::documents) fn referring_collections(
+    view: &View,
+    collection: &Collection,
+) -> Result<BTreeMap<u32, Collection>> {
+    let mut collections: BTreeMap<u32, Collection> = BTreeMap::new();
+    let mut queue: VecDeque<String> = [collection.name().to_owned()].into();
     let mut seen: BTreeSet<String> = BTreeSet::new();
-    while let Some(name) = open.pop_front() {
+    while let Some(name) = queue.pop_front() {
         if seen.insert(name.clone()) {
-            let of = Collection::existing(view, &name)?;
-            open.extend(sources(view, &name)?);
-            known.insert(of.documents().scope, of);
+            let source = Collection::existing(view, &name)?;
+            queue.extend(direct_referrers(view, &name)?);
+            collections.insert(source.documents().scope, source);
         }
     }
-    Ok(if known.values().all(|one| one.relations().is_empty()) { BTreeMap::new() } else { known })
+    Ok(if collections.values().all(|one| one.relations().is_empty()) { BTreeMap::new() } else { collections })
 }
 
 /// The documents that are deleted with a document, including itself; or else the reason why it cannot be deleted.
-pub(in crate::documents) fn taken(
+pub(in crate::documents) fn cascade_set(
     view: &View,
-    around: &BTreeMap<u32, Collection>,
+    collections: &BTreeMap<u32, Collection>,
     key: &Key,
 ) -> Result<std::result::Result<BTreeSet<Key>, String>> {
-    let mut gone: BTreeSet<Key> = [key.clone()].into();
+    let mut deleted: BTreeSet<Key> = [key.clone()].into();
     let mut queue: VecDeque<Key> = [key.clone()].into();
-    let mut holds: Vec<(Key, String)> = Vec::new();
-    let mut touched: usize = 0;
+    let mut blockers: Vec<(Key, String)> = Vec::new();
+    let mut affected: usize = 0;
     while let Some(target) = queue.pop_front() {
-        for source in around.values() {
-            for referrer in view.referrers_in(&target, source.documents(), None, TOUCHED + 1)? {
-                match how(source, &target, &referrer, view)? {
-                    Some(OnDelete::Cascade) if gone.insert(referrer.clone()) => queue.push_back(referrer),
+        for source in collections.values() {
+            for referrer in view.referrers_in(&target, source.documents(), None, MAX_AFFECTED + 1)? {
+                match on_delete_mode(source, &target, &referrer, view)? {
+                    Some(OnDelete::Cascade) if deleted.insert(referrer.clone()) => queue.push_back(referrer),
                     Some(OnDelete::Cascade | OnDelete::SetNull) => {}
                     Some(OnDelete::Restrict) | None => {
                         let id = |key: &Key| String::from_utf8_lossy(&key.user_bytes()).into_owned();
-                        // The owner of the referenced document may not know documents of another service.
-                        let is_own = around.get(&key.scope().scope).is_some_and(|of| of.owner() == source.owner());
-                        let who = if is_own { id(&referrer) } else { "a document".into() };
-                        let who = format!("{who} of {} refers to {}", source.name(), id(&target));
-                        holds.push((referrer, who));
+                        // Do not reveal the ids of another service's documents to the owner of the referenced one.
+                        let same_owner = collections
+                            .get(&key.scope().scope)
+                            .is_some_and(|collection| collection.owner() == source.owner());
+                        let reason = if same_owner { id(&referrer) } else { "a document".into() };
+                        let reason = format!("{reason} of {} refers to {}", source.name(), id(&target));
+                        blockers.push((referrer, reason));
                     }
                 }
-                touched += 1;
-                if touched > TOUCHED {
-                    return Ok(Err(format!("more than {TOUCHED} documents refer to it, or go with it")));
+                affected += 1;
+                if affected > MAX_AFFECTED {
+                    return Ok(Err(format!("more than {MAX_AFFECTED} documents refer to it, or go with it")));
                 }
             }
         }
     }
-    Ok(match holds.into_iter().find(|(referrer, _)| !gone.contains(referrer)) {
-        Some((_, who)) => Err(who),
-        None => Ok(gone),
+    Ok(match blockers.into_iter().find(|(referrer, _)| !deleted.contains(referrer)) {
+        Some((_, reason)) => Err(reason),
+        None => Ok(deleted),
     })
 }
 
 /// The consequences of a deletion.
-pub(in crate::documents) struct Released {
+pub(in crate::documents) struct DeletionEffects {
     /// All documents that are deleted.
-    pub(in crate::documents) gone: BTreeSet<Key>,
+    pub(in crate::documents) deleted: BTreeSet<Key>,
     /// The documents whose references to deleted ones become null, with their new content.
-    pub(in crate::documents) changed: Vec<Changed>,
+    pub(in crate::documents) rewritten: Vec<NulledReferrer>,
 }
 
-/// The consequences of deleting the documents `going`. `known`: the collections [`around`] theirs. `reaches` is called for
-/// each document that is deleted or changed because of another, with its collection, the other's key and its own.
+/// The effects of deleting the documents `roots`. `collections` comes from [`referring_collections`]. `check_referrer` is
+/// called for each document that the deletion cascades to, with its collection, the deleted key and its own key.
 ///
-/// Errors: those of `reaches`; `Refused` if too many documents would be deleted or changed.
-pub(in crate::documents) fn release(
+/// Errors: those of `check_referrer`; `Refused` if too many documents would be deleted or changed.
+pub(in crate::documents) fn deletion_effects(
     view: &View,
-    known: &BTreeMap<u32, Collection>,
-    going: &[Key],
-    reaches: impl Fn(&Collection, &Key, &Key) -> Result<()>,
-) -> Result<Released> {
-    let mut gone: BTreeSet<Key> = going.iter().cloned().collect();
-    if known.is_empty() {
-        return Ok(Released { gone, changed: vec![] });
+    collections: &BTreeMap<u32, Collection>,
+    roots: &[Key],
+    check_referrer: impl Fn(&Collection, &Key, &Key) -> Result<()>,
+) -> Result<DeletionEffects> {
+    let mut deleted: BTreeSet<Key> = roots.iter().cloned().collect();
+    if collections.is_empty() {
+        return Ok(DeletionEffects { deleted, rewritten: vec![] });
     }
-    let mut queue: VecDeque<Key> = going.iter().cloned().collect();
+    let mut queue: VecDeque<Key> = roots.iter().cloned().collect();
     let mut nulled: BTreeMap<Key, BTreeSet<Key>> = BTreeMap::new();
     while let Some(target) = queue.pop_front() {
         let mut referrers = Vec::new();
-        for source in known.values() {
-            referrers.extend(view.referrers_in(&target, source.documents(), None, TOUCHED + 1)?);
+        for source in collections.values() {
+            referrers.extend(view.referrers_in(&target, source.documents(), None, MAX_AFFECTED + 1)?);
         }
         for referrer in referrers {
-            let Some(source) = known.get(&referrer.scope().scope) else { continue };
-            let how = how(source, &target, &referrer, view)?;
-            if matches!(how, Some(OnDelete::Cascade | OnDelete::SetNull)) && !gone.contains(&referrer) {
-                reaches(source, &target, &referrer)?;
+            let Some(source) = collections.get(&referrer.scope().scope) else { continue };
+            let mode = on_delete_mode(source, &target, &referrer, view)?;
+            if matches!(mode, Some(OnDelete::Cascade | OnDelete::SetNull)) && !deleted.contains(&referrer) {
+                check_referrer(source, &target, &referrer)?;
             }
-            match how {
-                Some(OnDelete::Cascade) if gone.insert(referrer.clone()) => queue.push_back(referrer),
+            match mode {
+                Some(OnDelete::Cascade) if deleted.insert(referrer.clone()) => queue.push_back(referrer),
                 Some(OnDelete::SetNull) => {
                     nulled.entry(referrer).or_default().insert(target.clone());
                 }
                 _ => {}
             }
         }
-        if gone.len() + nulled.len() > TOUCHED {
-            let rule =
-                format!("more than {TOUCHED} documents refer to the deleted ones; delete or change some of them first");
+        if deleted.len() + nulled.len() > MAX_AFFECTED {
+            let rule = format!(
+                "more than {MAX_AFFECTED} documents refer to the deleted ones; delete or change some of them first"
+            );
             return Err(Error::Refused(rule));
         }
     }
-    nulled.retain(|referrer, _| !gone.contains(referrer));
-    let mut changed = Vec::new();
+    nulled.retain(|referrer, _| !deleted.contains(referrer));
+    let mut rewritten = Vec::new();
     let mut bytes = 0;
     for (key, targets) in nulled {
-        let one = without(view, known, key, &targets)?;
+        let one = remove_references(view, collections, key, &targets)?;
         bytes += one.json.len();
         if bytes > limits::TRANSACTION_BYTES {
             let rule = format!(
@@ -210,15 +220,15 @@ pub(in crate::documents) fn release(
             );
             return Err(Error::Refused(rule));
         }
-        changed.push(one);
+        rewritten.push(one);
     }
-    Ok(Released { gone, changed })
+    Ok(DeletionEffects { deleted, rewritten })
 }
 
-/// What happens to a document when another is deleted to which it refers; `None` if it has no such reference.
-fn how(source: &Collection, target: &Key, referrer: &Key, view: &View) -> Result<Option<OnDelete>> {
+/// What happens to `referrer` when `target` is deleted; `None` if it does not refer to it.
+fn on_delete_mode(source: &Collection, target: &Key, referrer: &Key, view: &View) -> Result<Option<OnDelete>> {
     let Some(record) = view.record(referrer)? else { return Ok(None) };
-    let document = value_of(source.opened(view, referrer, &record)?.text());
+    let document = value_of(source.decode(view, referrer, &record)?.text());
     let id = String::from_utf8_lossy(&target.user_bytes()).into_owned();
     let refers = |relation: &&StoredRelation| {
         relation.scope == target.scope().scope
@@ -230,34 +240,39 @@ fn how(source: &Collection, target: &Key, referrer: &Key, view: &View) -> Result
 }
 
 /// Removes the references to deleted documents from another: a single one becomes null, and in a list its element is removed.
-fn without(view: &View, known: &BTreeMap<u32, Collection>, key: Key, targets: &BTreeSet<Key>) -> Result<Changed> {
-    let lost = || Error::Conflict("a document that refers to a deleted one".into());
-    let collection = known.get(&key.scope().scope).ok_or_else(lost)?.clone();
-    let record = view.record(&key)?.ok_or_else(lost)?;
-    let text = collection.opened(view, &key, &record)?.text().to_owned();
+fn remove_references(
+    view: &View,
+    collections: &BTreeMap<u32, Collection>,
+    key: Key,
+    targets: &BTreeSet<Key>,
+) -> Result<NulledReferrer> {
+    let conflict = || Error::Conflict("a document that refers to a deleted one".into());
+    let collection = collections.get(&key.scope().scope).ok_or_else(conflict)?.clone();
+    let record = view.record(&key)?.ok_or_else(conflict)?;
+    let text = collection.decode(view, &key, &record)?.text().to_owned();
     let document = value_of(&text);
     let mut tree = Tree::text(text);
     for relation in collection.relations() {
-        let gone: Vec<String> = targets
+        let deleted: Vec<String> = targets
             .iter()
             .filter(|target| target.scope().scope == relation.scope)
             .map(|target| String::from_utf8_lossy(&target.user_bytes()).into_owned())
             .collect();
         let Some(value) = rules::find(&document, &relation.field) else { continue };
-        let refers = |value: &serde_json::Value| ids(value).iter().any(|id| gone.contains(id));
+        let refers = |value: &serde_json::Value| ids(value).iter().any(|id| deleted.contains(id));
         if !refers(value) {
             continue;
         }
         let path = crate::documents::json::path::segments("schema", &relation.field)?;
         let refused = |why| Error::Refused(format!("{}: {why}", relation.field));
-        let place = tree.make(&path).map_err(refused)?;
-        match (value.as_array(), place.list_mut().map_err(refused)?) {
-            (Some(elements), Some(left)) => {
+        let node = tree.get_or_create(&path).map_err(refused)?;
+        match (value.as_array(), node.list_mut().map_err(refused)?) {
+            (Some(elements), Some(remaining)) => {
                 let mut elements = elements.iter();
-                left.retain(|_| !elements.next().is_some_and(refers));
+                remaining.retain(|_| !elements.next().is_some_and(refers));
             }
-            _ => *place = Tree::text("null"),
+            _ => *node = Tree::text("null"),
         }
     }
-    Ok(Changed { collection, key, record, json: tree.to_text() })
+    Ok(NulledReferrer { collection, key, record, json: tree.to_text() })
 }

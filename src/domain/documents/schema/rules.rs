@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// Longest part of a validator's message that is reported, in characters.
-const SAID: usize = 200;
-/// Most memory for a compiled pattern, in bytes.
-const PATTERN_BYTES: usize = 64 << 10;
+const MAX_MESSAGE_CHARS: usize = 200;
+/// Maximum memory for a compiled pattern, in bytes.
+const MAX_PATTERN_BYTES: usize = 64 << 10;
 /// Keywords by which a schema refers to another, or to itself.
-const LEADS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
+const REF_KEYWORDS: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
 
 /// A field and its rules.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ pub(super) struct Field {
     text: String,
     required: bool,
     unique: bool,
-    /// Whether it holds moments.
-    dated: bool,
+    /// Whether it holds datetimes.
+    is_datetime: bool,
     validator: Validator,
     exact: Exact,
 }
@@ -46,7 +46,7 @@ pub(super) fn find<'v>(document: &'v Value, name: &str) -> Option<&'v Value> {
 }
 
 /// The JSON Schema for the rules of a field, without those that [`Exact`] checks.
-fn schema(rules: &FieldRules) -> Value {
+fn json_schema(rules: &FieldRules) -> Value {
     let FieldRules { kind, values, pattern, items, .. } = rules;
     let mut schema = Map::new();
     let mut put = |name: &str, value: Value| {
@@ -84,47 +84,50 @@ fn schema(rules: &FieldRules) -> Value {
 }
 
 /// Whether a schema refers to another, or to itself.
-fn leads(schema: &Value) -> bool {
+fn has_ref(schema: &Value) -> bool {
     match schema {
-        Value::Object(members) => members.iter().any(|(name, value)| LEADS.contains(&name.as_str()) || leads(value)),
-        Value::Array(elements) => elements.iter().any(leads),
+        Value::Object(members) => {
+            members.iter().any(|(name, value)| REF_KEYWORDS.contains(&name.as_str()) || has_ref(value))
+        }
+        Value::Array(elements) => elements.iter().any(has_ref),
         _ => false,
     }
 }
 
 impl Field {
-    /// `text`: the rules as they were declared. Errors: `InvalidArgument`.
+    /// Compiles the rules of a field; `text` is their declared JSON. Errors: `InvalidArgument`.
     pub(super) fn new(name: &str, rules: &FieldRules, text: &str) -> Result<Self> {
-        let place = format!("schema.fields.{name}");
-        let Path::Of(path) = path::parse(&place, name)? else {
-            return Err(Error::invalid(place, name, "must be a field of the document itself"));
+        let location = format!("schema.fields.{name}");
+        let Path::Member(path) = path::parse(&location, name)? else {
+            return Err(Error::invalid(location, name, "must be a field of the document itself"));
         };
-        if rules.items.as_ref().is_some_and(leads) {
-            return Err(Error::invalid(format!("{place}.items"), "", "must be written out: $ref is not supported"));
+        if rules.items.as_ref().is_some_and(has_ref) {
+            return Err(Error::invalid(format!("{location}.items"), "", "must be written out: $ref is not supported"));
         }
         // These patterns run in linear time, whatever a caller declares.
-        let patterns = PatternOptions::regex().size_limit(PATTERN_BYTES).dfa_size_limit(PATTERN_BYTES);
+        let patterns = PatternOptions::regex().size_limit(MAX_PATTERN_BYTES).dfa_size_limit(MAX_PATTERN_BYTES);
         let options = jsonschema::options().should_validate_formats(true).with_pattern_options(patterns);
-        let validator = options.build(&schema(rules));
-        let validator = validator.map_err(|error| Error::invalid(&place, "", format!("has invalid rules: {error}")))?;
+        let validator = options.build(&json_schema(rules));
+        let validator =
+            validator.map_err(|error| Error::invalid(&location, "", format!("has invalid rules: {error}")))?;
         let field = Self {
             name: name.into(),
             path,
             text: text.into(),
             required: rules.required,
             unique: rules.unique,
-            dated: rules.kind == FieldType::Datetime,
+            is_datetime: rules.kind == FieldType::Datetime,
             validator,
             exact: Exact::read(text),
         };
-        match rules.default.as_ref().and_then(|default| field.invalid(default)) {
-            Some(rule) => Err(Error::invalid(format!("{place}.default"), "", rule)),
+        match rules.default.as_ref().and_then(|default| field.validator_error(default)) {
+            Some(rule) => Err(Error::invalid(format!("{location}.default"), "", rule)),
             None => Ok(field),
         }
     }
 
     /// The JSON text of one of its rules.
-    pub(super) fn said(&self, keyword: &str) -> Option<&str> {
+    pub(super) fn rule_json(&self, keyword: &str) -> Option<&str> {
         value::find(&self.text, &[Segment::named(keyword.into())])
     }
 
@@ -134,33 +137,34 @@ impl Field {
     }
 
     /// The rule that a value breaks, if any; `text` is the value as it was written.
-    pub(super) fn wrong(&self, value: &Value, text: &str) -> Option<String> {
-        self.invalid(value).or_else(|| self.exact.misfit(text).map(|(rule, place)| told(&rule, &place)))
+    pub(super) fn violation(&self, value: &Value, text: &str) -> Option<String> {
+        self.validator_error(value)
+            .or_else(|| self.exact.misfit(text).map(|(rule, location)| format_message(&rule, &location)))
     }
 
     /// The rule that a value breaks according to the validator, if any.
-    fn invalid(&self, value: &Value) -> Option<String> {
+    fn validator_error(&self, value: &Value) -> Option<String> {
         if self.unique && value.as_array().is_some_and(|elements| elements.contains(&Value::Null)) {
             return Some("must not contain null, because it is unique".into());
         }
         let error = self.validator.validate(value).err()?;
-        if let Some(lacking) = value.as_str().filter(|_| self.dated).and_then(datetime::lacking) {
-            return Some(lacking.into());
+        if let Some(hint) = value.as_str().filter(|_| self.is_datetime).and_then(datetime::format_hint) {
+            return Some(hint.into());
         }
-        Some(told(&error.to_string(), &error.instance_path().to_string()))
+        Some(format_message(&error.to_string(), &error.instance_path().to_string()))
     }
 
     /// Whether some of its rules depend on all digits of a number.
-    pub(super) fn counts_digits(&self) -> bool {
+    pub(super) fn has_exact_rules(&self) -> bool {
         !self.exact.is_empty()
     }
 
     /// The rule that its value in a document breaks, if any. `members` are the texts of the document's members. A missing
     /// value counts as null.
     pub(super) fn misfit(&self, document: &Value, members: &BTreeMap<String, &str>) -> Option<String> {
-        if let Some((way, _)) = self.name.rsplit_once('.') {
+        if let Some((parent, _)) = self.name.rsplit_once('.') {
             let mut names = String::new();
-            for name in way.split('.') {
+            for name in parent.split('.') {
                 names = if names.is_empty() { name.into() } else { format!("{names}.{name}") };
                 if find(document, &names).is_some_and(|value| !value.is_object()) {
                     return Some(format!("cannot be reached: {names} is not an object"));
@@ -172,14 +176,14 @@ impl Field {
             Some(value) => {
                 let text =
                     self.path.split_first().and_then(|(first, rest)| value::find(members.get(first.name())?, rest));
-                self.wrong(value, text.unwrap_or_default())
+                self.violation(value, text.unwrap_or_default())
             }
         }
     }
 }
 
-/// A message of the validator, shortened, with the place in the value.
-fn told(rule: &str, place: &str) -> String {
-    let said: String = rule.chars().take(SAID).collect();
-    if place.is_empty() { said } else { format!("{said} (at {place})") }
+/// A message of the validator, shortened, with the location in the value.
+fn format_message(rule: &str, location: &str) -> String {
+    let message: String = rule.chars().take(MAX_MESSAGE_CHARS).collect();
+    if location.is_empty() { message } else { format!("{message} (at {location})") }
 }

@@ -14,8 +14,8 @@ struct Plain(Value);
 
 impl<'de> Deserialize<'de> for Plain {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Read;
-        impl<'de> Visitor<'de> for Read {
+        struct PlainVisitor;
+        impl<'de> Visitor<'de> for PlainVisitor {
             type Value = Value;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -62,7 +62,7 @@ impl<'de> Deserialize<'de> for Plain {
                 Ok(members.into())
             }
         }
-        from.deserialize_any(Read).map(Self)
+        from.deserialize_any(PlainVisitor).map(Self)
     }
 }
 

@@ -7,33 +7,33 @@ use meshstore_api::{
     model::{migration::Using, schema::FieldType},
 };
 
-use super::{Names, Tree, field, there};
+use super::{FieldPath, Tree, non_null_value, parse_field};
 use crate::{
-    documents::json::extended::exact,
+    documents::json::extended::unwrap_exact_numbers,
     query::{decimal::Decimal, value::Value},
 };
 
 /// Longest part of a value that a message shows, in characters.
-const SAID: usize = 60;
+const MAX_SHOWN_CHARS: usize = 60;
 
 /// A parsed [`Using`]; values are JSON texts.
 #[derive(Debug)]
-pub(super) enum Source {
+pub(super) enum ValueSource {
     Type(FieldType),
     Value(String),
     Values(BTreeMap<String, String>),
-    Template(Vec<Piece>),
+    Template(Vec<TemplatePart>),
 }
 
 /// A part of a template.
 #[derive(Debug)]
-pub(super) enum Piece {
+pub(super) enum TemplatePart {
     Text(String),
-    Field(Names),
+    Field(FieldPath),
 }
 
-fn pieces(template: &str) -> Result<Vec<Piece>> {
-    let wrong = |rule| Error::invalid("using.template", template, rule);
+fn parse_template(template: &str) -> Result<Vec<TemplatePart>> {
+    let invalid = |rule| Error::invalid("using.template", template, rule);
     let mut pieces = Vec::new();
     let mut text = String::new();
     let mut characters = template.chars().peekable();
@@ -49,54 +49,60 @@ fn pieces(template: &str) -> Result<Vec<Piece>> {
                     match characters.next() {
                         Some('}') => break,
                         Some(character) => name.push(character),
-                        None => return Err(wrong("has a { without its }; write {{ or }} for a literal brace")),
+                        None => return Err(invalid("has a { without its }; write {{ or }} for a literal brace")),
                     }
                 }
-                pieces.push(Piece::Text(std::mem::take(&mut text)));
-                pieces.push(Piece::Field(field(name.trim())?));
+                pieces.push(TemplatePart::Text(std::mem::take(&mut text)));
+                pieces.push(TemplatePart::Field(parse_field(name.trim())?));
             }
-            '}' => return Err(wrong("has a } without its {; write {{ or }} for a literal brace")),
+            '}' => return Err(invalid("has a } without its {; write {{ or }} for a literal brace")),
             other => text.push(other),
         }
     }
-    pieces.push(Piece::Text(text));
+    pieces.push(TemplatePart::Text(text));
     Ok(pieces)
 }
 
-impl Source {
-    /// Errors: `InvalidArgument`.
+impl ValueSource {
+    /// Parses the `using` of a change. Errors: `InvalidArgument`.
     pub(super) fn new(using: &Using) -> Result<Self> {
         Ok(match using {
             Using::Type(kind) => Self::Type(*kind),
-            Using::Value(value) => Self::Value(exact(value)),
-            Using::Values(values) => Self::Values(values.iter().map(|(old, new)| (old.clone(), exact(new))).collect()),
-            Using::Template(template) => Self::Template(pieces(template)?),
+            Using::Value(value) => Self::Value(unwrap_exact_numbers(value)),
+            Using::Values(values) => {
+                Self::Values(values.iter().map(|(old, new)| (old.clone(), unwrap_exact_numbers(new))).collect())
+            }
+            Using::Template(template) => Self::Template(parse_template(template)?),
         })
     }
 
     /// The new value of a field; `None` if there is none. Errors: the rule that the old value breaks.
-    pub(super) fn of(&self, tree: &mut Tree, old: Option<&str>) -> Result<Option<String>, String> {
+    pub(super) fn new_value(&self, tree: &mut Tree, old: Option<&str>) -> Result<Option<String>, String> {
         match (self, old) {
             (Self::Value(value), _) => Ok(Some(value.clone())),
-            (Self::Type(kind), Some(old)) => match converted(old, *kind) {
+            (Self::Type(kind), Some(old)) => match convert(old, *kind) {
                 Some(new) => Ok(Some(new.into_owned())),
-                None => Err(format!("is {}, which cannot be converted to {}", shortened(old), named(*kind))),
+                None => Err(format!("is {}, which cannot be converted to {}", shortened(old), type_name(*kind))),
             },
-            (Self::Values(values), Some(old)) => match text_of(old).and_then(|text| values.get(text.as_ref())) {
+            (Self::Values(values), Some(old)) => match scalar_text(old).and_then(|text| values.get(text.as_ref())) {
                 Some(new) => Ok(Some(new.clone())),
                 None => Err(format!("is {}, for which `using` has no value", shortened(old))),
             },
             (Self::Type(_) | Self::Values(_), None) => Ok(None),
-            (Self::Template(pieces), _) => filled(pieces, tree),
+            (Self::Template(pieces), _) => render_template(pieces, tree),
         }
     }
 }
 
 fn shortened(text: &str) -> String {
-    if text.chars().count() <= SAID { text.into() } else { text.chars().take(SAID).chain("...".chars()).collect() }
+    if text.chars().count() <= MAX_SHOWN_CHARS {
+        text.into()
+    } else {
+        text.chars().take(MAX_SHOWN_CHARS).chain("...".chars()).collect()
+    }
 }
 
-fn named(kind: FieldType) -> &'static str {
+fn type_name(kind: FieldType) -> &'static str {
     match kind {
         FieldType::Any => "anything",
         FieldType::String => "a string",
@@ -111,7 +117,7 @@ fn named(kind: FieldType) -> &'static str {
 }
 
 /// A scalar as plain text.
-fn text_of(json: &str) -> Option<Cow<'_, str>> {
+fn scalar_text(json: &str) -> Option<Cow<'_, str>> {
     match Value::read(json)? {
         Value::Text(text) => Some(match text {
             Cow::Borrowed(text) => Cow::Borrowed(std::str::from_utf8(text).ok()?),
@@ -128,7 +134,7 @@ fn quoted(text: &str) -> String {
 }
 
 /// Converts a value to another type, if that is possible without rounding or cutting anything.
-fn converted(json: &str, kind: FieldType) -> Option<Cow<'_, str>> {
+fn convert(json: &str, kind: FieldType) -> Option<Cow<'_, str>> {
     let number = |number: &Decimal| {
         let text = number.to_json();
         // Schemas know integers of 64 bits.
@@ -141,12 +147,12 @@ fn converted(json: &str, kind: FieldType) -> Option<Cow<'_, str>> {
         | (FieldType::Boolean, Value::Bool(_))
         | (FieldType::Array, Value::List(_))
         | (FieldType::Object, Value::Object(_)) => Some(Cow::Borrowed(json)),
-        (FieldType::String, Value::Number(_) | Value::Bool(_)) => Some(Cow::Owned(quoted(&text_of(json)?))),
+        (FieldType::String, Value::Number(_) | Value::Bool(_)) => Some(Cow::Owned(quoted(&scalar_text(json)?))),
         (FieldType::Integer | FieldType::Number, Value::Number(value)) => number(&value),
         (FieldType::Integer | FieldType::Number, Value::Text(text)) => {
             number(&Decimal::parse(std::str::from_utf8(&text).ok()?.trim())?)
         }
-        (FieldType::Boolean, Value::Text(_) | Value::Number(_)) => match text_of(json)?.as_ref() {
+        (FieldType::Boolean, Value::Text(_) | Value::Number(_)) => match scalar_text(json)?.as_ref() {
             "true" | "1" => Some(Cow::Borrowed("true")),
             "false" | "0" => Some(Cow::Borrowed("false")),
             _ => None,
@@ -157,15 +163,15 @@ fn converted(json: &str, kind: FieldType) -> Option<Cow<'_, str>> {
 }
 
 /// A template, filled in with the values of its fields; `None` if one of them is missing.
-fn filled(pieces: &[Piece], tree: &mut Tree) -> Result<Option<String>, String> {
+fn render_template(pieces: &[TemplatePart], tree: &mut Tree) -> Result<Option<String>, String> {
     let mut text = String::new();
     for piece in pieces {
         match piece {
-            Piece::Text(part) => text.push_str(part),
-            Piece::Field(names) => {
-                let Ok(Some(value)) = there(tree, names) else { return Ok(None) };
-                let name = || super::path::joined(names);
-                text.push_str(&text_of(&value).ok_or_else(|| {
+            TemplatePart::Text(part) => text.push_str(part),
+            TemplatePart::Field(names) => {
+                let Ok(Some(value)) = non_null_value(tree, names) else { return Ok(None) };
+                let name = || super::path::to_dotted(names);
+                text.push_str(&scalar_text(&value).ok_or_else(|| {
                     format!("cannot be made: {} is {}, which cannot be part of a string", name(), shortened(&value))
                 })?);
             }

@@ -30,20 +30,20 @@ use meshstore_api::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use self::convert::Source;
+use self::convert::ValueSource;
 use super::{
-    Opened,
+    DecodedDocument,
     filter::Matcher,
     json::{
         path::{self, Document, Path},
-        tree::{Tree, Wrong},
+        tree::{PathError, Tree},
     },
-    schema::cache::Ready,
+    schema::cache::ParseCache,
     update::Update,
 };
 
-/// Most bytes of steps that a collection keeps, as JSON.
-const BYTES: usize = limits::VALUE_BYTES / 4;
+/// Maximum bytes of steps that a collection keeps, as JSON.
+const MAX_BYTES: usize = limits::VALUE_BYTES / 4;
 
 /// A change to each document. It is stored in the records of collections, as JSON: names and meaning must never change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -73,8 +73,8 @@ pub enum Rules {
     #[default]
     #[serde(rename = "early")]
     Early,
-    /// The rules for calls of today. Only programs that know [`features::MOMENTS`](meshstore_api::model::features::MOMENTS) can read
-    /// such a step.
+    /// The rules that filters and updates of calls follow. Only versions that know
+    /// [`features::MOMENTS`](meshstore_api::model::features::MOMENTS) can read such a step.
     #[serde(rename = "mongodb")]
     MongoDb,
 }
@@ -88,44 +88,44 @@ impl Rules {
 /// A parsed list of steps.
 #[derive(Debug)]
 pub(super) struct Steps {
-    /// JSON.
+    /// The steps as JSON.
     text: String,
     actions: Vec<Action>,
 }
 
-type Names = Vec<crate::query::value::Segment>;
+type FieldPath = Vec<crate::query::value::Segment>;
 
 #[derive(Debug)]
 enum Action {
-    Rename(Names, Names),
-    Drop(Names),
-    Fill(Names, Source),
-    Change(Names, Source),
+    Rename(FieldPath, FieldPath),
+    Drop(FieldPath),
+    Fill(FieldPath, ValueSource),
+    Change(FieldPath, ValueSource),
     Update(Box<Matcher>, Update),
-    EarlyUpdate(Box<legacy::Change>),
+    LegacyUpdate(Box<legacy::Change>),
 }
 
 /// Why a step cannot be applied to a document: the field, and what is wrong with it.
-type Unfit = (String, String);
+type StepError = (String, String);
 
-static STEPS: Ready<Steps> = Ready::new();
+static STEPS: ParseCache<Steps> = ParseCache::new();
 
-fn field(name: &str) -> Result<Names> {
+fn parse_field(name: &str) -> Result<FieldPath> {
     match path::parse("field", name)? {
-        Path::Of(names) => Ok(names),
-        Path::Id | Path::Known(_) => Err(Error::invalid("field", name, "must be a field of the document itself")),
+        Path::Member(segments) => Ok(segments),
+        Path::Id | Path::Builtin(_) => Err(Error::invalid("field", name, "must be a field of the document itself")),
     }
 }
 
 impl Action {
     fn new(step: &Step) -> Result<Self> {
         Ok(match step {
-            Step::Rename { from, to } => Self::Rename(field(from)?, field(to)?),
-            Step::Drop { field: name } => Self::Drop(field(name)?),
-            Step::Fill { field: name, using } => Self::Fill(field(name)?, Source::new(using)?),
-            Step::Change { field: name, using } => Self::Change(field(name)?, Source::new(using)?),
+            Step::Rename { from, to } => Self::Rename(parse_field(from)?, parse_field(to)?),
+            Step::Drop { field: name } => Self::Drop(parse_field(name)?),
+            Step::Fill { field: name, using } => Self::Fill(parse_field(name)?, ValueSource::new(using)?),
+            Step::Change { field: name, using } => Self::Change(parse_field(name)?, ValueSource::new(using)?),
             Step::Update { filter, update, rules: Rules::Early } => {
-                Self::EarlyUpdate(Box::new(legacy::Change::parse(filter, update)?))
+                Self::LegacyUpdate(Box::new(legacy::Change::parse(filter, update)?))
             }
             Step::Update { filter, update, rules: Rules::MongoDb } => Self::update(filter, update)?,
         })
@@ -133,12 +133,12 @@ impl Action {
 
     fn update(filter: &Value, update: &Value) -> Result<Self> {
         let matcher = Matcher::parse(&filter.to_string())?;
-        if !matcher.can_be_of_an_index() {
+        if !matcher.suits_partial_index() {
             let rule = "must test only the content of the documents, without $regex and $text";
             return Err(Error::invalid("filter", "", rule));
         }
         let update = Update::parse(&update.to_string())?.into_step();
-        if !update.is_timeless() {
+        if !update.is_deterministic() {
             let rule = "must have the same result at any time, so $currentDate is not allowed";
             return Err(Error::invalid("update", "", rule));
         }
@@ -146,83 +146,84 @@ impl Action {
     }
 
     /// The fields that it may change.
-    fn changes(&self) -> Vec<&Names> {
+    fn changed_fields(&self) -> Vec<&FieldPath> {
         match self {
             Self::Rename(from, to) => vec![from, to],
             Self::Drop(field) | Self::Fill(field, _) | Self::Change(field, _) => vec![field],
             Self::Update(_, update) => update.fields().collect(),
-            Self::EarlyUpdate(change) => change.fields().collect(),
+            Self::LegacyUpdate(change) => change.fields().collect(),
         }
     }
 
     /// Whether it may change the values under a path.
-    fn touches(&self, names: &Names) -> bool {
+    fn touches(&self, segments: &FieldPath) -> bool {
         // List indexes are ignored: a path without them leads to all elements.
-        let members =
-            |names: &'_ Names| names.iter().filter(|name| name.element().is_none()).cloned().collect::<Names>();
-        let names = members(names);
-        self.changes()
+        let members = |segments: &'_ FieldPath| {
+            segments.iter().filter(|name| name.element().is_none()).cloned().collect::<FieldPath>()
+        };
+        let segments = members(segments);
+        self.changed_fields()
             .into_iter()
             .map(members)
-            .any(|changed| changed.starts_with(&names) || names.starts_with(&changed))
+            .any(|changed| changed.starts_with(&segments) || segments.starts_with(&changed))
     }
 
-    fn apply(&self, tree: &mut Tree, document: &Document<'_>) -> Result<(), Unfit> {
-        let at = |names: &Names| {
-            let name = path::joined(names);
-            move |wrong: Wrong| (name, format!("cannot be reached: {wrong}"))
+    fn apply(&self, tree: &mut Tree, document: &Document<'_>) -> Result<(), StepError> {
+        let unreachable_at = |segments: &FieldPath| {
+            let name = path::to_dotted(segments);
+            move |error: PathError| (name, format!("cannot be reached: {error}"))
         };
         match self {
             Self::Rename(from, to) => {
-                let value = there(tree, from).map_err(at(from))?;
-                tree.remove(from).map_err(at(from))?;
+                let value = non_null_value(tree, from).map_err(unreachable_at(from))?;
+                tree.remove(from).map_err(unreachable_at(from))?;
                 let Some(value) = value else { return Ok(()) };
-                if there(tree, to).map_err(at(to))?.is_some() {
-                    let rule = format!("exists already, so {} cannot be renamed to it", path::joined(from));
-                    return Err((path::joined(to), rule));
+                if non_null_value(tree, to).map_err(unreachable_at(to))?.is_some() {
+                    let rule = format!("exists already, so {} cannot be renamed to it", path::to_dotted(from));
+                    return Err((path::to_dotted(to), rule));
                 }
-                *tree.make_through_null(to).map_err(at(to))? = Tree::text(value);
+                *tree.get_or_create_through_null(to).map_err(unreachable_at(to))? = Tree::text(value);
             }
-            Self::Drop(field) => tree.remove(field).map_err(at(field))?,
+            Self::Drop(field) => tree.remove(field).map_err(unreachable_at(field))?,
             Self::Fill(field, source) => {
-                if there(tree, field).map_err(at(field))?.is_none()
-                    && let Some(value) = source.of(tree, None).map_err(|rule| (path::joined(field), rule))?
+                if non_null_value(tree, field).map_err(unreachable_at(field))?.is_none()
+                    && let Some(value) = source.new_value(tree, None).map_err(|rule| (path::to_dotted(field), rule))?
                 {
-                    *tree.make_through_null(field).map_err(at(field))? = Tree::text(value);
+                    *tree.get_or_create_through_null(field).map_err(unreachable_at(field))? = Tree::text(value);
                 }
             }
             Self::Change(field, source) => {
-                if let Some(old) = there(tree, field).map_err(at(field))?
-                    && let Some(value) = source.of(tree, Some(&old)).map_err(|rule| (path::joined(field), rule))?
+                if let Some(old) = non_null_value(tree, field).map_err(unreachable_at(field))?
+                    && let Some(value) =
+                        source.new_value(tree, Some(&old)).map_err(|rule| (path::to_dotted(field), rule))?
                 {
-                    *tree.make(field).map_err(at(field))? = Tree::text(value);
+                    *tree.get_or_create(field).map_err(unreachable_at(field))? = Tree::text(value);
                 }
             }
             Self::Update(matcher, update) => {
                 let text = tree.to_text();
-                let today = Document { text: &text, ..*document };
-                if matcher.matches(&today) {
-                    let updated = update.apply(&today, matcher).map_err(|error| (String::new(), error.to_string()))?;
+                let latest = Document { text: &text, ..*document };
+                if matcher.matches(&latest) {
+                    let updated = update.apply(&latest, matcher).map_err(|error| (String::new(), error.to_string()))?;
                     *tree = Tree::text(updated);
                 }
             }
-            Self::EarlyUpdate(change) => change.apply(tree, document)?,
+            Self::LegacyUpdate(change) => change.apply(tree, document)?,
         }
         Ok(())
     }
 }
 
 /// The value of a field; `None` if it is missing or null.
-fn there(tree: &mut Tree, names: &Names) -> Result<Option<String>, Wrong> {
-    let value = tree.get_mut(names)?.map(|value| value.to_text());
+fn non_null_value(tree: &mut Tree, segments: &FieldPath) -> Result<Option<String>, PathError> {
+    let value = tree.get_mut(segments)?.map(|value| value.to_text());
     Ok(value.filter(|text| text.trim() != "null"))
 }
 
 impl Steps {
     /// Checks and encodes the steps of a new migration. Errors: `InvalidArgument`.
     pub(super) fn new(steps: &[Step]) -> Result<Arc<Self>> {
-        // By today's rules first, whatever rules the step names: their messages tell all that filters and updates can
-        // contain.
+        // Validate by the current rules first, even for a legacy step: their error messages list all supported operators.
         for step in steps {
             if let Step::Update { filter, update, .. } = step {
                 Action::update(filter, update)?;
@@ -233,13 +234,13 @@ impl Steps {
 
     /// Parses steps from JSON. Errors: `InvalidArgument`.
     pub(super) fn parse(text: &str) -> Result<Arc<Self>> {
-        STEPS.of(text, |text| {
+        STEPS.get_or_parse(text, |text| {
             let steps: Vec<Step> = parsed("steps", text)?;
             Ok(Self { text: text.into(), actions: steps.iter().map(Action::new).collect::<Result<_>>()? })
         })
     }
 
-    /// JSON.
+    /// The steps as JSON.
     pub(super) fn text(&self) -> &str {
         &self.text
     }
@@ -249,25 +250,25 @@ impl Steps {
     }
 
     /// Whether the steps may change the values under a path.
-    pub(super) fn touch(&self, path: &Path) -> bool {
-        let Path::Of(names) = path else { return false };
-        self.actions.iter().any(|action| action.touches(names))
+    pub(super) fn may_change(&self, path: &Path) -> bool {
+        let Path::Member(segments) = path else { return false };
+        self.actions.iter().any(|action| action.touches(segments))
     }
 
     /// The name of a field after the steps; `None` if its value may have changed.
     pub(super) fn renamed(&self, name: &str) -> Option<String> {
-        let mut names = field(name).ok()?;
+        let mut segments = parse_field(name).ok()?;
         for action in &self.actions {
             match action {
-                Action::Rename(from, to) if names.starts_with(from) => {
-                    let inner = names.split_off(from.len());
-                    names = to.iter().cloned().chain(inner).collect();
+                Action::Rename(from, to) if segments.starts_with(from) => {
+                    let inner = segments.split_off(from.len());
+                    segments = to.iter().cloned().chain(inner).collect();
                 }
-                action if action.touches(&names) => return None,
+                action if action.touches(&segments) => return None,
                 _ => {}
             }
         }
-        Some(path::joined(&names))
+        Some(path::to_dotted(&segments))
     }
 
     /// A document after the steps. Errors: why one of them cannot be applied.
@@ -291,7 +292,7 @@ pub(super) struct StoredShape {
     shape: u32,
     /// The revision at which it took effect; 0: the revision of the record that contains this.
     since: u64,
-    /// JSON.
+    /// The steps as JSON.
     steps: String,
 }
 
@@ -299,25 +300,25 @@ pub(super) struct StoredShape {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shapes {
     /// The newest shape.
-    now: u32,
-    /// The steps that lead there, beginning with those after the oldest stored shape.
+    current: u32,
+    /// The steps from the oldest stored shape to the newest.
     steps: Vec<(StoredShape, Arc<Steps>)>,
 }
 
 impl Shapes {
     /// The shapes from a record that was written at `revision`. Errors: this program does not know a step.
-    pub(super) fn open(now: u32, stored: Vec<StoredShape>, revision: u64) -> Result<Self> {
+    pub(super) fn open(current: u32, stored: Vec<StoredShape>, revision: u64) -> Result<Self> {
         let open = |shape: StoredShape| {
             let since = if shape.since == 0 { revision } else { shape.since };
             let steps = Steps::parse(&shape.steps)?;
             Ok((StoredShape { since, ..shape }, steps))
         };
-        Ok(Self { now, steps: stored.into_iter().map(open).collect::<Result<_>>()? })
+        Ok(Self { current, steps: stored.into_iter().map(open).collect::<Result<_>>()? })
     }
 
     /// The shape in which documents are written now.
-    pub(super) fn now(&self) -> u32 {
-        self.now
+    pub(super) fn current(&self) -> u32 {
+        self.current
     }
 
     pub(super) fn stored(&self) -> Vec<StoredShape> {
@@ -330,40 +331,41 @@ impl Shapes {
         let mut after = self.clone();
         after.steps.retain(|(shape, _)| shape.shape > oldest);
         if !steps.is_empty() {
-            after.now += 1;
-            let shape = StoredShape { shape: after.now, since: 0, steps: steps.text.clone() };
+            after.current += 1;
+            let shape = StoredShape { shape: after.current, since: 0, steps: steps.text.clone() };
             after.steps.push((shape, Arc::clone(steps)));
         }
         after
     }
 
     /// Checks that there is room for more steps. Errors: `Refused`.
-    pub(super) fn check_room(&self, collection: &str, steps: &Steps) -> Result<()> {
-        let kept: usize = self.steps.iter().map(|(shape, _)| shape.steps.len()).sum();
-        if kept + steps.text.len() <= BYTES {
+    pub(super) fn check_capacity(&self, collection: &str, steps: &Steps) -> Result<()> {
+        let stored_bytes: usize = self.steps.iter().map(|(shape, _)| shape.steps.len()).sum();
+        if stored_bytes + steps.text.len() <= MAX_BYTES {
             return Ok(());
         }
         Err(Error::Refused(format!(
             "{collection} has documents that were last written too many migrations ago: the changes since \
              would exceed the limit of {} KiB; write each of them once (`meshstore doc update` with a filter and a \
              change), then migrate again",
-            BYTES >> 10
+            MAX_BYTES >> 10
         )))
     }
 
     /// Brings a document to the newest shape. Errors: why a step cannot be applied; the migration checked each document, so
     /// none should occur.
-    pub(super) fn bring(&self, opened: &mut Opened) -> Result<(), Misfit> {
-        if opened.shape >= self.now {
+    pub(super) fn upgrade(&self, decoded: &mut DecodedDocument) -> Result<(), Misfit> {
+        if decoded.shape >= self.current {
             return Ok(());
         }
-        for (shape, steps) in self.steps.iter().filter(|(shape, _)| shape.shape > opened.shape) {
+        for (shape, steps) in self.steps.iter().filter(|(shape, _)| shape.shape > decoded.shape) {
             // Steps only depend on the text of a document.
-            let text = steps.apply(&Document { id: &opened.id, text: opened.text(), known: Default::default() })?;
-            opened.json = text.into();
-            opened.since = opened.since.max(shape.since);
+            let text =
+                steps.apply(&Document { id: &decoded.id, text: decoded.text(), metadata: Default::default() })?;
+            decoded.json = text.into();
+            decoded.migrated_revision = decoded.migrated_revision.max(shape.since);
         }
-        opened.shape = self.now;
+        decoded.shape = self.current;
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 
 fn apply(steps: Json, document: &str) -> Result<String, Misfit> {
     let steps = Steps::parse(&steps.to_string()).unwrap();
-    steps.apply(&Document { id: "d7", text: document, known: Default::default() })
+    steps.apply(&Document { id: "d7", text: document, metadata: Default::default() })
 }
 
 #[test]
@@ -84,34 +84,37 @@ fn a_document_goes_through_what_came_since_it_was_written() {
     let steps = |field: &str| Steps::new(&[Step::Fill { field: field.into(), using: Using::Value(1.into()) }]).unwrap();
     let shapes = Shapes::default().after(&steps("a"), 0).after(&steps("b"), 0);
     let read = |shapes: &Shapes, shape| {
-        let mut opened = Opened {
+        let mut decoded = DecodedDocument {
             id: "d".into(),
             owner: String::new(),
             json: "{}".into(),
             shape,
             updated_at_ms: 0,
-            since: 0,
+            migrated_revision: 0,
             schema: None,
         };
-        shapes.bring(&mut opened).unwrap();
-        (opened.text().to_owned(), opened.since)
+        shapes.upgrade(&mut decoded).unwrap();
+        (decoded.text().to_owned(), decoded.migrated_revision)
     };
     // As read from the record that the second migration wrote at revision 9.
     let mut stored = shapes.stored();
     stored[0].since = 5;
-    let shapes = Shapes::open(shapes.now(), stored, 9).unwrap();
+    let shapes = Shapes::open(shapes.current(), stored, 9).unwrap();
     assert_eq!(read(&shapes, 0), (r#"{"a":1,"b":1}"#.into(), 9));
     assert_eq!(read(&shapes, 1), (r#"{"b":1}"#.into(), 9));
     assert_eq!(read(&shapes, 2), ("{}".into(), 0));
     // Steps that no document needs any more are dropped.
     let third = shapes.after(&steps("c"), 1);
-    assert_eq!((third.now(), third.stored().len()), (3, 2));
+    assert_eq!((third.current(), third.stored().len()), (3, 2));
     assert_eq!(read(&third, 1).0, r#"{"b":1,"c":1}"#);
-    let touched = |name: &str| steps("a.b").touch(&path::parse("field", name).unwrap());
+    let touched = |name: &str| steps("a.b").may_change(&path::parse("field", name).unwrap());
     assert!(touched("a") && touched("a.b") && touched("a.b.c") && !touched("a.c") && !touched("_id"));
     // A change to one element of a list also affects an index on that field of all elements.
     let first = Steps::parse(r#"[{"update": {"filter": {}, "update": {"$set": {"l.0.x": 1}}}}]"#).unwrap();
-    assert!(first.touch(&path::parse("field", "l.x").unwrap()) && !first.touch(&path::parse("field", "l.y").unwrap()));
+    assert!(
+        first.may_change(&path::parse("field", "l.x").unwrap())
+            && !first.may_change(&path::parse("field", "l.y").unwrap())
+    );
 }
 
 #[test]

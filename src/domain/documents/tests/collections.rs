@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use serde_json::json;
 
-use super::{COLLECTION, Store, explained, shop, wrong_field};
+use super::{COLLECTION, Store, explain, shop, wrong_field};
 use crate::documents::{
     access::{self, Actor},
     collection,
@@ -25,13 +25,13 @@ fn a_declaration_says_how_a_collection_is_to_be() {
     store.insert("one", &json!({"a": 1}));
     let declared = store.declare(&[IndexSpec::ascending("a"), IndexSpec::ascending("b")]);
     assert_eq!((declared.created, declared.added_indexes.as_slice()), (false, ["b_1".to_owned()].as_slice()));
-    let shown = |store: &Store| collection::show(&store.0.view(9), &shop(), COLLECTION).unwrap().0;
-    let states = |store: &Store| shown(store).indexes.into_iter().map(|index| index.state).collect::<Vec<_>>();
+    let describe = |store: &Store| collection::show(&store.0.view(9), &shop(), COLLECTION).unwrap().0;
+    let states = |store: &Store| describe(store).indexes.into_iter().map(|index| index.state).collect::<Vec<_>>();
     assert_eq!(states(&store), [IndexState::Ready, IndexState::Building]);
-    assert_eq!(explained(&store, &json!({"b": 1}), &[]).building, ["b_1"]);
+    assert_eq!(explain(&store, &json!({"b": 1}), &[]).building, ["b_1"]);
     store.build();
     assert_eq!(states(&store), [IndexState::Ready, IndexState::Ready]);
-    // An index whose fields have changed is built anew under its old name.
+    // An index whose fields have changed is rebuilt under its old name.
     let declared = store.declare(&[IndexSpec::descending("c").named("b_1")]);
     assert_eq!(
         (declared.dropped_indexes.as_slice(), declared.added_indexes.as_slice()),
@@ -114,7 +114,7 @@ fn others_may_do_what_was_granted_to_them() {
 }
 
 #[test]
-fn who_calls_is_who_it_says_or_nobody() {
+fn a_service_cannot_act_as_another() {
     let service = Principal::Service("shop".into());
     assert!(matches!(Actor::new(&service, "other"), Err(Error::PermissionDenied(_))));
     assert_eq!(Actor::new(&service, "shop").unwrap(), Actor::new(&service, "").unwrap());

@@ -9,9 +9,9 @@ use meshstore_core::{View, view::Source};
 use super::*;
 
 /// Reports how many documents each search has read.
-struct Reporting(View, mpsc::Sender<u64>);
+struct ReportingSource(View, mpsc::Sender<u64>);
 
-impl Source for Reporting {
+impl Source for ReportingSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         Source::get(&self.0, key)
     }
@@ -41,7 +41,7 @@ fn a_count_reads_only_what_the_index_finds_and_each_document_once() {
     }
     let count = |store: &Store, filter: Json| {
         let (report, examined) = mpsc::channel();
-        let view = View::new(9, Box::new(Reporting(store.0.view(9), report)));
+        let view = View::new(9, Box::new(ReportingSource(store.0.view(9), report)));
         (read::count_documents(&view, &shop(), COLLECTION, &filter.to_string()).unwrap(), examined.try_recv().unwrap())
     };
     assert_eq!(count(&store, json!({"n": {"$gte": 1_000}})), (many, many));

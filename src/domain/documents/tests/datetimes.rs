@@ -1,4 +1,4 @@
-//! Fields that hold moments, in indexes that order them by time, and in older ones that order them as texts.
+//! Fields that hold datetimes, in indexes that order them by time, and in older ones that order them as strings.
 
 use meshstore_api::{
     Error,
@@ -11,11 +11,11 @@ use meshstore_api::{
 };
 use serde_json::json;
 
-use super::{COLLECTION, Store, explained, search, shop};
+use super::{COLLECTION, Store, explain, search, shop};
 use crate::documents::{collection, read, write};
 
 /// In the order of time, which is not that of the texts.
-const MOMENTS: [(&str, &str); 6] = [
+const DATETIMES: [(&str, &str); 6] = [
     ("f", "2025-11-21T12:00:00Z"),
     ("b", "2025-11-22T05:00:00+14:00"),
     ("e", "2025-11-21T20:00:00-04:00"),
@@ -36,8 +36,8 @@ fn declare(store: &mut Store, schema: bool) -> collection::Declared {
     declared
 }
 
-/// Notes that every member of the cluster can read indexes that order moments.
-fn reach(store: &mut Store) {
+/// Records that every member of the cluster can read indexes that order datetimes.
+fn enable_datetime_indexes(store: &mut Store) {
     store.0.apply(vec![Operation::Put { key: features::key(features::MOMENTS), put: Put::value(bytes::Bytes::new()) }]);
 }
 
@@ -65,25 +65,25 @@ fn check(store: &Store, ordered: bool) {
         assert_eq!(found(store, json!({ "at": bounds }), &up), ids, "{bounds}");
         assert_eq!(found(store, json!({ "kind": "x", "at": bounds }), &up), ids, "{bounds}");
     }
-    let explanation = explained(store, &json!({}), &["at"]);
+    let explanation = explain(store, &json!({}), &["at"]);
     assert_eq!(matches!(explanation.access, Access::Index { ordered: true, .. }), ordered, "{explanation:?}");
-    let explanation = explained(store, &json!({ "kind": "x", "at": { "$gt": "2025-11-22T00:00:00Z" } }), &["-at"]);
+    let explanation = explain(store, &json!({ "kind": "x", "at": { "$gt": "2025-11-22T00:00:00Z" } }), &["-at"]);
     assert!(matches!(explanation.access, Access::Index { fields: 2, .. }), "{explanation:?}");
     assert_eq!(explanation.sorted, !ordered);
 }
 
 #[test]
-fn an_index_of_before_finds_all_and_one_that_knows_moments_gives_their_order() {
+fn a_string_index_finds_datetimes_and_a_datetime_index_also_sorts_them() {
     let mut store = Store::default();
     declare(&mut store, false);
-    for (id, at) in MOMENTS {
+    for (id, at) in DATETIMES {
         store.insert(id, &json!({ "at": at, "kind": "x" }));
     }
     // The field is declared while some member cannot read such indexes yet.
     assert!(declare(&mut store, true).added_indexes.is_empty());
     check(&store, false);
     assert!(declare(&mut store, true).added_indexes.is_empty());
-    reach(&mut store);
+    enable_datetime_indexes(&mut store);
     assert_eq!(declare(&mut store, true).added_indexes.len(), 2);
     check(&store, true);
     assert!(declare(&mut store, true).added_indexes.is_empty());
@@ -96,19 +96,19 @@ fn an_index_of_before_finds_all_and_one_that_knows_moments_gives_their_order() {
 }
 
 #[test]
-fn an_index_of_some_documents_that_were_chosen_otherwise_is_not_asked() {
+fn a_partial_index_built_by_legacy_rules_is_not_used() {
     let mut store = Store::default();
     let filter = json!({ "a.b": { "$ne": null } });
     let index = || [IndexSpec::ascending("n").only(filter.to_string())];
     let uses = |store: &Store| {
         let mut wanted = filter.clone();
         wanted["n"] = json!(1);
-        matches!(explained(store, &wanted, &[]).access, Access::Index { .. })
+        matches!(explain(store, &wanted, &[]).access, Access::Index { .. })
     };
     store.declare(&index());
     store.insert("d", &json!({ "a": [], "n": 1 }));
     assert!(!uses(&store));
-    reach(&mut store);
+    enable_datetime_indexes(&mut store);
     store.declare(&index());
     store.build();
     assert!(uses(&store));
@@ -116,7 +116,7 @@ fn an_index_of_some_documents_that_were_chosen_otherwise_is_not_asked() {
 }
 
 #[test]
-fn what_is_no_date_is_before_and_behind_none() {
+fn comparing_a_date_field_with_a_malformed_date_is_refused() {
     let mut store = Store::default();
     let schema =
         json!({ "fields": { "at": { "type": "datetime" }, "day": { "type": "date" }, "note": {} } }).to_string();
@@ -139,7 +139,7 @@ fn what_is_no_date_is_before_and_behind_none() {
                 json!({ "$or": [{ "note": 1 }, { name: { "$gt": text } }] }),
             ] {
                 let filter = filter.to_string();
-                let place = format!("filter.{name}");
+                let location = format!("filter.{name}");
                 let query = DocumentQuery { filter: filter.clone(), ..DocumentQuery::default() };
                 let modification = Modification {
                     filter: filter.clone(),
@@ -148,19 +148,19 @@ fn what_is_no_date_is_before_and_behind_none() {
                 };
                 assert_eq!(
                     field(search(&shop(), COLLECTION, &query).unwrap().read(&view).map(drop)),
-                    place,
+                    location,
                     "{filter}"
                 );
                 assert_eq!(
                     field(read::count_documents(&view, &shop(), COLLECTION, &filter).map(drop)),
-                    place,
+                    location,
                     "{filter}"
                 );
-                assert_eq!(field(read::distinct_values(&view, &shop(), COLLECTION, "at", &filter).map(drop)), place);
-                assert_eq!(field(write::update(&view, &shop(), COLLECTION, &modification).map(drop)), place);
+                assert_eq!(field(read::distinct_values(&view, &shop(), COLLECTION, "at", &filter).map(drop)), location);
+                assert_eq!(field(write::update(&view, &shop(), COLLECTION, &modification).map(drop)), location);
                 assert_eq!(
                     field(write::delete_documents(&view, &shop(), COLLECTION, &filter, 0, None).map(drop)),
-                    place
+                    location
                 );
             }
         }

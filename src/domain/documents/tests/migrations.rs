@@ -117,7 +117,7 @@ fn all_documents_change_at_once_or_none() {
 }
 
 #[test]
-fn who_writes_meanwhile_writes_what_fits_both() {
+fn writes_during_a_migration_must_fit_both_schemas() {
     let mut store = Store::new(&[IndexSpec::ascending("n")]);
     for n in 0..4 {
         store.insert(&format!("d{n}"), &json!({ "n": n.to_string() }));
@@ -210,7 +210,7 @@ fn one_that_was_undone_is_not_in_effect_because_a_later_one_is() {
 /// The reference for a change: applies it directly to a document.
 fn changed(document: &mut Json, change: &Json) {
     let members = document.as_object_mut().unwrap();
-    let text = |place: &Json| place.as_str().unwrap().to_owned();
+    let text = |location: &Json| location.as_str().unwrap().to_owned();
     if let Some(one) = change.get("renameField") {
         if let Some(value) = members.remove(&text(&one["from"])).filter(|value| !value.is_null()) {
             members.insert(text(&one["to"]), value);
@@ -328,7 +328,7 @@ fn what_is_stored_has_exactly_these_bytes() {
 
 impl Store {
     /// Applies a migration to the end.
-    fn carry_out(&mut self, version: u64, text: &str) -> Result<(), Error> {
+    fn apply_migration(&mut self, version: u64, text: &str) -> Result<(), Error> {
         self.begin(&NewMigration { text: text.into(), ..new(version, &json!([]), &json!([])) })?;
         self.sweep(migration::Migrate::default());
         assert_eq!(self.last().state, MigrationState::Applied, "{:?}", self.last());
@@ -361,11 +361,11 @@ down: irreversible
     let early = NewMigration { text: text.into(), ..new(1, &json!([]), &json!([])) };
     let early = migration::begin(&store.0.view(9), &shop(), &early, "ada", Rules::Early).unwrap_err().to_string();
     assert!(early.contains("12345678901234567890123 has more digits"), "{early}");
-    store.carry_out(1, text).unwrap();
+    store.apply_migration(1, text).unwrap();
     let document = r#"{"_id":"d","old":9007199254740993.5,"list":[0.10],"no":12345678901234567890123,"sum":{"a":[12345678901234567.89]},"rate":1.10}"#;
     assert_eq!(store.text("d"), document);
     // Documents keep their digits through another migration that does not touch these fields.
-    store.carry_out(2, "{up: [{addField: {collection: things, field: note}}], down: []}").unwrap();
+    store.apply_migration(2, "{up: [{addField: {collection: things, field: note}}], down: []}").unwrap();
     assert_eq!(store.text("d"), document);
     assert!(store.try_insert(r#"{"no":12345678901234567890123,"rate":12345678901234567.89}"#).is_ok());
     assert!(store.try_insert(r#"{"no":12345678901234567890124}"#).is_err());
@@ -378,9 +378,9 @@ down: irreversible
 }
 
 #[test]
-fn a_field_that_is_not_there_is_told() {
+fn changing_an_unknown_field_is_refused() {
     let mut store = Store::new(&[]);
-    store.carry_out(1, "{up: [{dropField: {collection: things, field: any}}], down: []}").unwrap();
+    store.apply_migration(1, "{up: [{dropField: {collection: things, field: any}}], down: []}").unwrap();
     store.insert("d", &json!({ "first": "Ada", "last": "Lovelace", "a": { "b": 1 } }));
     let refused = |store: &mut Store, version: u64, change: &str| {
         let text = format!("{{up: [{change}], down: []}}");
@@ -394,8 +394,8 @@ fn a_field_that_is_not_there_is_told() {
         "{changeField: {collection: things, field: frist, rules: {type: string}}}",
         "{addField: {collection: things, field: name, using: {template: '{{{frist} {last}}}'}}}",
     ] {
-        let told = refused(&mut store, 2, change);
-        assert!(told.contains("shop.things has no field") && told.contains("frist"), "{told}");
+        let message = refused(&mut store, 2, change);
+        assert!(message.contains("shop.things has no field") && message.contains("frist"), "{message}");
     }
     let text = "
 up:
@@ -406,19 +406,19 @@ up:
 down:
   - dropField: {collection: things, field: gone}
 ";
-    store.carry_out(2, text).unwrap();
+    store.apply_migration(2, text).unwrap();
     assert_eq!(store.text("d"), r#"{"_id":"d","a":{},"first":"Ada","last":"Lovelace","whole":"Ada Lovelace"}"#);
-    let told = refused(&mut store, 3, "{renameField: {collection: things, from: frist, to: name}}");
-    assert!(told.contains("has no field frist; its schema names a, first, last, whole"), "{told}");
+    let message = refused(&mut store, 3, "{renameField: {collection: things, from: frist, to: name}}");
+    assert!(message.contains("has no field frist; its schema names a, first, last, whole"), "{message}");
     // A migration can be undone, whatever has happened to the documents since.
     store.0.put(migration::undo(&store.0.view(9), &shop(), 2, Rules::MongoDb).unwrap().0);
 }
 
 #[test]
-fn an_update_compares_moments_by_when_they_are() {
+fn an_update_compares_datetimes_by_when_they_are() {
     let mut store = Store::new(&[IndexSpec::ascending("old")]);
     let schema = "{setSchema: {collection: things, schema: {fields: {at: {type: datetime}}}}}";
-    store.carry_out(1, &format!("{{up: [{schema}], down: []}}")).unwrap();
+    store.apply_migration(1, &format!("{{up: [{schema}], down: []}}")).unwrap();
     // In UTC, `a` is in the old year and `b` in the new one; their texts say the opposite.
     store.insert("a", &json!({ "at": "2026-01-01T02:00:00+05:00" }));
     store.insert("b", &json!({ "at": "2025-12-31T21:00:00-05:00" }));
@@ -430,7 +430,7 @@ fn an_update_compares_moments_by_when_they_are() {
     let new = NewMigration { text: update("1.1.2026"), ..new(2, &json!([]), &json!([])) };
     let refused = store.begin(&new).unwrap_err().to_string();
     assert!(refused.contains("change 1: filter.at"), "{refused}");
-    store.carry_out(2, &update("2026-01-01T00:00:00Z")).unwrap();
+    store.apply_migration(2, &update("2026-01-01T00:00:00Z")).unwrap();
     let old = store.all().into_iter().filter(|(_, document)| document["old"] == true).map(|(id, _)| id);
     assert_eq!(old.collect::<Vec<_>>(), ["a"]);
     // A query that uses the index finds the same.

@@ -93,8 +93,8 @@ impl Store {
         let mut first = None;
         loop {
             let found = search(&shop(), COLLECTION, &query).unwrap().read(&self.0.view(9)).unwrap();
-            let most = query.limit.unwrap_or(100) as usize;
-            assert!(found.next_cursor.is_empty() || found.documents.len() == most);
+            let limit = query.limit.unwrap_or(100) as usize;
+            assert!(found.next_cursor.is_empty() || found.documents.len() == limit);
             ids.extend(found.documents.into_iter().map(|document| document.id));
             first.get_or_insert(found.explanation);
             if found.next_cursor.is_empty() {
@@ -113,7 +113,7 @@ impl Store {
     }
 }
 
-fn explained(store: &Store, filter: &Json, sort: &[&str]) -> Explanation {
+fn explain(store: &Store, filter: &Json, sort: &[&str]) -> Explanation {
     let sort = sort.iter().map(|name| match name.strip_prefix('-') {
         Some(name) => SortField::descending(name),
         None => SortField::ascending(*name),
@@ -207,8 +207,8 @@ fn filter() -> impl Strategy<Value = Json> {
     ]
 }
 
-fn sort(most: usize, names: Vec<&'static str>) -> impl Strategy<Value = Vec<SortField>> {
-    prop::collection::vec((prop::sample::select(names), any::<bool>()), 0..=most).prop_map(|fields| {
+fn sort(limit: usize, names: Vec<&'static str>) -> impl Strategy<Value = Vec<SortField>> {
+    prop::collection::vec((prop::sample::select(names), any::<bool>()), 0..=limit).prop_map(|fields| {
         let mut seen: Vec<SortField> = Vec::new();
         for (field, descending) in fields {
             if !seen.iter().any(|by| by.field == field) {
@@ -234,7 +234,7 @@ proptest! {
     fn every_answer_is_that_of_an_evaluator_that_reads_all(
         documents in prop::collection::vec(document(), 0..24),
         indexes in prop::collection::vec(index(), 0..3),
-        built_behind in any::<bool>(),
+        is_backfilled in any::<bool>(),
         queries in prop::collection::vec((filter(), sort(2, ["a", "b", "a.c", "l.x", "_id", "_owner"].to_vec()), 1..6u32, 0..3u64), 1..5),
         updates in prop::collection::vec((filter(), prop::sample::select(FIELDS.to_vec()), value()), 0..2),
     ) {
@@ -242,11 +242,11 @@ proptest! {
         documents.sort_by(|(left, _), (right, _)| left.cmp(right));
         let named = |(at, spec): (usize, &IndexSpec)| spec.clone().named(format!("index {at}"));
         let indexes: Vec<IndexSpec> = indexes.iter().enumerate().map(named).collect();
-        let mut store = Store::new(if built_behind { &[] } else { &indexes });
+        let mut store = Store::new(if is_backfilled { &[] } else { &indexes });
         for (id, document) in &documents {
             store.insert(id, document);
         }
-        if built_behind {
+        if is_backfilled {
             store.declare(&indexes);
         }
         store.build();

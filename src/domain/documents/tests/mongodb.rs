@@ -45,13 +45,13 @@ fn store(indexes: &[IndexSpec]) -> Store {
 
 /// Whether two values are equal, whatever the order of their members.
 fn is_same(one: &Json, other: &Json) -> bool {
-    compare::texts(&one.to_string(), &other.to_string()).is_eq()
+    compare::order_json(&one.to_string(), &other.to_string()).is_eq()
 }
 
 /// Fails if some results differ from the recorded ones.
-fn check(wrong: &[String], count: usize) {
+fn check(mismatches: &[String], count: usize) {
     assert!(count > 100, "{count}");
-    assert!(wrong.is_empty(), "{} of {count}:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} of {count}:\n{}", mismatches.len(), mismatches.join("\n"));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn filters_let_through_what_was_recorded() {
     let indexes = ["a", "a.b", "a.b.c", "a.0", "items.sku"].map(IndexSpec::ascending);
     let plain = store(&[]);
     let indexed = store(&indexes);
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut count = 0;
     for line in lines("filter") {
         let filter = part(line, "filter").unwrap();
@@ -74,14 +74,14 @@ fn filters_let_through_what_was_recorded() {
                 Ok(found) => {
                     let found: String = found.documents.into_iter().map(|document| document.id).collect();
                     if found != wanted {
-                        wrong.push(format!("{how}: {filter} finds {found}, not {wanted}"));
+                        mismatches.push(format!("{how}: {filter} finds {found}, not {wanted}"));
                     }
                 }
-                Err(error) => wrong.push(format!("{filter}: {error}")),
+                Err(error) => mismatches.push(format!("{filter}: {error}")),
             }
         }
     }
-    check(&wrong, count);
+    check(&mismatches, count);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn sorts_give_the_order_that_was_recorded() {
     let indexes = ["price", "sku", "tags"].map(IndexSpec::ascending);
     let plain = store(&[]);
     let indexed = store(&indexes);
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut count = 0;
     for line in lines("sort") {
         let sort = read::<Vec<String>>(line, "sort");
@@ -104,17 +104,17 @@ fn sorts_give_the_order_that_was_recorded() {
             let query = DocumentQuery { filter, sort: sort.iter().map(by).collect(), ..DocumentQuery::default() };
             let found = store.pages(&query).0.concat();
             if found != finds {
-                wrong.push(format!("{sort:?} gives {found}, not {finds}"));
+                mismatches.push(format!("{sort:?} gives {found}, not {finds}"));
             }
         }
     }
-    check(&wrong, count);
+    check(&mismatches, count);
 }
 
 #[test]
 fn projections_show_what_was_recorded() {
     let store = store(&[]);
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut count = 0;
     for line in lines("shows") {
         let include = read(line, "include");
@@ -125,17 +125,17 @@ fn projections_show_what_was_recorded() {
         let query =
             DocumentQuery { filter: json!({ "_id": of }).to_string(), include, exclude, ..DocumentQuery::default() };
         let found = search(&shop(), COLLECTION, &query).unwrap().read(&store.0.view(9)).unwrap();
-        let shown: Json = serde_json::from_str(&found.documents[0].json).unwrap();
-        if !is_same(&shown, &shows) {
-            wrong.push(format!("{:?} {:?} of {of} shows {shown}, not {shows}", query.include, query.exclude));
+        let actual: Json = serde_json::from_str(&found.documents[0].json).unwrap();
+        if !is_same(&actual, &shows) {
+            mismatches.push(format!("{:?} {:?} of {of} shows {actual}, not {shows}", query.include, query.exclude));
         }
     }
-    check(&wrong, count);
+    check(&mismatches, count);
 }
 
 #[test]
 fn updates_make_what_was_recorded() {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut count = 0;
     for line in lines("update") {
         let of = read::<String>(line, "of");
@@ -157,8 +157,8 @@ fn updates_make_what_was_recorded() {
         match (&after, &becomes) {
             (Err(_), None) => {}
             (Ok(after), Some(becomes)) if is_same(after, becomes) => {}
-            _ => wrong.push(format!("{} of {} makes {after:?}, not {becomes:?}", modification.update, before)),
+            _ => mismatches.push(format!("{} of {} makes {after:?}, not {becomes:?}", modification.update, before)),
         }
     }
-    check(&wrong, count);
+    check(&mismatches, count);
 }

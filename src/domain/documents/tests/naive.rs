@@ -7,18 +7,21 @@ use meshstore_api::model::query::SortField;
 use serde_json::Value as Json;
 
 /// The values under a path; `None` where an object lacks a member.
-fn under<'a>(value: &'a Json, path: &[&str], into: &mut Vec<Option<&'a Json>>) {
+fn collect_values<'a>(value: &'a Json, path: &[&str], into: &mut Vec<Option<&'a Json>>) {
     let Some((first, rest)) = path.split_first() else { return into.push(Some(value)) };
     match value {
         Json::Object(members) => match members.get(*first) {
-            Some(member) => under(member, rest, into),
+            Some(member) => collect_values(member, rest, into),
             None => into.push(None),
         },
         Json::Array(elements) => {
             if let Some(element) = first.parse::<usize>().ok().and_then(|at| elements.get(at)) {
-                under(element, rest, into);
+                collect_values(element, rest, into);
             }
-            elements.iter().filter(|element| element.is_object()).for_each(|element| under(element, path, into));
+            elements
+                .iter()
+                .filter(|element| element.is_object())
+                .for_each(|element| collect_values(element, path, into));
         }
         _ => {}
     }
@@ -26,7 +29,7 @@ fn under<'a>(value: &'a Json, path: &[&str], into: &mut Vec<Option<&'a Json>>) {
 
 fn values<'a>(document: &'a Json, path: &str) -> Vec<Option<&'a Json>> {
     let mut found = Vec::new();
-    under(document, &path.split('.').collect::<Vec<_>>(), &mut found);
+    collect_values(document, &path.split('.').collect::<Vec<_>>(), &mut found);
     if found.is_empty() { vec![None] } else { found }
 }
 
@@ -97,14 +100,14 @@ fn equal(left: &Json, right: &Json) -> bool {
 
 /// Whether something holds for one of the values, or for an element of a list if these are examined as well.
 fn any(values: &[(Option<&Json>, bool)], holds: &dyn Fn(&Json) -> bool) -> bool {
-    values.iter().any(|(value, spreads)| {
+    values.iter().any(|(value, expands_lists)| {
         let value = value.unwrap_or(&Json::Null);
-        holds(value) || *spreads && value.as_array().is_some_and(|elements| elements.iter().any(holds))
+        holds(value) || *expands_lists && value.as_array().is_some_and(|elements| elements.iter().any(holds))
     })
 }
 
 fn operator(name: &str, operand: &Json, values: &[(Option<&Json>, bool)]) -> bool {
-    let there = || values.iter().filter_map(|(value, _)| *value);
+    let existing = || values.iter().filter_map(|(value, _)| *value);
     let relates = |wanted: &dyn Fn(Ordering) -> bool| any(values, &|value| relate(value, operand).is_some_and(wanted));
     let among = |value: &Json| operand.as_array().unwrap().iter().any(|one| equal(one, value));
     match name {
@@ -116,10 +119,10 @@ fn operator(name: &str, operand: &Json, values: &[(Option<&Json>, bool)]) -> boo
         "$lte" => relates(&|order| order.is_le()),
         "$in" => any(values, &among),
         "$nin" => !any(values, &among),
-        "$exists" => there().next().is_some() == operand.as_bool().unwrap(),
+        "$exists" => existing().next().is_some() == operand.as_bool().unwrap(),
         "$size" => {
             let size = operand.as_u64().unwrap() as usize;
-            there().any(|value| value.as_array().is_some_and(|elements| elements.len() == size))
+            existing().any(|value| value.as_array().is_some_and(|elements| elements.len() == size))
         }
         "$startsWith" => {
             any(values, &|value| value.as_str().is_some_and(|text| text.starts_with(operand.as_str().unwrap())))
@@ -129,7 +132,7 @@ fn operator(name: &str, operand: &Json, values: &[(Option<&Json>, bool)]) -> boo
             value.as_str().is_some_and(|text| text.starts_with(operand.as_str().unwrap().trim_start_matches('^')))
         }),
         "$not" => !condition(operand, values),
-        "$elemMatch" => there().filter_map(|value| value.as_array()).flatten().any(|element| {
+        "$elemMatch" => existing().filter_map(|value| value.as_array()).flatten().any(|element| {
             match operand.as_object().unwrap().keys().all(|name| name.starts_with('$')) {
                 true => condition(operand, &[(Some(element), false)]),
                 false => match element {
@@ -174,7 +177,7 @@ pub(super) fn matches(id: &str, document: &Json, filter: &Json) -> bool {
 }
 
 /// The sort order of two values; `None` is an empty list, which comes first.
-fn place(left: Option<&Json>, right: Option<&Json>) -> Ordering {
+fn sort_order(left: Option<&Json>, right: Option<&Json>) -> Ordering {
     match (left, right) {
         (None, None) => Ordering::Equal,
         (None, Some(_)) => Ordering::Less,
@@ -184,7 +187,7 @@ fn place(left: Option<&Json>, right: Option<&Json>) -> Ordering {
 }
 
 /// The order of two values in updates.
-fn placed(left: &Json, right: &Json) -> Ordering {
+fn update_order(left: &Json, right: &Json) -> Ordering {
     relate(left, right).unwrap_or_else(|| rank_of_mongodb(left).cmp(&rank_of_mongodb(right)))
 }
 
@@ -199,7 +202,7 @@ fn sorted_by<'a>(document: &'a Json, path: &str, descending: bool) -> Option<&'a
         }
     }
     let chosen = all.into_iter().reduce(|one, other| {
-        let order = place(one, other);
+        let order = sort_order(one, other);
         if (order.is_lt()) == descending && order.is_ne() { other } else { one }
     });
     chosen.unwrap_or(None)
@@ -215,7 +218,7 @@ pub(super) fn found(documents: &[(String, Json)], filter: &Json, sort: &[SortFie
                 "_id" => left_id.cmp(right_id),
                 // All documents have the same owner.
                 "_owner" => Ordering::Equal,
-                field => place(sorted_by(left, field, *descending), sorted_by(right, field, *descending)),
+                field => sort_order(sorted_by(left, field, *descending), sorted_by(right, field, *descending)),
             };
             match if *descending { order.reverse() } else { order } {
                 Ordering::Equal => {}
@@ -228,28 +231,28 @@ pub(super) fn found(documents: &[(String, Json)], filter: &Json, sort: &[SortFie
 }
 
 /// The value under a path, which is to be changed. Errors: another value is in the way.
-fn place_of<'a>(value: &'a mut Json, path: &[&str], make: bool) -> Result<Option<&'a mut Json>, ()> {
+fn get_mut<'a>(value: &'a mut Json, path: &[&str], create: bool) -> Result<Option<&'a mut Json>, ()> {
     let Some((first, rest)) = path.split_first() else { return Ok(Some(value)) };
     match value {
         Json::Object(members) => {
-            if make && !members.contains_key(*first) {
+            if create && !members.contains_key(*first) {
                 let new = if rest.is_empty() { Json::Null } else { Json::Object(Default::default()) };
                 members.insert((*first).into(), new);
             }
-            members.get_mut(*first).map_or(Ok(None), |member| place_of(member, rest, make))
+            members.get_mut(*first).map_or(Ok(None), |member| get_mut(member, rest, create))
         }
         Json::Array(elements) => {
             let at: usize = first.parse().map_err(drop)?;
-            while make && elements.len() <= at {
+            while create && elements.len() <= at {
                 elements.push(if elements.len() == at && !rest.is_empty() {
                     Json::Object(Default::default())
                 } else {
                     Json::Null
                 });
             }
-            elements.get_mut(at).map_or(Ok(None), |element| place_of(element, rest, make))
+            elements.get_mut(at).map_or(Ok(None), |element| get_mut(element, rest, create))
         }
-        _ if make => Err(()),
+        _ if create => Err(()),
         _ => Ok(None),
     }
 }
@@ -258,8 +261,8 @@ fn place_of<'a>(value: &'a mut Json, path: &[&str], make: bool) -> Result<Option
 pub(super) fn updated(mut document: Json, operator: &str, path: &str, operand: &Json) -> Result<Json, ()> {
     let path: Vec<&str> = path.split('.').collect();
     if operator == "$unset" {
-        let (last, front) = path.split_last().unwrap();
-        match place_of(&mut document, front, false) {
+        let (last, prefix) = path.split_last().unwrap();
+        match get_mut(&mut document, prefix, false) {
             Ok(Some(Json::Object(members))) => drop(members.remove(*last)),
             Ok(Some(Json::Array(elements))) => {
                 if let Some(element) = last.parse::<usize>().ok().and_then(|at| elements.get_mut(at)) {
@@ -270,23 +273,23 @@ pub(super) fn updated(mut document: Json, operator: &str, path: &str, operand: &
         }
         return Ok(document);
     }
-    let there = place_of(&mut document, &path, false)?.cloned();
-    let list = || there.clone().map_or(Ok(vec![]), |there| there.as_array().cloned().ok_or(()));
-    let becomes = match (operator, &there) {
+    let existing = get_mut(&mut document, &path, false)?.cloned();
+    let list = || existing.clone().map_or(Ok(vec![]), |existing| existing.as_array().cloned().ok_or(()));
+    let becomes = match (operator, &existing) {
         ("$set", _) | ("$inc" | "$min" | "$max", None) => operand.clone(),
-        ("$inc", Some(there)) => (there.as_i64().ok_or(())? + operand.as_i64().unwrap()).into(),
-        ("$min", Some(there)) if placed(operand, there).is_ge() => return Ok(document),
-        ("$max", Some(there)) if placed(operand, there).is_le() => return Ok(document),
+        ("$inc", Some(existing)) => (existing.as_i64().ok_or(())? + operand.as_i64().unwrap()).into(),
+        ("$min", Some(existing)) if update_order(operand, existing).is_ge() => return Ok(document),
+        ("$max", Some(existing)) if update_order(operand, existing).is_le() => return Ok(document),
         ("$min" | "$max", _) => operand.clone(),
         ("$addToSet", _) if list()?.iter().any(|one| equal(one, operand)) => return Ok(document),
         ("$push" | "$addToSet", _) => [list()?, vec![operand.clone()]].concat().into(),
         // `$pull` is refused as well if the path could not be created.
-        ("$pull", None) if place_of(&mut document.clone(), &path, true).is_err() => return Err(()),
+        ("$pull", None) if get_mut(&mut document.clone(), &path, true).is_err() => return Err(()),
         ("$pull", None) => return Ok(document),
         ("$pull", _) => list()?.into_iter().filter(|one| !equal(one, operand)).collect::<Vec<_>>().into(),
         (other, _) => panic!("{other} is not known here"),
     };
-    *place_of(&mut document, &path, true)?.unwrap() = becomes;
+    *get_mut(&mut document, &path, true)?.unwrap() = becomes;
     Ok(document)
 }
 

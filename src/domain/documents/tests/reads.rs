@@ -9,11 +9,11 @@ use meshstore_api::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{COLLECTION, Store, explained, naive, shop};
+use super::{COLLECTION, Store, explain, naive, shop};
 use crate::documents::{
     collection,
     filter::Matcher,
-    json::path::{Document, Known},
+    json::path::{Document, Metadata},
     read,
 };
 
@@ -64,17 +64,17 @@ fn cars_are_found_as_an_evaluator_finds_them() {
 fn an_index_is_used_where_it_helps() {
     let store = cars();
     let by = |name: &str, fields, ordered| Access::Index { name: name.into(), fields, ranges: 1, ordered };
-    let eight = explained(&store, &json!({"Cylinders": 8}), &[]);
+    let eight = explain(&store, &json!({"Cylinders": 8}), &[]);
     assert_eq!((eight.access, eight.values_examined, eight.sorted), (by("Cylinders_1", 1, true), 101, false));
-    let strong = explained(&store, &json!({"Origin": "Europe"}), &["-Horsepower"]);
+    let strong = explain(&store, &json!({"Origin": "Europe"}), &["-Horsepower"]);
     assert_eq!((strong.access, strong.sorted), (by("Origin_1_Horsepower_-1", 1, true), false));
-    let range = explained(&store, &json!({"Origin": "USA", "Horsepower": {"$gt": 200}}), &["Name"]);
+    let range = explain(&store, &json!({"Origin": "USA", "Horsepower": {"$gt": 200}}), &["Name"]);
     assert_eq!((range.access, range.sorted), (by("Origin_1_Horsepower_-1", 2, false), true));
     // A partial index serves only queries that repeat its filter.
-    let partial = explained(&store, &json!({"Name": "mazda rx2 coupe", "Origin": "Japan"}), &[]);
+    let partial = explain(&store, &json!({"Name": "mazda rx2 coupe", "Origin": "Japan"}), &[]);
     assert_eq!(partial.access, by("Name_1", 1, true));
-    assert_eq!(explained(&store, &json!({"Name": "mazda rx2 coupe"}), &[]).access, Access::Scan);
-    assert_eq!(explained(&store, &json!({"_id": {"$gte": "car400"}}), &[]).access, Access::Keys);
+    assert_eq!(explain(&store, &json!({"Name": "mazda rx2 coupe"}), &[]).access, Access::Scan);
+    assert_eq!(explain(&store, &json!({"_id": {"$gte": "car400"}}), &[]).access, Access::Keys);
 }
 
 #[test]
@@ -91,12 +91,12 @@ fn different_values_are_each_answered_once() {
 }
 
 #[test]
-fn what_the_store_knows_is_an_order_that_no_index_gives() {
+fn no_index_sorts_by_a_builtin_field() {
     let mut store = Store::new(&[IndexSpec::ascending("type")]);
     for id in ["a", "b", "c"] {
         store.insert(id, &json!({"type": "error"}));
     }
-    let found = explained(&store, &json!({"type": "error"}), &["-_created_at"]);
+    let found = explain(&store, &json!({"type": "error"}), &["-_created_at"]);
     assert!(found.sorted && matches!(found.access, Access::Index { ordered: false, .. }), "{found:?}");
 }
 
@@ -109,10 +109,10 @@ fn an_index_hides_no_element_that_lacks_something() {
 }
 
 #[test]
-fn a_moment_is_the_same_however_it_is_written() {
+fn a_datetime_is_the_same_however_it_is_written() {
     let holds = |filter: Json| {
-        let known = Known { created_at_ms: 1_767_225_600_500, ..Known::default() };
-        Matcher::parse(&filter.to_string()).unwrap().matches(&Document { id: "d", text: "{}", known })
+        let metadata = Metadata { created_at_ms: 1_767_225_600_500, ..Metadata::default() };
+        Matcher::parse(&filter.to_string()).unwrap().matches(&Document { id: "d", text: "{}", metadata })
     };
     // The document was inserted half a second after the year began.
     assert!(!holds(json!({ "_created_at": { "$lt": "2026-01-01T00:00:00Z" } })));
@@ -121,7 +121,7 @@ fn a_moment_is_the_same_however_it_is_written() {
 }
 
 #[test]
-fn what_belongs_to_documents_counts_on_their_page() {
+fn related_documents_count_towards_the_page_size() {
     let mut store = Store::default();
     let refers = json!({ "references": COLLECTION });
     let schema = json!({ "fields": { "next": refers, "all": refers } }).to_string();
@@ -153,13 +153,13 @@ fn what_belongs_to_documents_counts_on_their_page() {
     // The five documents related to `A` do not fit in a page. The page ends in front of `A`, and going on from there is
     // refused.
     store.insert("A", &json!({ "all": ["b", "c", "d", "e", "f"] }));
-    let told = |page: Result<FoundDocuments, Error>| match page {
+    let assert_refused = |page: Result<FoundDocuments, Error>| match page {
         Err(Error::Refused(why)) => assert!(why.contains("the document A and its related documents"), "{why}"),
         other => panic!("{other:?}"),
     };
-    told(page(&store, "all", ""));
+    assert_refused(page(&store, "all", ""));
     store.insert("0", &json!({}));
     let found = page(&store, "all", "").unwrap();
     assert_eq!(found.documents.iter().map(|document| document.id.as_str()).collect::<String>(), "0");
-    told(page(&store, "all", &found.next_cursor));
+    assert_refused(page(&store, "all", &found.next_cursor));
 }

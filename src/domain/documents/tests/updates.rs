@@ -74,7 +74,7 @@ proptest! {
         if !without_id {
             expected.as_object_mut().unwrap().insert("_id".into(), "d".into());
         }
-        let shown: Json = serde_json::from_str(&found.documents[0].json).unwrap();
-        prop_assert_eq!(shown, expected, "{:?}", query);
+        let actual: Json = serde_json::from_str(&found.documents[0].json).unwrap();
+        prop_assert_eq!(actual, expected, "{:?}", query);
     }
 }

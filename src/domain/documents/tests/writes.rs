@@ -67,9 +67,9 @@ fn entries_of_a_document_are_bounded_together() {
     store.insert("large", &text);
     store.declare(&[indexes[0].clone(), IndexSpec::ascending("b")]);
     store.build();
-    let shown = collection::show(&store.0.view(9), &shop(), COLLECTION).unwrap().0;
-    assert!(matches!(&shown.indexes[0].state, IndexState::Failed(why) if why.contains("bytes of index entries")));
-    assert_eq!(shown.indexes[1].state, IndexState::Ready);
+    let actual = collection::show(&store.0.view(9), &shop(), COLLECTION).unwrap().0;
+    assert!(matches!(&actual.indexes[0].state, IndexState::Failed(why) if why.contains("bytes of index entries")));
+    assert_eq!(actual.indexes[1].state, IndexState::Ready);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_document_of_very_many_members_is_taken_apart_at_once() {
 }
 
 #[test]
-fn of_twins_in_one_call_the_first_goes_in() {
+fn the_first_of_two_duplicates_in_a_call_is_inserted() {
     let store = Store::new(&[IndexSpec::ascending("e").unique()]);
     let documents: Vec<NewDocument> = ["a", "a", "b"]
         .iter()
@@ -151,7 +151,7 @@ fn only_the_first_is_found_and_updated() {
 }
 
 #[test]
-fn an_update_leaves_a_document_one() {
+fn an_update_must_leave_a_valid_document() {
     let mut store = Store::new(&[]);
     store.insert("d", &json!({"a": 1}));
     let update = |update: Json, upsert: bool, if_revision: Option<u64>| {

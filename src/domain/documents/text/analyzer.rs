@@ -13,7 +13,7 @@ use unicode_segmentation::UnicodeSegmentation as _;
 /// Identifies the rules of this module and the version of the stemmer, by which persisted entries were made.
 pub(super) const ANALYSIS: u32 = 1;
 /// Longer words are cut to this length, in bytes.
-const WORD_BYTES: usize = 64;
+const MAX_WORD_BYTES: usize = 64;
 
 /// The languages for which there is a stemmer.
 const LANGUAGES: [(&str, Algorithm); 16] = [
@@ -40,7 +40,7 @@ const NONE: &str = "none";
 const DEFAULT: &str = "english";
 
 /// The names of all languages.
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
+pub(super) fn language_names() -> impl Iterator<Item = &'static str> {
     LANGUAGES.iter().map(|(name, _)| *name).chain([NONE])
 }
 
@@ -59,12 +59,12 @@ impl fmt::Debug for Language {
 
 impl Language {
     /// The language with this name; English if it is empty. `None` if it is unknown.
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         let name = if name.is_empty() { DEFAULT } else { name };
         if name == NONE {
             return Some(Self { name: NONE, stemmer: None });
         }
-        let (name, algorithm) = *LANGUAGES.iter().find(|(known, _)| *known == name)?;
+        let (name, algorithm) = *LANGUAGES.iter().find(|(listed, _)| *listed == name)?;
         Some(Self { name, stemmer: Some(Stemmer::new(algorithm)) })
     }
 
@@ -83,12 +83,12 @@ impl Language {
 
 /// The words of a text, in lower case.
 pub(super) fn words(text: &str) -> impl Iterator<Item = String> + '_ {
-    let is_within =
+    let is_word_char =
         |letter: char| letter.is_alphanumeric() || is_combining_mark(letter) || matches!(letter, '\'' | '’');
-    let parts = text.unicode_words().flat_map(move |word| word.split(move |letter| !is_within(letter)));
+    let parts = text.unicode_words().flat_map(move |word| word.split(move |letter| !is_word_char(letter)));
     parts.map(|part| part.trim_matches(['\'', '’'])).filter(|part| !part.is_empty()).map(|part| {
         let mut word = part.to_lowercase().replace('’', "'");
-        word.truncate(word.floor_char_boundary(WORD_BYTES));
+        word.truncate(word.floor_char_boundary(MAX_WORD_BYTES));
         word
     })
 }
@@ -98,12 +98,12 @@ pub(super) fn fold(word: &str) -> String {
     if word.is_ascii() {
         return word.to_owned();
     }
-    let mut drops = false;
+    let mut strips_marks = false;
     let letters = word.nfd().filter(|letter| {
         if is_combining_mark(*letter) {
-            return !drops;
+            return !strips_marks;
         }
-        drops = matches!(letter, 'a'..='z' | '\u{370}'..='\u{3ff}');
+        strips_marks = matches!(letter, 'a'..='z' | '\u{370}'..='\u{3ff}');
         true
     });
     letters.nfc().collect()
@@ -157,9 +157,9 @@ mod tests {
             ("swedish", "jaktkarlarne", "jaktkarl"),
             ("turkish", "kitapları", "kitap"),
         ];
-        let made = stems.map(|(language, word, _)| (language, word, Language::named(language).unwrap().stem(word)));
+        let made = stems.map(|(language, word, _)| (language, word, Language::from_name(language).unwrap().stem(word)));
         assert_eq!(made, stems.map(|(language, word, stem)| (language, word, stem.to_owned())));
-        assert!(Language::named("klingon").is_none());
+        assert!(Language::from_name("klingon").is_none());
     }
 
     #[test]

@@ -19,10 +19,10 @@ use meshstore_core::View;
 use meshstore_store::codec;
 
 use super::{
-    Counts, Phrase, Wanted,
+    Counts, Phrase, TextQuery,
     analyzer::Language,
-    postings::Entries,
-    rank::{OVERHEAD, Seen, too_much},
+    postings::Postings,
+    rank::{KEY_OVERHEAD, Visibility, too_many_matches},
 };
 use crate::{
     list::successor,
@@ -35,22 +35,22 @@ use crate::{
 pub(super) struct Terms {
     scope: u32,
     stems: BTreeSet<String>,
-    beginnings: BTreeSet<String>,
+    prefixes: BTreeSet<String>,
     /// The words of phrases.
-    exact: BTreeSet<String>,
-    without: BTreeSet<String>,
+    phrase_words: BTreeSet<String>,
+    excluded: BTreeSet<String>,
     /// The documents that have a word with one of the prefixes, by their complete keys.
-    begun: BTreeMap<Bytes, Begun>,
-    /// The memory that they take.
+    prefix_matches: BTreeMap<Bytes, PrefixMatch>,
+    /// Approximate memory use of the prefix matches, in bytes.
     bytes: usize,
 }
 
 /// A document that has words with some of the prefixes.
 #[derive(Debug)]
-struct Begun {
+struct PrefixMatch {
     entries: u32,
-    /// How often it has words with each of them.
-    occurs: Vec<(usize, u32)>,
+    /// For each matching prefix: its term number, and how often it occurs.
+    occurrences: Vec<(usize, u32)>,
 }
 
 /// A document that has the words.
@@ -60,49 +60,51 @@ pub(super) struct Candidate {
     /// The number of its entries.
     pub(super) entries: u32,
     /// Whether the caller is known to see it.
-    pub(super) is_seen: bool,
+    pub(super) is_visible: bool,
 }
 
 impl Terms {
-    /// Collects the documents of the prefixes, of those that the caller sees.
+    /// Prepares the terms of a query, and collects the visible documents that match its prefixes. `examined` counts the
+    /// entries read.
     ///
-    /// Errors: `Refused` if they need too much memory.
+    /// Errors: `Refused` if the prefix matches need too much memory.
     pub(super) fn new(
         view: &View,
         examined: &Cell<u64>,
         scope: u32,
         language: Language,
-        wanted: &Wanted,
-        seen: Seen<'_>,
+        query: &TextQuery,
+        visibility: Visibility<'_>,
     ) -> Result<Self> {
         let mut terms = Self {
             scope,
-            stems: wanted.words.iter().map(|word| language.stem(word)).collect(),
-            beginnings: wanted.beginnings.iter().cloned().collect(),
-            exact: wanted.phrases.iter().flat_map(|Phrase(words)| words).cloned().collect(),
-            without: wanted.without.iter().map(|word| language.stem(word)).collect(),
-            begun: BTreeMap::new(),
+            stems: query.words.iter().map(|word| language.stem(word)).collect(),
+            prefixes: query.prefixes.iter().cloned().collect(),
+            phrase_words: query.phrases.iter().flat_map(|Phrase(words)| words).cloned().collect(),
+            excluded: query.excluded.iter().map(|word| language.stem(word)).collect(),
+            prefix_matches: BTreeMap::new(),
             bytes: 0,
         };
-        for (term, beginning) in (terms.stems.len()..).zip(&terms.beginnings) {
-            let Span { mut start, end } = Span::beginning(beginning.as_bytes());
+        for (term, prefix) in (terms.stems.len()..).zip(&terms.prefixes) {
+            let Span { mut start, end } = Span::beginning(prefix.as_bytes());
             loop {
                 let page = view.entries(scope, &start, end.as_deref(), ENTRIES)?;
                 examined.set(examined.get() + page.len() as u64);
-                let last = page.len() < ENTRIES;
+                let is_last_page = page.len() < ENTRIES;
                 for entry in page {
                     start = successor(&entry.position);
-                    let broken =
+                    let corrupt =
                         |error| view.fault(Fault::bug(format!("a text index holds a malformed entry: {error}")));
-                    let counts: Counts = codec::decode_payload(&entry.payload).map_err(broken)?;
+                    let counts: Counts = codec::decode_payload(&entry.payload).map_err(corrupt)?;
                     if counts.word > 0 {
-                        terms.bytes += begin(&mut terms.begun, &entry.record_key, term, counts, seen)?;
+                        terms.bytes +=
+                            add_prefix_match(&mut terms.prefix_matches, &entry.record_key, term, counts, visibility)?;
                     }
                 }
                 if terms.bytes > limits::SORT_BYTES {
-                    return Err(too_much());
+                    return Err(too_many_matches());
                 }
-                if last {
+                if is_last_page {
                     break;
                 }
             }
@@ -117,103 +119,103 @@ impl Terms {
 
     /// How many terms there are.
     pub(super) fn count(&self) -> usize {
-        self.stems.len() + self.beginnings.len() + self.exact.len()
+        self.stems.len() + self.prefixes.len() + self.phrase_words.len()
     }
 
     /// How many words and prefixes are looked up, including excluded words.
-    pub(super) fn looked_up(&self) -> usize {
-        self.count() + self.without.len()
+    pub(super) fn lookup_count(&self) -> usize {
+        self.count() + self.excluded.len()
     }
 
     /// The candidates. `from`: the complete key of the first one; empty for all.
     pub(super) fn candidates<'t>(&'t self, view: &'t View, examined: &'t Cell<u64>, from: &[u8]) -> Candidates<'t> {
-        let entries = |words: &BTreeSet<String>, count: fn(&Counts) -> u32| {
-            let entries = |word: &String| Entries::new(view, examined, self.scope, word.as_str(), count, from);
-            words.iter().map(entries).collect()
+        let open_postings = |words: &BTreeSet<String>, count: fn(&Counts) -> u32| {
+            let open_postings = |word: &String| Postings::new(view, examined, self.scope, word.as_str(), count, from);
+            words.iter().map(open_postings).collect()
         };
         Candidates {
-            stems: entries(&self.stems, |counts| counts.stem),
-            begun: self.begun.range::<[u8], _>((Bound::Included(from), Bound::Unbounded)).peekable(),
-            exact: entries(&self.exact, |counts| counts.word),
-            exact_from: self.stems.len() + self.beginnings.len(),
-            without: entries(&self.without, |counts| counts.stem),
+            stems: open_postings(&self.stems, |counts| counts.stem),
+            prefix_matches: self.prefix_matches.range::<[u8], _>((Bound::Included(from), Bound::Unbounded)).peekable(),
+            phrase_words: open_postings(&self.phrase_words, |counts| counts.word),
+            first_phrase_term: self.stems.len() + self.prefixes.len(),
+            excluded: open_postings(&self.excluded, |counts| counts.stem),
         }
     }
 }
 
-/// Notes that a document has a word with the prefix `term`. Returns how many bytes that takes.
-fn begin(
-    begun: &mut BTreeMap<Bytes, Begun>,
+/// Records that a document has a word with the prefix `term`. Returns how many bytes that takes.
+fn add_prefix_match(
+    prefix_matches: &mut BTreeMap<Bytes, PrefixMatch>,
     document: &Key,
     term: usize,
     counts: Counts,
-    seen: Seen<'_>,
+    visibility: Visibility<'_>,
 ) -> Result<usize> {
-    let mut bytes = OVERHEAD;
-    let known = match begun.entry(document.as_bytes().clone()) {
-        btree_map::Entry::Occupied(known) => known.into_mut(),
+    let mut bytes = KEY_OVERHEAD;
+    let existing = match prefix_matches.entry(document.as_bytes().clone()) {
+        btree_map::Entry::Occupied(existing) => existing.into_mut(),
         btree_map::Entry::Vacant(new) => {
             let id = document.user_bytes();
-            if let Some(seen) = seen
-                && !seen(&id)?
+            if let Some(visibility) = visibility
+                && !visibility(&id)?
             {
                 return Ok(0);
             }
-            bytes += id.len() + OVERHEAD;
-            new.insert(Begun { entries: counts.entries, occurs: Vec::new() })
+            bytes += id.len() + KEY_OVERHEAD;
+            new.insert(PrefixMatch { entries: counts.entries, occurrences: Vec::new() })
         }
     };
-    match known.occurs.last_mut() {
-        Some((last, occurs)) if *last == term => *occurs = occurs.saturating_add(counts.word),
-        _ => known.occurs.push((term, counts.word)),
+    match existing.occurrences.last_mut() {
+        Some((last, occurrences)) if *last == term => *occurrences = occurrences.saturating_add(counts.word),
+        _ => existing.occurrences.push((term, counts.word)),
     }
     Ok(bytes)
 }
 
-/// See [`Terms::candidates`].
+/// A cursor that merges the posting lists of all terms, and yields candidates in key order.
 pub(super) struct Candidates<'t> {
-    stems: Vec<Entries<'t>>,
-    begun: Peekable<btree_map::Range<'t, Bytes, Begun>>,
-    exact: Vec<Entries<'t>>,
-    /// The number of the first term of `exact`.
-    exact_from: usize,
-    without: Vec<Entries<'t>>,
+    stems: Vec<Postings<'t>>,
+    prefix_matches: Peekable<btree_map::Range<'t, Bytes, PrefixMatch>>,
+    phrase_words: Vec<Postings<'t>>,
+    /// The number of the first term of `phrase_words`.
+    first_phrase_term: usize,
+    excluded: Vec<Postings<'t>>,
 }
 
 impl Candidates<'_> {
-    /// The next candidate; `None` after the last one. `occurs` receives its terms, in order, and how often it has each.
-    pub(super) fn next(&mut self, occurs: &mut Vec<(usize, u32)>) -> Result<Option<Candidate>> {
-        let key = if self.exact.is_empty() { self.nearest()? } else { self.common()? };
+    /// The next candidate; `None` after the last one. `occurrences` receives its terms, in order, and how often it has each.
+    pub(super) fn next(&mut self, occurrences: &mut Vec<(usize, u32)>) -> Result<Option<Candidate>> {
+        let key = if self.phrase_words.is_empty() { self.next_in_union()? } else { self.next_in_intersection()? };
         let Some(key) = key else { return Ok(None) };
-        let mut candidate = Candidate { key, entries: 0, is_seen: false };
-        occurs.clear();
-        for (term, list) in self.stems.iter_mut().enumerate() {
-            if let Some(found) = list.take(&candidate.key)? {
-                candidate.entries = found.entries;
-                occurs.push((term, found.occurs));
+        let mut candidate = Candidate { key, entries: 0, is_visible: false };
+        occurrences.clear();
+        for (term, postings) in self.stems.iter_mut().enumerate() {
+            if let Some(posting) = postings.take(&candidate.key)? {
+                candidate.entries = posting.entries;
+                occurrences.push((term, posting.occurrences));
             }
         }
-        while let Some((key, begun)) = self.begun.next_if(|(key, _)| **key <= candidate.key) {
+        while let Some((key, prefix_match)) = self.prefix_matches.next_if(|(key, _)| **key <= candidate.key) {
             if *key == candidate.key {
-                candidate.entries = begun.entries;
-                candidate.is_seen = true;
-                occurs.extend_from_slice(&begun.occurs);
+                candidate.entries = prefix_match.entries;
+                candidate.is_visible = true;
+                occurrences.extend_from_slice(&prefix_match.occurrences);
             }
         }
-        for (term, list) in (self.exact_from..).zip(&mut self.exact) {
-            if let Some(found) = list.take(&candidate.key)? {
-                candidate.entries = found.entries;
-                occurs.push((term, found.occurs));
+        for (term, postings) in (self.first_phrase_term..).zip(&mut self.phrase_words) {
+            if let Some(posting) = postings.take(&candidate.key)? {
+                candidate.entries = posting.entries;
+                occurrences.push((term, posting.occurrences));
             }
         }
         Ok(Some(candidate))
     }
 
-    /// Whether a document has one of the excluded words. To be asked in the order of the keys.
-    pub(super) fn is_left_out(&mut self, key: &[u8]) -> Result<bool> {
-        for list in &mut self.without {
-            list.seek(key)?;
-            if list.head()?.is_some_and(|head| head.key == key) {
+    /// Whether a document has one of the excluded words. Must be called with ascending keys.
+    pub(super) fn is_excluded(&mut self, key: &[u8]) -> Result<bool> {
+        for postings in &mut self.excluded {
+            postings.seek(key)?;
+            if postings.head()?.is_some_and(|head| head.key == key) {
                 return Ok(true);
             }
         }
@@ -221,23 +223,23 @@ impl Candidates<'_> {
     }
 
     /// The next document that has any of the terms.
-    fn nearest(&mut self) -> Result<Option<Bytes>> {
-        let mut nearest = self.begun.peek().map(|(key, _)| *key);
-        for list in &mut self.stems {
-            let head = list.head()?.map(|head| &head.key);
+    fn next_in_union(&mut self) -> Result<Option<Bytes>> {
+        let mut nearest = self.prefix_matches.peek().map(|(key, _)| *key);
+        for postings in &mut self.stems {
+            let head = postings.head()?.map(|head| &head.key);
             nearest = [nearest, head].into_iter().flatten().min();
         }
         Ok(nearest.cloned())
     }
 
     /// The next document that has all words of the phrases.
-    fn common(&mut self) -> Result<Option<Bytes>> {
+    fn next_in_intersection(&mut self) -> Result<Option<Bytes>> {
         let mut key = Bytes::new();
         loop {
             let mut farthest = key.clone();
-            for list in &mut self.exact {
-                list.seek(&farthest)?;
-                let Some(head) = list.head()? else { return Ok(None) };
+            for postings in &mut self.phrase_words {
+                postings.seek(&farthest)?;
+                let Some(head) = postings.head()? else { return Ok(None) };
                 farthest = head.key.clone();
             }
             if farthest == key {

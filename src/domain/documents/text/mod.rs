@@ -1,9 +1,9 @@
 //! Text indexes: which documents contain certain words, and how relevant they are.
 //!
 //! **Entries.** A document has an entry for each word in the indexed fields, and for the stem of each word, which its other
-//! forms have in common ([`words`]). An entry says how often it occurs as a stem and how often as the word itself, where each
-//! occurrence in a field of weight 3 counts three times, and how many entries the document has. So the entries alone are
-//! enough to find documents ([`wanted`]) and to rank them ([`rank`]); only phrases are searched for in the documents
+//! forms have in common ([`analyzer`]). An entry says how often it occurs as a stem and how often as the word itself, where
+//! each occurrence in a field of weight 3 counts three times, and how many entries the document has. So the entries alone are
+//! enough to find documents ([`query`]) and to rank them ([`rank`]); only phrases are searched for in the documents
 //! themselves. Stems are stored, since a search could not list all other forms of a word.
 //!
 //! These are ordinary index entries, written by the same transactions as all others. So there are no segments to merge.
@@ -31,18 +31,18 @@ use serde::{Deserialize, Serialize};
 
 use self::{analyzer::Language, query::Phrase};
 pub(super) use self::{
-    query::Wanted,
-    rank::{Part, Ranked, Scored, Seen},
+    query::TextQuery,
+    rank::{Hit, HitRange, Ranking, Visibility},
 };
-use super::json::path::{self, Document, Path};
+use super::json::path::{self, Document, Path, SortPath};
 use crate::query::value::Value;
 
-/// Most fields of a text index.
-pub(super) const FIELDS: usize = 16;
+/// Maximum number of fields of a text index.
+pub(super) const MAX_FIELDS: usize = 16;
 /// Greatest weight of a field.
-const WEIGHT: u32 = 1_000;
+const MAX_WEIGHT: u32 = 1_000;
 
-/// What is stored of a text index beside its definition. Frozen (in kind `Collection`, version 2).
+/// What is stored of a text index besides its definition. Frozen (in kind `Collection`, version 2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredText {
     /// Identifies the index: the scope of its entries.
@@ -67,34 +67,34 @@ struct Counts {
 
 /// How a text index splits the fields of documents into words.
 #[derive(Clone, Debug)]
-pub(super) struct Text {
+pub(super) struct TextIndexer {
     language: Language,
     weights: Vec<u32>,
 }
 
-/// Checks a declaration, and fills in its defaults. Errors: `InvalidArgument` naming `place`.
-pub(super) fn checked(place: &str, declared: &TextIndex, fields: usize) -> Result<TextIndex> {
-    let language = Language::named(&declared.language).ok_or_else(|| {
-        let rule = format!("must be one of {}", analyzer::names().collect::<Vec<_>>().join(", "));
-        Error::invalid(format!("{place}.language"), &declared.language, rule)
+/// Checks a declaration, and fills in its defaults. Errors: `InvalidArgument` naming `location`.
+pub(super) fn normalize(location: &str, declared: &TextIndex, fields: usize) -> Result<TextIndex> {
+    let language = Language::from_name(&declared.language).ok_or_else(|| {
+        let rule = format!("must be one of {}", analyzer::language_names().collect::<Vec<_>>().join(", "));
+        Error::invalid(format!("{location}.language"), &declared.language, rule)
     })?;
-    let place = format!("{place}.weights");
+    let location = format!("{location}.weights");
     if !declared.weights.is_empty() && declared.weights.len() != fields {
         let rule = format!("must have one weight for each of the {fields} fields, or none");
-        return Err(Error::invalid(place, format!("{} weights", declared.weights.len()), rule));
+        return Err(Error::invalid(location, format!("{} weights", declared.weights.len()), rule));
     }
-    if let Some(weight) = declared.weights.iter().find(|weight| !(1..=WEIGHT).contains(*weight)) {
-        return Err(Error::invalid(place, weight.to_string(), format!("must be from 1 to {WEIGHT}")));
+    if let Some(weight) = declared.weights.iter().find(|weight| !(1..=MAX_WEIGHT).contains(*weight)) {
+        return Err(Error::invalid(location, weight.to_string(), format!("must be from 1 to {MAX_WEIGHT}")));
     }
     let mut weights = declared.weights.clone();
     weights.resize(fields, 1);
     Ok(TextIndex { language: language.name().into(), weights })
 }
 
-impl Text {
+impl TextIndexer {
     /// Opens a stored index. Errors: `InvalidArgument` if this program does not know its analysis or language.
     pub(super) fn open(stored: &StoredText) -> Result<Self> {
-        let language = Language::named(&stored.language).filter(|_| stored.analysis == analyzer::ANALYSIS);
+        let language = Language::from_name(&stored.language).filter(|_| stored.analysis == analyzer::ANALYSIS);
         let unknown =
             || Error::invalid("text", format!("{stored:?}"), "uses a text analysis that this program does not know");
         Ok(Self { language: language.ok_or_else(unknown)?, weights: stored.weights.clone() })
@@ -102,7 +102,7 @@ impl Text {
 
     /// Creates an index from a declaration that was checked. Errors: `InvalidArgument`.
     pub(super) fn new(TextIndex { language, weights }: &TextIndex) -> Result<Self> {
-        let language = Language::named(language)
+        let language = Language::from_name(language)
             .ok_or_else(|| Error::invalid("language", language, "must be a supported language"))?;
         Ok(Self { language, weights: weights.clone() })
     }
@@ -116,20 +116,26 @@ impl Text {
         }
     }
 
-    pub(super) fn declared(&self) -> TextIndex {
+    pub(super) fn to_spec(&self) -> TextIndex {
         TextIndex { language: self.language.name().into(), weights: self.weights.clone() }
     }
 
-    /// See [`Ranked::find`].
-    pub(super) fn search(&self, view: &View, scope: u32, wanted: &Wanted, seen: Seen<'_>) -> Result<Ranked> {
-        Ranked::find(view, scope, self.language, wanted, seen)
+    /// Searches the index whose entries are in `scope`, and ranks the matches.
+    pub(super) fn search(
+        &self,
+        view: &View,
+        scope: u32,
+        query: &TextQuery,
+        visibility: Visibility<'_>,
+    ) -> Result<Ranking> {
+        Ranking::find(view, scope, self.language, query, visibility)
     }
 
     /// The entries of a document, each with its payload.
-    pub(super) fn entries(&self, fields: &[(Path, bool)], document: &Document<'_>) -> Vec<(Bytes, Bytes)> {
+    pub(super) fn entries(&self, fields: &[SortPath], document: &Document<'_>) -> Vec<(Bytes, Bytes)> {
         let mut terms: BTreeMap<String, Counts> = BTreeMap::new();
-        for ((path, _), weight) in fields.iter().zip(&self.weights) {
-            for text in texts(document, path) {
+        for (SortPath { path, .. }, weight) in fields.iter().zip(&self.weights) {
+            for text in strings(document, path) {
                 for word in analyzer::words(&text) {
                     let stem = &mut terms.entry(self.language.stem(&word)).or_default().stem;
                     *stem = stem.saturating_add(*weight);
@@ -147,16 +153,16 @@ impl Text {
     }
 
     /// Whether a document has all phrases that are required, and none of the excluded ones.
-    pub(super) fn has_phrases(&self, fields: &[(Path, bool)], document: &Document<'_>, wanted: &Wanted) -> bool {
-        if wanted.phrases.is_empty() && wanted.without_phrases.is_empty() {
+    pub(super) fn has_phrases(&self, fields: &[SortPath], document: &Document<'_>, query: &TextQuery) -> bool {
+        if query.phrases.is_empty() && query.excluded_phrases.is_empty() {
             return true;
         }
-        let texts = fields.iter().flat_map(|(path, _)| texts(document, path));
-        let texts: Vec<Vec<String>> =
-            texts.map(|text| analyzer::words(&text).map(|word| analyzer::fold(&word)).collect()).collect();
+        let strings = fields.iter().flat_map(|SortPath { path, .. }| strings(document, path));
+        let strings: Vec<Vec<String>> =
+            strings.map(|text| analyzer::words(&text).map(|word| analyzer::fold(&word)).collect()).collect();
         let has =
-            |Phrase(phrase): &Phrase| texts.iter().any(|text| text.windows(phrase.len()).any(|part| part == phrase));
-        wanted.phrases.iter().all(has) && !wanted.without_phrases.iter().any(has)
+            |Phrase(phrase): &Phrase| strings.iter().any(|text| text.windows(phrase.len()).any(|part| part == phrase));
+        query.phrases.iter().all(has) && !query.excluded_phrases.iter().any(has)
     }
 }
 
@@ -166,18 +172,18 @@ fn id(key: &[u8]) -> &[u8] {
 }
 
 /// The texts under a path, including the elements of lists.
-fn texts(document: &Document<'_>, path: &Path) -> Vec<String> {
-    let mut texts = Vec::new();
+fn strings(document: &Document<'_>, path: &Path) -> Vec<String> {
+    let mut strings = Vec::new();
     let mut add = |value: &Value<'_>| {
         if let Value::Text(text) = value {
-            texts.push(String::from_utf8_lossy(text).into_owned());
+            strings.push(String::from_utf8_lossy(text).into_owned());
         }
     };
     for value in path.values(document).into_iter().flatten() {
         add(&value);
         path::elements(&value).iter().for_each(&mut add);
     }
-    texts
+    strings
 }
 
 #[cfg(test)]
@@ -186,10 +192,11 @@ mod tests {
 
     #[test]
     fn what_is_persisted_has_these_bytes() {
-        let text = Text::open(&StoredText { scope: 7, analysis: 1, language: "english".into(), weights: vec![3, 1] });
-        let fields = [(path::parse("", "title").unwrap(), false), (path::parse("", "tags").unwrap(), false)];
+        let text =
+            TextIndexer::open(&StoredText { scope: 7, analysis: 1, language: "english".into(), weights: vec![3, 1] });
+        let fields = ["title", "tags"].map(|name| SortPath { path: path::parse("", name).unwrap(), descending: false });
         let json = r#"{"title":"Roasted Cafés","tags":["roast",["none"],7,"10 %"],"other":"none"}"#;
-        let document = Document { id: "d", text: json, known: path::Known::default() };
+        let document = Document { id: "d", text: json, metadata: path::Metadata::default() };
         let entries = text.unwrap().entries(&fields, &document);
         let entries: Vec<(&str, &[u8])> =
             entries.iter().map(|(term, payload)| (std::str::from_utf8(term).unwrap(), payload.as_ref())).collect();

@@ -21,37 +21,37 @@ use meshstore_store::codec;
 use super::Counts;
 use crate::search::Span;
 
-/// Fewest and most entries that are read at once. More are read the longer nothing is skipped.
-const FEWEST: usize = 16;
-const MOST: usize = 1_024;
+/// Bounds on the entries that are read at once. The page size doubles while nothing is skipped.
+const MIN_PAGE_SIZE: usize = 16;
+const MAX_PAGE_SIZE: usize = 1_024;
 
 /// How often a word occurs in a document.
-pub(super) struct Occurrence {
+pub(super) struct Posting {
     /// The complete key of the document.
     pub(super) key: Bytes,
-    pub(super) occurs: u32,
+    pub(super) occurrences: u32,
     /// The number of entries that the document has.
     pub(super) entries: u32,
 }
 
-/// The documents in which a word occurs, from some document on.
-pub(super) struct Entries<'v> {
+/// A cursor over the posting list of a word: the documents in which it occurs.
+pub(super) struct Postings<'v> {
     view: &'v View,
     /// Counts the entries that are read.
     examined: &'v Cell<u64>,
-    /// Which occurrences count.
+    /// Selects the count to use: occurrences as a stem, or as the exact word.
     count: fn(&Counts) -> u32,
     /// What the stored keys of all its entries begin with. The key of the document follows.
     word: Vec<u8>,
     end: Option<Bytes>,
     page: vec::IntoIter<(Bytes, Bytes)>,
     /// Where the next page begins; `None` after the last one.
-    rest: Option<Vec<u8>>,
-    at_once: usize,
-    head: Option<Occurrence>,
+    next_start: Option<Vec<u8>>,
+    page_size: usize,
+    head: Option<Posting>,
 }
 
-impl<'v> Entries<'v> {
+impl<'v> Postings<'v> {
     /// The entries of `word` in the index `scope`. `from`: the complete key of the first document; empty for all.
     pub(super) fn new(
         view: &'v View,
@@ -64,27 +64,27 @@ impl<'v> Entries<'v> {
         let prefix = ScopeId::new(keyspace::ENTRIES, scope).prefix();
         let word = [prefix.as_slice(), &Span::exactly(word.as_bytes()).start].concat();
         let end = prefix_end(&word);
-        let rest = Some([word.as_slice(), from].concat());
-        // Whoever begins in the middle looks for a few documents.
-        let at_once = if from.is_empty() { MOST } else { FEWEST };
-        Self { view, examined, count, word, end, page: Vec::new().into_iter(), rest, at_once, head: None }
+        let next_start = Some([word.as_slice(), from].concat());
+        // A scan that starts in the middle usually needs only a few documents.
+        let page_size = if from.is_empty() { MAX_PAGE_SIZE } else { MIN_PAGE_SIZE };
+        Self { view, examined, count, word, end, page: Vec::new().into_iter(), next_start, page_size, head: None }
     }
 
     /// The next document; `None` after the last one.
-    pub(super) fn head(&mut self) -> Result<Option<&Occurrence>> {
+    pub(super) fn head(&mut self) -> Result<Option<&Posting>> {
         while self.head.is_none() {
             let Some((position, payload)) = self.page.next() else {
-                if self.read()? {
+                if self.read_page()? {
                     continue;
                 }
                 break;
             };
-            let broken = |error| self.view.fault(Fault::bug(format!("a text index holds a malformed entry: {error}")));
-            let counts: Counts = codec::decode_payload(&payload).map_err(broken)?;
-            let occurs = (self.count)(&counts);
-            if occurs > 0 {
+            let corrupt = |error| self.view.fault(Fault::bug(format!("a text index holds a malformed entry: {error}")));
+            let counts: Counts = codec::decode_payload(&payload).map_err(corrupt)?;
+            let occurrences = (self.count)(&counts);
+            if occurrences > 0 {
                 let key = position.slice(self.word.len()..);
-                self.head = Some(Occurrence { key, occurs, entries: counts.entries });
+                self.head = Some(Posting { key, occurrences, entries: counts.entries });
             }
         }
         Ok(self.head.as_ref())
@@ -97,10 +97,10 @@ impl<'v> Entries<'v> {
             let page = self.page.as_slice();
             let is_before = |position: &Bytes| position.get(self.word.len()..).is_some_and(|other| other < key);
             let before = page.partition_point(|(position, _)| is_before(position));
-            if before == page.len() && self.rest.is_some() {
-                self.rest = Some([self.word.as_slice(), key].concat());
-                if before > FEWEST {
-                    self.at_once = FEWEST;
+            if before == page.len() && self.next_start.is_some() {
+                self.next_start = Some([self.word.as_slice(), key].concat());
+                if before > MIN_PAGE_SIZE {
+                    self.page_size = MIN_PAGE_SIZE;
                 }
             }
             self.page.by_ref().take(before).for_each(drop);
@@ -109,21 +109,21 @@ impl<'v> Entries<'v> {
     }
 
     /// Takes the occurrence in the document `key`, if there is one, and skips the documents before it.
-    pub(super) fn take(&mut self, key: &[u8]) -> Result<Option<Occurrence>> {
+    pub(super) fn take(&mut self, key: &[u8]) -> Result<Option<Posting>> {
         self.seek(key)?;
         Ok(self.head.take_if(|head| head.key == key))
     }
 
     /// Reads the next page. Returns whether there was one.
-    fn read(&mut self) -> Result<bool> {
-        let Some(start) = self.rest.take() else { return Ok(false) };
+    fn read_page(&mut self) -> Result<bool> {
+        let Some(start) = self.next_start.take() else { return Ok(false) };
         // Read as stored pairs: to decode the word of each entry would take longer than all the rest.
-        let page = Source::range(self.view, &start, self.end.as_deref(), self.at_once)?;
+        let page = Source::range(self.view, &start, self.end.as_deref(), self.page_size)?;
         self.examined.set(self.examined.get() + page.len() as u64);
-        if page.len() >= self.at_once {
-            self.rest = page.last().map(|(last, _)| successor(last));
+        if page.len() >= self.page_size {
+            self.next_start = page.last().map(|(last, _)| successor(last));
         }
-        self.at_once = (self.at_once * 2).min(MOST);
+        self.page_size = (self.page_size * 2).min(MAX_PAGE_SIZE);
         self.page = page.into_iter();
         Ok(true)
     }

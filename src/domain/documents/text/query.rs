@@ -15,87 +15,87 @@ use serde_json::value::RawValue;
 use super::analyzer::{fold, words};
 
 /// Longest text that is searched for, in bytes.
-const SEARCH_BYTES: usize = 1_024;
-/// Most words in a search.
-const WORDS: usize = 32;
+const MAX_SEARCH_BYTES: usize = 1_024;
+/// Maximum number of words in a search.
+const MAX_WORDS: usize = 32;
 
 /// A sequence of words, without accents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Phrase(pub(super) Vec<String>);
 
-/// See the module's text.
+/// The parsed `$search` string of a `$text` filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::documents) struct Wanted {
+pub(in crate::documents) struct TextQuery {
     pub(super) words: Vec<String>,
     /// Prefixes of words, without accents.
-    pub(super) beginnings: Vec<String>,
+    pub(super) prefixes: Vec<String>,
     pub(super) phrases: Vec<Phrase>,
-    pub(super) without: Vec<String>,
-    pub(super) without_phrases: Vec<Phrase>,
+    pub(super) excluded: Vec<String>,
+    pub(super) excluded_phrases: Vec<Phrase>,
 }
 
-impl Wanted {
-    /// Parses `{"$search": "..."}`. Errors: `InvalidArgument` naming the place.
-    pub(in crate::documents) fn parse(text: &str, place: &str) -> Result<Self> {
+impl TextQuery {
+    /// Parses `{"$search": "..."}`. Errors: `InvalidArgument` naming the location.
+    pub(in crate::documents) fn parse(text: &str, location: &str) -> Result<Self> {
         let members: BTreeMap<String, &RawValue> = serde_json::from_str(text)
-            .map_err(|_| Error::invalid(place, text, "must be an object like {\"$search\": \"coffee\"}"))?;
+            .map_err(|_| Error::invalid(location, text, "must be an object like {\"$search\": \"coffee\"}"))?;
         if let Some(other) = members.keys().find(|name| *name != "$search") {
             let rule =
                 "is not an option of $text; the index sets the language, and case and accents are always ignored";
-            return Err(Error::invalid(format!("{place}.{other}"), "", rule));
+            return Err(Error::invalid(format!("{location}.{other}"), "", rule));
         }
-        let place = format!("{place}.$search");
+        let location = format!("{location}.$search");
         let search = members.get("$search").map_or("null", |search| search.get());
         let search: String =
-            serde_json::from_str(search).map_err(|_| Error::invalid(&place, search, "must be a string"))?;
-        if search.len() > SEARCH_BYTES {
-            let rule = format!("must be at most {SEARCH_BYTES} bytes long, is {}", search.len());
-            return Err(Error::invalid(place, "", rule));
+            serde_json::from_str(search).map_err(|_| Error::invalid(&location, search, "must be a string"))?;
+        if search.len() > MAX_SEARCH_BYTES {
+            let rule = format!("must be at most {MAX_SEARCH_BYTES} bytes long, is {}", search.len());
+            return Err(Error::invalid(location, "", rule));
         }
-        let wanted = Self::read(&search).map_err(|rule| Error::invalid(&place, &search, rule))?;
-        let phrases = wanted.phrases.iter().chain(&wanted.without_phrases).map(|phrase| phrase.0.len());
-        let alone = wanted.words.len() + wanted.beginnings.len();
-        if alone + wanted.without.len() + phrases.sum::<usize>() > WORDS {
-            return Err(Error::invalid(place, search, format!("must have at most {WORDS} words")));
+        let query = Self::parse_search(&search).map_err(|rule| Error::invalid(&location, &search, rule))?;
+        let phrases = query.phrases.iter().chain(&query.excluded_phrases).map(|phrase| phrase.0.len());
+        let single_terms = query.words.len() + query.prefixes.len();
+        if single_terms + query.excluded.len() + phrases.sum::<usize>() > MAX_WORDS {
+            return Err(Error::invalid(location, search, format!("must have at most {MAX_WORDS} words")));
         }
-        if alone == 0 && wanted.phrases.is_empty() {
+        if single_terms == 0 && query.phrases.is_empty() {
             return Err(Error::invalid(
-                place,
+                location,
                 search,
                 "must have at least one word to search for, not only excluded ones",
             ));
         }
-        Ok(wanted)
+        Ok(query)
     }
 
-    fn read(search: &str) -> Result<Self, &'static str> {
-        let mut wanted = Self::default();
+    fn parse_search(search: &str) -> Result<Self, &'static str> {
+        let mut query = Self::default();
         let mut rest = search.trim_start();
         while !rest.is_empty() {
-            let without = rest.starts_with('-');
+            let excluded = rest.starts_with('-');
             rest = rest.strip_prefix('-').unwrap_or(rest);
             if let Some(quoted) = rest.strip_prefix('"') {
-                let (phrase, behind) = quoted.split_once('"').ok_or("must have a closing \" for each opening one")?;
-                rest = behind.trim_start();
+                let (phrase, after) = quoted.split_once('"').ok_or("must have a closing \" for each opening one")?;
+                rest = after.trim_start();
                 let phrase: Vec<String> = words(phrase).map(|word| fold(&word)).collect();
-                let into = if without { &mut wanted.without_phrases } else { &mut wanted.phrases };
+                let into = if excluded { &mut query.excluded_phrases } else { &mut query.phrases };
                 into.extend((!phrase.is_empty()).then_some(Phrase(phrase)));
                 continue;
             }
             let end = rest.find(|letter: char| letter.is_whitespace() || letter == '"').unwrap_or(rest.len());
-            let (term, behind) = rest.split_at(end);
-            rest = behind.trim_start();
-            let beginning = term.strip_suffix('*');
-            let mut found: Vec<String> = words(beginning.unwrap_or(term)).collect();
-            if beginning.is_some() {
-                if without {
+            let (term, after) = rest.split_at(end);
+            rest = after.trim_start();
+            let prefix = term.strip_suffix('*');
+            let mut found: Vec<String> = words(prefix.unwrap_or(term)).collect();
+            if prefix.is_some() {
+                if excluded {
                     return Err("must not exclude a prefix: only words and phrases can be excluded with -");
                 }
-                wanted.beginnings.extend(found.pop().map(|word| fold(&word)));
+                query.prefixes.extend(found.pop().map(|word| fold(&word)));
             }
-            if without { wanted.without.extend(found) } else { wanted.words.extend(found) }
+            if excluded { query.excluded.extend(found) } else { query.words.extend(found) }
         }
-        Ok(wanted)
+        Ok(query)
     }
 }
 
@@ -109,24 +109,24 @@ mod tests {
 
     #[test]
     fn a_search_is_read_as_people_write_it() {
-        let read = |search: &str| {
-            Wanted::parse(&serde_json::json!({ "$search": search }).to_string(), "filter.$text").unwrap()
+        let parse_search = |search: &str| {
+            TextQuery::parse(&serde_json::json!({ "$search": search }).to_string(), "filter.$text").unwrap()
         };
         let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-        let all = read(r#"Coffee "Dark Röast" -milk espre* -"instant  powder" read-only"#);
+        let all = parse_search(r#"Coffee "Dark Röast" -milk espre* -"instant  powder" read-only"#);
         assert_eq!(all.words, owned(&["coffee", "read", "only"]));
-        assert_eq!(all.beginnings, owned(&["espre"]));
+        assert_eq!(all.prefixes, owned(&["espre"]));
         assert_eq!(all.phrases, [phrase(&["dark", "roast"])]);
-        assert_eq!(all.without, owned(&["milk"]));
-        assert_eq!(all.without_phrases, [phrase(&["instant", "powder"])]);
-        assert_eq!(read("a\"b\"").phrases, [phrase(&["b"])]);
+        assert_eq!(all.excluded, owned(&["milk"]));
+        assert_eq!(all.excluded_phrases, [phrase(&["instant", "powder"])]);
+        assert_eq!(parse_search("a\"b\"").phrases, [phrase(&["b"])]);
     }
 
     #[test]
     fn what_is_no_search_is_refused() {
         let many = serde_json::json!({ "$search": "a ".repeat(33) }).to_string();
         let long = serde_json::json!({ "$search": "a".repeat(1_025) }).to_string();
-        for (text, place) in [
+        for (text, location) in [
             ("1", "text"),
             ("{}", "text.$search"),
             (r#"{"$search":1}"#, "text.$search"),
@@ -138,8 +138,8 @@ mod tests {
             (&many, "text.$search"),
             (&long, "text.$search"),
         ] {
-            match Wanted::parse(text, "text") {
-                Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, place, "{text}"),
+            match TextQuery::parse(text, "text") {
+                Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, location, "{text}"),
                 other => panic!("{text}: {other:?}"),
             }
         }

@@ -5,9 +5,10 @@
 //! This way the ranking only depends on the view, so all pages of one revision have the same order on every node. The number
 //! of documents that were not found is only estimated; it merely weighs the words against each other.
 //!
-//! So each search reads all entries of its words once, to measure them, and keeps a few bytes of each document ([`Table`]).
-//! Then it computes the scores, and looks up the keys of the documents that are asked for. The tables of frequent words stay in
-//! the node's cache until the index changes; later pages, and searches with other filters, use them, too.
+//! So each search reads all entries of its words once, to measure them, and keeps a few bytes of each document
+//! ([`CandidateTable`]). Then it computes the scores, and looks up the keys of the documents that are asked for. The tables
+//! of frequent words stay in the node's cache until the index changes; later pages, and searches with other filters, use
+//! them, too.
 
 use std::{cell::Cell, cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
@@ -21,32 +22,33 @@ use meshstore_api::{
 use meshstore_core::{View, view::Source as _};
 
 use super::{
-    Wanted,
+    TextQuery,
     analyzer::Language,
     candidates::{Candidates, Terms},
     id,
-    table::{Row, Table},
+    table::{CandidateTable, Row},
 };
 
 /// BM25's k1: how quickly further occurrences of a word count less.
-const SATURATION: f64 = 1.2;
+const K1: f64 = 1.2;
 /// BM25's b: how much the length of a document counts, from 0 to 1.
-const LENGTH: f64 = 0.75;
+const B: f64 = 0.75;
 /// The estimate of how many documents do not match for each one that does.
-const OTHERS: f64 = 100.0;
-/// Bytes that a document in memory counts beside its key.
-pub(super) const OVERHEAD: usize = 64;
-/// Most documents of which a search returns the keys at once.
-const KEYS: usize = limits::SORT_BYTES / OVERHEAD;
-/// A search that reads at least so many entries is worth its place in the cache.
-const FREQUENT: u64 = 256;
+const NON_MATCHES_PER_MATCH: f64 = 100.0;
+/// Bytes of memory that are charged for a document in addition to its key.
+pub(super) const KEY_OVERHEAD: usize = 64;
+/// Maximum number of documents of which a search returns the keys at once.
+const MAX_KEYS: usize = limits::SORT_BYTES / KEY_OVERHEAD;
+/// A result is cached if the search read at least this many entries.
+const MIN_ENTRIES_TO_CACHE: u64 = 256;
 
-/// Whether the caller sees the document with this key; `None` if all are visible. Others must not influence the scores either.
-pub(in crate::documents) type Seen<'v> = Option<&'v dyn Fn(&Bytes) -> Result<bool>>;
+/// Tests whether the caller may see the document with an id; `None` if all are visible. Hidden documents must not influence
+/// the scores either.
+pub(in crate::documents) type Visibility<'v> = Option<&'v dyn Fn(&Bytes) -> Result<bool>>;
 
-/// The result of a search. It must only be asked with the view in which it was found.
+/// The result of a search. Use it only with the view that was searched.
 #[derive(Debug, Default)]
-pub(in crate::documents) struct Ranked {
+pub(in crate::documents) struct Ranking {
     matches: Arc<Matches>,
     examined: Cell<u64>,
 }
@@ -55,61 +57,67 @@ pub(in crate::documents) struct Ranked {
 #[derive(Debug, Default)]
 struct Matches {
     terms: Terms,
-    table: Table,
-    scale: Scale,
+    table: CandidateTable,
+    bm25: Bm25,
 }
 
-/// What scores are measured by.
+/// The statistics from which BM25 scores are computed.
 #[derive(Debug, Default)]
-struct Scale {
+struct Bm25 {
     /// The number of documents, and of their entries.
     found: usize,
     entries: f64,
     /// The number of documents that have each term.
-    with: Vec<usize>,
-    /// The usual number of entries of a document.
-    usual: f64,
-    /// The weight of each term.
-    rarities: Vec<f64>,
+    document_frequencies: Vec<usize>,
+    /// The average document length, in index entries.
+    average_entries: f64,
+    /// The inverse document frequency of each term.
+    idfs: Vec<f64>,
 }
 
 /// Which documents of a result are asked for.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::documents) struct Part<'p> {
+pub(in crate::documents) struct HitRange<'p> {
     /// Whether they are wanted in order of relevance. Otherwise they are in the order of their keys.
     pub(in crate::documents) ranked: bool,
-    /// The key of the last document before them. If they are ranked they begin with this document itself, since a page that
-    /// continues there looks for it; without it there are none.
+    /// The key of the last document of the previous page. A ranked range starts with that document itself, since the next
+    /// page locates its cursor by it, and is empty if the document is not a hit.
     pub(in crate::documents) after: Option<&'p Bytes>,
-    /// How many are wanted. `None`: all.
-    pub(in crate::documents) most: Option<usize>,
+    /// Maximum number of hits; `None` for all.
+    pub(in crate::documents) limit: Option<usize>,
 }
 
 /// A document of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::documents) struct Scored {
+pub(in crate::documents) struct Hit {
     pub(in crate::documents) key: Bytes,
     pub(in crate::documents) score_millionths: u64,
 }
 
-/// The place of a document in the requested order, beginning with the lowest: its score, if that decides, and its number.
-type Place = (Reverse<u64>, usize);
+/// The sort key of a hit: its score if hits are ranked, then its ordinal among the candidates.
+type SortKey = (Reverse<u64>, usize);
 
-impl Ranked {
+impl Ranking {
     /// Searches an index. Phrases are not checked yet, only that all of their words occur.
     ///
     /// Errors: `Refused` if the documents that are found need too much memory.
-    pub(super) fn find(view: &View, scope: u32, language: Language, wanted: &Wanted, seen: Seen<'_>) -> Result<Self> {
+    pub(super) fn find(
+        view: &View,
+        scope: u32,
+        language: Language,
+        query: &TextQuery,
+        visibility: Visibility<'_>,
+    ) -> Result<Self> {
         let examined = Cell::new(0);
-        // What a caller with a row filter finds depends on the documents, too.
-        let cache = seen.is_none().then(|| view.cache(ScopeId::new(keyspace::ENTRIES, scope))).flatten();
-        let name = format!("{wanted:?}");
-        if let Some(matches) = cache.as_ref().and_then(|cache| cache.get(&name)) {
+        // Results under a row filter are not cached: they depend on the documents, not just on the index.
+        let cache = visibility.is_none().then(|| view.cache(ScopeId::new(keyspace::ENTRIES, scope))).flatten();
+        let cache_key = format!("{query:?}");
+        if let Some(matches) = cache.as_ref().and_then(|cache| cache.get(&cache_key)) {
             return Ok(Self { matches, examined });
         }
-        let matches = Arc::new(Matches::read(view, &examined, scope, language, wanted, seen)?);
-        if let Some(cache) = cache.filter(|_| examined.get() >= FREQUENT) {
-            cache.put(name, Arc::clone(&matches), matches.terms.bytes() + matches.table.bytes());
+        let matches = Arc::new(Matches::read(view, &examined, scope, language, query, visibility)?);
+        if let Some(cache) = cache.filter(|_| examined.get() >= MIN_ENTRIES_TO_CACHE) {
+            cache.put(cache_key, Arc::clone(&matches), matches.terms.bytes() + matches.table.bytes());
         }
         Ok(Self { matches, examined })
     }
@@ -120,114 +128,120 @@ impl Ranked {
     }
 
     /// How many words and prefixes of words were looked up.
-    pub(in crate::documents) fn looked_up(&self) -> usize {
-        self.matches.terms.looked_up()
+    pub(in crate::documents) fn lookup_count(&self) -> usize {
+        self.matches.terms.lookup_count()
     }
 
     /// A part of the documents that were found, in the requested order.
     ///
     /// Errors: `Refused` if they need too much memory.
-    pub(in crate::documents) fn part(&self, view: &View, part: Part<'_>) -> Result<Vec<Scored>> {
-        let place = |at, score| (Reverse(if part.ranked { score } else { 0 }), at);
+    pub(in crate::documents) fn hits(&self, view: &View, range: HitRange<'_>) -> Result<Vec<Hit>> {
+        let sort_key = |ordinal, score| (Reverse(if range.ranked { score } else { 0 }), ordinal);
         let mut begin = None;
-        if let Some(after) = part.after {
-            let (count, is_candidate) = self.up_to(view, after)?;
-            begin = Some(place(count, 0));
-            if part.ranked {
+        if let Some(after) = range.after {
+            let (count, is_candidate) = self.count_up_to(view, after)?;
+            begin = Some(sort_key(count, 0));
+            if range.ranked {
                 let last = count.checked_sub(1).filter(|_| is_candidate);
-                let found = last.and_then(|last| Some(place(last, self.score(last)?)));
+                let found = last.and_then(|last| Some(sort_key(last, self.score(last)?)));
                 let Some(found) = found else { return Ok(Vec::new()) };
                 begin = Some(found);
             }
         }
-        let most = part.most.unwrap_or(usize::MAX).min(KEYS + 1);
-        let mut first: BinaryHeap<(Place, u64)> = BinaryHeap::new();
-        self.each_score(|at, score| {
-            let place = place(at, score);
-            if begin.is_some_and(|begin| place < begin)
-                || first.len() >= most && first.peek().is_none_or(|(last, _)| place > *last)
+        let limit = range.limit.unwrap_or(usize::MAX).min(MAX_KEYS + 1);
+        let mut top: BinaryHeap<(SortKey, u64)> = BinaryHeap::new();
+        self.for_each_score(|ordinal, score| {
+            let sort_key = sort_key(ordinal, score);
+            if begin.is_some_and(|begin| sort_key < begin)
+                || top.len() >= limit && top.peek().is_none_or(|(last, _)| sort_key > *last)
             {
                 return;
             }
-            first.push((place, score));
-            if first.len() > most {
-                first.pop();
+            top.push((sort_key, score));
+            if top.len() > limit {
+                top.pop();
             }
         });
-        if first.len() > KEYS {
-            return Err(too_much());
+        if top.len() > MAX_KEYS {
+            return Err(too_many_matches());
         }
-        self.named(view, &first.into_sorted_vec())
+        self.resolve_keys(view, &top.into_sorted_vec())
     }
 
     /// Looks up the keys of documents.
-    fn named(&self, view: &View, places: &[(Place, u64)]) -> Result<Vec<Scored>> {
+    fn resolve_keys(&self, view: &View, sort_keys: &[(SortKey, u64)]) -> Result<Vec<Hit>> {
         // Neighbours in the index are read together.
-        let mut numbers: Vec<(usize, usize)> = (0..).zip(places).map(|(to, ((_, at), _))| (*at, to)).collect();
+        let mut numbers: Vec<(usize, usize)> =
+            (0..).zip(sort_keys).map(|(slot, ((_, ordinal), _))| (*ordinal, slot)).collect();
         numbers.sort_unstable();
-        let blank = |(_, score): &(Place, u64)| Scored { key: Bytes::new(), score_millionths: *score };
-        let mut named: Vec<Scored> = places.iter().map(blank).collect();
-        let mut walk: Option<Walk<'_>> = None;
+        let blank = |(_, score): &(SortKey, u64)| Hit { key: Bytes::new(), score_millionths: *score };
+        let mut results: Vec<Hit> = sort_keys.iter().map(blank).collect();
+        let mut scan: Option<KeyScan<'_>> = None;
         let mut bytes = 0;
-        for (at, to) in numbers {
-            let key = match self.matches.table.before(at) {
-                Some((kept, key)) if kept == at => key.clone(),
-                Some((kept, from)) => {
-                    let near = walk.take().filter(|walk| walk.next >= kept);
-                    walk.insert(near.unwrap_or_else(|| self.walk(view, kept, from))).to(at)?
+        for (ordinal, slot) in numbers {
+            let key = match self.matches.table.sample_before(ordinal) {
+                Some((sampled, key)) if sampled == ordinal => key.clone(),
+                Some((sampled, from)) => {
+                    let near = scan.take().filter(|scan| scan.next >= sampled);
+                    scan.insert(near.unwrap_or_else(|| self.scan(view, sampled, from))).advance_to(ordinal)?
                 }
-                None => return Err(lost(view)),
+                None => return Err(missing_entries_fault(view)),
             };
-            bytes += key.len() + OVERHEAD;
+            bytes += key.len() + KEY_OVERHEAD;
             if bytes > limits::SORT_BYTES {
-                return Err(too_much());
+                return Err(too_many_matches());
             }
-            if let Some(named) = named.get_mut(to) {
-                named.key = key.slice_ref(id(&key));
+            if let Some(results) = results.get_mut(slot) {
+                results.key = key.slice_ref(id(&key));
             }
         }
-        Ok(named)
+        Ok(results)
     }
 
-    fn walk<'r>(&'r self, view: &'r View, next: usize, from: &Bytes) -> Walk<'r> {
-        Walk { view, candidates: self.matches.terms.candidates(view, &self.examined, from), next, occurs: Vec::new() }
+    fn scan<'r>(&'r self, view: &'r View, next: usize, from: &Bytes) -> KeyScan<'r> {
+        KeyScan {
+            view,
+            candidates: self.matches.terms.candidates(view, &self.examined, from),
+            next,
+            occurrences: Vec::new(),
+        }
     }
 
-    /// The number of candidates up to the one with this key, and whether there is such a one.
-    fn up_to(&self, view: &View, last: &Bytes) -> Result<(usize, bool)> {
-        let Some((kept, from)) = self.matches.table.before_id(last) else { return Ok((0, false)) };
+    /// The number of candidates with ids up to and including `last`, and whether `last` is one of them.
+    fn count_up_to(&self, view: &View, last: &Bytes) -> Result<(usize, bool)> {
+        let Some((sampled, from)) = self.matches.table.sample_before_id(last) else { return Ok((0, false)) };
         if id(from) == last {
-            return Ok((kept + 1, true));
+            return Ok((sampled + 1, true));
         }
-        let mut walk = self.walk(view, kept, from);
+        let mut scan = self.scan(view, sampled, from);
         let mut is_candidate = false;
-        while let Some(candidate) = walk.candidates.next(&mut walk.occurs)?
+        while let Some(candidate) = scan.candidates.next(&mut scan.occurrences)?
             && id(&candidate.key) <= last.as_ref()
         {
-            walk.next += 1;
+            scan.next += 1;
             is_candidate = id(&candidate.key) == last;
         }
-        Ok((walk.next, is_candidate))
+        Ok((scan.next, is_candidate))
     }
 
     /// The score of the candidate with this number, if it was found.
-    fn score(&self, wanted: usize) -> Option<u64> {
+    fn score(&self, target: usize) -> Option<u64> {
         let mut found = None;
-        self.each_score(|at, score| {
-            if at == wanted {
+        self.for_each_score(|ordinal, score| {
+            if ordinal == target {
                 found = Some(score);
             }
         });
         found
     }
 
-    /// Calls `show` with the number and the score of each document that was found.
-    fn each_score(&self, mut show: impl FnMut(usize, u64)) {
+    /// Calls `visit` with the number and the score of each document that was found.
+    fn for_each_score(&self, mut visit: impl FnMut(usize, u64)) {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a score is some ten at most")]
         let millionths = |score: f64| (score * 1e6).round() as u64;
-        self.matches.table.each(|at, row, occurs| {
-            if !row.is_left_out {
-                show(at, millionths(self.matches.scale.score(row.entries, occurs)));
+        self.matches.table.for_each_row(|ordinal, row, occurrences| {
+            if !row.is_excluded {
+                visit(ordinal, millionths(self.matches.bm25.score(row.entries, occurrences)));
             }
         });
     }
@@ -240,99 +254,100 @@ impl Matches {
         examined: &Cell<u64>,
         scope: u32,
         language: Language,
-        wanted: &Wanted,
-        seen: Seen<'_>,
+        query: &TextQuery,
+        visibility: Visibility<'_>,
     ) -> Result<Self> {
-        let terms = Terms::new(view, examined, scope, language, wanted, seen)?;
-        let mut table = Table::new(terms.count());
-        let mut scale = Scale::new(terms.count());
+        let terms = Terms::new(view, examined, scope, language, query, visibility)?;
+        let mut table = CandidateTable::new(terms.count());
+        let mut bm25 = Bm25::new(terms.count());
         let mut candidates = terms.candidates(view, examined, &[]);
-        let mut occurs = Vec::new();
-        while let Some(candidate) = candidates.next(&mut occurs)? {
+        let mut occurrences = Vec::new();
+        while let Some(candidate) = candidates.next(&mut occurrences)? {
             let key = &candidate.key;
-            if let Some(seen) = seen
-                && !candidate.is_seen
-                && !seen(&key.slice_ref(id(key)))?
+            if let Some(visibility) = visibility
+                && !candidate.is_visible
+                && !visibility(&key.slice_ref(id(key)))?
             {
                 table.push(key, None)?;
                 continue;
             }
-            scale.add(candidate.entries, &occurs);
-            let row = Row { entries: candidate.entries, is_left_out: candidates.is_left_out(key)? };
-            table.push(key, Some((row, occurs.as_slice())))?;
+            bm25.add(candidate.entries, &occurrences);
+            let row = Row { entries: candidate.entries, is_excluded: candidates.is_excluded(key)? };
+            table.push(key, Some((row, occurrences.as_slice())))?;
         }
         drop(candidates);
-        scale.finish();
-        Ok(Self { terms, table, scale })
+        bm25.finish();
+        Ok(Self { terms, table, bm25 })
     }
 }
 
-impl Scale {
+impl Bm25 {
     fn new(terms: usize) -> Self {
-        Self { with: vec![0; terms], ..Self::default() }
+        Self { document_frequencies: vec![0; terms], ..Self::default() }
     }
 
     /// Adds a document.
-    fn add(&mut self, entries: u32, occurs: &[(usize, u32)]) {
+    fn add(&mut self, entries: u32, occurrences: &[(usize, u32)]) {
         self.found += 1;
         self.entries += f64::from(entries);
-        for (term, _) in occurs {
-            if let Some(with) = self.with.get_mut(*term) {
-                *with += 1;
+        for (term, _) in occurrences {
+            if let Some(frequency) = self.document_frequencies.get_mut(*term) {
+                *frequency += 1;
             }
         }
     }
 
-    /// To be called when all documents are added.
+    /// Computes the average length and the inverse document frequencies, once all documents are added.
     fn finish(&mut self) {
         #[expect(clippy::cast_precision_loss, reason = "a weight")]
         let number = |count: usize| count as f64;
-        self.usual = (self.entries / number(self.found).max(1.0)).max(1.0);
-        let all = number(self.found) * (1.0 + OTHERS);
-        let rarity = |with: &usize| ((all - number(*with) + 0.5) / (number(*with) + 0.5)).ln_1p();
-        self.rarities = self.with.iter().map(rarity).collect();
+        self.average_entries = (self.entries / number(self.found).max(1.0)).max(1.0);
+        let all = number(self.found) * (1.0 + NON_MATCHES_PER_MATCH);
+        let idf = |frequency: &usize| ((all - number(*frequency) + 0.5) / (number(*frequency) + 0.5)).ln_1p();
+        self.idfs = self.document_frequencies.iter().map(idf).collect();
     }
 
     /// The score of a document with this many entries. The terms are added in order, since sums of floats depend on it.
-    fn score(&self, entries: u32, occurs: &mut dyn Iterator<Item = (usize, u32)>) -> f64 {
-        let length = 1.0 - LENGTH + LENGTH * f64::from(entries) / self.usual;
+    fn score(&self, entries: u32, occurrences: &mut dyn Iterator<Item = (usize, u32)>) -> f64 {
+        let length = 1.0 - B + B * f64::from(entries) / self.average_entries;
         let mut score = 0.0;
-        for (term, occurs) in occurs {
-            let rarity = self.rarities.get(term).copied().unwrap_or_default();
-            let occurs = f64::from(occurs);
-            score += rarity * occurs * (SATURATION + 1.0) / (occurs + SATURATION * length);
+        for (term, occurrences) in occurrences {
+            let idf = self.idfs.get(term).copied().unwrap_or_default();
+            let occurrences = f64::from(occurrences);
+            score += idf * occurrences * (K1 + 1.0) / (occurrences + K1 * length);
         }
         score
     }
 }
 
-/// Reads the index again from a kept key on, to find the keys of candidates behind it.
-struct Walk<'r> {
+/// Rereads the index from a sampled key, to find the keys of the candidates after it.
+struct KeyScan<'r> {
     view: &'r View,
     candidates: Candidates<'r>,
     /// The number of the next candidate.
     next: usize,
-    occurs: Vec<(usize, u32)>,
+    occurrences: Vec<(usize, u32)>,
 }
 
-impl Walk<'_> {
+impl KeyScan<'_> {
     /// The key of the candidate with this number, which must not be passed yet.
-    fn to(&mut self, at: usize) -> Result<Bytes> {
+    fn advance_to(&mut self, ordinal: usize) -> Result<Bytes> {
         loop {
-            let candidate = self.candidates.next(&mut self.occurs)?.ok_or_else(|| lost(self.view))?;
+            let candidate =
+                self.candidates.next(&mut self.occurrences)?.ok_or_else(|| missing_entries_fault(self.view))?;
             self.next += 1;
-            if self.next > at {
+            if self.next > ordinal {
                 return Ok(candidate.key);
             }
         }
     }
 }
 
-fn lost(view: &View) -> Error {
+fn missing_entries_fault(view: &View) -> Error {
     view.fault(Fault::bug("a text index has lost entries while a view of it was read"))
 }
 
-pub(super) fn too_much() -> Error {
+pub(super) fn too_many_matches() -> Error {
     Error::Refused(format!(
         "too many documents contain these words (more than {} MiB of keys); search for rarer words, or for a phrase",
         limits::SORT_BYTES >> 20

@@ -7,16 +7,16 @@
 use bytes::Bytes;
 use meshstore_api::{Result, limits};
 
-use super::rank::{OVERHEAD, too_much};
+use super::rank::{KEY_OVERHEAD, too_many_matches};
 
-/// Most bytes of keys in a table.
-const KEYS_BYTES: usize = limits::SORT_BYTES / 8;
+/// Maximum bytes of keys in a table.
+const MAX_KEYS_BYTES: usize = limits::SORT_BYTES / 8;
 /// The row of a candidate that the caller does not see. Other rows begin with a greater number.
-const UNSEEN: u64 = 0;
+const INVISIBLE: u64 = 0;
 
-/// See the module's text.
+/// The term counts of all candidates, encoded as varints, and a sample of their keys.
 #[derive(Debug, Default)]
-pub(super) struct Table {
+pub(super) struct CandidateTable {
     rows: Vec<u8>,
     /// The number of rows.
     count: usize,
@@ -25,7 +25,7 @@ pub(super) struct Table {
     /// The complete keys of some candidates: of the first, and of every `1 << apart`th one from there.
     keys: Vec<Bytes>,
     keys_bytes: usize,
-    apart: u32,
+    sample_shift: u32,
 }
 
 /// A candidate that the caller sees.
@@ -33,11 +33,11 @@ pub(super) struct Table {
 pub(super) struct Row {
     /// The number of its entries in the index.
     pub(super) entries: u32,
-    /// Whether it has an excluded word. It is no result then, but influences the scores of others.
-    pub(super) is_left_out: bool,
+    /// Whether it has an excluded word. It is then not a hit, but still influences the scores of others.
+    pub(super) is_excluded: bool,
 }
 
-impl Table {
+impl CandidateTable {
     pub(super) fn new(terms: usize) -> Self {
         Self { term_bits: usize::BITS - terms.saturating_sub(1).leading_zeros(), ..Self::default() }
     }
@@ -45,22 +45,22 @@ impl Table {
     /// Adds the next candidate, with its terms and how often it has each. `None`: the caller does not see it.
     ///
     /// Errors: `Refused` if the table is full.
-    pub(super) fn push(&mut self, key: &Bytes, seen: Option<(Row, &[(usize, u32)])>) -> Result<()> {
-        if self.count.trailing_zeros() >= self.apart {
-            self.keep(key);
+    pub(super) fn push(&mut self, key: &Bytes, row: Option<(Row, &[(usize, u32)])>) -> Result<()> {
+        if self.count.trailing_zeros() >= self.sample_shift {
+            self.sample(key);
         }
         self.count += 1;
-        match seen {
-            None => write(&mut self.rows, UNSEEN),
-            Some((Row { entries, is_left_out }, occurs)) => {
-                write(&mut self.rows, ((u64::from(entries) + 1) << 1) | u64::from(is_left_out));
-                write(&mut self.rows, occurs.len() as u64);
-                for (term, occurs) in occurs {
-                    write(&mut self.rows, (u64::from(*occurs) << self.term_bits) | *term as u64);
+        match row {
+            None => write_varint(&mut self.rows, INVISIBLE),
+            Some((Row { entries, is_excluded }, occurrences)) => {
+                write_varint(&mut self.rows, ((u64::from(entries) + 1) << 1) | u64::from(is_excluded));
+                write_varint(&mut self.rows, occurrences.len() as u64);
+                for (term, occurrences) in occurrences {
+                    write_varint(&mut self.rows, (u64::from(*occurrences) << self.term_bits) | *term as u64);
                 }
             }
         }
-        if self.rows.len() > limits::SORT_BYTES { Err(too_much()) } else { Ok(()) }
+        if self.rows.len() > limits::SORT_BYTES { Err(too_many_matches()) } else { Ok(()) }
     }
 
     /// Approximate memory use, in bytes.
@@ -68,55 +68,56 @@ impl Table {
         self.rows.capacity() + self.keys_bytes
     }
 
-    fn keep(&mut self, key: &Bytes) {
-        let weight = |key: &Bytes| key.len() + OVERHEAD;
+    /// Keeps a key. If the sample outgrows its memory, every second key is dropped.
+    fn sample(&mut self, key: &Bytes) {
+        let size = |key: &Bytes| key.len() + KEY_OVERHEAD;
         self.keys.push(key.clone());
-        self.keys_bytes += weight(key);
-        if self.keys_bytes > KEYS_BYTES {
-            self.apart += 1;
-            let mut is_kept = false;
+        self.keys_bytes += size(key);
+        if self.keys_bytes > MAX_KEYS_BYTES {
+            self.sample_shift += 1;
+            let mut is_sampled = false;
             self.keys.retain(|_| {
-                is_kept = !is_kept;
-                is_kept
+                is_sampled = !is_sampled;
+                is_sampled
             });
-            self.keys_bytes = self.keys.iter().map(weight).sum();
+            self.keys_bytes = self.keys.iter().map(size).sum();
         }
     }
 
-    /// Calls `show` with the number of each candidate that the caller sees, its row, and its terms.
-    pub(super) fn each(&self, mut show: impl FnMut(usize, Row, &mut dyn Iterator<Item = (usize, u32)>)) {
+    /// Calls `visit` with the number of each candidate that the caller sees, its row, and its terms.
+    pub(super) fn for_each_row(&self, mut visit: impl FnMut(usize, Row, &mut dyn Iterator<Item = (usize, u32)>)) {
         let mut rest = self.rows.as_slice();
         let terms = (1u64 << self.term_bits) - 1;
-        for at in 0..self.count {
-            let first = read(&mut rest);
-            if first == UNSEEN {
+        for ordinal in 0..self.count {
+            let first = read_varint(&mut rest);
+            if first == INVISIBLE {
                 continue;
             }
-            let row = Row { entries: ((first >> 1) - 1) as u32, is_left_out: first & 1 == 1 };
-            let mut occurs = (0..read(&mut rest)).map(|_| {
-                let occurs = read(&mut rest);
-                ((occurs & terms) as usize, (occurs >> self.term_bits) as u32)
+            let row = Row { entries: ((first >> 1) - 1) as u32, is_excluded: first & 1 == 1 };
+            let mut occurrences = (0..read_varint(&mut rest)).map(|_| {
+                let occurrences = read_varint(&mut rest);
+                ((occurrences & terms) as usize, (occurrences >> self.term_bits) as u32)
             });
-            show(at, row, &mut occurs);
-            occurs.for_each(drop);
+            visit(ordinal, row, &mut occurrences);
+            occurrences.for_each(drop);
         }
     }
 
-    /// The last kept key of a candidate up to number `at`, and its number.
-    pub(super) fn before(&self, at: usize) -> Option<(usize, &Bytes)> {
-        let kept = at >> self.apart;
-        self.keys.get(kept).map(|key| (kept << self.apart, key))
+    /// The ordinal and key of the last sampled candidate at or before `ordinal`.
+    pub(super) fn sample_before(&self, ordinal: usize) -> Option<(usize, &Bytes)> {
+        let sampled = ordinal >> self.sample_shift;
+        self.keys.get(sampled).map(|key| (sampled << self.sample_shift, key))
     }
 
-    /// The last kept key up to the document with this id, and its number.
-    pub(super) fn before_id(&self, id: &[u8]) -> Option<(usize, &Bytes)> {
-        let kept = self.keys.partition_point(|key| super::id(key) <= id).checked_sub(1)?;
-        self.before(kept << self.apart)
+    /// The ordinal and key of the last sampled candidate at or before the document `id`.
+    pub(super) fn sample_before_id(&self, id: &[u8]) -> Option<(usize, &Bytes)> {
+        let sampled = self.keys.partition_point(|key| super::id(key) <= id).checked_sub(1)?;
+        self.sample_before(sampled << self.sample_shift)
     }
 }
 
 /// Writes a number, seven bits in a byte.
-fn write(into: &mut Vec<u8>, mut number: u64) {
+fn write_varint(into: &mut Vec<u8>, mut number: u64) {
     while number > 0x7F {
         into.push((number & 0x7F) as u8 | 0x80);
         number >>= 7;
@@ -124,7 +125,7 @@ fn write(into: &mut Vec<u8>, mut number: u64) {
     into.push(number as u8);
 }
 
-fn read(from: &mut &[u8]) -> u64 {
+fn read_varint(from: &mut &[u8]) -> u64 {
     let mut number = 0;
     let mut shift = 0;
     while let Some((byte, rest)) = from.split_first() {

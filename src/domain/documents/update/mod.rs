@@ -21,7 +21,7 @@ use meshstore_api::{Error, Result};
 
 use self::{
     number::Spelling,
-    operators::{Unfit, What},
+    operators::{Action, ApplyError},
 };
 use super::{
     filter::Matcher,
@@ -33,9 +33,9 @@ use super::{
 use crate::query::value::{self, Segment};
 
 /// Stands in a path for the element that matched the filter.
-const FOUND: &str = "$";
+const MATCHED_ELEMENT: &str = "$";
 /// Stands in a path for every element.
-const EACH: &str = "$[]";
+const ALL_ELEMENTS: &str = "$[]";
 
 /// A parsed update.
 #[derive(Clone, Debug)]
@@ -46,18 +46,19 @@ pub(super) struct Update {
     spelling: Spelling,
 }
 
+/// One operator applied to one path.
 #[derive(Clone, Debug)]
 struct Change {
     /// The path as it was written, with `$` and `$[]`.
     path: Vec<Segment>,
-    what: What,
+    action: Action,
     /// Whether the change is only made to a document that is inserted.
-    inserts: bool,
+    on_insert_only: bool,
 }
 
-/// Whether a part of a path stands for elements whose numbers depend on the document.
-fn is_element(segment: &Segment) -> bool {
-    [FOUND, EACH].contains(&segment.name())
+/// Whether a path segment is a positional operator, `$` or `$[]`.
+fn is_positional(segment: &Segment) -> bool {
+    [MATCHED_ELEMENT, ALL_ELEMENTS].contains(&segment.name())
 }
 
 impl Update {
@@ -67,34 +68,34 @@ impl Update {
     }
 
     /// Whether its result does not depend on the time.
-    pub(super) fn is_timeless(&self) -> bool {
-        !self.changes.iter().any(|change| matches!(change.what, What::Now))
+    pub(super) fn is_deterministic(&self) -> bool {
+        !self.changes.iter().any(|change| matches!(change.action, Action::CurrentDate))
     }
 
     /// Parses the update of a call. The time for `$currentDate` is taken from `new_id`, which was generated when the call was
-    /// made, so that repeated attempts use the same time. Errors: as of [`Update::parse`].
-    pub(super) fn asked(text: &str, new_id: &str) -> Result<Self> {
+    /// made, so that repeated attempts use the same time. Errors: see [`Update::parse`].
+    pub(super) fn parse_request(text: &str, new_id: &str) -> Result<Self> {
         let update = Self::parse(text)?;
         Ok(match ulid::Ulid::from_string(new_id) {
-            Ok(id) => update.at(id.timestamp_ms()),
+            Ok(id) => update.with_time(id.timestamp_ms()),
             Err(_) => update,
         })
     }
 
-    /// The same update as a step of a migration. Stored documents go through such steps whenever they are read, and their
-    /// indexes were made of the result, so steps must go on writing numbers as they always have.
+    /// Converts it to a migration step, which writes numbers in their shortest form. That form must never change: steps are
+    /// applied whenever a stored document is read, and its index entries were made from the result.
     pub(super) fn into_step(self) -> Self {
         Self { spelling: Spelling::Shortest, ..self }
     }
 
-    /// The same update, with this time for `$currentDate`, in milliseconds since 1970.
-    fn at(mut self, ms: u64) -> Self {
-        let now = i64::try_from(ms).ok().and_then(super::json::datetime::of_ms);
+    /// Resolves `$currentDate` to this time, in milliseconds since 1970.
+    fn with_time(mut self, ms: u64) -> Self {
+        let now = i64::try_from(ms).ok().and_then(super::json::datetime::from_unix_ms);
         for change in &mut self.changes {
-            if matches!(change.what, What::Now)
+            if matches!(change.action, Action::CurrentDate)
                 && let Some(now) = &now
             {
-                change.what = What::Set(format!("\"{now}\""));
+                change.action = Action::Set(format!("\"{now}\""));
             }
         }
         self
@@ -103,74 +104,76 @@ impl Update {
     /// The text of an existing document after the update. `matcher` is the filter that it matched. Errors: `InvalidArgument`,
     /// which names the document's id.
     pub(super) fn apply(&self, document: &Document<'_>, matcher: &Matcher) -> Result<String> {
-        self.make(document, Some(matcher))
+        self.apply_changes(document, Some(matcher))
     }
 
-    /// The text of a new document, of which `document` is the beginning. Errors: `InvalidArgument`.
+    /// The JSON that an upsert inserts; `document` has the values taken from the filter. Errors: `InvalidArgument`.
     pub(super) fn insert(&self, document: &Document<'_>) -> Result<String> {
-        self.make(document, None)
+        self.apply_changes(document, None)
     }
 
-    fn make(&self, document: &Document<'_>, matcher: Option<&Matcher>) -> Result<String> {
+    /// Applies all changes to a document. `matcher` is `None` for one that an upsert inserts.
+    fn apply_changes(&self, document: &Document<'_>, matcher: Option<&Matcher>) -> Result<String> {
         let mut tree = Tree::text(document.text);
-        for Change { path, what, inserts } in &self.changes {
-            if *inserts && matcher.is_some() {
+        for Change { path, action, on_insert_only } in &self.changes {
+            if *on_insert_only && matcher.is_some() {
                 continue;
             }
-            let wrong = |rule: String| {
+            let invalid = |rule: String| {
                 let id = document.id;
-                Error::invalid(format!("update.{}", path::joined(path)), "", format!("{rule} (in document {id})"))
+                Error::invalid(format!("update.{}", path::to_dotted(path)), "", format!("{rule} (in document {id})"))
             };
-            let changed = places(&mut tree, path, &|list| matcher?.element(document, list)).and_then(|places| {
-                places.iter().try_for_each(|place| {
-                    what.apply(&mut tree, place, document.known.moments.contains(place), self.spelling)
-                })
-            });
+            let changed = resolve_positional(&mut tree, path, &|list| matcher?.matched_position(document, list))
+                .and_then(|targets| {
+                    targets.iter().try_for_each(|target| {
+                        action.apply(&mut tree, target, document.metadata.datetimes.contains(target), self.spelling)
+                    })
+                });
             changed.map_err(|why| match why {
-                Unfit::Path(why) => wrong(format!("cannot be reached: {why}")),
-                Unfit::Value(rule) => wrong(rule.into()),
+                ApplyError::Path(why) => invalid(format!("cannot be reached: {why}")),
+                ApplyError::Value(rule) => invalid(rule.into()),
             })?;
         }
         Ok(tree.to_text())
     }
 }
 
-/// The places to which a path leads in a document, with the numbers of elements in it. `found` answers which element of a
-/// list matched the filter.
-fn places(
+/// Expands `$` and `$[]` in a path to concrete list positions. `matched_position` returns which element of a list matched the
+/// filter.
+fn resolve_positional(
     tree: &mut Tree,
     path: &[Segment],
-    found: &dyn Fn(&[Segment]) -> Option<usize>,
-) -> Result<Vec<Vec<Segment>>, Unfit> {
-    let mut places = vec![Vec::with_capacity(path.len())];
+    matched_position: &dyn Fn(&[Segment]) -> Option<usize>,
+) -> Result<Vec<Vec<Segment>>, ApplyError> {
+    let mut targets = vec![Vec::with_capacity(path.len())];
     for segment in path {
-        if !is_element(segment) {
-            places.iter_mut().for_each(|place| place.push(segment.clone()));
+        if !is_positional(segment) {
+            targets.iter_mut().for_each(|target| target.push(segment.clone()));
             continue;
         }
-        let mut inner = Vec::new();
-        for place in places {
+        let mut resolved = Vec::new();
+        for target in targets {
             let numbers = match segment.name() {
-                EACH => {
-                    let list = match tree.reach(&place)? {
-                        Some(there) => there.list_mut()?,
+                ALL_ELEMENTS => {
+                    let list = match tree.get_mut_strict(&target)? {
+                        Some(existing) => existing.list_mut()?,
                         None => None,
                     };
-                    0..list.ok_or(Unfit::Value("must lead to the elements of a list, but there is no list"))?.len()
+                    0..list.ok_or(ApplyError::Value("must lead to the elements of a list, but there is no list"))?.len()
                 }
-                // If there is no list here, the number becomes the name of a member.
+                // If there is not a list here, the number becomes the name of a member.
                 _ => {
                     let rule = "needs a filter that tests the elements of this list, to select the one to change";
-                    let at = found(&place).ok_or(Unfit::Value(rule))?;
-                    at..at + 1
+                    let position = matched_position(&target).ok_or(ApplyError::Value(rule))?;
+                    position..position + 1
                 }
             };
             for number in numbers {
                 let element = value::path(&number.to_string()).unwrap_or_default();
-                inner.push(place.iter().cloned().chain(element).collect());
+                resolved.push(target.iter().cloned().chain(element).collect());
             }
         }
-        places = inner;
+        targets = resolved;
     }
-    Ok(places)
+    Ok(targets)
 }

@@ -6,17 +6,18 @@ use super::{
 };
 use crate::{
     documents::{
-        filter::Element,
+        filter::ElementMatcher,
         json::{
             compare, datetime,
-            tree::{Tree, Wrong},
+            tree::{PathError, Tree},
         },
     },
     query::value::{Segment, Value},
 };
 
+/// What an update operator does to a field.
 #[derive(Clone, Debug)]
-pub(super) enum What {
+pub(super) enum Action {
     Set(String),
     Unset,
     /// The field's new name.
@@ -25,46 +26,47 @@ pub(super) enum What {
     Multiply(Number),
     Append(Append),
     /// Removes the elements for which one of these holds.
-    Pull(Vec<Element>),
+    Pull(Vec<ElementMatcher>),
     /// Removes the first or the last element.
     Pop {
         first: bool,
     },
-    /// Takes the value if it is less than the present one; `Greatest`: if it is greater.
-    Least(String),
-    Greatest(String),
+    /// Takes the value if it is less than the present one.
+    Min(String),
+    /// Takes the value if it is greater than the present one.
+    Max(String),
     /// The time at which the call was made.
-    Now,
+    CurrentDate,
 }
 
 /// Why a change cannot be made.
-pub(super) enum Unfit {
-    Path(Wrong),
+pub(super) enum ApplyError {
+    Path(PathError),
     Value(&'static str),
 }
 
-impl From<Wrong> for Unfit {
-    fn from(wrong: Wrong) -> Self {
-        Self::Path(wrong)
+impl From<PathError> for ApplyError {
+    fn from(invalid: PathError) -> Self {
+        Self::Path(invalid)
     }
 }
 
-const NO_LIST: Unfit = Unfit::Value("must be a list in the document, but is not");
+const NOT_A_LIST: ApplyError = ApplyError::Value("must be a list in the document, but is not");
 
-impl What {
-    /// Changes the value under a path. `is_moment`: the field holds moments.
+impl Action {
+    /// Changes the value under a path. `is_datetime`: the field holds datetimes.
     pub(super) fn apply(
         &self,
         tree: &mut Tree,
         path: &[Segment],
-        is_moment: bool,
+        is_datetime: bool,
         spelling: Spelling,
-    ) -> Result<(), Unfit> {
+    ) -> Result<(), ApplyError> {
         match self {
-            Self::Set(text) => *tree.make(path)? = Tree::text(text.clone()),
+            Self::Set(text) => *tree.get_or_create(path)? = Tree::text(text.clone()),
             // A path that cannot be followed has no value to remove.
             Self::Unset => match tree.remove(path) {
-                Ok(()) | Err(Wrong::NoElement(_) | Wrong::InTheWay) => {}
+                Ok(()) | Err(PathError::NotAnIndex(_) | PathError::NotAContainer) => {}
                 Err(other) => return Err(other.into()),
             },
             Self::Rename(to) => rename(tree, path, to)?,
@@ -72,56 +74,57 @@ impl What {
             Self::Multiply(operand) => calculate(tree, path, operand, Number::times, spelling)?,
             Self::Append(append) => {
                 if tree.get_mut(path)?.is_none() {
-                    *tree.make(path)? = Tree::text("[]");
+                    *tree.get_or_create(path)? = Tree::text("[]");
                 }
-                append.apply(tree.make(path)?.list_mut()?.ok_or(NO_LIST)?);
+                append.apply(tree.get_or_create(path)?.list_mut()?.ok_or(NOT_A_LIST)?);
             }
             Self::Pull(unwanted) => {
-                if let Some(there) = tree.reach(path)? {
-                    there.list_mut()?.ok_or(NO_LIST)?.retain(|element| {
+                if let Some(existing) = tree.get_mut_strict(path)? {
+                    existing.list_mut()?.ok_or(NOT_A_LIST)?.retain(|element| {
                         let text = element.to_text();
-                        !Value::read(&text).is_some_and(|element| unwanted.iter().any(|one| one.holds(&element, false)))
+                        !Value::read(&text)
+                            .is_some_and(|element| unwanted.iter().any(|one| one.matches(&element, false)))
                     });
                 }
             }
             Self::Pop { first } => {
-                if let Some(there) = tree.reach(path)? {
-                    let list = there.list_mut()?.ok_or(NO_LIST)?;
+                if let Some(existing) = tree.get_mut_strict(path)? {
+                    let list = existing.list_mut()?.ok_or(NOT_A_LIST)?;
                     match first {
                         true => drop(list.drain(..list.len().min(1))),
                         false => drop(list.pop()),
                     }
                 }
             }
-            Self::Least(text) => replace_if(tree, path, text, |new, there| order(new, there, is_moment).is_lt())?,
-            Self::Greatest(text) => replace_if(tree, path, text, |new, there| order(new, there, is_moment).is_gt())?,
-            Self::Now => return Err(Unfit::Value("cannot use the time of the call here")),
+            Self::Min(text) => replace_if(tree, path, text, |new, existing| order(new, existing, is_datetime).is_lt())?,
+            Self::Max(text) => replace_if(tree, path, text, |new, existing| order(new, existing, is_datetime).is_gt())?,
+            Self::CurrentDate => return Err(ApplyError::Value("cannot use the time of the call here")),
         }
         Ok(())
     }
 }
 
-fn order(one: &str, other: &str, is_moment: bool) -> std::cmp::Ordering {
+fn order(one: &str, other: &str, is_datetime: bool) -> std::cmp::Ordering {
     match (Value::read(one), Value::read(other)) {
-        (Some(one), Some(other)) if is_moment => {
+        (Some(one), Some(other)) if is_datetime => {
             compare::order(&datetime::normalized(one), &datetime::normalized(other))
         }
-        _ => compare::texts(one, other),
+        _ => compare::order_json(one, other),
     }
 }
 
-fn rename(tree: &mut Tree, from: &[Segment], to: &[Segment]) -> Result<(), Unfit> {
-    let Some(value) = tree.reach(from)?.map(|there| there.to_text()) else { return Ok(()) };
+fn rename(tree: &mut Tree, from: &[Segment], to: &[Segment]) -> Result<(), ApplyError> {
+    let Some(value) = tree.get_mut_strict(from)?.map(|existing| existing.to_text()) else { return Ok(()) };
     for path in [from, to] {
-        for way in (1..path.len()).filter_map(|end| path.get(..end)) {
-            if let Some(there) = tree.get_mut(way)?
-                && there.list_mut()?.is_some()
+        for ancestor in (1..path.len()).filter_map(|end| path.get(..end)) {
+            if let Some(existing) = tree.get_mut(ancestor)?
+                && existing.list_mut()?.is_some()
             {
-                return Err(Unfit::Value("cannot be moved out of a list or into one"));
+                return Err(ApplyError::Value("cannot be moved out of a list or into one"));
             }
         }
     }
-    *tree.make(to)? = Tree::text(value);
+    *tree.get_or_create(to)? = Tree::text(value);
     tree.remove(from)?;
     Ok(())
 }
@@ -133,34 +136,39 @@ fn calculate(
     operand: &Number,
     operation: fn(&Number, &Number) -> Option<Number>,
     spelling: Spelling,
-) -> Result<(), Unfit> {
-    let text = tree.get_mut(path)?.map(|there| there.to_text());
+) -> Result<(), ApplyError> {
+    let text = tree.get_mut(path)?.map(|existing| existing.to_text());
     let before = match &text {
         None => operand.zero(),
-        Some(text) => Number::parse(text).ok_or(Unfit::Value("must be a number in the document, but is not"))?,
+        Some(text) => Number::parse(text).ok_or(ApplyError::Value("must be a number in the document, but is not"))?,
     };
     let after = operation(&before, operand).and_then(|after| after.to_json(spelling));
-    let after = after.ok_or(Unfit::Value("would become a number of more than 1,000 digits"))?;
-    // A number that was too great before may stay so.
-    if is_too_great(&after) && !text.as_deref().is_some_and(is_too_great) {
-        return Err(Unfit::Value("would become a number that is too large for most programs"));
+    let after = after.ok_or(ApplyError::Value("would become a number of more than 1,000 digits"))?;
+    // A number that was already out of range may stay so.
+    if overflows_f64(&after) && !text.as_deref().is_some_and(overflows_f64) {
+        return Err(ApplyError::Value("would become a number that is too large for most programs"));
     }
-    *tree.make(path)? = Tree::text(after);
+    *tree.get_or_create(path)? = Tree::text(after);
     Ok(())
 }
 
 /// Whether a number exceeds the range of `f64`.
-fn is_too_great(number: &str) -> bool {
+fn overflows_f64(number: &str) -> bool {
     number.trim().parse().is_ok_and(f64::is_infinite)
 }
 
-fn replace_if(tree: &mut Tree, path: &[Segment], text: &str, wanted: impl Fn(&str, &str) -> bool) -> Result<(), Unfit> {
+fn replace_if(
+    tree: &mut Tree,
+    path: &[Segment],
+    text: &str,
+    should_replace: impl Fn(&str, &str) -> bool,
+) -> Result<(), ApplyError> {
     let replace = match tree.get_mut(path)? {
         None => true,
-        Some(there) => wanted(text, &there.to_text()),
+        Some(existing) => should_replace(text, &existing.to_text()),
     };
     if replace {
-        *tree.make(path)? = Tree::text(text);
+        *tree.get_or_create(path)? = Tree::text(text);
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! The effect of updates on documents, and which updates are refused.
 
-use super::{parse::CHANGES, *};
-use crate::documents::json::path::Known;
+use super::{parse::MAX_CHANGES, *};
+use crate::documents::json::path::Metadata;
 
 fn apply(id: &str, text: &str, filter: &str, update: &str) -> Result<String> {
-    let document = Document { id, text, known: Known::default() };
-    Update::parse(update).unwrap().at(1_764_523_520_123).apply(&document, &Matcher::parse(filter).unwrap())
+    let document = Document { id, text, metadata: Metadata::default() };
+    Update::parse(update).unwrap().with_time(1_764_523_520_123).apply(&document, &Matcher::parse(filter).unwrap())
 }
 
 fn updated(text: &str, update: &str) -> String {
@@ -75,15 +75,15 @@ fn arithmetic_keeps_the_digits_and_the_type() {
 
 #[test]
 fn steps_of_migrations_write_the_shortest_number() {
-    let document = Document { id: "d", text: r#"{"n":1.50E-0}"#, known: Known::default() };
+    let document = Document { id: "d", text: r#"{"n":1.50E-0}"#, metadata: Metadata::default() };
     let step = Update::parse(r#"{"$inc":{"n":0.5}}"#).unwrap().into_step();
     assert_eq!(step.apply(&document, &Matcher::parse("{}").unwrap()).unwrap(), r#"{"n":2}"#);
 }
 
 #[test]
 fn what_is_no_update_is_refused_with_its_place() {
-    let many = (0..=CHANGES).map(|n| format!("\"f{n}\":1")).collect::<Vec<_>>().join(",");
-    for (text, place) in [
+    let many = (0..=MAX_CHANGES).map(|n| format!("\"f{n}\":1")).collect::<Vec<_>>().join(",");
+    for (text, location) in [
         ("{}", "update"),
         ("[]", "update"),
         ("{\"$set\":{}}", "update"),
@@ -110,7 +110,7 @@ fn what_is_no_update_is_refused_with_its_place() {
         (&format!("{{{many}}}"), "update.f99"),
     ] {
         match Update::parse(text) {
-            Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, place, "{text}"),
+            Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, location, "{text}"),
             other => panic!("{text}: {other:?}"),
         }
     }
@@ -141,7 +141,7 @@ fn the_element_that_was_found_is_changed() {
     let text = r#"{"items":[{"sku":"a","n":1},{"sku":"b","n":1}]}"#;
     let updated = apply("d", text, r#"{"items.sku":"b"}"#, r#"{"$inc":{"items.$.n":5}}"#).unwrap();
     assert_eq!(updated, r#"{"items":[{"sku":"a","n":1},{"sku":"b","n":6}]}"#);
-    let begun = Document { id: "d", text: "{}", known: Known::default() };
+    let begun = Document { id: "d", text: "{}", metadata: Metadata::default() };
     let update = Update::parse(r#"{"$setOnInsert":{"a":1},"$set":{"b":2}}"#).unwrap();
     assert_eq!(update.insert(&begun).unwrap(), r#"{"a":1,"b":2}"#);
 }

@@ -1,4 +1,4 @@
-//! Documents of several collections of one service, written in one transaction. Layers use this that keep their own data in
+//! Documents of several collections of one service, written in one transaction. It serves layers that keep their own data in
 //! collections.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use meshstore_core::View;
 use super::Target;
 use crate::{Write, documents::access::Actor};
 
-/// See the module's text. Every document that is read is guarded.
+/// Collects reads and writes of documents into one transaction. Every document that is read is guarded.
 pub(crate) struct Batch<'v> {
     view: &'v View,
     actor: &'v Actor,
@@ -33,9 +33,9 @@ impl<'v> Batch<'v> {
     /// The key and the record of a document. Opens its collection on first use.
     fn find(&mut self, collection: &'static str, id: &str) -> Result<(&mut Target, Key, Option<Record>)> {
         let target = match self.targets.entry(collection) {
-            std::collections::btree_map::Entry::Occupied(opened) => opened.into_mut(),
-            std::collections::btree_map::Entry::Vacant(free) => {
-                free.insert(Target::open(self.view, self.actor, collection)?)
+            std::collections::btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            std::collections::btree_map::Entry::Vacant(entry) => {
+                entry.insert(Target::open(self.view, self.actor, collection)?)
             }
         };
         let key = target.collection.key(id);
@@ -52,7 +52,7 @@ impl<'v> Batch<'v> {
     pub(crate) fn get(&mut self, collection: &'static str, id: &str) -> Result<Option<String>> {
         let view = self.view;
         let (target, key, record) = self.find(collection, id)?;
-        record.map(|record| Ok(target.collection.opened(view, &key, &record)?.text().to_owned())).transpose()
+        record.map(|record| Ok(target.collection.decode(view, &key, &record)?.text().to_owned())).transpose()
     }
 
     /// Writes a document, or inserts it if it does not exist. Each can be written once. Errors: `InvalidArgument` if it is
@@ -62,14 +62,14 @@ impl<'v> Batch<'v> {
         let (target, key, record) = self.find(collection, id)?;
         match record {
             Some(record) => {
-                let owner = target.collection.opened(view, &key, &record)?.owner;
+                let owner = target.collection.decode(view, &key, &record)?.owner;
                 target.put(view, id, json, &record, &owner)
             }
             None => target.insert(view, Some(id), id, json).map(drop),
         }
     }
 
-    /// Deletes a document, and answers whether it existed. Errors: as of [`get`](Self::get).
+    /// Deletes a document, and returns whether it existed. Errors: see [`get`](Self::get).
     pub(crate) fn delete(&mut self, collection: &'static str, id: &str) -> Result<bool> {
         let (target, key, record) = self.find(collection, id)?;
         if record.is_some() {
@@ -78,9 +78,9 @@ impl<'v> Batch<'v> {
         Ok(record.is_some())
     }
 
-    /// `None` if there is nothing to write.
+    /// The transaction; `None` if there is nothing to write.
     pub(crate) fn write(self) -> Option<Write> {
-        let mut writes = self.targets.into_values().map(Target::all);
+        let mut writes = self.targets.into_values().map(Target::into_write);
         let all = writes.next()?;
         let all = writes.fold(all, Write::with);
         (!all.transaction.then.is_empty()).then_some(all)

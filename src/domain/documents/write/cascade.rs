@@ -27,71 +27,77 @@ use crate::{
     documents::{
         access::{
             self, Actor,
-            row_level::{self, Rows},
+            row_level::{self, RowFilter},
         },
         collection::Collection,
-        schema::{self, Released},
+        schema::{self, DeletionEffects},
     },
     policy,
 };
 
 /// What the caller may do with the documents of a collection that a deletion can reach.
-struct Rights {
-    /// Whether the caller may read the collection; `rows` may limit that to some documents.
-    reads: bool,
-    writes: bool,
-    rows: Option<Rows>,
+struct Permissions {
+    /// Whether the caller may read the collection; `row_filter` may limit that to some documents.
+    may_read: bool,
+    may_write: bool,
+    row_filter: Option<RowFilter>,
 }
 
-/// See the module's text.
-pub(super) struct Reach<'a> {
+/// Authorises the effects of a deletion on the documents that refer to the deleted ones.
+pub(super) struct Cascade<'a> {
     view: &'a View,
     /// `None`: the documents have expired by a retention policy, and there is no caller.
     actor: Option<&'a Actor>,
     /// Whether the actor administers the collection from which it deletes.
     administers: bool,
-    from: &'a Collection,
+    origin: &'a Collection,
     /// The collections that may be reached, by the scopes of their documents.
-    around: &'a BTreeMap<u32, Collection>,
-    rights: BTreeMap<u32, Rights>,
+    collections: &'a BTreeMap<u32, Collection>,
+    permissions: BTreeMap<u32, Permissions>,
     guards: Vec<Compare>,
 }
 
-impl<'a> Reach<'a> {
+impl<'a> Cascade<'a> {
     pub(super) fn new(
         view: &'a View,
         actor: Option<&'a Actor>,
-        from: &'a Collection,
-        around: &'a BTreeMap<u32, Collection>,
+        origin: &'a Collection,
+        collections: &'a BTreeMap<u32, Collection>,
     ) -> Result<Self> {
-        let administers = actor.map_or(Ok(true), |actor| access::administers(view, actor, from.name()))?;
-        let mut rights = BTreeMap::new();
+        let administers = actor.map_or(Ok(true), |actor| access::administers(view, actor, origin.name()))?;
+        let mut permissions = BTreeMap::new();
         let mut guards = Vec::new();
-        if let Some(actor) = actor.filter(|_| !around.is_empty()) {
-            for (scope, one) in around {
-                let may = |needed| match access::check_other(view, actor, one.name(), needed) {
+        if let Some(actor) = actor.filter(|_| !collections.is_empty()) {
+            for (scope, other) in collections {
+                let may = |needed| match access::check_indirect(view, actor, other.name(), needed) {
                     Err(Error::PermissionDenied(_)) => Ok(None),
                     checked => checked.map(Some),
                 };
-                let reads = may(Permission::Read)?.is_some();
-                let writes = may(Permission::Write)?;
-                let granted = writes.clone().flatten();
-                let writes = writes.is_some();
-                guards.extend(granted.filter(|_| !administers));
-                rights.insert(*scope, Rights { reads, writes, rows: row_level::of(view, actor, one)? });
+                let may_read = may(Permission::Read)?.is_some();
+                let may_write = may(Permission::Write)?;
+                let grant_guard = may_write.clone().flatten();
+                let may_write = may_write.is_some();
+                guards.extend(grant_guard.filter(|_| !administers));
+                permissions.insert(
+                    *scope,
+                    Permissions { may_read, may_write, row_filter: row_level::row_filter(view, actor, other)? },
+                );
             }
             guards.push(policy::unchanged(view));
         }
-        Ok(Self { view, actor, administers, from, around, rights, guards })
+        Ok(Self { view, actor, administers, origin, collections, permissions, guards })
     }
 
-    fn rights(&self, key: &Key) -> Option<&Rights> {
-        self.rights.get(&key.scope().scope)
+    fn permissions(&self, key: &Key) -> Option<&Permissions> {
+        self.permissions.get(&key.scope().scope)
     }
 
     /// The scopes whose documents must not be named to the caller.
-    pub(super) fn hidden(&self) -> Vec<u32> {
-        let hidden = self.rights.iter().filter(|(_, Rights { reads, rows, .. })| !reads || rows.is_some());
+    pub(super) fn hidden_scopes(&self) -> Vec<u32> {
+        let hidden = self
+            .permissions
+            .iter()
+            .filter(|(_, Permissions { may_read, row_filter, .. })| !may_read || row_filter.is_some());
         hidden.map(|(scope, _)| *scope).collect()
     }
 
@@ -102,42 +108,46 @@ impl<'a> Reach<'a> {
             return Ok(());
         }
         let Some(actor) = self.actor else { return Ok(()) };
-        let Some(Rights { reads, writes, rows }) = self.rights(referrer) else { return Ok(()) };
-        let is_seen = match (rows, self.view.record(referrer)?) {
-            _ if !reads => false,
-            (Some(rows), Some(record)) => rows.sees(&source.opened(self.view, referrer, &record)?.document(&record)),
+        let Some(Permissions { may_read, may_write, row_filter }) = self.permissions(referrer) else { return Ok(()) };
+        let is_visible = match (row_filter, self.view.record(referrer)?) {
+            _ if !may_read => false,
+            (Some(row_filter), Some(record)) => {
+                row_filter.sees(&source.decode(self.view, referrer, &record)?.document(&record))
+            }
             _ => true,
         };
-        if is_seen && *writes {
+        if is_visible && *may_write {
             return Ok(());
         }
-        let target = (target.scope() == self.from.documents()).then(|| document_id(target));
-        if !is_seen {
+        let target = (target.scope() == self.origin.documents()).then(|| document_id(target));
+        if !is_visible {
             return Err(held(target.as_deref(), None));
         }
-        let who = actor.name();
-        let what = document_id(referrer);
+        let caller = actor.name();
+        let referrer_id = document_id(referrer);
         let source = source.name();
         Err(Error::PermissionDenied(format!(
-            "{who} may not delete {}: {what} of {source} refers to it and would be deleted or changed too, which \
+            "{caller} may not delete {}: {referrer_id} of {source} refers to it and would be deleted or changed too, which \
              needs `write` on {source}",
             target.as_deref().unwrap_or("the documents that would be deleted with it")
         )))
     }
 
-    /// The guards of the deletion: the caller's permissions, and that no document has come to refer to a deleted one which
-    /// the caller may not delete.
+    /// Guards that the caller's permissions are unchanged, and that no new referrer appears in a collection where the caller
+    /// may not delete everything.
     pub(super) fn guards(&mut self) -> Vec<Compare> {
         let mut guards = std::mem::take(&mut self.guards);
         if self.administers {
             return guards;
         }
         let revision = self.view.revision();
-        guards.push(Compare::unchanged_since(schema::relations(), revision));
-        for (scope, source) in self.around {
+        guards.push(Compare::unchanged_since(schema::relations_scope(), revision));
+        for (scope, source) in self.collections {
             let cascades = |schema: &schema::Schema| schema.references().any(|(.., mode)| mode == OnDelete::Cascade);
-            let is_bound = |Rights { reads, writes, rows }: &Rights| !reads || !writes || rows.is_some();
-            if source.schema().is_some_and(cascades) && self.rights.get(scope).is_some_and(is_bound) {
+            let is_restricted = |Permissions { may_read, may_write, row_filter }: &Permissions| {
+                !may_read || !may_write || row_filter.is_some()
+            };
+            if source.schema().is_some_and(cascades) && self.permissions.get(scope).is_some_and(is_restricted) {
                 guards.push(Compare::unchanged_since(source.documents(), revision));
             }
         }
@@ -146,24 +156,29 @@ impl<'a> Reach<'a> {
 
     /// How many documents are deleted or changed in each collection, beginning with the one from which the call deletes; and
     /// how many of the deleted ones are hidden from the caller.
-    pub(super) fn counted(&self, Released { gone, changed }: &Released) -> (Vec<AffectedCollection>, u64) {
+    pub(super) fn count_affected(
+        &self,
+        DeletionEffects { deleted, rewritten }: &DeletionEffects,
+    ) -> (Vec<AffectedCollection>, u64) {
         let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
-        for key in gone.iter().chain(changed.iter().map(|one| &one.key)) {
+        for key in deleted.iter().chain(rewritten.iter().map(|other| &other.key)) {
             *counts.entry(key.scope().scope).or_default() += 1;
         }
-        let own = self.from.documents().scope;
+        let origin_scope = self.origin.documents().scope;
         let first = AffectedCollection {
-            collection: self.from.name().into(),
-            count: counts.remove(&own).unwrap_or_default(),
+            collection: self.origin.name().into(),
+            count: counts.remove(&origin_scope).unwrap_or_default(),
             allowed_by: "",
         };
         let others = counts.into_iter().filter_map(|(scope, count)| {
-            let collection = self.around.get(&scope)?.name().to_owned();
+            let collection = self.collections.get(&scope)?.name().to_owned();
             Some(AffectedCollection { allowed_by: self.allowed_by(&collection), collection, count })
         });
-        let hidden = gone.iter().filter(|key| {
-            key.scope().scope != own
-                && self.rights(key).is_some_and(|Rights { reads, rows, .. }| !reads || rows.is_some())
+        let hidden = deleted.iter().filter(|key| {
+            key.scope().scope != origin_scope
+                && self
+                    .permissions(key)
+                    .is_some_and(|Permissions { may_read, row_filter, .. }| !may_read || row_filter.is_some())
         });
         (std::iter::once(first).chain(others).collect(), hidden.count() as u64)
     }

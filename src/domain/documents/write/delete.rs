@@ -7,22 +7,21 @@ use meshstore_api::{
 use meshstore_core::View;
 
 use super::{
-    cascade::Reach,
-    check_revision, matched,
-    target::{AROUND, Target},
-    which,
+    cascade::Cascade,
+    check_revision, find_matches, parse_required_filter,
+    target::{KEY_OVERHEAD, Target},
 };
 use crate::{
     Write,
     documents::{
         access::Actor,
         collection::Collection,
-        schema::{self, Changed},
+        schema::{self, NulledReferrer},
     },
 };
 
-/// Deletes the documents that a filter matches. Also answers how many others are deleted with them that the actor is not told
-/// of.
+/// Deletes the documents that a filter matches: at most `limit`, or all with 0. Also returns the number of cascaded deletions
+/// that are hidden from the actor.
 ///
 /// Errors: `InvalidArgument`, of `documents` if they are too many; `NotFound` for the collection; `PermissionDenied`;
 /// `ConditionFailed`.
@@ -34,17 +33,16 @@ pub fn delete_documents(
     limit: u64,
     if_revision: Option<u64>,
 ) -> Result<(Option<Write>, u64)> {
-    let matcher = which(filter)?;
+    let matcher = parse_required_filter(filter)?;
     let target = Target::open(view, actor, name)?;
-    let found = matched(view, &target, &matcher, limit)?;
+    let found = find_matches(view, &target, &matcher, limit)?;
     found.iter().try_for_each(|(key, record)| check_revision(view, &target, key, record, if_revision))?;
-    without(view, target, Some(actor), &found)
+    delete_records(view, target, Some(actor), &found)
 }
 
-/// The write that deletes these documents, guarded by their being unchanged; `None` if there are none. Documents that refer
-/// to them by fields which become null are written anew. Also answers how many documents are deleted that the actor is not
-/// told of.
-fn without(
+/// The write that deletes these documents if they are unchanged, and rewrites their `setNull` referrers; `None` if there are
+/// no documents. Also returns the number of cascaded deletions that are hidden from the actor.
+fn delete_records(
     view: &View,
     mut target: Target,
     actor: Option<&Actor>,
@@ -55,29 +53,30 @@ fn without(
     }
     for (key, record) in found {
         target.guard(key, Some(record))?;
-        target.weigh(key.as_bytes().len() + AROUND)?;
+        target.reserve_bytes(key.as_bytes().len() + KEY_OVERHEAD)?;
         target.operations.push(Operation::Delete { key: key.clone() });
     }
-    let going: Vec<Key> = found.iter().map(|(key, _)| key.clone()).collect();
+    let roots: Vec<Key> = found.iter().map(|(key, _)| key.clone()).collect();
     let collection = target.collection.clone();
-    let around = schema::around(view, &collection)?;
-    let mut reach = Reach::new(view, actor, &collection, &around)?;
-    let released =
-        schema::release(view, &around, &going, |source, deleted, referrer| reach.check(source, deleted, referrer))?;
-    let (reached, hidden) = reach.counted(&released);
-    target.guards.extend(reach.guards());
-    let mut write = self::released(view, target.all(), released.changed)?;
+    let collections = schema::referring_collections(view, &collection)?;
+    let mut cascade = Cascade::new(view, actor, &collection, &collections)?;
+    let effects = schema::deletion_effects(view, &collections, &roots, |source, deleted, referrer| {
+        cascade.check(source, deleted, referrer)
+    })?;
+    let (reached, hidden) = cascade.count_affected(&effects);
+    target.guards.extend(cascade.guards());
+    let mut write = rewrite_referrers(view, target.into_write(), effects.rewritten)?;
     write.reached = reached;
-    write.meaning.hidden.extend(reach.hidden());
+    write.meaning.hidden.extend(cascade.hidden_scopes());
     write.meaning.deleted_from = Some(collection.documents().scope);
     Ok((Some(write), hidden))
 }
 
-/// Whether a deletion from a collection may delete others that the actor is not told of. Errors: `NotFound`.
-pub fn hides(view: &View, actor: &Actor, name: &str) -> Result<bool> {
+/// Whether a deletion from a collection can cascade to documents that are hidden from the actor. Errors: `NotFound`.
+pub fn may_delete_hidden(view: &View, actor: &Actor, name: &str) -> Result<bool> {
     let collection = Collection::existing(view, &actor.full_name(name)?)?;
-    let around = schema::around(view, &collection)?;
-    Ok(!Reach::new(view, Some(actor), &collection, &around)?.hidden().is_empty())
+    let collections = schema::referring_collections(view, &collection)?;
+    Ok(!Cascade::new(view, Some(actor), &collection, &collections)?.hidden_scopes().is_empty())
 }
 
 /// Deletes documents that have expired by a retention policy. There is no caller whose permissions would matter. Errors:
@@ -88,25 +87,25 @@ pub(in crate::documents) fn expire(
     found: &[(Key, Record)],
 ) -> Result<Option<Write>> {
     let owner = collection.owner().to_owned();
-    without(view, Target::released(collection, &owner), None, found).map(|(write, _)| write)
+    delete_records(view, Target::without_access_check(collection, &owner), None, found).map(|(write, _)| write)
 }
 
-/// Adds the documents that lose a reference to a deletion.
-fn released(view: &View, mut write: Write, changed: Vec<Changed>) -> Result<Write> {
-    for Changed { collection, key, record, json } in changed {
+/// Extends a deletion by the writes of the documents that lose a reference.
+fn rewrite_referrers(view: &View, mut write: Write, rewritten: Vec<NulledReferrer>) -> Result<Write> {
+    for NulledReferrer { collection, key, record, json } in rewritten {
         let id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
-        let owner = collection.opened(view, &key, &record)?.owner;
-        let mut target = Target::released(collection, &owner);
+        let owner = collection.decode(view, &key, &record)?.owner;
+        let mut target = Target::without_access_check(collection, &owner);
         target.put(view, &id, &json, &record, &owner)?;
         target.guard(&key, Some(&record))?;
-        write = write.with(target.all());
+        write = write.with(target.into_write());
     }
     Ok(write)
 }
 
 /// The number of deleted documents in an outcome, less the `hidden` ones that the caller is not told of. If that number is no
 /// longer known (`None`), only documents that were to be deleted count, and not those deleted with them.
-pub fn deleted(outcome: Option<&Outcome>, hidden: Option<u64>) -> u64 {
+pub fn deleted_count(outcome: Option<&Outcome>, hidden: Option<u64>) -> u64 {
     let results = match outcome {
         Some(Outcome::Applied { results, .. }) => results.as_slice(),
         _ => &[],

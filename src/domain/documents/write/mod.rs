@@ -1,7 +1,7 @@
 //! Writes: each call that inserts, changes, replaces or deletes documents becomes one transaction.
 //!
 //! The documents that a filter matches are found on the view, and each is guarded. If one has changed when the transaction is
-//! applied, the call is decided anew. Documents that begin to match meanwhile are missed, as with every update that goes
+//! applied, the call is decided again. Documents that begin to match meanwhile are missed, as with every update that goes
 //! through documents one by one. An upsert that inserts because nothing matched is guarded by the new document's id if the
 //! filter names it, and else by the last change of the whole collection.
 //!
@@ -29,48 +29,50 @@ use meshstore_api::{
 use meshstore_core::View;
 
 pub(super) use self::delete::expire;
-pub use self::delete::{delete_documents, deleted, hides};
+pub use self::delete::{delete_documents, deleted_count, may_delete_hidden};
 use self::target::{Target, check_id};
 pub(crate) use self::{
     batch::Batch,
     target::{ANOTHER, document_id, held, taken},
 };
+#[doc(hidden)] // Released name.
+pub use self::{deleted_count as deleted, may_delete_hidden as hides, modified_from_outcome as modified_before};
 #[expect(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
 pub use super::compat::{answered, delete, insert, replace};
 use super::{
     access::Actor,
     collection::Collection,
+    decode_document,
     filter::Matcher,
     json::{
         extended,
-        path::{self, Document, ID, Known, Path},
+        path::{self, Document, ID, Metadata, Path},
         tree::{Tree, write_name},
     },
-    parse,
-    read::{Documents, Order, missing, projection::Projection},
+    read::{Documents, Order, not_found, projection::Projection},
     update::Update,
 };
 use crate::{Write, check, json, list::successor, search::Paging};
 
-/// Most documents that one call changes: each needs a guard, and a transaction has room for so many.
-const CHANGED: usize = limits::COMPARES - 96;
-/// Most bytes of documents that one call changes or deletes: all of them are in memory at once, and apply limits what one
+/// Maximum number of documents that one call changes: each needs a guard, and the guards of a transaction are limited.
+const MAX_CHANGED_DOCUMENTS: usize = limits::COMPARES - 96;
+/// Maximum bytes of documents that one call changes or deletes: all of them are in memory at once, and apply limits what one
 /// transaction replaces.
 pub const CHANGED_BYTES: usize = 32 << 20;
 
 /// Splits a document into its id, if it contains one, and its text without the id. Errors: `InvalidArgument`.
-fn taken_apart(document: &str) -> Result<(Option<String>, String)> {
+fn split_id(document: &str) -> Result<(Option<String>, String)> {
     json::check("document", document)?;
     json::check_readable("document", document)?;
-    let document = extended::plain("document", document)?;
+    let document = extended::to_plain_json("document", document)?;
     let document = document.as_ref();
-    let wrong = |value: &str, rule: &str| Error::invalid("document", value, rule);
+    let invalid = |value: &str, rule: &str| Error::invalid("document", value, rule);
     if !document.trim_start().starts_with('{') {
-        return Err(wrong("", "must be a JSON object"));
+        return Err(invalid("", "must be a JSON object"));
     }
-    let members = Tree::members(document).map_err(|_| wrong("", "must have names that are UTF-8"))?;
-    if let Some((name, _)) = members.iter().find(|(name, _)| name.starts_with('$') || path::is_known(name)) {
+    let members = Tree::members(document).map_err(|_| invalid("", "must have names that are UTF-8"))?;
+    if let Some((name, _)) = members.iter().find(|(name, _)| name.starts_with('$') || path::is_builtin(name)) {
         let rule = if name.starts_with('$') {
             "must not begin with $"
         } else {
@@ -124,10 +126,10 @@ pub fn insert_documents(
     let mut target = Target::open(view, actor, name)?;
     let mut items = Vec::with_capacity(documents.len());
     for NewDocument { json, id } in documents {
-        let (id, inserted) = match taken_apart(json) {
-            Ok((own, text)) => match target.insert(view, own.as_deref(), id, &text) {
+        let (id, inserted) = match split_id(json) {
+            Ok((explicit_id, text)) => match target.insert(view, explicit_id.as_deref(), id, &text) {
                 Ok(id) => (id, Ok(())),
-                Err(error) => (own.unwrap_or_else(|| id.clone()), Err(error)),
+                Err(error) => (explicit_id.unwrap_or_else(|| id.clone()), Err(error)),
             },
             Err(error) => (String::new(), Err(error)),
         };
@@ -149,7 +151,7 @@ pub fn insert_documents(
 impl Inserts {
     /// Whether an outcome is that of these inserts, and not of another attempt of the call.
     pub fn is_of(&self, outcome: Option<&Outcome>) -> bool {
-        written(outcome).eq(self.items.iter().filter(|(_, error)| error.is_none()).map(|(id, _)| id.clone()))
+        written_ids(outcome).eq(self.items.iter().filter(|(_, error)| error.is_none()).map(|(id, _)| id.clone()))
     }
 
     /// The result of each document. `found` is `None` if only the outcome of an earlier attempt is known.
@@ -162,29 +164,31 @@ impl Inserts {
             return items.into_iter().map(item).collect();
         }
         // Documents that named no id got new ones, in their order.
-        let written: Vec<String> = written(outcome).collect();
-        let owns: Vec<Option<String>> =
-            documents.iter().map(|document| taken_apart(&document.json).ok().and_then(|(own, _)| own)).collect();
-        let named: HashSet<&String> = owns.iter().flatten().collect();
+        let written: Vec<String> = written_ids(outcome).collect();
+        let explicit_ids: Vec<Option<String>> = documents
+            .iter()
+            .map(|document| split_id(&document.json).ok().and_then(|(explicit_id, _)| explicit_id))
+            .collect();
+        let named: HashSet<&String> = explicit_ids.iter().flatten().collect();
         let mut new = written.iter().filter(|id| !named.contains(id));
-        let there: HashSet<&String> = written.iter().collect();
-        let result = |own: &Option<String>| {
-            let id = match own {
-                Some(id) => Some(id).filter(|id| there.contains(id)),
+        let inserted: HashSet<&String> = written.iter().collect();
+        let result = |explicit_id: &Option<String>| {
+            let id = match explicit_id {
+                Some(id) => Some(id).filter(|id| inserted.contains(id)),
                 None => new.next(),
             };
             let lost = "it was not inserted by the first attempt of this call";
             match id {
                 Some(id) => Inserted { id: id.clone(), error: String::new() },
-                None => Inserted { id: own.clone().unwrap_or_default(), error: lost.into() },
+                None => Inserted { id: explicit_id.clone().unwrap_or_default(), error: lost.into() },
             }
         };
-        owns.iter().map(result).collect()
+        explicit_ids.iter().map(result).collect()
     }
 }
 
 /// The ids of the documents that a transaction wrote.
-fn written(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
+fn written_ids(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
     let results = match outcome {
         Some(Outcome::Applied { results, .. }) => results.as_slice(),
         _ => &[],
@@ -199,23 +203,23 @@ fn written(outcome: Option<&Outcome>) -> impl Iterator<Item = String> {
 
 /// The documents that a filter matches, in the order of their ids: at most `limit`, or all with 0. Errors: `InvalidArgument`
 /// if they are more than one transaction can change.
-fn matched(view: &View, target: &Target, matcher: &Matcher, limit: u64) -> Result<Vec<(Key, Record)>> {
+fn find_matches(view: &View, target: &Target, matcher: &Matcher, limit: u64) -> Result<Vec<(Key, Record)>> {
     let order = Order::default();
     let projection = Projection::default();
     let mut found = Vec::new();
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let most = if limit == 0 { CHANGED } else { limit.min(CHANGED) };
+    let max = if limit == 0 { MAX_CHANGED_DOCUMENTS } else { limit.min(MAX_CHANGED_DOCUMENTS) };
     let mut bytes = 0;
-    let among = target.among(matcher);
-    Documents::new(&target.collection, &among, &order, &projection).visit(view, |key, record| {
+    let restricted = target.restrict(matcher);
+    Documents::new(&target.collection, &restricted, &order, &projection).visit(view, |key, record| {
         bytes += record.value.len();
-        if found.len() == most || bytes > CHANGED_BYTES {
-            // The caller's own limit is reached, so this is no error.
+        if found.len() == max || bytes > CHANGED_BYTES {
+            // The caller's own limit is reached, so this is not an error.
             if found.len() == limit {
                 return Ok(false);
             }
             let rule = format!(
-                "must be at most {CHANGED} documents and {CHANGED_BYTES} bytes in one transaction; change more of \
+                "must be at most {MAX_CHANGED_DOCUMENTS} documents and {CHANGED_BYTES} bytes in one transaction; change more of \
                  them in batches (`--in-batches`)"
             );
             return Err(Error::invalid("documents", "more match", rule));
@@ -227,60 +231,68 @@ fn matched(view: &View, target: &Target, matcher: &Matcher, limit: u64) -> Resul
 }
 
 /// Parses the filter of the documents that a call changes or deletes. Errors: `InvalidArgument`, also if it is empty.
-fn which(filter: &str) -> Result<Matcher> {
+fn parse_required_filter(filter: &str) -> Result<Matcher> {
     document::check_said(filter)?;
     Matcher::parse(filter)
 }
 
-fn check_revision(view: &View, target: &Target, key: &Key, record: &Record, wanted: Option<u64>) -> Result<()> {
-    let Some(wanted) = wanted else { return Ok(()) };
-    let opened = target.collection.opened(view, key, record)?;
-    let revision = opened.revision(record);
-    if wanted == revision {
+/// Checks `if_revision` against an existing document. Errors: `ConditionFailed`.
+fn check_revision(view: &View, target: &Target, key: &Key, record: &Record, if_revision: Option<u64>) -> Result<()> {
+    let Some(if_revision) = if_revision else { return Ok(()) };
+    let decoded = target.collection.decode(view, key, record)?;
+    let revision = decoded.revision(record);
+    if if_revision == revision {
         return Ok(());
     }
     let name = target.collection.name();
-    Err(Error::ConditionFailed(format!("{} in {name} (it has revision {revision})", opened.id)))
+    Err(Error::ConditionFailed(format!("{} in {name} (it has revision {revision})", decoded.id)))
 }
 
 /// Checks `if_revision` when no document matches: only 0, or none, is met then. Errors: `ConditionFailed`.
-fn check_none(target: &Target, wanted: Option<u64>) -> Result<()> {
-    match wanted {
-        Some(wanted) if wanted > 0 => {
+fn check_revision_if_absent(target: &Target, if_revision: Option<u64>) -> Result<()> {
+    match if_revision {
+        Some(if_revision) if if_revision > 0 => {
             Err(Error::ConditionFailed(format!("a document of {} (none matches)", target.collection.name())))
         }
         _ => Ok(()),
     }
 }
 
-/// Inserts a document because none matches: the values that the filter demands by equality, changed by the update. Answers
+/// Inserts a document because none matches: the values that the filter demands by equality, changed by the update. Returns
 /// its id.
-fn upserted(view: &View, target: &mut Target, matcher: &Matcher, update: &Update, new_id: &str) -> Result<String> {
+fn insert_for_upsert(
+    view: &View,
+    target: &mut Target,
+    matcher: &Matcher,
+    update: &Update,
+    new_id: &str,
+) -> Result<String> {
     let mut tree = Tree::text("{}");
     let mut id = None;
     for (path, value) in matcher.equalities() {
         match path {
             Path::Id => {
-                let text = path::text_of(value);
+                let text = path::to_json(value);
                 id = Some(
                     serde_json::from_str::<String>(&text).map_err(|_| Error::invalid(ID, text, "must be a string"))?,
                 );
             }
-            Path::Known(_) => {}
-            Path::Of(path) => {
-                let wrong = |why| Error::invalid("filter", path::joined(path), format!("cannot be created: {why}"));
-                *tree.make(path).map_err(wrong)? = Tree::text(path::text_of(value));
+            Path::Builtin(_) => {}
+            Path::Member(path) => {
+                let invalid =
+                    |why| Error::invalid("filter", path::to_dotted(path), format!("cannot be created: {why}"));
+                *tree.get_or_create(path).map_err(invalid)? = Tree::text(path::to_json(value));
             }
         }
     }
-    let named = id.is_some();
+    let has_explicit_id = id.is_some();
     let new = id.as_deref().unwrap_or(new_id);
-    let beginning = tree.to_text();
-    let known = Known { moments: target.collection.moments(), ..Known::default() };
-    let text = update.insert(&Document { id: new, text: &beginning, known })?;
+    let seed = tree.to_text();
+    let metadata = Metadata { datetimes: target.collection.datetimes(), ..Metadata::default() };
+    let text = update.insert(&Document { id: new, text: &seed, metadata })?;
     json::check_readable("filter", &text)?;
     let id = target.insert(view, id.as_deref(), new_id, &text)?;
-    if !named {
+    if !has_explicit_id {
         target.guards.push(Compare::unchanged_since(target.collection.documents(), view.revision()));
     }
     Ok(id)
@@ -298,25 +310,25 @@ pub fn update(
     modification: &Modification,
 ) -> Result<(Option<Write>, Modified)> {
     let Modification { filter, update, upsert, new_id, limit, if_revision } = modification;
-    let matcher = which(filter)?;
-    let update = Update::asked(update, new_id)?;
+    let matcher = parse_required_filter(filter)?;
+    let update = Update::parse_request(update, new_id)?;
     let mut target = Target::open(view, actor, name)?;
-    let found = matched(view, &target, &matcher, *limit)?;
+    let found = find_matches(view, &target, &matcher, *limit)?;
     let mut modified = Modified { matched: found.len() as u64, ..Modified::default() };
     for (key, record) in &found {
         check_revision(view, &target, key, record, *if_revision)?;
-        modified.modified += u64::from(change_one(view, &mut target, key, record, &matcher, &update)?);
+        modified.modified += u64::from(update_one(view, &mut target, key, record, &matcher, &update)?);
     }
     if found.is_empty() && *upsert {
-        check_none(&target, *if_revision)?;
-        modified.upserted_id = upserted(view, &mut target, &matcher, &update, new_id)?;
+        check_revision_if_absent(&target, *if_revision)?;
+        modified.upserted_id = insert_for_upsert(view, &mut target, &matcher, &update, new_id)?;
     }
     Ok((target.write(), modified))
 }
 
-/// Changes a document, and answers whether its content differs now. A document with a time to live is written even if it does
+/// Changes a document, and returns whether its content differs now. A document with a time to live is written even if it does
 /// not, since each write restarts that time.
-fn change_one(
+fn update_one(
     view: &View,
     target: &mut Target,
     key: &Key,
@@ -324,7 +336,7 @@ fn change_one(
     matcher: &Matcher,
     update: &Update,
 ) -> Result<bool> {
-    let before = target.collection.opened(view, key, record)?;
+    let before = target.collection.decode(view, key, record)?;
     let text = update.apply(&before.document(record), matcher)?;
     let differs = !json::is_same(&text, before.text());
     if differs || target.collection.ttl_ms().is_some() {
@@ -334,29 +346,29 @@ fn change_one(
     Ok(differs)
 }
 
-/// What an earlier attempt did, as far as its outcome tells. Documents that matched but did not change are not in the
-/// outcome, so they are not counted.
-pub fn modified_before(outcome: Option<&Outcome>) -> Modified {
+/// Reconstructs the counts of an earlier attempt of an update from its outcome. Documents that matched but did not change are
+/// not in the outcome, so they are not counted.
+pub fn modified_from_outcome(outcome: Option<&Outcome>) -> Modified {
     let results = match outcome {
         Some(Outcome::Applied { results, .. }) => results.as_slice(),
         _ => &[],
     };
-    let mut before = Modified::default();
+    let mut modified = Modified::default();
     for result in results {
         match result {
             OperationResult::Put { key, version: 1 } if key.scope().keyspace == keyspace::DOCUMENTS => {
-                before.upserted_id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
+                modified.upserted_id = String::from_utf8_lossy(&key.user_bytes()).into_owned();
             }
             OperationResult::Put { .. } => {
-                before.matched += 1;
-                before.modified += 1;
+                modified.matched += 1;
+                modified.modified += 1;
             }
             // The one document that was found did not change: the transaction only read it.
-            OperationResult::Records(records) if results.len() == 1 => before.matched = records.len() as u64,
+            OperationResult::Records(records) if results.len() == 1 => modified.matched = records.len() as u64,
             _ => {}
         }
     }
-    before
+    modified
 }
 
 /// A request to replace a whole document.
@@ -379,25 +391,25 @@ pub struct Replacement<'a> {
 pub fn replace_document(view: &View, actor: &Actor, name: &str, replacement: &Replacement<'_>) -> Result<Write> {
     let Replacement { id, document, if_revision, upsert } = *replacement;
     check_id(id)?;
-    let (own, text) = taken_apart(document)?;
-    if let Some(own) = own.filter(|own| own != id) {
-        return Err(Error::invalid(ID, own, format!("must be {id}, or be left out")));
+    let (explicit_id, text) = split_id(document)?;
+    if let Some(explicit_id) = explicit_id.filter(|explicit_id| explicit_id != id) {
+        return Err(Error::invalid(ID, explicit_id, format!("must be {id}, or be left out")));
     }
     let mut target = Target::open(view, actor, name)?;
     let key = target.collection.key(id);
     let record = view.record(&key)?;
-    let seen = match &record {
-        Some(record) => target.sees(&target.collection.opened(view, &key, record)?.document(record)),
+    let is_visible = match &record {
+        Some(record) => target.sees(&target.collection.decode(view, &key, record)?.document(record)),
         None => false,
     };
-    match record.filter(|_| seen) {
+    match record.filter(|_| is_visible) {
         Some(record) => {
             check_revision(view, &target, &key, &record, if_revision)?;
-            let owner = target.collection.opened(view, &key, &record)?.owner;
+            let owner = target.collection.decode(view, &key, &record)?.owner;
             target.put(view, id, &text, &record, &owner)?;
             target.guard(&key, Some(&record))?;
         }
-        None if !upsert => return Err(missing(&target.collection, id)),
+        None if !upsert => return Err(not_found(&target.collection, id)),
         None if if_revision.is_some_and(|revision| revision > 0) => {
             let name = target.collection.name();
             return Err(Error::ConditionFailed(format!("{id} in {name} (it does not exist)")));
@@ -407,33 +419,33 @@ pub fn replace_document(view: &View, actor: &Actor, name: &str, replacement: &Re
     target.write().ok_or_else(|| Error::Unexpected("a replacement that writes nothing".into()))
 }
 
-/// Changes the first document that a filter matches, and answers it as it was before, or as it is after the change.
+/// Changes the first document that a filter matches, and returns it as it was before, or as it is after the change.
 ///
-/// Errors: as of [`update`].
+/// Errors: see [`update`].
 pub fn find_and_update(
     view: &View,
     actor: &Actor,
     name: &str,
-    wanted: &FindAndUpdate,
+    request: &FindAndUpdate,
 ) -> Result<(Option<Write>, Modified)> {
-    let FindAndUpdate { modification, sort, before } = wanted;
+    let FindAndUpdate { modification, sort, before } = request;
     let Modification { filter, update, upsert, new_id, if_revision, .. } = modification;
-    let matcher = which(filter)?;
-    let update = Update::asked(update, new_id)?;
+    let matcher = parse_required_filter(filter)?;
+    let update = Update::parse_request(update, new_id)?;
     let order = Order::parse(sort)?;
     let mut target = Target::open(view, actor, name)?;
     let projection = Projection::default();
     let terms = Paging::new(Some(1), 0, "", 0, !order.is_empty())?;
-    let among = target.among(&matcher);
-    let first = Documents::new(&target.collection, &among, &order, &projection).page(view, &terms)?;
+    let restricted = target.restrict(&matcher);
+    let first = Documents::new(&target.collection, &restricted, &order, &projection).page(view, &terms)?;
     let mut modified = Modified::default();
     let key = match first.items.first() {
         Some(first) => {
             let key = target.collection.key(&first.id);
-            let record = view.record(&key)?.ok_or_else(|| missing(&target.collection, &first.id))?;
+            let record = view.record(&key)?.ok_or_else(|| not_found(&target.collection, &first.id))?;
             check_revision(view, &target, &key, &record, *if_revision)?;
             modified.matched = 1;
-            if change_one(view, &mut target, &key, &record, &matcher, &update)? {
+            if update_one(view, &mut target, &key, &record, &matcher, &update)? {
                 modified.modified = 1;
             } else {
                 target.guard(&key, Some(&record))?;
@@ -441,8 +453,8 @@ pub fn find_and_update(
             key
         }
         None if *upsert => {
-            check_none(&target, *if_revision)?;
-            modified.upserted_id = upserted(view, &mut target, &matcher, &update, new_id)?;
+            check_revision_if_absent(&target, *if_revision)?;
+            modified.upserted_id = insert_for_upsert(view, &mut target, &matcher, &update, new_id)?;
             target.collection.key(&modified.upserted_id)
         }
         None => return Ok((None, modified)),
@@ -476,11 +488,13 @@ pub fn returned_document(
         _ => None,
     });
     let Some((key, record)) = read else { return Ok(None) };
-    let broken = |fault: Fault| Error::Unexpected(fault.to_string());
-    let opened = match Collection::find(view, &actor.full_name(name)?)? {
-        Some(collection) if collection.documents() == key.scope() => collection.read(key, record).map_err(broken)??,
+    let corrupt = |fault: Fault| Error::Unexpected(fault.to_string());
+    let decoded = match Collection::find(view, &actor.full_name(name)?)? {
+        Some(collection) if collection.documents() == key.scope() => {
+            collection.try_decode(key, record).map_err(corrupt)??
+        }
         // The collection has been dropped since: the document is shown as it was written.
-        _ => parse(key, record).map_err(broken)?,
+        _ => decode_document(key, record).map_err(corrupt)?,
     };
-    Ok(Some(opened.shown(record, &projection)))
+    Ok(Some(decoded.into_response(record, &projection)))
 }

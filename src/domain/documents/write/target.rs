@@ -19,19 +19,19 @@ use crate::{
     documents::{
         access::{
             self, Actor,
-            row_level::{self, Among, Rows},
+            row_level::{self, RestrictedFilter, RowFilter},
         },
         collection::{Collection, migrating},
         filter::Matcher,
         index,
-        json::path::{Document, ID, Known},
-        schema::{Link, refused},
+        json::path::{Document, ID, Metadata},
+        schema::{Link, violation_error},
     },
     json, policy,
 };
 
-/// Bytes that a guard or a deletion counts in a transaction beside its key.
-pub(super) const AROUND: usize = 24;
+/// Bytes that a guard, deletion or index entry adds to a transaction in addition to its key.
+pub(super) const KEY_OVERHEAD: usize = 24;
 
 /// The stored version of a document that is being overwritten.
 struct Existing<'a> {
@@ -40,21 +40,21 @@ struct Existing<'a> {
 }
 
 /// A document, ready to be written.
-struct Sealed {
+struct PreparedDocument {
     put: Put,
     /// The documents that it refers to.
     links: Vec<Link>,
-    /// Bytes that it counts in the transaction.
+    /// Its share of the transaction's size, in bytes.
     bytes: usize,
 }
 
-/// See the module's text.
+/// A collection that is open for writing, and the transaction built so far.
 pub(super) struct Target {
     pub(super) collection: Collection,
     /// Who is recorded as the owner of new documents.
     owner: String,
     /// Row filter of the caller; `None` if all rows are visible.
-    rows: Option<Rows>,
+    row_filter: Option<RowFilter>,
     pub(super) guards: Vec<Compare>,
     pub(super) operations: Vec<Operation>,
     written: HashSet<Key>,
@@ -64,21 +64,21 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`.
+    /// Opens a collection for writing. Errors: `InvalidArgument`; `NotFound` for the collection; `PermissionDenied`.
     pub(super) fn open(view: &View, actor: &Actor, name: &str) -> Result<Self> {
-        let (collection, granted) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Write)?;
+        let (collection, grant_guard) = access::open_for(view, actor, &actor.full_name(name)?, Permission::Write)?;
         let mut guards = vec![collection.guard()];
-        guards.extend(granted);
+        guards.extend(grant_guard);
         let owner = actor.name().to_owned();
-        let rows = row_level::of(view, actor, &collection)?;
-        if rows.is_none() && collection.has_owners() {
-            // That all rows are visible may be due to the cluster's rules.
+        let row_filter = row_level::row_filter(view, actor, &collection)?;
+        if row_filter.is_none() && collection.has_owners() {
+            // The caller may be exempt from the row filter by the cluster's rules, so these must not change.
             guards.push(policy::unchanged(view));
         }
         Ok(Self {
             collection,
             owner,
-            rows,
+            row_filter,
             guards,
             operations: vec![],
             written: HashSet::new(),
@@ -89,12 +89,12 @@ impl Target {
 
     /// A target for documents that are rewritten because documents to which they refer are deleted. It needs no permission of
     /// the caller.
-    pub(super) fn released(collection: Collection, owner: &str) -> Self {
+    pub(super) fn without_access_check(collection: Collection, owner: &str) -> Self {
         let guards = vec![collection.guard()];
         Self {
             collection,
             owner: owner.into(),
-            rows: None,
+            row_filter: None,
             guards,
             operations: vec![],
             written: HashSet::new(),
@@ -106,16 +106,17 @@ impl Target {
     /// Guards a document: the transaction is refused if it has changed since it was read. Errors: `InvalidArgument` if the
     /// transaction becomes too large.
     pub(super) fn guard(&mut self, key: &Key, record: Option<&Record>) -> Result<()> {
-        self.weigh(key.as_bytes().len() + AROUND)?;
+        self.reserve_bytes(key.as_bytes().len() + KEY_OVERHEAD)?;
         self.guards.push(Compare::written_at(key.clone(), record.map_or(0, |record| record.mod_revision)));
         Ok(())
     }
 
-    pub(super) fn weigh(&mut self, bytes: usize) -> Result<()> {
+    /// Adds to the size of the transaction. Errors: `InvalidArgument` if it becomes too large.
+    pub(super) fn reserve_bytes(&mut self, bytes: usize) -> Result<()> {
         if self.bytes + bytes > limits::TRANSACTION_BYTES {
-            let most = limits::TRANSACTION_BYTES;
+            let max = limits::TRANSACTION_BYTES;
             let rule = format!(
-                "would have more than {most} bytes in one transaction, with ids and index entries; split the call"
+                "would have more than {max} bytes in one transaction, with ids and index entries; split the call"
             );
             return Err(Error::invalid("documents", "", rule));
         }
@@ -125,39 +126,45 @@ impl Target {
 
     /// Checks and encodes a document. Errors: `InvalidArgument` if it is too large, nested too deeply, does not fit the
     /// schema, or has too many index entries.
-    fn sealed(&self, id: &str, json: &str, before: Option<Existing<'_>>) -> Result<Sealed> {
+    fn prepare(&self, id: &str, json: &str, before: Option<Existing<'_>>) -> Result<PreparedDocument> {
         check::check_size("document", json.len())?;
         json::check_depth("document", json)?;
-        let (owner, known) = match before {
-            Some(Existing { record, owner }) => (owner, known(record, owner)),
-            None => (self.owner.as_str(), Known { owner: &self.owner, ..Known::default() }),
+        let (owner, metadata) = match before {
+            Some(Existing { record, owner }) => (owner, record_metadata(record, owner)),
+            None => (self.owner.as_str(), Metadata { owner: &self.owner, ..Metadata::default() }),
         };
-        let known = Known { moments: self.collection.moments(), ..known };
-        let document = Document { id, text: json, known };
-        self.rows.iter().try_for_each(|rows| rows.check(&document))?;
+        let metadata = Metadata { datetimes: self.collection.datetimes(), ..metadata };
+        let document = Document { id, text: json, metadata };
+        self.row_filter.iter().try_for_each(|row_filter| row_filter.check(&document))?;
         let collection = &self.collection;
         let links = match collection.schema() {
             Some(schema) => schema
                 .check(collection.name(), collection.relations(), &document)
-                .map_err(|misfit| refused(collection.name(), misfit, None))?,
+                .map_err(|misfit| violation_error(collection.name(), misfit, None))?,
             None => vec![],
         };
-        let migration = collection.next().map(|next| next.migration);
-        let future = collection.future(&document).map_err(|misfit| refused(collection.name(), misfit, migration))?;
-        let entries = migrating::entries(collection, &document, future.as_ref())?;
-        let links = migrating::linked(links, future);
-        let value = collection.seal(owner, json, 0);
-        let bytes = value.len() + id.len() + entries.iter().map(|entry| entry.key.len() + AROUND).sum::<usize>();
+        let migration = collection.pending_migration().map(|next| next.migration);
+        let migrated = collection
+            .migrate_document(&document)
+            .map_err(|misfit| violation_error(collection.name(), misfit, migration))?;
+        let entries = migrating::entries(collection, &document, migrated.as_ref())?;
+        let links = migrating::all_links(links, migrated);
+        let value = collection.encode(owner, json, 0);
+        let bytes = value.len() + id.len() + entries.iter().map(|entry| entry.key.len() + KEY_OVERHEAD).sum::<usize>();
         let references = links.iter().map(|link| link.reference.clone()).collect();
-        Ok(Sealed { put: Put { entries, references, ttl_ms: collection.ttl_ms(), ..Put::value(value) }, links, bytes })
+        Ok(PreparedDocument {
+            put: Put { entries, references, ttl_ms: collection.ttl_ms(), ..Put::value(value) },
+            links,
+            bytes,
+        })
     }
 
     /// Writes an existing document. Duplicates in unique indexes are left to the core, which looks for them after the last
     /// operation.
     pub(super) fn put(&mut self, view: &View, id: &str, json: &str, record: &Record, owner: &str) -> Result<()> {
-        let Sealed { put, links, bytes } = self.sealed(id, json, Some(Existing { record, owner }))?;
+        let PreparedDocument { put, links, bytes } = self.prepare(id, json, Some(Existing { record, owner }))?;
         self.check_references(view, id, &links)?;
-        self.weigh(bytes)?;
+        self.reserve_bytes(bytes)?;
         let key = self.collection.key(id);
         self.written.insert(key.clone());
         self.operations.push(Operation::Put { key, put });
@@ -165,35 +172,38 @@ impl Target {
     }
 
     /// A filter, limited to the rows that the caller sees.
-    pub(super) fn among<'m>(&self, matcher: &'m Matcher) -> Among<'m> {
-        row_level::within(self.rows.as_ref(), matcher)
+    pub(super) fn restrict<'m>(&self, matcher: &'m Matcher) -> RestrictedFilter<'m> {
+        row_level::restrict(self.row_filter.as_ref(), matcher)
     }
 
     /// Whether the caller sees a document.
     pub(super) fn sees(&self, document: &Document<'_>) -> bool {
-        self.rows.as_ref().is_none_or(|rows| rows.sees(document))
+        self.row_filter.as_ref().is_none_or(|row_filter| row_filter.sees(document))
     }
 
-    /// A new document with its default values, and its id: the value of the primary key if the schema has one, else `own`,
-    /// else `new`.
-    fn new_document(&self, own: Option<&str>, new: &str, text: &str) -> Result<(String, String)> {
-        let text = self.rows.as_ref().map_or_else(|| Ok(text.to_owned()), |rows| rows.filled(text))?;
-        let Some(schema) = self.collection.schema() else { return Ok((own.unwrap_or(new).into(), text)) };
-        let (text, key) = schema.completed(&text)?;
+    /// A new document with its default values, and its id: the value of the primary key if the schema has one, else
+    /// `explicit_id`, else `generated_id`.
+    fn new_document(&self, explicit_id: Option<&str>, generated_id: &str, text: &str) -> Result<(String, String)> {
+        let text =
+            self.row_filter.as_ref().map_or_else(|| Ok(text.to_owned()), |row_filter| row_filter.fill_owner(text))?;
+        let Some(schema) = self.collection.schema() else {
+            return Ok((explicit_id.unwrap_or(generated_id).into(), text));
+        };
+        let (text, key) = schema.apply_defaults(&text)?;
         match key {
-            Some(key) if own.is_some_and(|own| own != key) => Err(Error::invalid(
+            Some(key) if explicit_id.is_some_and(|explicit_id| explicit_id != key) => Err(Error::invalid(
                 ID,
-                own.unwrap_or_default(),
+                explicit_id.unwrap_or_default(),
                 format!("must be {key}, the value of the primary key, or be left out"),
             )),
             Some(key) => Ok((key, text)),
-            None => Ok((own.unwrap_or(new).into(), text)),
+            None => Ok((explicit_id.unwrap_or(generated_id).into(), text)),
         }
     }
 
-    /// Inserts a document, and answers its id. If it fails nothing was added to the transaction. Errors: as of
-    /// [`sealed`](Self::sealed); `AlreadyExists` for the id or a duplicate in a unique index; `InvalidArgument` if it refers
-    /// to a document that does not exist.
+    /// Inserts a document, and returns its id. If it fails nothing was added to the transaction. Errors: see
+    /// [`prepare`](Self::prepare); `AlreadyExists` for the id or a duplicate in a unique index; `InvalidArgument` if it
+    /// refers to a document that does not exist.
     pub(super) fn insert(
         &mut self,
         view: &View,
@@ -210,22 +220,22 @@ impl Target {
             let name = format!("{id} in {}", self.collection.name());
             return Err(Error::AlreadyExists { kind: kind::DOCUMENT, name });
         }
-        let Sealed { put, links, bytes } = self.sealed(id, text, None)?;
+        let PreparedDocument { put, links, bytes } = self.prepare(id, text, None)?;
         self.check_references(view, id, &links)?;
         let unique: Vec<(u32, Bytes)> =
             put.entries.iter().filter(|entry| entry.unique).map(|entry| (entry.scope, entry.key.clone())).collect();
         for (scope, entry) in &unique {
-            let there =
+            let existing =
                 view.owner(*scope, entry)?.map(|owner| String::from_utf8_lossy(&owner.user_bytes()).into_owned());
             // A caller with a row filter is not told which document has the entry.
-            let there = there.map(|id| if self.rows.is_some() { ANOTHER.into() } else { id });
-            if let Some(owner) = there.or_else(|| self.unique.get(&(*scope, entry.clone())).cloned()) {
+            let existing = existing.map(|id| if self.row_filter.is_some() { ANOTHER.into() } else { id });
+            if let Some(owner) = existing.or_else(|| self.unique.get(&(*scope, entry.clone())).cloned()) {
                 let labels = index::labels(&self.collection);
-                let label = labels.into_iter().find(|(known, _)| known == scope).map(|(_, label)| label);
+                let label = labels.into_iter().find(|(index_scope, _)| index_scope == scope).map(|(_, label)| label);
                 return Err(taken(&owner, &label.unwrap_or_default()));
             }
         }
-        self.weigh(bytes + key.as_bytes().len() + AROUND)?;
+        self.reserve_bytes(bytes + key.as_bytes().len() + KEY_OVERHEAD)?;
         self.unique.extend(unique.into_iter().map(|entry| (entry, id.to_owned())));
         self.guards.push(Compare::written_at(key.clone(), 0));
         self.written.insert(key.clone());
@@ -247,28 +257,28 @@ impl Target {
         Ok(())
     }
 
-    /// `None` if there is nothing to write.
+    /// The transaction; `None` if there is nothing to write.
     pub(super) fn write(self) -> Option<Write> {
-        (!self.operations.is_empty()).then(|| self.all())
+        (!self.operations.is_empty()).then(|| self.into_write())
     }
 
-    /// The guards, and the operations if there are any.
-    pub(super) fn all(self) -> Write {
-        let Self { collection, guards, operations, rows, .. } = self;
+    /// The transaction, even if it has only guards.
+    pub(super) fn into_write(self) -> Write {
+        let Self { collection, guards, operations, row_filter, .. } = self;
         let taken = index::labels(&collection);
-        let hidden = rows.map(|_| collection.documents().scope).into_iter().collect();
+        let hidden = row_filter.map(|_| collection.documents().scope).into_iter().collect();
         let write = Write::guarded(guards, operations).if_full(collection.full());
         Write { meaning: Meaning { taken, hidden, ..write.meaning }, ..write }
     }
 }
 
-fn known<'a>(record: &Record, owner: &'a str) -> Known<'a> {
-    Known {
+fn record_metadata<'a>(record: &Record, owner: &'a str) -> Metadata<'a> {
+    Metadata {
         created_at_ms: record.created_at_ms,
         updated_at_ms: record.updated_at_ms,
         revision: record.mod_revision,
         owner,
-        moments: &[],
+        datetimes: &[],
     }
 }
 

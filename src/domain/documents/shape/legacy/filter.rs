@@ -6,11 +6,11 @@ use meshstore_api::{Error, Result, limits, model::filter::Operator};
 use regex::{Regex, RegexBuilder};
 use serde_json::value::RawValue;
 
-use super::unknown;
+use super::unsupported_operator;
 use crate::{
     documents::{
         filter::members,
-        json::path::{self, Document, Known, Path, elements},
+        json::path::{self, Document, Metadata, Path, elements},
     },
     json,
     query::{
@@ -20,9 +20,9 @@ use crate::{
 };
 
 /// Longest pattern of a regular expression, in bytes.
-const PATTERN_BYTES: usize = 1_024;
-/// Most memory for a compiled regular expression, in bytes.
-const REGEX_BYTES: usize = 256 << 10;
+const MAX_PATTERN_BYTES: usize = 1_024;
+/// Maximum memory for a compiled regular expression, in bytes.
+const MAX_REGEX_BYTES: usize = 256 << 10;
 
 const OPERATORS: &str =
     "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin, $exists, $contains, $startsWith, $elemMatch, $size, $not";
@@ -37,106 +37,108 @@ pub(super) enum Node {
     Any(Vec<Node>),
     Not(Box<Node>),
     /// A field that meets all of these conditions.
-    Field(Path, Vec<Test>),
+    Field(Path, Vec<Condition>),
 }
 
 #[derive(Debug)]
-pub(super) enum Test {
+pub(super) enum Condition {
     Is(Check),
     Exists(bool),
     Size(usize),
     Contains(Check),
     Matches(Regex),
     /// A list has an element for which this holds.
-    Element(Element),
+    Element(ElementMatcher),
     /// At least one of these does not hold.
-    Not(Vec<Test>),
+    Not(Vec<Condition>),
 }
 
 /// A condition on an element of a list.
 #[derive(Debug)]
-pub(super) enum Element {
+pub(super) enum ElementMatcher {
     /// Conditions on the element itself.
-    Value(Vec<Test>),
+    Value(Vec<Condition>),
     /// A filter on the members of the element, which must be an object.
     Object(Node),
 }
 
 impl Filter {
-    /// Errors: `InvalidArgument` naming the place.
+    /// Parses a filter by the legacy rules. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Self> {
         if text.len() > limits::FILTER_BYTES {
             let rule = format!("must be at most {} bytes long, is {}", limits::FILTER_BYTES, text.len());
             return Err(Error::invalid("filter", "", rule));
         }
         json::check("filter", text)?;
-        Reader { conditions: 0, regexes: 0, documents: true }.filter(text, "filter").map(Self)
+        Parser { conditions: 0, regexes: 0, for_documents: true }.filter(text, "filter").map(Self)
     }
 
     pub(super) fn matches(&self, document: &Document<'_>) -> bool {
-        self.0.holds(document)
+        self.0.matches(document)
     }
 }
 
 impl Node {
-    fn holds(&self, document: &Document<'_>) -> bool {
+    fn matches(&self, document: &Document<'_>) -> bool {
         match self {
-            Self::All(nodes) => nodes.iter().all(|node| node.holds(document)),
-            Self::Any(nodes) => nodes.iter().any(|node| node.holds(document)),
-            Self::Not(node) => !node.holds(document),
-            Self::Field(path, tests) => {
+            Self::All(nodes) => nodes.iter().all(|node| node.matches(document)),
+            Self::Any(nodes) => nodes.iter().any(|node| node.matches(document)),
+            Self::Not(node) => !node.matches(document),
+            Self::Field(path, conditions) => {
                 let values = path.values(document);
-                tests.iter().all(|test| test.holds(&values, true))
+                conditions.iter().all(|condition| condition.matches(&values, true))
             }
         }
     }
 }
 
-impl Test {
-    /// Whether it holds for one of the values; with `spreads`, also for an element of a value that is a list.
-    fn holds(&self, values: &[Option<Value<'_>>], spreads: bool) -> bool {
-        let itself = |holds: &dyn Fn(&Value<'_>) -> bool| values.iter().flatten().any(holds);
-        let any = |holds: &dyn Fn(&Value<'_>) -> bool| {
-            itself(&|value| holds(value) || spreads && elements(value).iter().any(holds))
+impl Condition {
+    /// Whether it holds for one of the values; with `expands_lists`, also for an element of a value that is a list.
+    fn matches(&self, values: &[Option<Value<'_>>], expands_lists: bool) -> bool {
+        let any_unexpanded = |matches: &dyn Fn(&Value<'_>) -> bool| values.iter().flatten().any(matches);
+        let any = |matches: &dyn Fn(&Value<'_>) -> bool| {
+            any_unexpanded(&|value| matches(value) || expands_lists && elements(value).iter().any(matches))
         };
         match self {
             Self::Is(check) => {
-                let nothing = values.iter().any(Option::is_none) && check.holds(&Value::Null);
-                nothing || any(&|value| check.holds(value))
+                let is_missing = values.iter().any(Option::is_none) && check.holds(&Value::Null);
+                is_missing || any(&|value| check.holds(value))
             }
-            Self::Exists(exists) => itself(&|_| true) == *exists,
-            Self::Size(size) => itself(
+            Self::Exists(exists) => any_unexpanded(&|_| true) == *exists,
+            Self::Size(size) => any_unexpanded(
                 &|value| matches!(value, Value::List(text) if Value::elements(text).is_some_and(|all| all.len() == *size)),
             ),
-            Self::Contains(check) => itself(&|value| check.holds(value)),
+            Self::Contains(check) => any_unexpanded(&|value| check.holds(value)),
             Self::Matches(regex) => any(&|value| match value {
                 Value::Text(text) => std::str::from_utf8(text).is_ok_and(|text| regex.is_match(text)),
                 _ => false,
             }),
-            Self::Element(element) => itself(&|value| elements(value).iter().any(|value| element.holds(value))),
-            Self::Not(tests) => !tests.iter().all(|test| test.holds(values, spreads)),
+            Self::Element(element) => {
+                any_unexpanded(&|value| elements(value).iter().any(|value| element.matches(value)))
+            }
+            Self::Not(conditions) => !conditions.iter().all(|condition| condition.matches(values, expands_lists)),
         }
     }
 }
 
-impl Element {
+impl ElementMatcher {
     /// Parses which elements `$pull` removes: those that meet operators, those whose members match a filter, or those that
-    /// are equal to a value. Errors: `InvalidArgument` naming `place`.
-    pub(super) fn parse(text: &str, place: &str) -> Result<Self> {
+    /// are equal to a value. Errors: `InvalidArgument` naming `location`.
+    pub(super) fn parse(text: &str, location: &str) -> Result<Self> {
         if text.trim_start().starts_with('{') {
-            return Reader { conditions: 0, regexes: 1, documents: false }.element(text, place);
+            return Parser { conditions: 0, regexes: 1, for_documents: false }.element(text, location);
         }
-        Ok(Self::Value(vec![Test::Is(check(Operator::Eq, text, place)?)]))
+        Ok(Self::Value(vec![Condition::Is(check(Operator::Eq, text, location)?)]))
     }
 
-    pub(super) fn holds(&self, element: &Value<'_>) -> bool {
+    pub(super) fn matches(&self, element: &Value<'_>) -> bool {
         match self {
-            Self::Value(tests) => {
+            Self::Value(conditions) => {
                 let values = [Some(element.clone())];
-                tests.iter().all(|test| test.holds(&values, false))
+                conditions.iter().all(|condition| condition.matches(&values, false))
             }
             Self::Object(node) => match element {
-                Value::Object(text) => node.holds(&Document { id: "", text, known: Known::default() }),
+                Value::Object(text) => node.matches(&Document { id: "", text, metadata: Metadata::default() }),
                 _ => false,
             },
         }
@@ -149,93 +151,101 @@ fn is_operators(members: &BTreeMap<String, &RawValue>) -> bool {
 }
 
 /// The state of parsing a filter.
-struct Reader {
+struct Parser {
     /// How many conditions there are so far.
     conditions: usize,
     /// How many more regular expressions there may be.
     regexes: usize,
     /// Whether the filter is one for documents, and not for elements of lists.
-    documents: bool,
+    for_documents: bool,
 }
 
-impl Reader {
-    fn count(&mut self, place: &str) -> Result<()> {
+impl Parser {
+    fn count_condition(&mut self, location: &str) -> Result<()> {
         self.conditions += 1;
         if self.conditions > limits::FILTER_CONDITIONS {
             let rule = format!("must have at most {} conditions", limits::FILTER_CONDITIONS);
-            return Err(Error::invalid(place, "", rule));
+            return Err(Error::invalid(location, "", rule));
         }
         Ok(())
     }
 
-    fn filter(&mut self, text: &str, place: &str) -> Result<Node> {
+    fn filter(&mut self, text: &str, location: &str) -> Result<Node> {
         let mut nodes = Vec::new();
-        for (name, raw) in members(place, text)? {
-            let place = format!("{place}.{name}");
-            self.count(&place)?;
+        for (name, raw) in members(location, text)? {
+            let location = format!("{location}.{name}");
+            self.count_condition(&location)?;
             nodes.push(match name.as_str() {
-                "$and" => Node::All(self.list(raw, &place)?),
-                "$or" => Node::Any(self.list(raw, &place)?),
-                "$nor" => Node::Not(Box::new(Node::Any(self.list(raw, &place)?))),
-                "$not" => Node::Not(Box::new(self.filter(raw.get(), &place)?)),
-                name if name.starts_with('$') => return Err(unknown(&place, name, "$and, $or, $nor, $not")),
-                name => Node::Field(self.path(&place, name)?, self.condition(raw, &place)?),
+                "$and" => Node::All(self.list(raw, &location)?),
+                "$or" => Node::Any(self.list(raw, &location)?),
+                "$nor" => Node::Not(Box::new(Node::Any(self.list(raw, &location)?))),
+                "$not" => Node::Not(Box::new(self.filter(raw.get(), &location)?)),
+                name if name.starts_with('$') => {
+                    return Err(unsupported_operator(&location, name, "$and, $or, $nor, $not"));
+                }
+                name => Node::Field(self.path(&location, name)?, self.condition(raw, &location)?),
             });
         }
         Ok(Node::All(nodes))
     }
 
-    fn path(&self, place: &str, name: &str) -> Result<Path> {
-        if !self.documents {
-            return path::segments(place, name).map(Path::Of);
+    fn path(&self, location: &str, name: &str) -> Result<Path> {
+        if !self.for_documents {
+            return path::segments(location, name).map(Path::Member);
         }
-        match path::parse(place, name)? {
-            Path::Known(_) => Err(Error::invalid(place, name, "must be a field of the documents, or their _id")),
+        match path::parse(location, name)? {
+            Path::Builtin(_) => Err(Error::invalid(location, name, "must be a field of the documents, or their _id")),
             path => Ok(path),
         }
     }
 
-    fn list(&mut self, raw: &RawValue, place: &str) -> Result<Vec<Node>> {
+    fn list(&mut self, raw: &RawValue, location: &str) -> Result<Vec<Node>> {
         let items: Vec<&RawValue> = serde_json::from_str(raw.get())
-            .map_err(|_| Error::invalid(place, raw.get(), "must be a list of filters"))?;
+            .map_err(|_| Error::invalid(location, raw.get(), "must be a list of filters"))?;
         if items.is_empty() {
-            return Err(Error::invalid(place, "", "must have at least one filter"));
+            return Err(Error::invalid(location, "", "must have at least one filter"));
         }
-        items.into_iter().enumerate().map(|(at, item)| self.filter(item.get(), &format!("{place}[{at}]"))).collect()
+        items.into_iter().enumerate().map(|(at, item)| self.filter(item.get(), &format!("{location}[{at}]"))).collect()
     }
 
     /// The conditions on a field: operators, or a value that it must be equal to.
-    fn condition(&mut self, raw: &RawValue, place: &str) -> Result<Vec<Test>> {
+    fn condition(&mut self, raw: &RawValue, location: &str) -> Result<Vec<Condition>> {
         if raw.get().starts_with('{') {
-            let operators = members(place, raw.get())?;
+            let operators = members(location, raw.get())?;
             if is_operators(&operators) {
-                return self.operators(operators, place);
+                return self.operators(operators, location);
             }
         }
-        Ok(vec![Test::Is(check(Operator::Eq, raw.get(), place)?)])
+        Ok(vec![Condition::Is(check(Operator::Eq, raw.get(), location)?)])
     }
 
-    fn operators(&mut self, operators: BTreeMap<String, &RawValue>, place: &str) -> Result<Vec<Test>> {
+    fn operators(&mut self, operators: BTreeMap<String, &RawValue>, location: &str) -> Result<Vec<Condition>> {
         let options = operators.get("$options").copied();
         if let Some(options) = options
             && !operators.contains_key("$regex")
         {
             let rule = "can only be used together with $regex";
-            return Err(Error::invalid(format!("{place}.$options"), options.get(), rule));
+            return Err(Error::invalid(format!("{location}.$options"), options.get(), rule));
         }
-        let mut tests = Vec::new();
+        let mut conditions = Vec::new();
         for (name, raw) in operators.into_iter().filter(|(name, _)| name != "$options") {
-            let place = format!("{place}.{name}");
-            self.count(&place)?;
-            tests.push(self.operator(&name, raw, options, &place)?);
+            let location = format!("{location}.{name}");
+            self.count_condition(&location)?;
+            conditions.push(self.operator(&name, raw, options, &location)?);
         }
-        Ok(tests)
+        Ok(conditions)
     }
 
-    fn operator(&mut self, name: &str, raw: &RawValue, options: Option<&RawValue>, place: &str) -> Result<Test> {
+    fn operator(
+        &mut self,
+        name: &str,
+        raw: &RawValue,
+        options: Option<&RawValue>,
+        location: &str,
+    ) -> Result<Condition> {
         let text = raw.get();
-        let is = |operator| check(operator, text, place).map(Test::Is);
-        let is_not = |operator| Ok(Test::Not(vec![is(operator)?]));
+        let is = |operator| check(operator, text, location).map(Condition::Is);
+        let is_not = |operator| Ok(Condition::Not(vec![is(operator)?]));
         match name {
             "$eq" => is(Operator::Eq),
             "$ne" => is_not(Operator::Eq),
@@ -246,60 +256,61 @@ impl Reader {
             "$in" => is(Operator::In),
             "$nin" => is_not(Operator::In),
             "$startsWith" => is(Operator::StartsWith),
-            "$contains" => check(Operator::Contains, text, place).map(Test::Contains),
+            "$contains" => check(Operator::Contains, text, location).map(Condition::Contains),
             "$regex" if self.regexes == 0 => Err(Error::invalid(
-                place,
+                location,
                 "",
                 "can only be used in $pull, and only once in each; filters of migrations do not have it",
             )),
             "$regex" => {
                 self.regexes -= 1;
-                regex(text, options.map(RawValue::get), place).map(Test::Matches)
+                regex(text, options.map(RawValue::get), location).map(Condition::Matches)
             }
             "$exists" => match text {
-                "true" => Ok(Test::Exists(true)),
-                "false" => Ok(Test::Exists(false)),
-                _ => Err(Error::invalid(place, text, "must be true or false")),
+                "true" => Ok(Condition::Exists(true)),
+                "false" => Ok(Condition::Exists(false)),
+                _ => Err(Error::invalid(location, text, "must be true or false")),
             },
             "$size" => text
                 .parse()
-                .map(Test::Size)
-                .map_err(|_| Error::invalid(place, text, "must be a whole number, 0 or more")),
-            "$elemMatch" => self.element(text, place).map(Test::Element),
+                .map(Condition::Size)
+                .map_err(|_| Error::invalid(location, text, "must be a whole number, 0 or more")),
+            "$elemMatch" => self.element(text, location).map(Condition::Element),
             "$not" => {
-                let operators = members(place, text)?;
+                let operators = members(location, text)?;
                 if !is_operators(&operators) {
-                    return Err(Error::invalid(place, text, "must be an object of operators"));
+                    return Err(Error::invalid(location, text, "must be an object of operators"));
                 }
-                self.operators(operators, place).map(Test::Not)
+                self.operators(operators, location).map(Condition::Not)
             }
-            name => Err(unknown(place, name, OPERATORS)),
+            name => Err(unsupported_operator(location, name, OPERATORS)),
         }
     }
 
-    fn element(&mut self, text: &str, place: &str) -> Result<Element> {
-        let operators = members(place, text)?;
-        let between = ["$and", "$or", "$nor"];
-        if is_operators(&operators) && !operators.keys().any(|name| between.contains(&name.as_str())) {
-            return self.operators(operators, place).map(Element::Value);
+    fn element(&mut self, text: &str, location: &str) -> Result<ElementMatcher> {
+        let operators = members(location, text)?;
+        let logical_operators = ["$and", "$or", "$nor"];
+        if is_operators(&operators) && !operators.keys().any(|name| logical_operators.contains(&name.as_str())) {
+            return self.operators(operators, location).map(ElementMatcher::Value);
         }
-        let documents = std::mem::replace(&mut self.documents, false);
-        let node = self.filter(text, place);
-        self.documents = documents;
-        node.map(Element::Object)
+        let for_documents = std::mem::replace(&mut self.for_documents, false);
+        let node = self.filter(text, location);
+        self.for_documents = for_documents;
+        node.map(ElementMatcher::Object)
     }
 }
 
-fn regex(text: &str, options: Option<&str>, place: &str) -> Result<Regex> {
-    let string =
-        |text: &str| serde_json::from_str::<String>(text).map_err(|_| Error::invalid(place, text, "must be a string"));
+fn regex(text: &str, options: Option<&str>, location: &str) -> Result<Regex> {
+    let string = |text: &str| {
+        serde_json::from_str::<String>(text).map_err(|_| Error::invalid(location, text, "must be a string"))
+    };
     let pattern = string(text)?;
-    if pattern.len() > PATTERN_BYTES {
-        let rule = format!("must be a pattern of at most {PATTERN_BYTES} bytes, has {}", pattern.len());
-        return Err(Error::invalid(place, "", rule));
+    if pattern.len() > MAX_PATTERN_BYTES {
+        let rule = format!("must be a pattern of at most {MAX_PATTERN_BYTES} bytes, has {}", pattern.len());
+        return Err(Error::invalid(location, "", rule));
     }
     let mut builder = RegexBuilder::new(&pattern);
-    builder.size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES);
+    builder.size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES);
     if let Some(options) = options {
         for option in string(options)?.chars() {
             match option {
@@ -307,11 +318,11 @@ fn regex(text: &str, options: Option<&str>, place: &str) -> Result<Regex> {
                 'm' => builder.multi_line(true),
                 's' => builder.dot_matches_new_line(true),
                 'x' => builder.ignore_whitespace(true),
-                _ => return Err(Error::invalid(place, options, "must only contain the options i, m, s and x")),
+                _ => return Err(Error::invalid(location, options, "must only contain the options i, m, s and x")),
             };
         }
     }
     builder.build().map_err(|error| {
-        Error::invalid(place, &pattern, format!("must be a regular expression without look-around: {error}"))
+        Error::invalid(location, &pattern, format!("must be a regular expression without look-around: {error}"))
     })
 }

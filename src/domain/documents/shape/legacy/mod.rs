@@ -6,8 +6,8 @@
 //! * A path that leads nowhere, through an empty list for instance, finds null. A path that selects an element of a list by
 //!   its number finds the elements of that element, too, if it is a list.
 //! * Objects are equal if they have the same members, in any order.
-//! * `$gt`, `$gte`, `$lt` and `$lte` compare only numbers, texts and truth values. There is no `$all`, `$type` or `$mod`.
-//! * `$min` and `$max` compare in sort order, in which truth values come before numbers. Changes are made operator by
+//! * `$gt`, `$gte`, `$lt` and `$lte` compare only numbers, texts and booleans. There is no `$all`, `$type` or `$mod`.
+//! * `$min` and `$max` compare in sort order, in which booleans come before numbers. Changes are made operator by
 //!   operator.
 //!
 //! Frozen: nothing here changes.
@@ -21,7 +21,7 @@ use meshstore_api::{Error, Result};
 use serde_json::Value;
 
 use self::{filter::Filter, update::Update};
-use super::{Names, Tree, Unfit};
+use super::{FieldPath, StepError, Tree};
 use crate::documents::json::path::Document;
 
 /// An update of the documents that match a filter.
@@ -32,25 +32,25 @@ pub(super) struct Change {
 }
 
 /// The error for an operator that only steps with newer rules can have.
-fn unknown(place: &str, name: &str, known: &str) -> Error {
+fn unsupported_operator(location: &str, name: &str, supported: &str) -> Error {
     let rule = format!(
-        "cannot be used in a migration before every node runs this version of meshstore; until then use one of: {known}"
+        "cannot be used in a migration before every node runs this version of meshstore; until then use one of: {supported}"
     );
-    Error::invalid(place, name, rule)
+    Error::invalid(location, name, rule)
 }
 
 impl Change {
-    /// Errors: `InvalidArgument`.
+    /// Parses an update step by the legacy rules. Errors: `InvalidArgument`.
     pub(super) fn parse(filter: &Value, update: &Value) -> Result<Self> {
         Ok(Self { filter: Filter::parse(&filter.to_string())?, update: Update::parse(&update.to_string())? })
     }
 
     /// The fields that it may change.
-    pub(super) fn fields(&self) -> impl Iterator<Item = &Names> {
+    pub(super) fn fields(&self) -> impl Iterator<Item = &FieldPath> {
         self.update.fields()
     }
 
-    pub(super) fn apply(&self, tree: &mut Tree, document: &Document<'_>) -> Result<(), Unfit> {
+    pub(super) fn apply(&self, tree: &mut Tree, document: &Document<'_>) -> Result<(), StepError> {
         let text = tree.to_text();
         if self.filter.matches(&Document { text: &text, ..*document }) {
             self.update.apply(tree)?;

@@ -1,4 +1,4 @@
-//! Steps that name no rules, compared with the same steps by today's rules.
+//! Steps that name no rules, compared with the same steps by the current rules.
 
 use serde_json::{Value as Json, json};
 
@@ -8,11 +8,11 @@ use crate::documents::{
 };
 
 fn apply(steps: &str, document: &str) -> String {
-    let document = Document { id: "d7", text: document, known: Default::default() };
+    let document = Document { id: "d7", text: document, metadata: Default::default() };
     Steps::parse(steps).unwrap().apply(&document).unwrap()
 }
 
-/// A document after a step without rules, and after the same step by today's rules.
+/// A document after a step without rules, and after the same step by the current rules.
 fn both(filter: &str, update: &str, document: &str) -> [String; 2] {
     ["", r#","rules":"mongodb""#]
         .map(|rules| apply(&format!(r#"[{{"update":{{"filter":{filter},"update":{update}{rules}}}}}]"#), document))
@@ -85,7 +85,7 @@ fn what_older_programs_cannot_read_waits_until_there_are_none() {
         (json!({}), json!({ "$mul": { "a": 2 } })),
         (json!({}), json!({ "$push": { "a": { "$each": [1], "$slice": 5 } } })),
     ] {
-        let said = new(filter, update);
-        assert!(said.contains("before every node runs this version"), "{said}");
+        let message = new(filter, update);
+        assert!(message.contains("before every node runs this version"), "{message}");
     }
 }

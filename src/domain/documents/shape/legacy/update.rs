@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, HashSet};
 use meshstore_api::{Error, Result, limits};
 use serde_json::value::RawValue;
 
-use super::{filter::Element, unknown};
+use super::{filter::ElementMatcher, unsupported_operator};
 use crate::{
     documents::{
         filter::members,
         index::key,
         json::{
             path::{self, Path},
-            tree::Wrong,
+            tree::PathError,
         },
-        shape::{Names, Tree, Unfit},
+        shape::{FieldPath, StepError, Tree},
     },
     json,
     query::{
@@ -24,16 +24,17 @@ use crate::{
     },
 };
 
-/// Most fields that an update changes.
-const CHANGES: usize = 256;
+/// Maximum number of fields that an update changes.
+const MAX_CHANGES: usize = 256;
 const OPERATORS: &str = "$set, $unset, $inc, $push, $pull, $addToSet, $min, $max";
 
 /// A parsed update.
 #[derive(Debug, Default)]
-pub(super) struct Update(Vec<(Names, What)>);
+pub(super) struct Update(Vec<(FieldPath, Action)>);
 
+/// What an update operator does to a field.
 #[derive(Debug)]
-enum What {
+enum Action {
     Set(String),
     Unset,
     Add(Decimal),
@@ -41,30 +42,31 @@ enum What {
     Append {
         elements: Vec<String>,
         /// Whether elements that the list already has are left out.
-        once: bool,
+        skip_duplicates: bool,
     },
-    Pull(Element),
-    /// Takes the value if it is less than the present one; `Greatest`: if it is greater.
-    Least(String),
-    Greatest(String),
+    Pull(ElementMatcher),
+    /// Takes the value if it is less than the present one.
+    Min(String),
+    /// Takes the value if it is greater than the present one.
+    Max(String),
 }
 
 /// Why a change cannot be made.
-enum Why {
-    Path(Wrong),
+enum ApplyError {
+    Path(PathError),
     Value(&'static str),
 }
 
-impl From<Wrong> for Why {
-    fn from(wrong: Wrong) -> Self {
-        Self::Path(wrong)
+impl From<PathError> for ApplyError {
+    fn from(invalid: PathError) -> Self {
+        Self::Path(invalid)
     }
 }
 
-const NO_LIST: Why = Why::Value("must be a list in the document, but is not");
+const NOT_A_LIST: ApplyError = ApplyError::Value("must be a list in the document, but is not");
 
 impl Update {
-    /// Errors: `InvalidArgument` naming the place.
+    /// Parses an update by the legacy rules. Errors: `InvalidArgument` naming the location.
     pub(super) fn parse(text: &str) -> Result<Self> {
         json::check("update", text)?;
         json::check_readable("update", text)?;
@@ -72,189 +74,198 @@ impl Update {
         let mut update = Self::default();
         if all.keys().any(|name| name.starts_with('$')) {
             for (operator, raw) in all {
-                let place = format!("update.{operator}");
+                let location = format!("update.{operator}");
                 if !operator.starts_with('$') {
                     return Err(Error::invalid(
-                        place,
+                        location,
                         "",
                         "must not be used together with operators: put it into $set",
                     ));
                 }
-                update.operator(&operator, raw, &place)?;
+                update.operator(&operator, raw, &location)?;
             }
         } else {
             for (name, raw) in all {
-                update.add(&format!("update.{name}"), &name, What::Set(raw.get().into()))?;
+                update.add(&format!("update.{name}"), &name, Action::Set(raw.get().into()))?;
             }
         }
         if update.0.is_empty() {
             return Err(Error::invalid("update", text, "must change something"));
         }
-        update.check_apart().map(|()| update)
+        update.check_no_overlap().map(|()| update)
     }
 
-    fn operator(&mut self, operator: &str, raw: &RawValue, place: &str) -> Result<()> {
+    fn operator(&mut self, operator: &str, raw: &RawValue, location: &str) -> Result<()> {
         if operator == "$unset" && raw.get().starts_with('[') {
             let names: Vec<String> = serde_json::from_str(raw.get())
-                .map_err(|_| Error::invalid(place, raw.get(), "must be a list of names, or an object"))?;
-            return names.iter().try_for_each(|name| self.add(place, name, What::Unset));
+                .map_err(|_| Error::invalid(location, raw.get(), "must be a list of names, or an object"))?;
+            return names.iter().try_for_each(|name| self.add(location, name, Action::Unset));
         }
-        for (name, raw) in members(place, raw.get())? {
-            let place = format!("{place}.{name}");
+        for (name, raw) in members(location, raw.get())? {
+            let location = format!("{location}.{name}");
             let text = raw.get();
-            let what = match operator {
-                "$set" => What::Set(text.into()),
-                "$unset" => What::Unset,
+            let action = match operator {
+                "$set" => Action::Set(text.into()),
+                "$unset" => Action::Unset,
                 "$inc" => match Value::read(text) {
-                    Some(Value::Number(number)) => What::Add(number),
-                    _ => return Err(Error::invalid(place, text, "must be a number")),
+                    Some(Value::Number(number)) => Action::Add(number),
+                    _ => return Err(Error::invalid(location, text, "must be a number")),
                 },
-                "$push" => What::Append { elements: each(text, &place)?, once: false },
-                "$addToSet" => What::Append { elements: each(text, &place)?, once: true },
-                "$pull" => What::Pull(Element::parse(text, &place)?),
-                "$min" => What::Least(text.into()),
-                "$max" => What::Greatest(text.into()),
-                operator => return Err(unknown("update", operator, OPERATORS)),
+                "$push" => Action::Append { elements: parse_each(text, &location)?, skip_duplicates: false },
+                "$addToSet" => Action::Append { elements: parse_each(text, &location)?, skip_duplicates: true },
+                "$pull" => Action::Pull(ElementMatcher::parse(text, &location)?),
+                "$min" => Action::Min(text.into()),
+                "$max" => Action::Max(text.into()),
+                operator => return Err(unsupported_operator("update", operator, OPERATORS)),
             };
-            self.add(&place, &name, what)?;
+            self.add(&location, &name, action)?;
         }
         Ok(())
     }
 
-    fn add(&mut self, place: &str, name: &str, what: What) -> Result<()> {
-        if self.0.len() >= CHANGES {
-            return Err(Error::invalid(place, "", format!("an update changes at most {CHANGES} fields")));
+    fn add(&mut self, location: &str, name: &str, action: Action) -> Result<()> {
+        if self.0.len() >= MAX_CHANGES {
+            return Err(Error::invalid(location, "", format!("an update changes at most {MAX_CHANGES} fields")));
         }
-        match path::parse(place, name)? {
-            Path::Of(path) => self.0.push((path, what)),
-            Path::Id | Path::Known(_) => {
-                return Err(Error::invalid(place, name, "is not a field that can be changed"));
+        match path::parse(location, name)? {
+            Path::Member(path) => self.0.push((path, action)),
+            Path::Id | Path::Builtin(_) => {
+                return Err(Error::invalid(location, name, "is not a field that can be changed"));
             }
         }
         Ok(())
     }
 
     /// Checks that no two changes concern the same field, or a field and a part of it.
-    fn check_apart(&self) -> Result<()> {
-        let mut paths: Vec<&Names> = self.fields().collect();
+    fn check_no_overlap(&self) -> Result<()> {
+        let mut paths: Vec<&FieldPath> = self.fields().collect();
         paths.sort_by_key(|path| path.iter().map(Segment::name).collect::<Vec<_>>());
         match paths.windows(2).find(|pair| matches!(pair, [one, other] if other.starts_with(one))) {
             Some([one, other]) => {
-                let one = path::joined(one);
+                let one = path::to_dotted(one);
                 let rule = format!("must not be changed together with {one}, which is the same or part of it");
-                Err(Error::invalid("update", path::joined(other), rule))
+                Err(Error::invalid("update", path::to_dotted(other), rule))
             }
             _ => Ok(()),
         }
     }
 
     /// The fields that it changes.
-    pub(super) fn fields(&self) -> impl Iterator<Item = &Names> {
+    pub(super) fn fields(&self) -> impl Iterator<Item = &FieldPath> {
         self.0.iter().map(|(path, _)| path)
     }
 
-    pub(super) fn apply(&self, tree: &mut Tree) -> Result<(), Unfit> {
-        for (path, what) in &self.0 {
-            what.apply(tree, path).map_err(|why| match why {
-                Why::Path(why) => (path::joined(path), format!("cannot be reached: {why}")),
-                Why::Value(rule) => (path::joined(path), rule.into()),
+    pub(super) fn apply(&self, tree: &mut Tree) -> Result<(), StepError> {
+        for (path, action) in &self.0 {
+            action.apply(tree, path).map_err(|why| match why {
+                ApplyError::Path(why) => (path::to_dotted(path), format!("cannot be reached: {why}")),
+                ApplyError::Value(rule) => (path::to_dotted(path), rule.into()),
             })?;
         }
         Ok(())
     }
 }
 
-impl What {
-    fn apply(&self, tree: &mut Tree, path: &[Segment]) -> Result<(), Why> {
+impl Action {
+    fn apply(&self, tree: &mut Tree, path: &[Segment]) -> Result<(), ApplyError> {
         match self {
-            Self::Set(text) => *tree.make(path)? = Tree::text(text.clone()),
+            Self::Set(text) => *tree.get_or_create(path)? = Tree::text(text.clone()),
             Self::Unset => tree.remove(path)?,
             Self::Add(number) => {
                 let sum = match tree.get_mut(path)? {
                     None => number.to_json(),
-                    Some(there) => sum(&there.to_text(), number)?,
+                    Some(existing) => sum(&existing.to_text(), number)?,
                 };
-                *tree.make(path)? = Tree::text(sum);
+                *tree.get_or_create(path)? = Tree::text(sum);
             }
-            Self::Append { elements, once } => {
+            Self::Append { elements, skip_duplicates } => {
                 if tree.get_mut(path)?.is_none() {
-                    *tree.make(path)? = Tree::text("[]");
+                    *tree.get_or_create(path)? = Tree::text("[]");
                 }
-                let list = tree.make(path)?.list_mut()?.ok_or(NO_LIST)?;
-                let same = |text: &str| Value::read(text).as_ref().map(key::canonical);
-                let mut there: HashSet<_> =
-                    if *once { list.iter().map(|element| same(&element.to_text())).collect() } else { HashSet::new() };
+                let list = tree.get_or_create(path)?.list_mut()?.ok_or(NOT_A_LIST)?;
+                let identity = |text: &str| Value::read(text).as_ref().map(key::canonical);
+                let mut existing: HashSet<_> = if *skip_duplicates {
+                    list.iter().map(|element| identity(&element.to_text())).collect()
+                } else {
+                    HashSet::new()
+                };
                 for element in elements {
-                    if !*once || there.insert(same(element)) {
+                    if !*skip_duplicates || existing.insert(identity(element)) {
                         list.push(Tree::text(element.clone()));
                     }
                 }
             }
             Self::Pull(unwanted) => {
-                if let Some(there) = tree.get_mut(path)? {
-                    there.list_mut()?.ok_or(NO_LIST)?.retain(|element| {
+                if let Some(existing) = tree.get_mut(path)? {
+                    existing.list_mut()?.ok_or(NOT_A_LIST)?.retain(|element| {
                         let text = element.to_text();
-                        !Value::read(&text).is_some_and(|element| unwanted.holds(&element))
+                        !Value::read(&text).is_some_and(|element| unwanted.matches(&element))
                     });
                 }
             }
-            Self::Least(text) => replace_if(tree, path, text, |there, new| new < there)?,
-            Self::Greatest(text) => replace_if(tree, path, text, |there, new| new > there)?,
+            Self::Min(text) => replace_if(tree, path, text, |existing, new| new < existing)?,
+            Self::Max(text) => replace_if(tree, path, text, |existing, new| new > existing)?,
         }
         Ok(())
     }
 }
 
-fn sum(before: &str, number: &Decimal) -> Result<String, Why> {
-    let Some(Value::Number(there)) = Value::read(before) else {
-        return Err(Why::Value("must be a number in the document, but is not"));
+fn sum(before: &str, number: &Decimal) -> Result<String, ApplyError> {
+    let Some(Value::Number(existing)) = Value::read(before) else {
+        return Err(ApplyError::Value("must be a number in the document, but is not"));
     };
-    let sum = there.plus(number).ok_or(Why::Value("would become a number of more than 1,000 digits"))?.to_json();
-    // A number that was too great before may stay so.
-    if is_too_great(&sum) && !is_too_great(before) {
-        return Err(Why::Value("would become a number that is too large for most programs"));
+    let sum =
+        existing.plus(number).ok_or(ApplyError::Value("would become a number of more than 1,000 digits"))?.to_json();
+    // A number that was already out of range may stay so.
+    if overflows_f64(&sum) && !overflows_f64(before) {
+        return Err(ApplyError::Value("would become a number that is too large for most programs"));
     }
     Ok(sum)
 }
 
 /// Whether a number exceeds the range of `f64`.
-fn is_too_great(number: &str) -> bool {
+fn overflows_f64(number: &str) -> bool {
     number.trim().parse().is_ok_and(f64::is_infinite)
 }
 
-fn replace_if(tree: &mut Tree, path: &[Segment], text: &str, wanted: impl Fn(&[u8], &[u8]) -> bool) -> Result<(), Why> {
-    let place = |text: &str| order::component(Value::read(text).as_ref(), false, None).0;
+fn replace_if(
+    tree: &mut Tree,
+    path: &[Segment],
+    text: &str,
+    should_replace: impl Fn(&[u8], &[u8]) -> bool,
+) -> Result<(), ApplyError> {
+    let sort_key = |text: &str| order::component(Value::read(text).as_ref(), false, None).0;
     let replace = match tree.get_mut(path)? {
         None => true,
-        Some(there) => wanted(&place(&there.to_text()), &place(text)),
+        Some(existing) => should_replace(&sort_key(&existing.to_text()), &sort_key(text)),
     };
     if replace {
-        *tree.make(path)? = Tree::text(text);
+        *tree.get_or_create(path)? = Tree::text(text);
     }
     Ok(())
 }
 
 /// The elements to append: a single value, or those of `$each`.
-fn each(text: &str, place: &str) -> Result<Vec<String>> {
+fn parse_each(text: &str, location: &str) -> Result<Vec<String>> {
     if !text.starts_with('{') {
         return Ok(vec![text.into()]);
     }
-    let mut operators: BTreeMap<String, &RawValue> = members(place, text)?;
+    let mut operators: BTreeMap<String, &RawValue> = members(location, text)?;
     let Some(elements) = operators.remove("$each") else {
         return match operators.keys().find(|name| name.starts_with('$')) {
-            Some(operator) => Err(unknown(place, operator, "$each")),
+            Some(operator) => Err(unsupported_operator(location, operator, "$each")),
             None => Ok(vec![text.into()]),
         };
     };
     if let Some(operator) = operators.keys().next() {
-        return Err(unknown(place, operator, "$each"));
+        return Err(unsupported_operator(location, operator, "$each"));
     }
-    let place = format!("{place}.$each");
-    let elements: Vec<&RawValue> =
-        serde_json::from_str(elements.get()).map_err(|_| Error::invalid(&place, elements.get(), "must be a list"))?;
+    let location = format!("{location}.$each");
+    let elements: Vec<&RawValue> = serde_json::from_str(elements.get())
+        .map_err(|_| Error::invalid(&location, elements.get(), "must be a list"))?;
     if elements.len() > limits::FILTER_LIST {
         let rule = format!("must have at most {} elements", limits::FILTER_LIST);
-        return Err(Error::invalid(place, format!("{} elements", elements.len()), rule));
+        return Err(Error::invalid(location, format!("{} elements", elements.len()), rule));
     }
     Ok(elements.into_iter().map(|element| element.get().to_owned()).collect())
 }

@@ -31,18 +31,18 @@ use super::{COLLECTION, Store, Term, WORDS, found, query, scored_pages, scores, 
 use crate::documents::{
     access, index,
     read::{self, search},
-    text::{Part, Wanted},
+    text::{HitRange, TextQuery},
     write,
 };
 
 /// A store that counts what is read from it.
-struct Counted {
+struct CountingSource {
     store: View,
     records: Arc<AtomicUsize>,
     pairs: Arc<AtomicUsize>,
 }
 
-impl Source for Counted {
+impl Source for CountingSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         self.records.fetch_add(1, Relaxed);
         Source::get(&self.store, key)
@@ -63,15 +63,15 @@ impl Source for Counted {
 fn reads(view: &View, query: &DocumentQuery) -> (usize, usize) {
     let records = Arc::new(AtomicUsize::new(0));
     let pairs = Arc::new(AtomicUsize::new(0));
-    let counted = Counted { store: view.clone(), records: Arc::clone(&records), pairs: Arc::clone(&pairs) };
+    let counted = CountingSource { store: view.clone(), records: Arc::clone(&records), pairs: Arc::clone(&pairs) };
     search(&shop(), COLLECTION, query).unwrap().read(&View::new(view.revision(), Box::new(counted))).unwrap();
     (records.load(Relaxed), pairs.load(Relaxed))
 }
 
-const MANY: usize = 4_000;
+const CORPUS_SIZE: usize = 4_000;
 
 /// Many documents, with ids so long that a search keeps only some of them in memory.
-struct Many {
+struct Corpus {
     view: View,
     /// The words of each document.
     words: Vec<Vec<&'static str>>,
@@ -82,7 +82,7 @@ fn searches() -> [Vec<Term>; 4] {
     [
         vec![Term::Word("coffee")],
         vec![Term::Word("running"), Term::Word("milk"), Term::Without("cocoa")],
-        vec![Term::Beginning("co"), Term::Word("milk")],
+        vec![Term::Prefix("co"), Term::Word("milk")],
         vec![Term::Phrase(vec!["cot", "milk"]), Term::Word("run")],
     ]
 }
@@ -91,7 +91,7 @@ fn id(at: usize) -> String {
     format!("{}{at:06}", "x".repeat(900))
 }
 
-impl Many {
+impl Corpus {
     fn new() -> Self {
         let words = |at: usize| {
             let some = WORDS.iter().enumerate().filter(|(n, _)| (at * 7 + n * 3) % 11 < n + 2);
@@ -100,9 +100,9 @@ impl Many {
             words.extend(["cot", "milk"].iter().filter(|_| at % 1_000 == 500));
             words
         };
-        let words: Vec<_> = (0..MANY).map(words).collect();
+        let words: Vec<_> = (0..CORPUS_SIZE).map(words).collect();
         let mut store = Store::new(&[IndexSpec::text(["t"])]);
-        for first in (0..MANY).step_by(1_000) {
+        for first in (0..CORPUS_SIZE).step_by(1_000) {
             let one = |at| NewDocument { id: id(at), json: json!({ "t": words[at].join(" "), "n": at }).to_string() };
             let all: Vec<_> = (first..first + 1_000).map(one).collect();
             store.0.put(
@@ -122,51 +122,55 @@ impl Many {
     }
 }
 
-fn named<'f>(found: impl IntoIterator<Item = &'f (usize, u64)>) -> Vec<(String, u64)> {
+fn with_ids<'f>(found: impl IntoIterator<Item = &'f (usize, u64)>) -> Vec<(String, u64)> {
     found.into_iter().map(|(at, score)| (id(*at), *score)).collect()
 }
 
-fn asked(terms: &[Term], more: Json, limit: u32) -> DocumentQuery {
+fn request(terms: &[Term], more: Json, limit: u32) -> DocumentQuery {
     DocumentQuery { filter: query(terms, more), limit: Some(limit), ..DocumentQuery::default() }
 }
 
 #[test]
 fn of_many_documents_only_those_of_the_page_are_read() {
-    let many = Many::new();
+    let corpus = Corpus::new();
     for terms in searches() {
-        let mut ranked = many.ranked(&terms, &(0..MANY).collect::<Vec<_>>());
-        assert!(scored_pages(&many.view, &asked(&terms, json!({}), 700)) == named(&ranked), "{terms:?}");
-        let few: Vec<_> = (3..MANY).step_by(500).collect();
-        let expected = named(ranked.iter().filter(|(at, _)| few.contains(at)));
-        assert!(scored_pages(&many.view, &asked(&terms, json!({ "n": { "$in": few } }), 3)) == expected, "{terms:?}");
+        let mut ranked = corpus.ranked(&terms, &(0..CORPUS_SIZE).collect::<Vec<_>>());
+        assert!(scored_pages(&corpus.view, &request(&terms, json!({}), 700)) == with_ids(&ranked), "{terms:?}");
+        let few: Vec<_> = (3..CORPUS_SIZE).step_by(500).collect();
+        let expected = with_ids(ranked.iter().filter(|(at, _)| few.contains(at)));
+        assert!(
+            scored_pages(&corpus.view, &request(&terms, json!({ "n": { "$in": few } }), 3)) == expected,
+            "{terms:?}"
+        );
         ranked.sort_unstable();
-        let by_id = DocumentQuery { sort: vec![SortField::ascending("_id")], ..asked(&terms, json!({}), 700) };
-        assert!(scored_pages(&many.view, &by_id) == named(&ranked), "{terms:?}");
-        let counted = read::count_documents(&many.view, &shop(), COLLECTION, &query(&terms, json!({}))).unwrap();
+        let by_id = DocumentQuery { sort: vec![SortField::ascending("_id")], ..request(&terms, json!({}), 700) };
+        assert!(scored_pages(&corpus.view, &by_id) == with_ids(&ranked), "{terms:?}");
+        let counted = read::count_documents(&corpus.view, &shop(), COLLECTION, &query(&terms, json!({}))).unwrap();
         assert_eq!(counted, ranked.len() as u64);
     }
-    let (records, pairs) = reads(&many.view, &asked(&[Term::Word("coffee")], json!({}), 20));
-    assert!(records < 30 && pairs < MANY + 1_000, "{records} records, {pairs} entries");
+    let (records, pairs) = reads(&corpus.view, &request(&[Term::Word("coffee")], json!({}), 20));
+    assert!(records < 30 && pairs < CORPUS_SIZE + 1_000, "{records} records, {pairs} entries");
 }
 
 #[test]
 fn documents_that_a_caller_does_not_see_change_no_score() {
-    let many = Many::new();
-    let own: Vec<_> = (0..MANY).filter(|at| at % 3 == 1).collect();
+    let corpus = Corpus::new();
+    let own: Vec<_> = (0..CORPUS_SIZE).filter(|at| at % 3 == 1).collect();
     let seen = |key: &Bytes| Ok(std::str::from_utf8(&key[900..]).unwrap().parse::<usize>().unwrap() % 3 == 1);
     let name = shop().full_name(COLLECTION).unwrap();
-    let collection = access::open_for(&many.view, &shop(), &name, Permission::Read).unwrap().0;
+    let collection = access::open_for(&corpus.view, &shop(), &name, Permission::Read).unwrap().0;
     for terms in searches() {
         let text: Vec<String> = terms.iter().map(Term::text).collect();
-        let wanted = Wanted::parse(&json!({ "$search": text.join(" ") }).to_string(), "").unwrap();
-        let ranked = index::of_text(&collection).unwrap().search(&many.view, &wanted, Some(&seen)).unwrap();
-        let part =
-            |after: Option<&Bytes>| ranked.part(&many.view, Part { ranked: true, after, most: Some(100) }).unwrap();
+        let text_query = TextQuery::parse(&json!({ "$search": text.join(" ") }).to_string(), "").unwrap();
+        let ranked = index::text_index(&collection).unwrap().search(&corpus.view, &text_query, Some(&seen)).unwrap();
+        let hits = |after: Option<&Bytes>| {
+            ranked.hits(&corpus.view, HitRange { ranked: true, after, limit: Some(100) }).unwrap()
+        };
         let mut all = Vec::new();
-        let mut next = part(None);
+        let mut next = hits(None);
         while let Some(last) = next.pop() {
             all.append(&mut next);
-            next = part(Some(&last.key));
+            next = hits(Some(&last.key));
             assert_eq!(next.first(), Some(&last));
             if next.len() == 1 {
                 all.append(&mut next);
@@ -179,20 +183,20 @@ fn documents_that_a_caller_does_not_see_change_no_score() {
                 term => vec![term.clone()],
             }
         };
-        let expected = many.ranked(&terms.iter().flat_map(of_index).collect::<Vec<_>>(), &own);
-        let expected: Vec<_> = named(&expected).into_iter().map(|(id, score)| (Bytes::from(id), score)).collect();
+        let expected = corpus.ranked(&terms.iter().flat_map(of_index).collect::<Vec<_>>(), &own);
+        let expected: Vec<_> = with_ids(&expected).into_iter().map(|(id, score)| (Bytes::from(id), score)).collect();
         let all: Vec<_> = all.into_iter().map(|found| (found.key, found.score_millionths)).collect();
         assert!(all == expected, "{terms:?}");
     }
 }
 
 /// A store that does not change, with the cache of a node.
-struct Cached {
+struct CachingSource {
     store: View,
     cache: Cache,
 }
 
-impl Source for Cached {
+impl Source for CachingSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         Source::get(&self.store, key)
     }
@@ -212,21 +216,22 @@ impl Source for Cached {
 
 #[test]
 fn cached_scores_reach_neither_another_search_nor_a_caller_who_sees_less() {
-    let plain = Many::new().view;
-    let cached = View::new(plain.revision(), Box::new(Cached { store: plain.clone(), cache: Cache::new(1 << 30) }));
+    let plain = Corpus::new().view;
+    let cached =
+        View::new(plain.revision(), Box::new(CachingSource { store: plain.clone(), cache: Cache::new(1 << 30) }));
     let name = shop().full_name(COLLECTION).unwrap();
     let collection = access::open_for(&plain, &shop(), &name, Permission::Read).unwrap().0;
-    let index = index::of_text(&collection).unwrap();
+    let index = index::text_index(&collection).unwrap();
     let is_own = |key: &Bytes| Ok(key.ends_with(b"7"));
     // Each differs from the first in one part of a search.
     let texts = ["milk", "milk cot", "milk cof*", "milk \"cot milk\"", "milk -cocoa", "milk -\"cot milk\""];
     for round in 0..2 {
         for (text, sees_all) in texts.into_iter().flat_map(|text| [(text, false), (text, true)]) {
-            let wanted = Wanted::parse(&json!({ "$search": text }).to_string(), "").unwrap();
+            let text_query = TextQuery::parse(&json!({ "$search": text }).to_string(), "").unwrap();
             let search = |view: &View| {
-                let ranked = index.search(view, &wanted, if sees_all { None } else { Some(&is_own) }).unwrap();
+                let ranked = index.search(view, &text_query, if sees_all { None } else { Some(&is_own) }).unwrap();
                 let read_index = ranked.examined() > 0;
-                (ranked.part(view, Part { ranked: true, after: None, most: Some(200) }).unwrap(), read_index)
+                (ranked.hits(view, HitRange { ranked: true, after: None, limit: Some(200) }).unwrap(), read_index)
             };
             let (found, read_index) = search(&cached);
             assert!(found == search(&plain).0, "{text}, round {round}, sees all: {sees_all}");
@@ -237,16 +242,16 @@ fn cached_scores_reach_neither_another_search_nor_a_caller_who_sees_less() {
 
 /// A collection in which countless documents have the same text. It has the first documents of a real one, and makes the others
 /// when they are read.
-struct Countless {
+struct SyntheticSource {
     store: View,
     /// The complete keys of a document, and of its entry for the word, without the number at their ends; and what is stored there.
     document: (Vec<u8>, Bytes),
     entry: (Vec<u8>, Bytes),
 }
 
-const COUNTLESS: usize = 1_000_000;
+const SYNTHETIC_DOCUMENTS: usize = 1_000_000;
 
-impl Source for Countless {
+impl Source for SyntheticSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         match key.starts_with(&self.document.0) {
             true => Ok(Some(self.document.1.clone())),
@@ -264,7 +269,7 @@ impl Source for Countless {
         let first = number + usize::from(digits.len() > 7);
         let pair =
             |at: usize| (Bytes::from([before.as_slice(), format!("{at:07}").as_bytes()].concat()), payload.clone());
-        Ok((first..COUNTLESS).take(limit).map(pair).collect())
+        Ok((first..SYNTHETIC_DOCUMENTS).take(limit).map(pair).collect())
     }
 
     fn fault(&self, fault: Fault) -> Error {
@@ -285,14 +290,14 @@ fn a_word_of_a_million_documents_is_found() {
     let is_entry = |key: &[u8]| key[0] == keyspace::ENTRIES;
     let document = ending(&is_entry);
     let entry = ending(&|key| !is_entry(key) || !key.windows(7).any(|part| part == b"coffe\0\x01"));
-    let view = View::new(9, Box::new(Countless { store: real, document, entry }));
-    let asked = |cursor: String| DocumentQuery {
+    let view = View::new(9, Box::new(SyntheticSource { store: real, document, entry }));
+    let request = |cursor: String| DocumentQuery {
         filter: query(&[Term::Word("coffee")], json!({})),
         limit: Some(3),
         cursor,
         ..DocumentQuery::default()
     };
-    let page = |cursor| search(&shop(), COLLECTION, &asked(cursor)).unwrap().read(&view).unwrap();
+    let page = |cursor| search(&shop(), COLLECTION, &request(cursor)).unwrap().read(&view).unwrap();
     let ids = |found: &FoundDocuments| found.documents.iter().map(|document| document.id.clone()).collect::<Vec<_>>();
     let first = page(String::new());
     assert_eq!(ids(&first), ["d0000000", "d0000001", "d0000002"]);

@@ -35,7 +35,7 @@ const WORDS: [(&str, &str); 7] = [
 ];
 
 fn stem(word: &str) -> &str {
-    WORDS.iter().find(|(known, _)| *known == word).unwrap().1
+    WORDS.iter().find(|(listed, _)| *listed == word).unwrap().1
 }
 
 /// The parts of a search.
@@ -43,7 +43,7 @@ fn stem(word: &str) -> &str {
 enum Term {
     Word(&'static str),
     Without(&'static str),
-    Beginning(&'static str),
+    Prefix(&'static str),
     Phrase(Vec<&'static str>),
     WithoutPhrase(Vec<&'static str>),
 }
@@ -53,7 +53,7 @@ impl Term {
         match self {
             Self::Word(word) => (*word).into(),
             Self::Without(word) => format!("-{word}"),
-            Self::Beginning(beginning) => format!("{beginning}*"),
+            Self::Prefix(prefix) => format!("{prefix}*"),
             Self::Phrase(words) => format!("\"{}\"", words.join(" ")),
             Self::WithoutPhrase(words) => format!("-\"{}\"", words.join(" ")),
         }
@@ -66,7 +66,7 @@ fn found(texts: &[Vec<&str>], terms: &[Term]) -> bool {
     let phrases = terms.iter().any(|term| matches!(term, Term::Phrase(_)));
     let wanted = terms.iter().any(|term| match term {
         Term::Word(word) => any(&|other| stem(other) == stem(word)),
-        Term::Beginning(beginning) => any(&|other| other.starts_with(beginning)),
+        Term::Prefix(prefix) => any(&|other| other.starts_with(prefix)),
         _ => false,
     });
     let kept = terms.iter().all(|term| match term {
@@ -81,12 +81,12 @@ fn found(texts: &[Vec<&str>], terms: &[Term]) -> bool {
 /// The score that each document would have by the formula of BM25; 0 for those without the words. `documents`: their words.
 fn scores(documents: &[Vec<&str>], terms: &[Term]) -> Vec<u64> {
     let mut stems = BTreeSet::new();
-    let mut beginnings = BTreeSet::new();
+    let mut prefixes = BTreeSet::new();
     let mut exact = BTreeSet::new();
     for term in terms {
         match term {
             Term::Word(word) => drop(stems.insert(stem(word))),
-            Term::Beginning(beginning) => drop(beginnings.insert(*beginning)),
+            Term::Prefix(prefix) => drop(prefixes.insert(*prefix)),
             Term::Phrase(words) => exact.extend(words.iter().copied()),
             Term::Without(_) | Term::WithoutPhrase(_) => {}
         }
@@ -95,7 +95,7 @@ fn scores(documents: &[Vec<&str>], terms: &[Term]) -> Vec<u64> {
         |document: &[&str], holds: &dyn Fn(&str) -> bool| document.iter().filter(|word| holds(word)).count() as f64;
     let occurs = |document: &Vec<&str>| -> Vec<f64> {
         let by_stem = stems.iter().map(|wanted| count(document, &|word| stem(word) == *wanted));
-        let by_beginning = beginnings.iter().map(|wanted| count(document, &|word| word.starts_with(*wanted)));
+        let by_beginning = prefixes.iter().map(|wanted| count(document, &|word| word.starts_with(*wanted)));
         let by_word = exact.iter().map(|wanted| count(document, &|word| word == *wanted));
         by_stem.chain(by_beginning).chain(by_word).collect()
     };
@@ -103,7 +103,7 @@ fn scores(documents: &[Vec<&str>], terms: &[Term]) -> Vec<u64> {
         document.iter().flat_map(|word| [*word, stem(word)]).collect::<BTreeSet<&str>>().len() as f64
     };
     let all: Vec<(Vec<f64>, f64)> = documents.iter().map(|document| (occurs(document), length(document))).collect();
-    let first_exact = stems.len() + beginnings.len();
+    let first_exact = stems.len() + prefixes.len();
     let is_found = |occurs: &[f64]| match exact.is_empty() {
         true => occurs.iter().any(|occurs| *occurs > 0.0),
         false => occurs[first_exact..].iter().all(|occurs| *occurs > 0.0),
@@ -134,7 +134,7 @@ fn term() -> impl Strategy<Value = Term> {
     prop_oneof![
         4 => word().prop_map(Term::Word),
         1 => word().prop_map(Term::Without),
-        1 => prop::sample::select(vec!["co", "cof", "ru", "x"]).prop_map(Term::Beginning),
+        1 => prop::sample::select(vec!["co", "cof", "ru", "x"]).prop_map(Term::Prefix),
         1 => phrase().prop_map(Term::Phrase),
         1 => phrase().prop_map(Term::WithoutPhrase),
     ]
@@ -153,20 +153,20 @@ proptest! {
     #[test]
     fn a_search_finds_what_an_evaluator_finds(
         documents in prop::collection::vec((prop::collection::vec(word(), 0..6), prop::collection::vec(word(), 0..3), 0..3), 0..20),
-        built_behind in any::<bool>(),
+        is_backfilled in any::<bool>(),
         searches in prop::collection::vec((prop::collection::vec(term(), 1..4), 1..5u32, 0..3u64), 1..6),
     ) {
         let index = IndexSpec::text(["title", "notes"]);
-        let mut store = Store::new(if built_behind { &[] } else { std::slice::from_ref(&index) });
+        let mut store = Store::new(if is_backfilled { &[] } else { std::slice::from_ref(&index) });
         for (at, (title, notes, n)) in documents.iter().enumerate() {
             store.insert(&format!("d{at:02}"), &json!({ "title": title.join(" "), "notes": notes, "n": n }));
         }
-        if built_behind {
+        if is_backfilled {
             store.declare(&[index]);
         }
         store.build();
         for (terms, limit, skip) in searches {
-            let wanted = |term: &Term| matches!(term, Term::Word(_) | Term::Beginning(_) | Term::Phrase(_));
+            let wanted = |term: &Term| matches!(term, Term::Word(_) | Term::Prefix(_) | Term::Phrase(_));
             if !terms.iter().any(wanted) {
                 continue;
             }
@@ -178,10 +178,10 @@ proptest! {
                 });
                 all.map(|(at, _)| format!("d{at:02}")).collect::<Vec<_>>()
             };
-            let asked = |more, sort: &[SortField]| DocumentQuery {
+            let request = |more, sort: &[SortField]| DocumentQuery {
                 filter: query(&terms, more), sort: sort.to_vec(), limit: Some(limit), ..DocumentQuery::default()
             };
-            let (mut ids, explanation) = store.pages(&asked(json!({}), &[]));
+            let (mut ids, explanation) = store.pages(&request(json!({}), &[]));
             let words: Vec<Vec<&str>> =
                 documents.iter().map(|(title, notes, _)| title.iter().chain(notes).copied().collect()).collect();
             let scores = scores(&words, &terms);
@@ -189,15 +189,15 @@ proptest! {
                 expected(None).into_iter().map(|id| (Reverse(scores[id[1..].parse::<usize>().unwrap()]), id)).collect();
             ranked.sort_unstable();
             let ranked: Vec<_> = ranked.into_iter().map(|(Reverse(score), id)| (id, score)).collect();
-            prop_assert_eq!(&scored_pages(&store.0.view(9), &asked(json!({}), &[])), &ranked, "{:?}", terms);
+            prop_assert_eq!(&scored_pages(&store.0.view(9), &request(json!({}), &[])), &ranked, "{:?}", terms);
             let by_words = matches!(&explanation.access, Access::Index { name, .. } if name == "title_text_notes_text");
             prop_assert!(by_words, "{:?}", explanation.access);
-            let skipped = store.pages(&DocumentQuery { skip, ..asked(json!({}), &[]) }).0;
+            let skipped = store.pages(&DocumentQuery { skip, ..request(json!({}), &[]) }).0;
             prop_assert_eq!(&skipped, &ids[ids.len().min(skip as usize)..]);
             ids.sort_unstable();
             prop_assert_eq!(&ids, &expected(None), "{:?}", terms);
-            prop_assert_eq!(store.pages(&asked(json!({}), &[SortField::ascending("_id")])).0, expected(None));
-            prop_assert_eq!(store.pages(&asked(json!({ "n": 1 }), &[SortField::ascending("_id")])).0, expected(Some(1)));
+            prop_assert_eq!(store.pages(&request(json!({}), &[SortField::ascending("_id")])).0, expected(None));
+            prop_assert_eq!(store.pages(&request(json!({ "n": 1 }), &[SortField::ascending("_id")])).0, expected(Some(1)));
             let counted = read::count_documents(&store.0.view(9), &shop(), COLLECTION, &query(&terms, json!({ "n": 1 }))).unwrap();
             prop_assert_eq!(counted, expected(Some(1)).len() as u64);
         }
@@ -231,7 +231,7 @@ fn ids(store: &Store, search: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_answers_best_comes_first() {
+fn the_most_relevant_document_comes_first() {
     let text = TextIndex { weights: vec![3, 1], ..TextIndex::default() };
     let mut store = Store::new(&[IndexSpec { text: Some(text), ..IndexSpec::text(["title", "body"]) }]);
     for (id, title, body) in [
@@ -258,7 +258,7 @@ fn what_answers_best_comes_first() {
 }
 
 #[test]
-fn who_says_a_phrase_more_often_answers_better_however_many_have_its_words() {
+fn repeating_a_phrase_of_common_words_raises_the_score() {
     let mut store = Store::new(&[IndexSpec::text(["t"])]);
     (0..150).for_each(|at| store.insert(&format!("a{at}"), &json!({ "t": "dark night" })));
     (0..150).for_each(|at| store.insert(&format!("b{at}"), &json!({ "t": "roast beef" })));
@@ -289,7 +289,7 @@ fn writes_are_decided_by_searches_too() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_text_indexes_and_searches_are_refused() {
     let declare = |store: &Store, indexes: Vec<IndexSpec>, exactly| {
         let declaration = Declaration { indexes: Some(indexes), ..Declaration::default() };
         collection::declare_collection(&store.0.view(9), &shop(), COLLECTION, &declaration, exactly)
@@ -299,7 +299,7 @@ fn what_cannot_be_is_refused() {
         text: Some(TextIndex { language: language.into(), weights: weights.to_vec() }),
         ..IndexSpec::text(["t"])
     };
-    for (index, place) in [
+    for (index, location) in [
         (IndexSpec::text(["t"]).unique(), "indexes[0].text"),
         (IndexSpec::text(["t"]).only(r#"{"a":1}"#), "indexes[0].text"),
         (IndexSpec::ascending("t").only(r#"{"$text":{"$search":"a"}}"#), "indexes[0].filter"),
@@ -311,22 +311,22 @@ fn what_cannot_be_is_refused() {
         (text("", &[1_001]), "indexes[0].text.weights"),
     ] {
         match declare(&store, vec![index], false) {
-            Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, place),
-            other => panic!("{place}: {other:?}"),
+            Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, location),
+            other => panic!("{location}: {other:?}"),
         }
     }
     let two = vec![IndexSpec::text(["a"]), IndexSpec::text(["b"])];
     assert!(matches!(declare(&store, two, true), Err(Error::InvalidArgument { .. })));
     assert!(matches!(declare(&store, vec![IndexSpec::text(["a"])], false), Err(Error::Refused(_))));
-    let asked = DocumentQuery { filter: r#"{"$text":{"$search":"x"}}"#.into(), ..DocumentQuery::default() };
+    let request = DocumentQuery { filter: r#"{"$text":{"$search":"x"}}"#.into(), ..DocumentQuery::default() };
     let without = Store::new(&[IndexSpec::ascending("t")]);
-    let refused = search(&shop(), COLLECTION, &asked).unwrap().read(&without.0.view(9)).unwrap_err();
+    let refused = search(&shop(), COLLECTION, &request).unwrap().read(&without.0.view(9)).unwrap_err();
     assert!(matches!(&refused, Error::Refused(why) if why.contains("text index")), "{refused}");
     for inside in [r#"{"$or":[{"$text":{"$search":"x"}}]}"#, r#"{"l":{"$elemMatch":{"$text":{"$search":"x"}}}}"#] {
-        let asked = DocumentQuery { filter: inside.into(), ..DocumentQuery::default() };
-        assert!(matches!(search(&shop(), COLLECTION, &asked), Err(Error::InvalidArgument { .. })), "{inside}");
+        let request = DocumentQuery { filter: inside.into(), ..DocumentQuery::default() };
+        assert!(matches!(search(&shop(), COLLECTION, &request), Err(Error::InvalidArgument { .. })), "{inside}");
     }
-    assert!(matches!(Watched::open(shop(), COLLECTION, &asked.filter), Err(Error::InvalidArgument { .. })));
+    assert!(matches!(Watched::open(shop(), COLLECTION, &request.filter), Err(Error::InvalidArgument { .. })));
 }
 
 #[test]
@@ -334,8 +334,8 @@ fn a_search_waits_for_its_index() {
     let mut store = Store::new(&[]);
     store.insert("d", &json!({ "t": "coffee" }));
     store.declare(&[IndexSpec::text(["t"])]);
-    let asked = DocumentQuery { filter: r#"{"$text":{"$search":"coffee"}}"#.into(), ..DocumentQuery::default() };
-    let building = search(&shop(), COLLECTION, &asked).unwrap().read(&store.0.view(9)).unwrap_err();
+    let request = DocumentQuery { filter: r#"{"$text":{"$search":"coffee"}}"#.into(), ..DocumentQuery::default() };
+    let building = search(&shop(), COLLECTION, &request).unwrap().read(&store.0.view(9)).unwrap_err();
     assert!(matches!(building, Error::ResourceExhausted { .. }), "{building}");
     store.build();
     assert_eq!(ids(&store, "coffee"), ["d"]);

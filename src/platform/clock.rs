@@ -43,18 +43,21 @@ pub mod testing {
 
     use super::{Clock, Duration};
 
+    #[doc(hidden)] // Released name.
+    pub use self::ManualClock as Hand;
+
     /// A monotonic clock that a test sets, in milliseconds.
     #[derive(Default)]
-    pub struct Hand(AtomicU64);
+    pub struct ManualClock(AtomicU64);
 
-    impl Hand {
+    impl ManualClock {
         /// Sets the time since the start.
         pub fn set_ms(&self, ms: u64) {
             self.0.store(ms, Relaxed);
         }
     }
 
-    impl Clock for Hand {
+    impl Clock for ManualClock {
         fn wall_ms(&self) -> u64 {
             0
         }

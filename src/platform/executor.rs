@@ -108,11 +108,11 @@ pub async fn run_blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
 ) -> Result<T, Fault> {
-    let (sender, made) = oneshot::channel();
+    let (sender, result) = oneshot::channel();
     let once = Once { work: Some((work, sender)) };
     let running = executor.start(name, Box::new(once), Signal::default());
-    match made.await {
-        Ok(made) => Ok(made),
+    match result.await {
+        Ok(value) => Ok(value),
         Err(_) => match running.await {
             Ok(Err(fault)) => Err(fault),
             _ => Err(Fault::new(format!("the {name} thread ended unexpectedly (see the log for a panic)"))),

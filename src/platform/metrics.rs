@@ -37,14 +37,15 @@ impl Histogram {
 
     /// The bound of the first bucket up to which so many per cent of the durations are recorded; at most the highest bound.
     pub fn quantile(&self, percent: u64) -> Duration {
-        let wanted = (self.count() * percent).div_ceil(100);
+        let rank = (self.count() * percent).div_ceil(100);
         let mut seen = 0;
         let mut bound_us = 0;
         for (bucket, bound) in self.buckets.iter().zip(BOUNDS_US) {
-            if seen >= wanted {
+            if seen >= rank {
                 break;
             }
-            (seen, bound_us) = (seen + bucket.load(Relaxed), bound);
+            seen += bucket.load(Relaxed);
+            bound_us = bound;
         }
         Duration::from_micros(bound_us)
     }

@@ -12,8 +12,11 @@ use std::{
 
 use meshstore_api::telemetry;
 
+#[doc(hidden)] // Released name.
+pub use self::StageStart as Begun;
+
 /// How many notes are kept. A call looks for its entry at once, and only a few entries are in flight.
-const KEPT: usize = 256;
+const MAX_NOTES: usize = 256;
 
 /// The start and the end of some work, in wall time.
 pub type Period = Range<SystemTime>;
@@ -22,11 +25,11 @@ pub type Period = Range<SystemTime>;
 #[derive(Debug, Default)]
 pub struct Timeline(Mutex<VecDeque<(RangeInclusive<u64>, Period)>>);
 
-/// Work that has begun.
+/// The wall time at which a stage began.
 #[derive(Clone, Copy, Debug)]
-pub struct Begun(SystemTime);
+pub struct StageStart(SystemTime);
 
-impl Begun {
+impl StageStart {
     /// Begins now; `None` if traces are off.
     pub fn now() -> Option<Self> {
         telemetry::is_on().then(|| Self(now()))
@@ -35,9 +38,9 @@ impl Begun {
 
 impl Timeline {
     /// Notes that the work on these entries ends now.
-    pub fn note(&self, indexes: RangeInclusive<u64>, Begun(start): Begun) {
+    pub fn note(&self, indexes: RangeInclusive<u64>, StageStart(start): StageStart) {
         let mut notes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        notes.truncate(KEPT - 1);
+        notes.truncate(MAX_NOTES - 1);
         notes.push_front((indexes, start..now()));
     }
 

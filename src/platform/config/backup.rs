@@ -43,14 +43,14 @@ pub(super) struct BackupTable {
 }
 
 pub(super) fn read(source: &Source<'_>, table: &BackupTable) -> Result<Backup, Invalid> {
-    let beside = |path: &str| source.path.parent().unwrap_or(Path::new("")).join(path);
+    let resolve = |path: &str| source.path.parent().unwrap_or(Path::new("")).join(path);
     let place = table.place.get_ref();
     if place.is_empty() {
         return Err(source.invalid(&table.place.span(), "place must be a directory, or s3://BUCKET/PREFIX"));
     }
     let place = match place.contains("://") {
         true => place.clone(),
-        false => beside(place).display().to_string(),
+        false => resolve(place).display().to_string(),
     };
     let every = source.number("every_s", table.every_s.as_ref(), 86_400, 1..31_536_001)?;
     let number = |name, given: &Option<Spanned<u64>>, default| source.number(name, given.as_ref(), default, 0..100_001);
@@ -62,6 +62,6 @@ pub(super) fn read(source: &Source<'_>, table: &BackupTable) -> Result<Backup, I
         keep_monthly: size(number("keep_monthly", &table.keep_monthly, 12)?),
         trial_every: number("trial_every", &table.trial_every, 7)?,
         recipients: table.recipients.clone(),
-        identity: table.identity.as_ref().map(|path| beside(path.get_ref())),
+        identity: table.identity.as_ref().map(|path| resolve(path.get_ref())),
     })
 }

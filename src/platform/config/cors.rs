@@ -15,7 +15,7 @@ pub(super) struct CorsTable {
 /// The origins, as browsers send them. Errors: one that no browser would send.
 pub(super) fn read(source: &Source<'_>, table: &CorsTable) -> Result<Vec<String>, Invalid> {
     let read = |given: &Spanned<String>| {
-        sent_by_browsers(given.get_ref()).ok_or_else(|| {
+        normalize_origin(given.get_ref()).ok_or_else(|| {
             let rule = "must be a scheme and a host, like \"https://app.example.com\" or \"http://localhost:5173\"";
             source.invalid(&given.span(), format!("the origin {:?} {rule}, without a path or *", given.get_ref()))
         })
@@ -24,18 +24,19 @@ pub(super) fn read(source: &Source<'_>, table: &CorsTable) -> Result<Vec<String>
 }
 
 /// An origin in lower case, without a last slash and without the scheme's own port; `None` if the text is no origin.
-fn sent_by_browsers(given: &str) -> Option<String> {
+fn normalize_origin(given: &str) -> Option<String> {
     let given = given.strip_suffix('/').unwrap_or(given).to_ascii_lowercase();
     let (scheme, host) = given.split_once("://")?;
-    let consists_of = |text: &str, signs: &str| {
-        !text.is_empty() && text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
+    let consists_of = |text: &str, punctuation: &str| {
+        !text.is_empty()
+            && text.chars().all(|character| character.is_ascii_alphanumeric() || punctuation.contains(character))
     };
-    let usual = match scheme {
+    let without_default_port = match scheme {
         "http" => host.strip_suffix(":80"),
         "https" => host.strip_suffix(":443"),
         _ => None,
     };
-    let host = usual.unwrap_or(host);
+    let host = without_default_port.unwrap_or(host);
     (consists_of(scheme, "+-.") && consists_of(host, "-._:[]")).then(|| format!("{scheme}://{host}"))
 }
 
@@ -51,10 +52,10 @@ mod tests {
             ("http://localhost:8080", "http://localhost:8080"),
             ("http://[::1]:80", "http://[::1]"),
         ] {
-            assert_eq!(sent_by_browsers(given).as_deref(), Some(sent));
+            assert_eq!(normalize_origin(given).as_deref(), Some(sent));
         }
         for given in ["*", "null", "", "example.com", "https://*.example.com", "https://example.com/app", "https://"] {
-            assert_eq!(sent_by_browsers(given), None, "{given}");
+            assert_eq!(normalize_origin(given), None, "{given}");
         }
     }
 }

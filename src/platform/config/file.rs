@@ -22,14 +22,14 @@ use super::{
 };
 
 /// The checked content of the file, and where in it the addresses of the nodes are.
-pub(super) struct Checked {
+pub(super) struct ParsedFile {
     pub(super) cluster: Cluster,
     pub(super) tls: Option<Tls>,
     pub(super) origins: Vec<String>,
     pub(super) console: Console,
     pub(super) audits_etcd: bool,
     pub(super) memory_bytes: usize,
-    pub(super) lines: AddressSpans,
+    pub(super) address_spans: AddressSpans,
 }
 
 /// Byte ranges of the addresses in the text.
@@ -149,11 +149,13 @@ impl Source<'_> {
 }
 
 /// Reads and checks the text of a file.
-pub(super) fn read(text: &str, path: &Path) -> Result<Checked, Invalid> {
+pub(super) fn read(text: &str, path: &Path) -> Result<ParsedFile, Invalid> {
     let source = Source { text, path };
     let file: File = toml::from_str(text).map_err(|error| match FileKind::Configuration.mistaken(text) {
         Some(rule) => Invalid::at(path, None, rule),
-        None => Invalid::at(path, error.span().map(|span| source.line(span.start)), syntax::told(text, &error)),
+        None => {
+            Invalid::at(path, error.span().map(|span| source.line(span.start)), syntax::describe_error(text, &error))
+        }
     })?;
     let name = file.cluster.name.get_ref();
     if name.is_empty() || name.chars().count() > 64 || name.chars().any(char::is_control) {
@@ -167,12 +169,20 @@ pub(super) fn read(text: &str, path: &Path) -> Result<Checked, Invalid> {
     let memory_bytes = memory_bytes(&source, &file.limits)?;
     let audit = audit(&source, &file.audit)?;
     let backup = file.backup.as_ref().map(|table| backup::read(&source, table)).transpose()?;
-    let (nodes, lines) = nodes(&source, &file.node)?;
+    let (nodes, address_spans) = nodes(&source, &file.node)?;
     let tls = tls::read(&source, file.tls.as_ref(), file.auth.as_ref(), nodes.len())?;
     let origins = cors::read(&source, &file.cors)?;
     let console = console::read(&source, &file.console)?;
     let cluster = Cluster { name: name.clone(), storage, raft, limits, audit, backup, nodes };
-    Ok(Checked { cluster, tls, origins, console, audits_etcd: file.audit.etcd.unwrap_or(false), memory_bytes, lines })
+    Ok(ParsedFile {
+        cluster,
+        tls,
+        origins,
+        console,
+        audits_etcd: file.audit.etcd.unwrap_or(false),
+        memory_bytes,
+        address_spans,
+    })
 }
 
 fn storage(source: &Source<'_>, table: &StorageTable) -> Result<Storage, Invalid> {
@@ -308,12 +318,12 @@ impl<T: Ord + Display> Unique<T> {
         Self { noun, seen: BTreeMap::new() }
     }
 
-    fn insert(&mut self, source: &Source<'_>, thing: T, at: Range<usize>) -> Result<(), Invalid> {
-        if let Some(first) = self.seen.get(&thing) {
-            let rule = format!("{} {thing} is used here and in line {}", self.noun, source.line(first.start));
+    fn insert(&mut self, source: &Source<'_>, value: T, at: Range<usize>) -> Result<(), Invalid> {
+        if let Some(first) = self.seen.get(&value) {
+            let rule = format!("{} {value} is used here and in line {}", self.noun, source.line(first.start));
             return Err(source.invalid(&at, rule));
         }
-        self.seen.insert(thing, at);
+        self.seen.insert(value, at);
         Ok(())
     }
 }

@@ -53,7 +53,7 @@ pub struct Config {
     pub retires: bool,
     /// Where its data lies.
     pub data_dir: PathBuf,
-    /// The files for TLS; `None`: the node knows nobody, and whoever reaches it may do everything.
+    /// The files for TLS; `None`: callers are not authenticated, and whoever reaches it may do everything.
     pub tls: Option<Tls>,
     /// The origins of the web pages that may call this node, as browsers send them.
     pub origins: Vec<String>,
@@ -93,9 +93,9 @@ pub struct Storage {
     pub engine: Engine,
     /// Memory for the engine's cache, in bytes.
     pub cache_bytes: u64,
-    /// The memtable is flushed when it holds this many bytes...
+    /// The memtable is flushed when it holds this many bytes.
     pub flush_bytes: u64,
-    /// ... or when its oldest write is this old.
+    /// The memtable is also flushed when its oldest write is this old.
     pub flush_after: Duration,
     /// How much has to stay free on the disk, beside everything that is needed, in bytes.
     pub reserve_bytes: u64,
@@ -119,14 +119,14 @@ pub struct Raft {
     /// A follower asks for votes when it has heard nothing for `election_max` plus a random time between the two. A node that
     /// has heard of a leader votes for no other for `election_max`.
     pub election_min: Duration,
-    /// See `election_min`.
+    /// The longest election timeout: for this long after hearing a leader, a node votes for no other.
     pub election_max: Duration,
     /// Whether the leader answers linearizable reads without asking a quorum while no other node can have been elected. That
     /// relies on clocks that run at about the same rate.
     pub lease_reads: bool,
     /// How many flushed entries stay in the log for followers that lag. One that lags further gets a snapshot.
     pub keep_entries: u64,
-    /// Fewer of them stay if the log would be longer than this, in bytes. A start reads the whole log.
+    /// Upper bound on the bytes of log that `keep_entries` retains. A start reads the whole log.
     pub keep_bytes: u64,
     /// Size of a file of the log, in bytes. The next one is always prepared ahead, so the log takes at least two on disk.
     pub segment_bytes: u64,
@@ -213,7 +213,7 @@ impl Config {
     ///
     /// Errors: the first rule that is broken, with file and line.
     pub fn load(path: &Path, flags: &Flags) -> Result<Self, Invalid> {
-        Self::parse(&text_of(path)?, path, flags)
+        Self::parse(&read_text(path)?, path, flags)
     }
 
     /// The addresses at which this node is called with TLS, and for which its certificate must therefore be valid.
@@ -230,11 +230,11 @@ impl Config {
     pub fn parse(text: &str, path: &Path, flags: &Flags) -> Result<Self, Invalid> {
         let file = file::read(text, path)?;
         let mut cluster = file.cluster;
-        let node = chosen(&cluster.nodes, path, flags)?;
-        let join = joined(flags)?;
-        let tls = file.tls.map(|tls| tls.of_node(node.id));
+        let node = select_node(&cluster.nodes, path, flags)?;
+        let join = join_addresses(flags)?;
+        let tls = file.tls.map(|tls| tls.for_node(node.id));
         if !flags.insecure {
-            file::require_loopback(text, path, &node, tls.as_ref(), &file.lines)?;
+            file::require_loopback(text, path, &node, tls.as_ref(), &file.address_spans)?;
         }
         let Some(data_dir) = flags.data_dir.clone().or_else(|| node.data_dir.clone()) else {
             let rule = format!(
@@ -278,23 +278,23 @@ impl Cluster {
     ///
     /// Errors: the first rule that is broken, with file and line.
     pub fn load(path: &Path) -> Result<Self, Invalid> {
-        Self::parse(&text_of(path)?, path)
+        Self::parse(&read_text(path)?, path)
     }
 
-    /// The same for the text of a file. `path` is as for [`Config::parse`].
+    /// Parses the cluster's part from the text of a file. `path` is as for [`Config::parse`].
     pub fn parse(text: &str, path: &Path) -> Result<Self, Invalid> {
         Ok(file::read(text, path)?.cluster)
     }
 }
 
-fn text_of(path: &Path) -> Result<String, Invalid> {
+fn read_text(path: &Path) -> Result<String, Invalid> {
     let cannot =
         |why: &dyn fmt::Display| Invalid::flags(format!("cannot read the configuration {}: {why}", path.display()));
     text_file::text(std::fs::read(path).map_err(|error| cannot(&error))?).map_err(|why| cannot(&why))
 }
 
 /// The node that this process is: one of the file, or one whose addresses are given by flags.
-fn chosen(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Invalid> {
+fn select_node(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Invalid> {
     let named = [("--peer", &flags.peer), ("--client", &flags.client), ("--http", &flags.http)];
     let given: Vec<&str> = named.iter().filter(|(_, address)| address.is_some()).map(|(name, _)| *name).collect();
     let listed = |id: u64| nodes.iter().any(|node| node.id == id);
@@ -344,7 +344,7 @@ fn chosen(nodes: &[Node], path: &Path, flags: &Flags) -> Result<Node, Invalid> {
 }
 
 /// The members to ask to join. Errors: an invalid address; flags that do not fit together.
-fn joined(flags: &Flags) -> Result<Vec<Address>, Invalid> {
+fn join_addresses(flags: &Flags) -> Result<Vec<Address>, Invalid> {
     if flags.learner && flags.join.is_empty() {
         return Err(Invalid::flags("--learner needs --join: it is for a node that joins a cluster"));
     }

@@ -11,7 +11,7 @@ use toml::Spanned;
 use super::{Invalid, file::Source};
 
 /// Stands for the node's id in a path.
-const NODE: &str = "{node}";
+const NODE_PLACEHOLDER: &str = "{node}";
 
 /// The files of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,9 +73,11 @@ pub(super) fn read(
     let cert = path("cert", &tls.cert)?;
     let key = path("key", &tls.key)?;
     for (name, text) in [("cert", &tls.cert), ("key", &tls.key)] {
-        if nodes > 1 && !text.get_ref().contains(NODE) && Path::new(text.get_ref()).is_relative() {
+        if nodes > 1 && !text.get_ref().contains(NODE_PLACEHOLDER) && Path::new(text.get_ref()).is_relative() {
             // An absolute path may be another file on each machine.
-            let rule = format!("each node needs its own {name}: put {NODE} into the path, like tls/node-{NODE}.crt");
+            let rule = format!(
+                "each node needs its own {name}: put {NODE_PLACEHOLDER} into the path, like tls/node-{NODE_PLACEHOLDER}.crt"
+            );
             return Err(source.invalid(&text.span(), rule));
         }
     }
@@ -84,9 +86,9 @@ pub(super) fn read(
 
 impl Tls {
     /// The files of this node.
-    pub(super) fn of_node(self, id: u64) -> Self {
+    pub(super) fn for_node(self, id: u64) -> Self {
         let named = |path: PathBuf| match path.to_str() {
-            Some(text) if text.contains(NODE) => text.replace(NODE, &id.to_string()).into(),
+            Some(text) if text.contains(NODE_PLACEHOLDER) => text.replace(NODE_PLACEHOLDER, &id.to_string()).into(),
             _ => path,
         };
         Self {

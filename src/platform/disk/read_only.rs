@@ -5,19 +5,22 @@ use std::{io, path::Path, sync::Arc};
 
 use super::{Disk, File, OpenMode};
 
-/// See the module's documentation.
-pub struct Untouched(pub Arc<dyn Disk>);
+#[doc(hidden)] // Released name.
+pub use self::ReadOnlyDisk as Untouched;
+
+/// A disk that passes reads on and silently drops all writes.
+pub struct ReadOnlyDisk(pub Arc<dyn Disk>);
 
 /// A file that is only read; `None` for one that would have been created.
-struct Looked(Option<Box<dyn File>>);
+struct ReadOnlyFile(Option<Box<dyn File>>);
 
-impl Disk for Untouched {
+impl Disk for ReadOnlyDisk {
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(Looked(match mode {
+        Ok(Box::new(ReadOnlyFile(match mode {
             OpenMode::Read | OpenMode::Write => Some(self.0.open(path, OpenMode::Read)?),
             OpenMode::Create => None,
         })))
@@ -52,7 +55,7 @@ impl Disk for Untouched {
     }
 }
 
-impl File for Looked {
+impl File for ReadOnlyFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.0.as_ref().map_or(Ok(0), |file| file.read_at(buffer, offset))
     }

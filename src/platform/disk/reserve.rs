@@ -18,39 +18,39 @@ use meshstore_api::error::says_full;
 use super::{Disk, File, OpenMode};
 
 /// Bytes that are released at once. Other programs may take what is not needed.
-const PIECE: u64 = 1 << 20;
+const RELEASE_BYTES: u64 = 1 << 20;
 /// Smaller amounts are not taken back, unless nothing more is missing. In bytes.
-const WORTH: u64 = 64 << 10;
+const MIN_REFILL_BYTES: u64 = 64 << 10;
 
 /// A disk with a reserve.
-pub struct Reserve(Arc<Held>);
+pub struct Reserve(Arc<ReserveFile>);
 
-struct Held {
+struct ReserveFile {
     disk: Arc<dyn Disk>,
     file: PathBuf,
     /// The intended size of the reserve, in bytes.
-    wanted: u64,
+    target_bytes: u64,
     changing: Mutex<()>,
 }
 
 impl Reserve {
     /// Creates a reserve that holds only what the file owns already, until [`refill`](Self::refill).
-    pub fn new(disk: Arc<dyn Disk>, file: PathBuf, wanted: u64) -> Self {
-        Self(Arc::new(Held { disk, file, wanted, changing: Mutex::default() }))
+    pub fn new(disk: Arc<dyn Disk>, file: PathBuf, target_bytes: u64) -> Self {
+        Self(Arc::new(ReserveFile { disk, file, target_bytes, changing: Mutex::default() }))
     }
 
     /// Takes back what is missing of the reserve, as far as there is room.
     pub fn refill(&self) -> io::Result<()> {
-        let Held { disk, file, wanted, changing } = &*self.0;
+        let ReserveFile { disk, file, target_bytes, changing } = &*self.0;
         let _one_at_a_time = changing.lock().unwrap_or_else(PoisonError::into_inner);
-        let held = disk.allocated(file)?;
-        if held > *wanted {
-            return disk.allocate(file, *wanted);
+        let reserved = disk.allocated(file)?;
+        if reserved > *target_bytes {
+            return disk.allocate(file, *target_bytes);
         }
-        let missing = wanted - held;
+        let missing = target_bytes - reserved;
         let mut more = missing.min(disk.available_bytes(file.parent().unwrap_or(file))?);
-        while more > 0 && more >= missing.min(WORTH) {
-            match disk.allocate(file, held + more) {
+        while more > 0 && more >= missing.min(MIN_REFILL_BYTES) {
+            match disk.allocate(file, reserved + more) {
                 // The file system needs some space for itself, or other programs have taken it.
                 Err(error) if says_full(&error) => more /= 2,
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => break,
@@ -61,26 +61,26 @@ impl Reserve {
     }
 }
 
-impl Held {
+impl ReserveFile {
     /// Reserved bytes on the file system of `path`. If the file cannot be examined, 0.
     fn bytes_at(&self, path: &Path) -> u64 {
-        let held = self.disk.allocated(&self.file).unwrap_or_default();
-        let here = held > 0 && self.disk.same_file_system(path, &self.file).unwrap_or_default();
-        if here { held } else { 0 }
+        let reserved = self.disk.allocated(&self.file).unwrap_or_default();
+        let here = reserved > 0 && self.disk.same_file_system(path, &self.file).unwrap_or_default();
+        if here { reserved } else { 0 }
     }
 
     /// Releases a piece of the reserve, but keeps at least `keep` bytes. Returns whether anything was released.
-    fn give(&self, keep: u64) -> bool {
+    fn release(&self, keep: u64) -> bool {
         let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        let held = self.disk.allocated(&self.file).unwrap_or_default();
-        held > keep && self.disk.allocate(&self.file, held.saturating_sub(PIECE).max(keep)).is_ok()
+        let reserved = self.disk.allocated(&self.file).unwrap_or_default();
+        reserved > keep && self.disk.allocate(&self.file, reserved.saturating_sub(RELEASE_BYTES).max(keep)).is_ok()
     }
 
     /// Repeats an operation that finds no room, until it succeeds or the reserve is empty.
-    fn insist<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn retry_on_full<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match attempt() {
-                Err(error) if says_full(&error) && self.give(0) => {}
+                Err(error) if says_full(&error) && self.release(0) => {}
                 done => return done,
             }
         }
@@ -89,12 +89,12 @@ impl Held {
 
 impl Disk for Reserve {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.0.insist(|| self.0.disk.create_dir_all(path))
+        self.0.retry_on_full(|| self.0.disk.create_dir_all(path))
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        let file = self.0.insist(|| self.0.disk.open(path, mode))?;
-        Ok(Box::new(Insisting { file, held: Arc::clone(&self.0) }))
+        let file = self.0.retry_on_full(|| self.0.disk.open(path, mode))?;
+        Ok(Box::new(RetryingFile { file, reserve: Arc::clone(&self.0) }))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -106,7 +106,7 @@ impl Disk for Reserve {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.insist(|| self.0.disk.rename(from, to))
+        self.0.retry_on_full(|| self.0.disk.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -131,7 +131,7 @@ impl Disk for Reserve {
 
     fn give_way(&self, path: &Path) -> bool {
         // At most a quarter is released this way. The rest is for deletes, and for other writes that must succeed.
-        self.0.bytes_at(path) > 0 && self.0.give(self.0.wanted - self.0.wanted / 4)
+        self.0.bytes_at(path) > 0 && self.0.release(self.0.target_bytes - self.0.target_bytes / 4)
     }
 
     fn same_file_system(&self, one: &Path, other: &Path) -> io::Result<bool> {
@@ -140,18 +140,18 @@ impl Disk for Reserve {
 }
 
 /// A file whose writes draw on the reserve if there is no other room.
-struct Insisting {
+struct RetryingFile {
     file: Box<dyn File>,
-    held: Arc<Held>,
+    reserve: Arc<ReserveFile>,
 }
 
-impl File for Insisting {
+impl File for RetryingFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buffer, offset)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.held.insist(|| self.file.write_all_at(bytes, offset))
+        self.reserve.retry_on_full(|| self.file.write_all_at(bytes, offset))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -159,7 +159,7 @@ impl File for Insisting {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.held.insist(|| self.file.set_len(len))
+        self.reserve.retry_on_full(|| self.file.set_len(len))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -181,11 +181,11 @@ mod tests {
 
     /// The lengths of files on a simulated disk, and its size.
     #[derive(Clone)]
-    struct Small(Arc<Mutex<BTreeMap<PathBuf, u64>>>, u64);
+    struct SmallDisk(Arc<Mutex<BTreeMap<PathBuf, u64>>>, u64);
 
-    struct SmallFile(Small, PathBuf);
+    struct SmallFile(SmallDisk, PathBuf);
 
-    impl Small {
+    impl SmallDisk {
         fn files(&self) -> MutexGuard<'_, BTreeMap<PathBuf, u64>> {
             self.0.lock().unwrap()
         }
@@ -201,7 +201,7 @@ mod tests {
         }
     }
 
-    impl Disk for Small {
+    impl Disk for SmallDisk {
         fn create_dir_all(&self, _: &Path) -> io::Result<()> {
             Ok(())
         }
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_takes_writes_until_nothing_is_held() {
-        let small = Small(Arc::default(), 100 * MIB);
+        let small = SmallDisk(Arc::default(), 100 * MIB);
         let disk = Reserve::new(Arc::new(small.clone()), "reserve".into(), 16 * MIB);
         disk.refill().unwrap();
         assert_eq!(small.allocated("reserve".as_ref()).unwrap(), 16 * MIB);

@@ -102,7 +102,7 @@ pub struct Io {
     connection: Connection,
     bytes_read: Arc<AtomicU64>,
     /// Counts the connection towards the limit of its listener.
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Io {
@@ -114,7 +114,7 @@ impl Io {
             remote,
             connection: Connection::default(),
             bytes_read: Arc::default(),
-            _place: None,
+            _permit: None,
         }
     }
 
@@ -211,9 +211,9 @@ impl Net for RealNet {
 /// Accepts connections on a bound socket. `address` is for messages.
 pub fn accepting(listener: tokio::net::TcpListener, address: &str) -> Box<dyn Listener> {
     let address = address.to_owned();
-    let bound = connections();
-    let places = Arc::new(Semaphore::new(bound));
-    Box::new(RealListener { listener, address, bound, places, full: false })
+    let max_connections = connection_limit();
+    let permits = Arc::new(Semaphore::new(max_connections));
+    Box::new(RealListener { listener, address, max_connections, permits, full: false })
 }
 
 /// Raises the limit of open files and connections of this process to the highest value allowed.
@@ -233,7 +233,7 @@ pub fn file_limit() -> Option<u64> {
 
 /// How many connections a listener may have open: a quarter of what the process may open. A node has three listeners, so at least
 /// a quarter remains for its files, which it cannot do without.
-fn connections() -> usize {
+fn connection_limit() -> usize {
     let files = file_limit().and_then(|files| usize::try_from(files).ok());
     (files.unwrap_or(usize::MAX) / 4).clamp(16, 1 << 20)
 }
@@ -241,8 +241,8 @@ fn connections() -> usize {
 struct RealListener {
     listener: tokio::net::TcpListener,
     address: String,
-    bound: usize,
-    places: Arc<Semaphore>,
+    max_connections: usize,
+    permits: Arc<Semaphore>,
     /// Whether the last connection was refused. Only changes are logged.
     full: bool,
 }
@@ -252,16 +252,16 @@ impl Listener for RealListener {
         Box::pin(async move {
             loop {
                 let (stream, _) = self.listener.accept().await?;
-                let Ok(place) = self.places.clone().try_acquire_owned() else {
+                let Ok(permit) = self.permits.clone().try_acquire_owned() else {
                     if !std::mem::replace(&mut self.full, true) {
                         let address = &self.address;
-                        let open = self.bound;
+                        let open = self.max_connections;
                         tracing::warn!(%address, open, "too many connections: closing new ones");
                     }
                     continue;
                 };
                 self.full = false;
-                return Ok(Io { _place: Some(place), ..tcp(stream)? });
+                return Ok(Io { _permit: Some(permit), ..tcp(stream)? });
             }
         })
     }
@@ -295,7 +295,7 @@ pub async fn next_connection(listener: &mut dyn Listener) -> Io {
     loop {
         match listener.accept().await {
             Ok(io) => return io,
-            Err(error) if is_of_one_connection(&error) => tracing::debug!(%error, "a connection failed early"),
+            Err(error) if is_connection_error(&error) => tracing::debug!(%error, "a connection failed early"),
             Err(error) => {
                 tracing::warn!(%error, "cannot accept connections");
                 // Missing resources such as file descriptors become available without any signal, so the only way is to wait.
@@ -305,7 +305,7 @@ pub async fn next_connection(listener: &mut dyn Listener) -> Io {
     }
 }
 
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, InvalidInput, NotConnected};
     matches!(error.kind(), ConnectionAborted | ConnectionReset | InvalidInput | NotConnected)
 }

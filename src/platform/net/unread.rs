@@ -16,7 +16,7 @@ use std::{
 use tokio::time::Instant;
 
 /// How long a piece of an answer may wait.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// The waiting pieces of one connection.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ impl Unread {
         if self.count.load(Relaxed) == 0 {
             return false;
         }
-        self.waiting().first_key_value().is_some_and(|(_, since)| since.elapsed() >= PATIENCE)
+        self.waiting().first_key_value().is_some_and(|(_, since)| since.elapsed() >= MAX_WAIT)
     }
 
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
@@ -66,13 +66,13 @@ mod tests {
     async fn the_oldest_piece_decides() {
         let unread = Unread::default();
         let first = unread.handed();
-        tokio::time::advance(PATIENCE / 2).await;
+        tokio::time::advance(MAX_WAIT / 2).await;
         let second = unread.handed();
-        tokio::time::advance(PATIENCE / 2).await;
+        tokio::time::advance(MAX_WAIT / 2).await;
         assert!(unread.is_stuck());
         unread.taken(first);
         assert!(!unread.is_stuck());
-        tokio::time::advance(PATIENCE / 2).await;
+        tokio::time::advance(MAX_WAIT / 2).await;
         assert!(unread.is_stuck());
         unread.taken(second);
         assert!(!unread.is_stuck());

@@ -78,16 +78,16 @@ impl Credentials {
             let builder = if optional { builder.allow_unauthenticated() } else { builder };
             builder.build().map_err(|error| format!("the CA certificates cannot be used: {error}"))
         };
-        let must = verifier(false)?;
-        let until_ms = check_own(&chain, must.as_ref(), node, clock.wall_ms())?;
+        let mandatory = verifier(false)?;
+        let until_ms = check_own(&chain, mandatory.as_ref(), node, clock.wall_ms())?;
         let server = |verifier: Option<Arc<dyn ClientCertVerifier>>,
                       alpn: &[&[u8]],
                       versions: &[&'static SupportedProtocolVersion]| {
             server(verifier, &chain, &key, &provider, &time, alpn, versions).map_err(|error| unusable(&error))
         };
         let for_clients = if allow_1_2 { vec![&TLS13, &TLS12] } else { vec![&TLS13] };
-        let clients = server(Some(Arc::new(Hears(verifier(true)?))), &[b"h2", b"http/1.1"], &for_clients)?;
-        let peers = server(Some(Arc::clone(&must)), &[b"h2"], &[&TLS13])?;
+        let clients = server(Some(Arc::new(DeferredVerifier(verifier(true)?))), &[b"h2", b"http/1.1"], &for_clients)?;
+        let peers = server(Some(Arc::clone(&mandatory)), &[b"h2"], &[&TLS13])?;
         let http = server(None, &[b"http/1.1"], &[&TLS13])?;
         let mut dial = ClientConfig::builder_with_details(provider, time)
             .with_protocol_versions(&[&TLS13])
@@ -99,7 +99,7 @@ impl Credentials {
         dial.resumption = Resumption::disabled();
         let intermediate = certificates_in(pem.cert.as_bytes()).into_iter().skip(1);
         let authorities = certificates_in(pem.ca.as_bytes()).into_iter().chain(intermediate).collect();
-        Ok(Self { clients, verifier: must, peers, http, dial: Arc::new(dial), until_ms, chain, authorities })
+        Ok(Self { clients, verifier: mandatory, peers, http, dial: Arc::new(dial), until_ms, chain, authorities })
     }
 
     /// Whether those who connect to this host accept the node's certificate.
@@ -110,11 +110,11 @@ impl Credentials {
 
     /// What a client has proven with this certificate chain.
     pub(super) fn proof_of(&self, chain: Option<&[CertificateDer<'_>]>, now_ms: u64) -> Proof {
-        let Some((own, between)) = chain.and_then(<[_]>::split_first) else { return Proof::Encrypted };
+        let Some((own, intermediates)) = chain.and_then(<[_]>::split_first) else { return Proof::Encrypted };
         let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
-        match self.verifier.verify_client_cert(own, between, now) {
+        match self.verifier.verify_client_cert(own, intermediates, now) {
             Ok(_) => Proof::Certified(Arc::new(certified(own))),
-            Err(rustls::Error::InvalidCertificate(error)) => Proof::Foreign(fault_of(&error).into()),
+            Err(rustls::Error::InvalidCertificate(error)) => Proof::Foreign(describe_certificate_error(&error).into()),
             Err(error) => Proof::Foreign(format!("cannot be used: {error}").into()),
         }
     }
@@ -124,9 +124,9 @@ impl Credentials {
 /// has verified its certificate. If the handshake failed then, the client would only see a lost call, without a reason. So it is
 /// let in, and its calls are refused with the reason. It can do no more than a client without a certificate.
 #[derive(Debug)]
-struct Hears(Arc<dyn ClientCertVerifier>);
+struct DeferredVerifier(Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for Hears {
+impl ClientCertVerifier for DeferredVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -196,11 +196,11 @@ fn check_own(
     node: u64,
     now_ms: u64,
 ) -> Result<u64, String> {
-    let (own, between) = chain.split_first().ok_or("there is no certificate in cert")?;
+    let (own, intermediates) = chain.split_first().ok_or("there is no certificate in cert")?;
     let certified = certified(own);
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now_ms));
-    verifier.verify_client_cert(own, between, now).map_err(|error| match error {
-        rustls::Error::InvalidCertificate(error) => format!("the certificate {}", fault_of(&error)),
+    verifier.verify_client_cert(own, intermediates, now).map_err(|error| match error {
+        rustls::Error::InvalidCertificate(error) => format!("the certificate {}", describe_certificate_error(&error)),
         error => format!("the certificate cannot be used: {error}"),
     })?;
     let expected = Principal::Node(node).to_string();
@@ -215,7 +215,7 @@ fn check_own(
 }
 
 /// Describes what is wrong with a certificate. The text completes a sentence that begins with "the certificate".
-pub(super) fn fault_of(error: &CertificateError) -> String {
+pub(super) fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired".into(),
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => "is not valid yet".into(),

@@ -18,9 +18,9 @@ use time::OffsetDateTime;
 use super::credentials::{SCHEME, certified};
 
 /// Lifetime of an authority: ten years.
-const AUTHORITY: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+const AUTHORITY_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 /// Certificates are valid from this long before they are issued, for machines whose clocks are behind.
-const EARLIER: Duration = Duration::from_secs(60 * 60);
+const BACKDATE: Duration = Duration::from_secs(60 * 60);
 
 /// A certificate and its private key, in PEM.
 pub struct Issued {
@@ -44,7 +44,7 @@ impl Authority {
     /// Creates an authority that is valid from now on. `name` is only shown to people. Also returns its certificate and its key,
     /// which must be kept safe: it can create access to everything.
     pub fn found(name: &str, now_ms: u64) -> Result<(Self, Issued), String> {
-        let mut params = params(&format!("meshstore authority of {name}"), now_ms, AUTHORITY, u64::MAX)?;
+        let mut params = params(&format!("meshstore authority of {name}"), now_ms, AUTHORITY_LIFETIME, u64::MAX)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().map_err(|error| failed(&error))?;
@@ -72,11 +72,11 @@ impl Authority {
     }
 
     /// Issues a certificate for a node that is reached at these hosts (names or IP addresses).
-    pub fn node(&self, id: u64, hosts: &[String], now_ms: u64, lasts: Duration) -> Result<Issued, String> {
+    pub fn node(&self, id: u64, hosts: &[String], now_ms: u64, lifetime: Duration) -> Result<Issued, String> {
         if hosts.is_empty() {
             return Err(format!("node {id} needs at least one host name or IP address"));
         }
-        let mut params = self.params(&Principal::Node(id), now_ms, lasts)?;
+        let mut params = self.params(&Principal::Node(id), now_ms, lifetime)?;
         for host in hosts {
             let name = match host.parse() {
                 Ok(ip) => SanType::IpAddress(ip),
@@ -91,20 +91,20 @@ impl Authority {
     }
 
     /// Issues a certificate for a service or a person.
-    pub fn client(&self, principal: &Principal, now_ms: u64, lasts: Duration) -> Result<Issued, String> {
+    pub fn client(&self, principal: &Principal, now_ms: u64, lifetime: Duration) -> Result<Issued, String> {
         if !matches!(principal, Principal::Service(_) | Principal::Person(_)) {
             return Err(format!("{principal} is not a client"));
         }
-        let mut params = self.params(principal, now_ms, lasts)?;
+        let mut params = self.params(principal, now_ms, lifetime)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(&params)
     }
 
-    fn params(&self, principal: &Principal, now_ms: u64, lasts: Duration) -> Result<CertificateParams, String> {
+    fn params(&self, principal: &Principal, now_ms: u64, lifetime: Duration) -> Result<CertificateParams, String> {
         if self.until_ms <= now_ms {
             return Err("the authority has expired: create a new one".into());
         }
-        let mut params = params(&principal.to_string(), now_ms, lasts, self.until_ms)?;
+        let mut params = params(&principal.to_string(), now_ms, lifetime, self.until_ms)?;
         let name = format!("{SCHEME}{principal}");
         let name = name.try_into().map_err(|error: rcgen::Error| failed(&error))?;
         params.subject_alt_names = vec![SanType::URI(name)];
@@ -120,7 +120,7 @@ impl Authority {
     }
 }
 
-fn params(name: &str, now_ms: u64, lasts: Duration, most_ms: u64) -> Result<CertificateParams, String> {
+fn params(name: &str, now_ms: u64, lifetime: Duration, latest_ms: u64) -> Result<CertificateParams, String> {
     let moment = |ms: u64| {
         let seconds = i64::try_from(ms / 1_000).ok();
         seconds
@@ -129,8 +129,8 @@ fn params(name: &str, now_ms: u64, lasts: Duration, most_ms: u64) -> Result<Cert
     };
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let mut params = CertificateParams::default();
-    params.not_before = moment(now_ms.saturating_sub(ms(EARLIER)))?;
-    params.not_after = moment(now_ms.saturating_add(ms(lasts)).min(most_ms))?;
+    params.not_before = moment(now_ms.saturating_sub(ms(BACKDATE)))?;
+    params.not_after = moment(now_ms.saturating_add(ms(lifetime)).min(latest_ms))?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)

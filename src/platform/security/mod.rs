@@ -4,7 +4,7 @@
 //!   one authority, which name them (`credentials.rs`). The gate for peers requires that the certificate is for the node that the
 //!   call names, so a stolen certificate gives access as one node only. Clients have a certificate or send a token (`tokens.rs`).
 //! * **Callers**: [`Security::authenticate`] determines the [`Principal`] of a call.
-//! * **Decisions**: `decide.rs` is the first check of every call. Access to stored data is decided by policy (`api/model/policy.rs`).
+//! * **Decisions**: `decide.rs` is the first check of every call. Access to stored data is decided by policy (`model::policy`).
 //! * **Certificates**: `issue.rs` is the authority behind `meshstore security`.
 //!
 //! Files are read again every two seconds and on SIGHUP, and compared by content: tools that replace them (`mv`, a mounted
@@ -56,7 +56,7 @@ pub use self::{
 use crate::{Clock, Net, config::Tls, net::Proof};
 
 /// How often the files are read.
-const LOOK: Duration = Duration::from_secs(2);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// From this long before the node's certificate expires, the log warns once a day.
 const WARN_MS: u64 = 30 * DAY_MS;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -72,11 +72,11 @@ pub struct Security {
     tokens: ArcSwap<Tokens>,
     new_tokens: watch::Sender<()>,
     /// The content that was read last, valid or not, so that each problem is logged only once.
-    seen: Mutex<Seen>,
+    contents: Mutex<FileContents>,
 }
 
 #[derive(PartialEq, Eq)]
-struct Seen {
+struct FileContents {
     pem: std::result::Result<Pem, String>,
     tokens: std::result::Result<String, String>,
 }
@@ -84,7 +84,7 @@ struct Seen {
 /// The result of reading the files again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reloaded {
-    /// This was replaced.
+    /// The named part (certificates or tokens) was replaced.
     Taken(&'static str),
     /// The new content has this problem, so the old one stays in use.
     Kept(String),
@@ -93,10 +93,10 @@ pub enum Reloaded {
 impl Security {
     /// Reads the files of a node. Errors: which file has which problem.
     pub fn open(files: &Tls, node: u64, clock: &Arc<dyn Clock>) -> std::result::Result<Arc<Self>, Fault> {
-        let seen = Seen::read(files);
-        let wrong = |rule: &str| Fault::new(format!("TLS cannot be used: {rule}"));
-        let credentials = credentials(&seen, files, node, clock).map_err(|rule| wrong(&rule))?;
-        let tokens = tokens(&seen, files).map_err(|rule| wrong(&rule))?;
+        let contents = FileContents::read(files);
+        let to_fault = |rule: &str| Fault::new(format!("TLS cannot be used: {rule}"));
+        let credentials = credentials(&contents, files, node, clock).map_err(|rule| to_fault(&rule))?;
+        let tokens = tokens(&contents, files).map_err(|rule| to_fault(&rule))?;
         Ok(Arc::new(Self {
             files: files.clone(),
             node,
@@ -104,7 +104,7 @@ impl Security {
             credentials: ArcSwap::from_pointee(credentials),
             tokens: ArcSwap::from_pointee(tokens),
             new_tokens: watch::Sender::new(()),
-            seen: Mutex::new(seen),
+            contents: Mutex::new(contents),
         }))
     }
 
@@ -192,12 +192,12 @@ impl Security {
 
     /// Reads the files again, and replaces what has changed and is valid.
     pub fn reload(&self) -> Vec<Reloaded> {
-        let new = Seen::read(&self.files);
-        let mut done = Vec::new();
+        let new = FileContents::read(&self.files);
+        let mut results = Vec::new();
         // No code panics while it holds this lock, and a partial change would only cause the files to be read again.
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if new.pem != seen.pem {
-            done.push(match credentials(&new, &self.files, self.node, &self.clock) {
+        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        if new.pem != contents.pem {
+            results.push(match credentials(&new, &self.files, self.node, &self.clock) {
                 Ok(credentials) => {
                     self.credentials.store(Arc::new(credentials));
                     Reloaded::Taken("certificates")
@@ -205,8 +205,8 @@ impl Security {
                 Err(rule) => Reloaded::Kept(rule),
             });
         }
-        if new.tokens != seen.tokens {
-            done.push(match tokens(&new, &self.files) {
+        if new.tokens != contents.tokens {
+            results.push(match tokens(&new, &self.files) {
                 Ok(tokens) => {
                     self.new_tokens.send_modify(|()| self.tokens.store(Arc::new(tokens)));
                     Reloaded::Taken("tokens")
@@ -214,8 +214,8 @@ impl Security {
                 Err(rule) => Reloaded::Kept(rule),
             });
         }
-        *seen = new;
-        done
+        *contents = new;
+        results
     }
 
     /// Reads the files again when they have changed, and on SIGHUP. Never returns.
@@ -225,24 +225,24 @@ impl Security {
         let day = Duration::from_millis(DAY_MS);
         loop {
             if warned.is_none_or(|warned| warned.elapsed() >= day) {
-                self.warn_of_the_end();
+                self.warn_if_expiring();
                 warned = Some(Instant::now());
             }
-            let told = async {
+            let next_hangup = async {
                 match &mut hangup {
                     Some(hangup) => hangup.recv().await,
                     None => std::future::pending().await,
                 }
             };
-            let told = tokio::time::timeout(LOOK, told).await.is_ok();
+            let got_hangup = tokio::time::timeout(RELOAD_INTERVAL, next_hangup).await.is_ok();
             let security = Arc::clone(&self);
             // Reading may block for long, for example on a network file system.
-            let Ok(done) = tokio::task::spawn_blocking(move || security.reload()).await else { continue };
-            if told && done.is_empty() {
+            let Ok(results) = tokio::task::spawn_blocking(move || security.reload()).await else { continue };
+            if got_hangup && results.is_empty() {
                 tracing::info!("SIGHUP: certificates and tokens have not changed");
             }
-            for one in done {
-                match one {
+            for result in results {
+                match result {
                     Reloaded::Taken(what) => {
                         tracing::info!("{what} were reloaded, and are now in use");
                         warned = None;
@@ -255,7 +255,7 @@ impl Security {
         }
     }
 
-    fn warn_of_the_end(&self) {
+    fn warn_if_expiring(&self) {
         let until_ms = self.expires_at_ms();
         if until_ms.saturating_sub(self.clock.wall_ms()) < WARN_MS {
             let cert = self.files.cert.display();
@@ -264,7 +264,7 @@ impl Security {
     }
 }
 
-impl Seen {
+impl FileContents {
     fn read(files: &Tls) -> Self {
         let pem = || {
             let read = |name, path| read(name, path, PEM_BYTES);
@@ -278,11 +278,13 @@ impl Seen {
     }
 }
 
-fn read(name: &str, path: &Path, most: u64) -> std::result::Result<String, String> {
+fn read(name: &str, path: &Path, max_bytes: u64) -> std::result::Result<String, String> {
     let mut bytes = Vec::new();
-    let length = File::open(path).and_then(|file| file.take(most + 1).read_to_end(&mut bytes));
+    let length = File::open(path).and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes));
     match length {
-        Ok(length) if length as u64 > most => Err(format!("the {name} {} is longer than {most} bytes", path.display())),
+        Ok(length) if length as u64 > max_bytes => {
+            Err(format!("the {name} {} is longer than {max_bytes} bytes", path.display()))
+        }
         // The first bytes of every certificate and key in DER.
         Ok(_) if bytes.starts_with(&[0x30, 0x82]) => Err(format!(
             "the {name} {} is in DER format, but must be in PEM: convert it with `openssl x509 -inform der`",
@@ -294,20 +296,20 @@ fn read(name: &str, path: &Path, most: u64) -> std::result::Result<String, Strin
 }
 
 fn credentials(
-    seen: &Seen,
+    contents: &FileContents,
     files: &Tls,
     node: u64,
     clock: &Arc<dyn Clock>,
 ) -> std::result::Result<Credentials, String> {
-    let pem = seen.pem.as_ref().map_err(Clone::clone)?;
+    let pem = contents.pem.as_ref().map_err(Clone::clone)?;
     Credentials::new(pem, node, clock, files.allow_1_2).map_err(|rule| {
         let Tls { ca, cert, key, .. } = files;
         format!("{rule} (ca {}, cert {}, key {})", ca.display(), cert.display(), key.display())
     })
 }
 
-fn tokens(seen: &Seen, files: &Tls) -> std::result::Result<Tokens, String> {
-    let text = seen.tokens.as_ref().map_err(Clone::clone)?;
+fn tokens(contents: &FileContents, files: &Tls) -> std::result::Result<Tokens, String> {
+    let text = contents.tokens.as_ref().map_err(Clone::clone)?;
     Tokens::parse(text, files.tokens.as_deref().unwrap_or(Path::new("")))
 }
 

@@ -7,7 +7,7 @@
 //! peers, and before the services. Handshakes run concurrently, each with a time limit, so a slow caller delays nobody.
 //!
 //! Nothing is served in plain text, but callers who use it are told why. A gRPC client gets a connection with [`Proof::Plain`],
-//! on which each call is refused with the reason before anything is read (`server/rpc/auth.rs`). Most clients show such a reason, while
+//! on which each call is refused with the reason before anything is read. Most clients show such a reason, while
 //! they would treat a closed connection as a reason to retry. A peer gets an HTTP/2 frame that closes the connection with
 //! INADEQUATE_SECURITY, everybody else an HTTP/1 response.
 
@@ -32,14 +32,14 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{
     Security,
-    credentials::{certified, fault_of},
+    credentials::{certified, describe_certificate_error},
 };
 use crate::net::{Io, Listener, Net, Proof};
 
 /// Time limit of a handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Failed handshakes are logged as warnings at most this often; the others at level debug.
-const TELL: Duration = Duration::from_secs(10);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The first byte of a TLS handshake.
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// The first byte that an HTTP/2 client sends in plain text.
@@ -78,7 +78,7 @@ impl Net for TlsNet {
             let inner = self.inner.listen(address).await?;
             let security = Arc::clone(&self.security);
             let callers = self.callers;
-            Ok(Box::new(TlsListener { inner, security, callers, handshakes: JoinSet::new(), told: None }) as _)
+            Ok(Box::new(TlsListener { inner, security, callers, handshakes: JoinSet::new(), last_warning: None }) as _)
         })
     }
 
@@ -93,10 +93,10 @@ impl Net for TlsNet {
             let local = io.local_address();
             let remote = io.remote_address();
             let connector = TlsConnector::from(Arc::clone(&self.security.credentials().dial));
-            let stream = connector.connect(name, io).await.map_err(|error| explained(&error, address))?;
+            let stream = connector.connect(name, io).await.map_err(|error| explain_connect_error(&error, address))?;
             let proof = proof(stream.get_ref().1.peer_certificates());
             match &proof {
-                Proof::Certified(of) if matches!(of.name.parse(), Ok(Principal::Node(_))) => {}
+                Proof::Certified(certificate) if matches!(certificate.name.parse(), Ok(Principal::Node(_))) => {}
                 _ => return Err(invalid(format!("the certificate of {address} does not belong to a node"))),
             }
             Ok(Io::new(stream, local, remote).with_proof(proof))
@@ -108,11 +108,11 @@ fn invalid(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
-fn explained(error: &io::Error, address: &str) -> io::Error {
+fn explain_connect_error(error: &io::Error, address: &str) -> io::Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidCertificate(error)) => {
-            invalid(format!("the certificate of {address} {}", fault_of(error)))
+            invalid(format!("the certificate of {address} {}", describe_certificate_error(error)))
         }
         Some(rustls::Error::InvalidMessage(_)) => invalid(format!(
             "{address} does not speak TLS: its node has no [tls], or this is its HTTP address instead of its peer address"
@@ -139,7 +139,7 @@ struct TlsListener {
     /// inner listener allows.
     handshakes: JoinSet<io::Result<Io>>,
     /// When a failed handshake was last logged as a warning.
-    told: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl Listener for TlsListener {
@@ -150,17 +150,17 @@ impl Listener for TlsListener {
                     Some(done) = self.handshakes.join_next() => match done {
                         Ok(Ok(io)) => {
                             if *io.proof() == Proof::Plain {
-                                let from = shown(io.remote_address());
-                                self.tell(&invalid(format!("{from}: the caller uses plain text, so its calls are refused")));
+                                let from = describe_remote(io.remote_address());
+                                self.log_failure(&invalid(format!("{from}: the caller uses plain text, so its calls are refused")));
                             }
                             return Ok(io);
                         }
-                        Ok(Err(error)) => self.tell(&error),
-                        Err(error) => self.tell(&io::Error::other(error)),
+                        Ok(Err(error)) => self.log_failure(&error),
+                        Err(error) => self.log_failure(&io::Error::other(error)),
                     },
                     arrived = self.inner.accept() => {
                         let io = arrived?;
-                        self.handshakes.spawn(within_limit(io, Arc::clone(&self.security), self.callers));
+                        self.handshakes.spawn(handshake_with_timeout(io, Arc::clone(&self.security), self.callers));
                     }
                 }
             }
@@ -173,25 +173,25 @@ impl Listener for TlsListener {
 }
 
 impl TlsListener {
-    fn tell(&mut self, error: &io::Error) {
+    fn log_failure(&mut self, error: &io::Error) {
         let callers = self.callers;
-        if self.told.is_some_and(|told| told.elapsed() < TELL) {
+        if self.last_warning.is_some_and(|last_warning| last_warning.elapsed() < WARN_INTERVAL) {
             tracing::debug!(?callers, %error, "a TLS handshake failed");
         } else {
-            self.told = Some(Instant::now());
+            self.last_warning = Some(Instant::now());
             tracing::warn!(?callers, %error, "a TLS handshake failed");
         }
     }
 }
 
-async fn within_limit(io: Io, security: Arc<Security>, callers: Callers) -> io::Result<Io> {
+async fn handshake_with_timeout(io: Io, security: Arc<Security>, callers: Callers) -> io::Result<Io> {
     let remote = io.remote_address();
-    let done = timeout(HANDSHAKE, handshake(io, &security, callers)).await;
+    let done = timeout(HANDSHAKE_TIMEOUT, handshake(io, &security, callers)).await;
     let done = done.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long")));
-    done.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", shown(remote))))
+    done.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", describe_remote(remote))))
 }
 
-fn shown(remote: Option<SocketAddr>) -> String {
+fn describe_remote(remote: Option<SocketAddr>) -> String {
     remote.map_or_else(|| "somebody".into(), |remote| remote.to_string())
 }
 
@@ -206,13 +206,13 @@ async fn handshake(mut io: Io, security: &Security, callers: Callers) -> io::Res
     let remote = io.remote_address();
     let first = io.read_u8().await?;
     if first == PREFACE && callers == Callers::Clients {
-        return Ok(Io::new(Rejoined { first: Some(first), io }, local, remote));
+        return Ok(Io::new(PeekedIo { first: Some(first), io }, local, remote));
     }
     if first != HANDSHAKE_RECORD {
-        turn_away(io, callers).await;
+        reject_plain_text(io, callers).await;
         return Err(invalid("the caller uses plain text, or an unknown protocol".into()));
     }
-    let stream = TlsAcceptor::from(Arc::clone(config)).accept(Rejoined { first: Some(first), io }).await?;
+    let stream = TlsAcceptor::from(Arc::clone(config)).accept(PeekedIo { first: Some(first), io }).await?;
     let chain = stream.get_ref().1.peer_certificates();
     let proof = match callers {
         Callers::Clients => credentials.proof_of(chain, security.clock.wall_ms()),
@@ -222,7 +222,7 @@ async fn handshake(mut io: Io, security: &Security, callers: Callers) -> io::Res
 }
 
 /// Tells a caller who does not use TLS that it is required.
-async fn turn_away(mut io: Io, callers: Callers) {
+async fn reject_plain_text(mut io: Io, callers: Callers) {
     let answer = if callers == Callers::Peers { GO_AWAY } else { BAD_REQUEST };
     if io.write_all(answer).await.is_ok() && io.shutdown().await.is_ok() {
         // If this end closed while data still arrives, TCP would reset the connection and the caller could lose the answer. So
@@ -233,12 +233,12 @@ async fn turn_away(mut io: Io, callers: Callers) {
 }
 
 /// A connection whose first byte was already read.
-struct Rejoined {
+struct PeekedIo {
     first: Option<u8>,
     io: Io,
 }
 
-impl AsyncRead for Rejoined {
+impl AsyncRead for PeekedIo {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if buffer.remaining() > 0
             && let Some(first) = self.first.take()
@@ -250,7 +250,7 @@ impl AsyncRead for Rejoined {
     }
 }
 
-impl AsyncWrite for Rejoined {
+impl AsyncWrite for PeekedIo {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }

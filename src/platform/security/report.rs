@@ -28,9 +28,9 @@ impl Security {
 
     /// Checks the content that was read last as a start would. The node may still use an earlier one.
     fn check_files(&self) -> Result<(), String> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        super::credentials(&seen, &self.files, self.node, &self.clock)?;
-        super::tokens(&seen, &self.files).map(drop)
+        let contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        super::credentials(&contents, &self.files, self.node, &self.clock)?;
+        super::tokens(&contents, &self.files).map(drop)
     }
 }
 

@@ -43,23 +43,23 @@ impl Clock for SetClock {
 }
 
 /// An authority with its directory, and the clock of all its nodes.
-struct Place {
+struct TestPki {
     directory: TempDir,
     authority: Authority,
     clock: Arc<SetClock>,
 }
 
-impl Place {
+impl TestPki {
     fn new() -> Self {
         let directory = TempDir::new().unwrap();
         let (authority, ca) = Authority::found("test", NOW).unwrap();
-        let place = Self { directory, authority, clock: Arc::new(SetClock(NOW.into())) };
-        place.write("ca.crt", &ca.cert);
-        place.write("tokens.toml", "");
+        let pki = Self { directory, authority, clock: Arc::new(SetClock(NOW.into())) };
+        pki.write("ca.crt", &ca.cert);
+        pki.write("tokens.toml", "");
         for id in [1, 2] {
-            place.issue_node(&format!("node-{id}"), id);
+            pki.issue_node(&format!("node-{id}"), id);
         }
-        place
+        pki
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -132,7 +132,7 @@ async fn listener(security: &Arc<Security>, callers: Callers) -> (Box<dyn Listen
 }
 
 /// Connects two nodes and sends a byte back and forth. Returns what each end has proven.
-async fn meet(caller: &Arc<Security>, called: &Arc<Security>) -> io::Result<(Proof, Proof)> {
+async fn connect_peers(caller: &Arc<Security>, called: &Arc<Security>) -> io::Result<(Proof, Proof)> {
     let (mut listener, address) = listener(called, Callers::Peers).await;
     let serve = tokio::spawn(async move {
         let mut io: Io = listener.accept().await?;
@@ -165,48 +165,51 @@ fn name(proof: &Proof) -> &str {
 
 #[tokio::test]
 async fn nodes_of_one_authority_know_each_other() {
-    let place = Place::new();
-    let one = place.open(1);
-    let two = place.open(2);
-    let (of_called, of_caller) = meet(&one, &two).await.unwrap();
+    let pki = TestPki::new();
+    let one = pki.open(1);
+    let two = pki.open(2);
+    let (of_called, of_caller) = connect_peers(&one, &two).await.unwrap();
     assert_eq!((name(&of_called), name(&of_caller)), ("node/2", "node/1"));
 }
 
 #[tokio::test]
 async fn what_is_not_of_the_authority_or_has_expired_is_refused() {
-    let place = Place::new();
-    let other = Place::new();
-    let one = place.open(1);
+    let pki = TestPki::new();
+    let other = TestPki::new();
+    let one = pki.open(1);
     let stranger = other.open(2);
-    let error = meet(&one, &stranger).await.unwrap_err().to_string();
+    let error = connect_peers(&one, &stranger).await.unwrap_err().to_string();
     assert!(error.contains("is not signed by a certificate of ca"), "{error}");
-    assert!(meet(&stranger, &one).await.is_err());
+    assert!(connect_peers(&stranger, &one).await.is_err());
     // A client's certificate cannot be used by a node, even at a node's address.
-    place.issue_client("service-billing");
-    let billing = place.refusal("service-billing", 1);
+    pki.issue_client("service-billing");
+    let billing = pki.refusal("service-billing", 1);
     assert!(billing.contains("the certificate is for service/billing, but this is node/1"), "{billing}");
-    let two = place.open(2);
-    place.clock.0.store(NOW + YEAR_MS + 1_000, Relaxed);
-    let error = meet(&one, &two).await.unwrap_err().to_string();
+    let two = pki.open(2);
+    pki.clock.0.store(NOW + YEAR_MS + 1_000, Relaxed);
+    let error = connect_peers(&one, &two).await.unwrap_err().to_string();
     assert!(error.contains("has expired"), "{error}");
 }
 
 #[tokio::test]
 async fn a_client_of_another_authority_is_told_so_and_is_nobody() {
-    let place = Place::new();
-    let other = Place::new();
-    let one = place.open(1);
-    for (caller, expected) in [(&place, "node/2"), (&other, "")] {
+    let pki = TestPki::new();
+    let other = TestPki::new();
+    let one = pki.open(1);
+    for (caller, expected) in [(&pki, "node/2"), (&other, "")] {
         let (mut listener, address) = listener(&one, Callers::Clients).await;
         let accepted = tokio::spawn(async move { listener.accept().await.unwrap().proof().clone() });
-        let connector = TlsConnector::from(place.client_with(caller, "node-2"));
+        let connector = TlsConnector::from(pki.client_with(caller, "node-2"));
         let stream = TcpStream::connect(&address).await.unwrap();
         let _stream = connector.connect("127.0.0.1".try_into().unwrap(), stream).await.unwrap();
         let proof = accepted.await.unwrap();
         assert_eq!(name(&proof), expected, "{proof:?}");
         if expected.is_empty() {
             for headers in [HeaderMap::new(), with_token("x")] {
-                stranger(one.authenticate(&proof, &headers), "which is not signed by a certificate of ca");
+                assert_unauthenticated(
+                    one.authenticate(&proof, &headers),
+                    "which is not signed by a certificate of ca",
+                );
             }
         }
     }
@@ -214,8 +217,8 @@ async fn a_client_of_another_authority_is_told_so_and_is_nobody() {
 
 #[tokio::test]
 async fn plain_text_is_told_what_is_spoken_here() {
-    let place = Place::new();
-    let one = place.open(1);
+    let pki = TestPki::new();
+    let one = pki.open(1);
     for (callers, sends, expected) in [
         (Callers::Clients, "GET / HTTP/1.1\r\n\r\n", &b"HTTP/1.1 400"[..]),
         (Callers::Peers, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &b"\0\0\0\x04"[..]),
@@ -244,9 +247,9 @@ async fn plain_text_is_told_what_is_spoken_here() {
 
 #[tokio::test]
 async fn a_slow_handshake_keeps_nobody_waiting() {
-    let place = Place::new();
-    let one = place.open(1);
-    let two = place.open(2);
+    let pki = TestPki::new();
+    let one = pki.open(1);
+    let two = pki.open(2);
     let (mut listener, address) = listener(&two, Callers::Peers).await;
     let _silent = RealNet.connect(&address).await.unwrap();
     let dial = net(&one, Callers::Peers);
@@ -257,68 +260,68 @@ async fn a_slow_handshake_keeps_nobody_waiting() {
 
 #[test]
 fn files_that_do_not_fit_are_named() {
-    let place = Place::new();
-    let other = Place::new();
-    let error = place.refusal("node-3", 3);
+    let pki = TestPki::new();
+    let other = TestPki::new();
+    let error = pki.refusal("node-3", 3);
     assert!(error.contains("cannot read the cert ") && error.contains("node-3.crt"), "{error}");
-    assert!(place.refusal("node-2", 1).contains("the certificate is for node/2, but this is node/1"));
-    place.write("node-2.key", &fs::read_to_string(place.path("node-1.key")).unwrap());
-    let error = place.refusal("node-2", 2);
+    assert!(pki.refusal("node-2", 1).contains("the certificate is for node/2, but this is node/1"));
+    pki.write("node-2.key", &fs::read_to_string(pki.path("node-1.key")).unwrap());
+    let error = pki.refusal("node-2", 2);
     assert!(error.contains("the key does not belong to the certificate"), "{error}");
-    place.write("node-2.crt", &fs::read_to_string(other.path("node-2.crt")).unwrap());
-    assert!(place.refusal("node-2", 2).contains("is not signed by a certificate of ca"));
-    place.write("node-2.crt", "no PEM");
-    assert!(place.refusal("node-2", 2).contains("there is no certificate in cert"));
-    place.write("node-1.key", "no PEM");
-    assert!(place.refusal("node-1", 1).contains("the key is not PEM"));
-    place.issue_node("node-1", 1);
-    place.write("tokens.toml", "[[token]]\nid = 3\n");
-    let error = place.refusal("node-1", 1);
+    pki.write("node-2.crt", &fs::read_to_string(other.path("node-2.crt")).unwrap());
+    assert!(pki.refusal("node-2", 2).contains("is not signed by a certificate of ca"));
+    pki.write("node-2.crt", "no PEM");
+    assert!(pki.refusal("node-2", 2).contains("there is no certificate in cert"));
+    pki.write("node-1.key", "no PEM");
+    assert!(pki.refusal("node-1", 1).contains("the key is not PEM"));
+    pki.issue_node("node-1", 1);
+    pki.write("tokens.toml", "[[token]]\nid = 3\n");
+    let error = pki.refusal("node-1", 1);
     assert!(error.contains("tokens.toml:2: must be a string, is the number 3: write it in quotes"), "{error}");
-    place.write("tokens.toml", "");
-    place.clock.0.store(NOW + YEAR_MS + 1_000, Relaxed);
-    assert!(place.refusal("node-1", 1).contains("the certificate has expired"));
+    pki.write("tokens.toml", "");
+    pki.clock.0.store(NOW + YEAR_MS + 1_000, Relaxed);
+    assert!(pki.refusal("node-1", 1).contains("the certificate has expired"));
 }
 
 #[tokio::test]
 async fn what_changes_is_taken_over_and_what_is_broken_is_not() {
-    let place = Place::new();
-    let one = place.open(1);
-    let two = place.open(2);
+    let pki = TestPki::new();
+    let one = pki.open(1);
+    let two = pki.open(2);
     assert_eq!(two.reload(), [], "nothing has changed");
 
     // The new certificate has arrived, but not its key. They do not match, so the old pair stays in use.
-    let old_key = fs::read_to_string(place.path("node-2.key")).unwrap();
-    place.issue_node("node-2", 2);
-    let new_key = fs::read_to_string(place.path("node-2.key")).unwrap();
-    place.write("node-2.key", &old_key);
+    let old_key = fs::read_to_string(pki.path("node-2.key")).unwrap();
+    pki.issue_node("node-2", 2);
+    let new_key = fs::read_to_string(pki.path("node-2.key")).unwrap();
+    pki.write("node-2.key", &old_key);
     let Ok([Reloaded::Kept(rule)]): std::result::Result<[Reloaded; 1], _> = two.reload().try_into() else { panic!() };
     assert!(rule.contains("the key does not belong to the certificate"), "{rule}");
     assert_eq!(two.reload(), [], "it is said once");
-    meet(&one, &two).await.unwrap();
-    place.write("node-2.key", &new_key);
+    connect_peers(&one, &two).await.unwrap();
+    pki.write("node-2.key", &new_key);
     assert_eq!(two.reload(), [Reloaded::Taken("certificates")]);
-    meet(&one, &two).await.unwrap();
+    connect_peers(&one, &two).await.unwrap();
 
     // An authority is replaced in three steps, and the nodes trust each other during all of them.
     let (authority, ca) = Authority::found("next", NOW).unwrap();
-    let old_ca = fs::read_to_string(place.path("ca.crt")).unwrap();
-    let both = |security: &Arc<Security>| security.reload();
-    place.write("ca.crt", &format!("{old_ca}{}", ca.cert));
-    assert_eq!(both(&one), [Reloaded::Taken("certificates")]);
-    meet(&one, &two).await.unwrap();
-    assert_eq!(both(&two), [Reloaded::Taken("certificates")]);
-    let place = Place { authority, ..place };
-    place.issue_node("node-1", 1);
-    assert_eq!(both(&one), [Reloaded::Taken("certificates")]);
-    meet(&one, &two).await.unwrap();
-    meet(&two, &one).await.unwrap();
-    place.issue_node("node-2", 2);
-    place.write("ca.crt", &ca.cert);
-    assert_eq!(both(&two), [Reloaded::Taken("certificates")]);
-    meet(&one, &two).await.unwrap();
-    assert_eq!(both(&one), [Reloaded::Taken("certificates")]);
-    meet(&two, &one).await.unwrap();
+    let old_ca = fs::read_to_string(pki.path("ca.crt")).unwrap();
+    let reload = |security: &Arc<Security>| security.reload();
+    pki.write("ca.crt", &format!("{old_ca}{}", ca.cert));
+    assert_eq!(reload(&one), [Reloaded::Taken("certificates")]);
+    connect_peers(&one, &two).await.unwrap();
+    assert_eq!(reload(&two), [Reloaded::Taken("certificates")]);
+    let pki = TestPki { authority, ..pki };
+    pki.issue_node("node-1", 1);
+    assert_eq!(reload(&one), [Reloaded::Taken("certificates")]);
+    connect_peers(&one, &two).await.unwrap();
+    connect_peers(&two, &one).await.unwrap();
+    pki.issue_node("node-2", 2);
+    pki.write("ca.crt", &ca.cert);
+    assert_eq!(reload(&two), [Reloaded::Taken("certificates")]);
+    connect_peers(&one, &two).await.unwrap();
+    assert_eq!(reload(&one), [Reloaded::Taken("certificates")]);
+    connect_peers(&two, &one).await.unwrap();
 }
 
 fn with_token(token: &str) -> HeaderMap {
@@ -326,7 +329,7 @@ fn with_token(token: &str) -> HeaderMap {
 }
 
 #[track_caller]
-fn stranger(answer: Result<Principal>, expected: &str) {
+fn assert_unauthenticated(answer: Result<Principal>, expected: &str) {
     match answer {
         Err(Error::Unauthenticated(why)) => assert!(why.contains(expected), "{why}"),
         other => panic!("{other:?}"),
@@ -335,53 +338,53 @@ fn stranger(answer: Result<Principal>, expected: &str) {
 
 #[test]
 fn tokens_count_from_when_they_are_read_until_they_end() {
-    let place = Place::new();
-    let one = place.open(1);
+    let pki = TestPki::new();
+    let one = pki.open(1);
     let mut tokens = Tokens::default();
     let billing = tokens.add(Principal::Service("billing".into()), NOW, Some(NOW + 60_000)).unwrap();
     let ada = tokens.add(Principal::Person("ada".into()), NOW, None).unwrap();
-    let who = |token: &str| one.authenticate(&Proof::Encrypted, &with_token(token));
-    stranger(who(&billing), "unknown");
-    place.write("tokens.toml", &tokens.text());
+    let authenticate = |token: &str| one.authenticate(&Proof::Encrypted, &with_token(token));
+    assert_unauthenticated(authenticate(&billing), "unknown");
+    pki.write("tokens.toml", &tokens.text());
     assert_eq!(one.reload(), [Reloaded::Taken("tokens")]);
-    assert_eq!(who(&billing), Ok(Principal::Service("billing".into())));
-    assert_eq!(who(&ada), Ok(Principal::Person("ada".into())));
+    assert_eq!(authenticate(&billing), Ok(Principal::Service("billing".into())));
+    assert_eq!(authenticate(&ada), Ok(Principal::Person("ada".into())));
 
-    place.write("tokens.toml", "no tokens");
+    pki.write("tokens.toml", "no tokens");
     assert!(matches!(one.reload().as_slice(), [Reloaded::Kept(rule)] if rule.contains("tokens.toml:1")));
-    assert_eq!(who(&billing), Ok(Principal::Service("billing".into())), "the old list goes on");
-    fs::remove_file(place.path("tokens.toml")).unwrap();
+    assert_eq!(authenticate(&billing), Ok(Principal::Service("billing".into())), "the old list goes on");
+    fs::remove_file(pki.path("tokens.toml")).unwrap();
     assert!(matches!(one.reload().as_slice(), [Reloaded::Kept(rule)] if rule.contains("cannot read the tokens")));
-    assert!(who(&billing).is_ok());
+    assert!(authenticate(&billing).is_ok());
 
-    place.clock.0.store(NOW + 60_000, Relaxed);
-    stranger(who(&billing), "has expired, on 2026-11-18T");
+    pki.clock.0.store(NOW + 60_000, Relaxed);
+    assert_unauthenticated(authenticate(&billing), "has expired, on 2026-11-18T");
     let id = tokens.iter().find(|token| token.expires_ms.is_none()).unwrap().id.clone();
     tokens.revoke(&id).unwrap();
-    place.write("tokens.toml", &tokens.text());
+    pki.write("tokens.toml", &tokens.text());
     assert_eq!(one.reload(), [Reloaded::Taken("tokens")]);
-    stranger(who(&ada), "unknown here, or was revoked");
+    assert_unauthenticated(authenticate(&ada), "unknown here, or was revoked");
 }
 
 #[test]
 fn who_calls_is_said_by_token_or_certificate_and_by_nothing_else() {
-    let place = Place::new();
-    let one = place.open(1);
-    let of = |name: &str| Proof::Certified(Arc::new(Certified { name: name.into(), until_ms: NOW + 1 }));
+    let pki = TestPki::new();
+    let one = pki.open(1);
+    let proof_for = |name: &str| Proof::Certified(Arc::new(Certified { name: name.into(), until_ms: NOW + 1 }));
     let none = HeaderMap::new();
-    assert_eq!(one.authenticate(&of("service/billing"), &none), Ok(Principal::Service("billing".into())));
-    assert_eq!(one.authenticate(&of("node/2"), &none), Ok(Principal::Node(2)));
-    stranger(one.authenticate(&of(""), &none), "names nobody");
-    stranger(one.authenticate(&of("root/x"), &none), "is not a principal");
-    stranger(one.authenticate(&Proof::Encrypted, &none), "neither a token nor a certificate");
-    stranger(one.authenticate(&Proof::Plain, &with_token("x")), "TLS only");
+    assert_eq!(one.authenticate(&proof_for("service/billing"), &none), Ok(Principal::Service("billing".into())));
+    assert_eq!(one.authenticate(&proof_for("node/2"), &none), Ok(Principal::Node(2)));
+    assert_unauthenticated(one.authenticate(&proof_for(""), &none), "names nobody");
+    assert_unauthenticated(one.authenticate(&proof_for("root/x"), &none), "is not a principal");
+    assert_unauthenticated(one.authenticate(&Proof::Encrypted, &none), "neither a token nor a certificate");
+    assert_unauthenticated(one.authenticate(&Proof::Plain, &with_token("x")), "TLS only");
     // A wrong token is refused, even if the certificate is valid.
-    stranger(one.authenticate(&of("service/billing"), &with_token("x")), "unknown");
+    assert_unauthenticated(one.authenticate(&proof_for("service/billing"), &with_token("x")), "unknown");
     let mut twice = with_token("x");
     twice.append(AUTHORIZATION, "Bearer y".parse().unwrap());
     for headers in [twice, HeaderMap::from_iter([(AUTHORIZATION, "Basic eDp5".parse().unwrap())])] {
-        stranger(one.authenticate(&of("service/billing"), &headers), "must be: Bearer TOKEN");
+        assert_unauthenticated(one.authenticate(&proof_for("service/billing"), &headers), "must be: Bearer TOKEN");
     }
-    place.clock.0.store(NOW + 1, Relaxed);
-    stranger(one.authenticate(&of("service/billing"), &none), "has expired");
+    pki.clock.0.store(NOW + 1, Relaxed);
+    assert_unauthenticated(one.authenticate(&proof_for("service/billing"), &none), "has expired");
 }

@@ -74,8 +74,8 @@ impl Tokens {
         let line = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
         let at = |span: std::ops::Range<usize>, rule: &str| format!("{}:{}: {rule}", path.display(), line(span.start));
         let file: File = toml::from_str(text).map_err(|error| match error.span() {
-            Some(span) => at(span, &syntax::told(text, &error)),
-            None => format!("{}: {}", path.display(), syntax::told(text, &error)),
+            Some(span) => at(span, &syntax::describe_error(text, &error)),
+            None => format!("{}: {}", path.display(), syntax::describe_error(text, &error)),
         })?;
         let mut tokens = Self::default();
         for table in file.token {

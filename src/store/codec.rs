@@ -39,9 +39,9 @@ pub enum Kind {
     Meta = 5,
     /// Header of a run, base, snapshot or backup.
     FileHeader = 6,
-    /// A chunk of such a file.
+    /// A chunk of a run, base, snapshot or backup.
     FileChunk = 7,
-    /// Trailer of such a file.
+    /// Trailer of a run, base, snapshot or backup.
     FileTrailer = 8,
     /// The state hash that a majority of the replicas agreed on.
     StateCheck = 9,
@@ -261,7 +261,7 @@ pub fn open(bytes: &[u8], kind: Kind, known: u8) -> Result<Envelope<&[u8]>, Deco
 
 /// Encodes a value as an envelope of version 1 of a kind.
 pub fn encode<T: Serialize>(kind: Kind, value: &T) -> Bytes {
-    encoded(value, |payload| seal(kind, 1, 0, payload))
+    with_encoded(value, |payload| seal(kind, 1, 0, payload))
 }
 
 /// Decodes bytes that must be exactly one envelope of version 1 of a kind.
@@ -276,16 +276,16 @@ pub fn decode_shared<T: DeserializeOwned>(kind: Kind, bytes: &Bytes) -> Result<T
 
 /// Encodes a value with bincode, without the envelope.
 pub fn encode_payload<T: Serialize>(value: &T) -> Vec<u8> {
-    encoded(value, <[u8]>::to_vec)
+    with_encoded(value, <[u8]>::to_vec)
 }
 
 /// The number of bytes that [`encode_payload`] would make of a value.
 pub fn payload_len<T: Serialize>(value: &T) -> usize {
-    encoded(value, <[u8]>::len)
+    with_encoded(value, <[u8]>::len)
 }
 
-/// Encodes a value into a buffer that the thread reuses, and passes it to `take`.
-fn encoded<T: Serialize, A>(value: &T, take: impl FnOnce(&[u8]) -> A) -> A {
+/// Encodes a value into a buffer that the thread reuses, and passes it to `consume`.
+fn with_encoded<T: Serialize, A>(value: &T, consume: impl FnOnce(&[u8]) -> A) -> A {
     thread_local! {
         static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     }
@@ -294,11 +294,11 @@ fn encoded<T: Serialize, A>(value: &T, take: impl FnOnce(&[u8]) -> A) -> A {
     // Encoding into memory fails only for types that cannot be encoded, such as a map of unknown length. No persisted type is
     // one; a golden test of each proves it.
     let written = bincode::serde::encode_into_std_write(value, &mut scratch, bincode::config::standard());
-    let taken = take(if written.is_ok() { &scratch } else { &[] });
+    let result = consume(if written.is_ok() { &scratch } else { &[] });
     if scratch.capacity() <= SCRATCH_BYTES {
         SCRATCH.set(scratch);
     }
-    taken
+    result
 }
 
 /// Decodes bincode without the envelope. Every byte must be consumed.

@@ -12,19 +12,20 @@
 //! ```
 //!
 //! * The writer (apply) touches memory only. It freezes the memtable at a [`Checkpoint`] and continues with an empty one.
-//! * The [flusher](flush) writes a frozen table as a run once the log is durable up to the same position, so no run ever holds
-//!   what the log could still lose. After that the log may be purged up to there. The [`index_writer`] writes the table into
-//!   the index, too. The [compactor](compact) joins files. All three are step functions, so that the simulation can drive them.
+//! * The [flusher](memtable::flush) writes a frozen table as a run once the log is durable up to the same position, so no run
+//!   ever holds what the log could still lose. After that the log may be purged up to there. The [merger](index::merger) writes
+//!   the table into the index, too. The [compactor](files::compact) joins files. All three are step functions, so that the
+//!   simulation can drive them.
 //! * A [`View`] shows one revision and blocks nobody; [`read`] explains why that is correct without locks.
 //! * A [`Snapshot`] is a list of files, merged while it streams. Run, base, snapshot and backup share [one format](mod@file).
-//! * Each [start] verifies or rebuilds the index. Damage in a data file is a fault that names file and offset; damage in the
-//!   index only costs the time of a rebuild, also when it is [found later](fallback_index).
+//! * Each [start](recovery::start) verifies or rebuilds the index. Damage in a data file is a fault that names file and offset;
+//!   damage in the index only costs the time of a rebuild, also when it is [found later](index::fallback).
 //! * The first sync that fails stops the worker, and with it the node: after a failed sync, a later one that succeeds proves
 //!   nothing. A full disk is no such fault. Work that finds no room and has changed nothing is tried again later; a file whose
 //!   sync found no room is deleted and written anew, never synced again.
 //!
 //! Storage knows bytes, not records: what it must know of records (accounts, dropped scopes) it asks an [`integrity::Auditor`].
-//! sled is named in `sled.rs` only, bincode in `codec.rs` only.
+//! sled is named in `index/sled` only, bincode in `codec.rs` only.
 
 mod checkpoint;
 pub mod codec;

@@ -69,7 +69,7 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Merge<S, H> {
         Self { back: true, ..Self::new(sources) }
     }
 
-    fn pull(&mut self) -> Result<Option<Pair>, Fault> {
+    fn next_pair(&mut self) -> Result<Option<Pair>, Fault> {
         loop {
             for (head, source) in self.sources.iter_mut().filter(|(head, _)| head.is_none()) {
                 *head = source.next().transpose()?;
@@ -95,11 +95,11 @@ impl<H: Head, S: Iterator<Item = Result<H, Fault>>> Iterator for Merge<S, H> {
     type Item = Result<Pair, Fault>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let pulled = self.pull();
-        if pulled.is_err() {
+        let pair = self.next_pair();
+        if pair.is_err() {
             self.sources.clear();
         }
-        pulled.transpose()
+        pair.transpose()
     }
 }
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use meshstore_platform::{Clock, Step};
 
 /// Rest after a step, as a multiple of the time that the step took: the worker uses a quarter of a processor.
-const REST: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 /// The longest rest. A step that took very long was held up by a slow disk, or the machine was suspended.
-const LONGEST: Duration = Duration::from_secs(10);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Measures the duration of a step.
 pub(crate) struct Pace(Duration);
@@ -23,27 +23,27 @@ impl Pace {
 
     /// Ends the step. Returns when to take the next one: at once if `hurry`.
     pub(crate) fn next(&self, clock: &dyn Clock, hurry: bool) -> Step {
-        let rest = clock.monotonic().saturating_sub(self.0).saturating_mul(REST).min(LONGEST);
-        if hurry || rest.is_zero() { Step::Again } else { Step::WaitFor(rest) }
+        let pause = clock.monotonic().saturating_sub(self.0).saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
+        if hurry || pause.is_zero() { Step::Again } else { Step::WaitFor(pause) }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use meshstore_platform::clock::testing::Hand;
+    use meshstore_platform::clock::testing::ManualClock;
 
     use super::*;
 
     #[test]
     fn a_step_in_which_the_machine_slept_is_no_reason_to_rest_for_hours() {
-        let hand = Hand::default();
+        let clock = ManualClock::default();
         let step = |took_ms: u64| {
-            hand.set_ms(1_000);
-            let pace = Pace::begin(&hand);
-            hand.set_ms(1_000 + took_ms);
-            (pace.next(&hand, false), pace.next(&hand, true))
+            clock.set_ms(1_000);
+            let pace = Pace::begin(&clock);
+            clock.set_ms(1_000 + took_ms);
+            (pace.next(&clock, false), pace.next(&clock, true))
         };
         assert_eq!(step(20), (Step::WaitFor(Duration::from_millis(60)), Step::Again));
-        assert_eq!(step(8 * 3_600_000), (Step::WaitFor(LONGEST), Step::Again));
+        assert_eq!(step(8 * 3_600_000), (Step::WaitFor(MAX_PAUSE), Step::Again));
     }
 }

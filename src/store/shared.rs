@@ -19,16 +19,16 @@ use crate::{
     files::{
         Files,
         format::{FileKind, Writer},
-        scrub::Unread,
+        scrub::ScrubQueue,
     },
     index::reclaim::Reclaim,
     integrity::Auditor,
-    read::{open_views::Views, tables::Tables},
-    recovery::start::Starting,
+    read::{open_views::OpenViews, tables::Tables},
+    recovery::start::IndexLoader,
 };
 
 /// For this long after a start nothing is verified: replaying the log needs the processors and the disk.
-const HEAD_START: Duration = Duration::from_secs(2);
+const VERIFICATION_DELAY: Duration = Duration::from_secs(2);
 
 /// State shared by the handles, views and workers of one store.
 pub(crate) struct Shared {
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     /// The state that readers use. Only [`Shared::update`] replaces it.
     pub(crate) tables: ArcSwap<Tables>,
     updating: Mutex<()>,
-    views: Mutex<Views>,
+    views: Mutex<OpenViews>,
     /// The highest revision that is merged into the index completely.
     pub(crate) merged_revision: AtomicU64,
     /// Dropped scopes whose pairs are still in the index.
@@ -47,10 +47,10 @@ pub(crate) struct Shared {
     /// The newest drop of a scope that a compaction has carried out. Views before it find that scope only in the index.
     pub(crate) compacted_drop: AtomicU64,
     /// Whether a flush was requested.
-    pub(crate) requested: AtomicBool,
+    pub(crate) flush_requested: AtomicBool,
     /// When the active memtable became active, and when it was first written to, on the monotonic clock.
     pub(crate) ages: Mutex<Ages>,
-    /// See [`crate::Store::set_short_of_space`].
+    /// Whether the disk is short of space, so that deletions are compacted at once.
     pub(crate) short_of_space: AtomicBool,
     /// Whether the runs may hold deletions that no compaction has seen.
     pub(crate) deletions: AtomicBool,
@@ -58,11 +58,11 @@ pub(crate) struct Shared {
     pub(crate) dropped: AtomicBool,
     /// Whether an index is being verified or built beside the current one. Files are not joined meanwhile.
     pub(crate) rebuilding: AtomicBool,
-    /// How far that is.
+    /// Progress of the index verification or build, in per cent.
     pub(crate) index_percent: AtomicU8,
-    pub(crate) unread: Unread,
+    pub(crate) scrub_queue: ScrubQueue,
     /// When the store was opened, on the monotonic clock.
-    opened: Duration,
+    opened_at: Duration,
     /// Bytes written so far by the compaction under way.
     pub(crate) compacting_bytes: AtomicU64,
     pub(crate) flusher: Signal,
@@ -70,10 +70,10 @@ pub(crate) struct Shared {
     pub(crate) compactor: Signal,
     pub(crate) closing: AtomicBool,
     /// The number of workers that have ended.
-    pub(crate) ended: watch::Sender<usize>,
+    pub(crate) ended_workers: watch::Sender<usize>,
 }
 
-/// See [`Shared::ages`].
+/// When the active memtable became active and when it was first written to, on the monotonic clock.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Ages {
     pub(crate) active_since: Duration,
@@ -100,36 +100,36 @@ impl Shared {
             files,
             tables: ArcSwap::from_pointee(tables),
             updating: Mutex::default(),
-            views: Mutex::new(Views::new(revision)),
+            views: Mutex::new(OpenViews::new(revision)),
             merged_revision: AtomicU64::new(revision),
             reclaim: Mutex::new(reclaim),
             compacted_drop: AtomicU64::new(0),
-            requested: AtomicBool::new(false),
+            flush_requested: AtomicBool::new(false),
             ages: Mutex::new(Ages { active_since, written_since: None }),
             short_of_space: AtomicBool::new(false),
             deletions: AtomicBool::new(true),
             dropped: AtomicBool::new(false),
             rebuilding: AtomicBool::new(false),
             index_percent: AtomicU8::new(0),
-            unread: Unread::default(),
-            opened: active_since,
+            scrub_queue: ScrubQueue::default(),
+            opened_at: active_since,
             compacting_bytes: AtomicU64::new(0),
             flusher: Signal::default(),
             merger,
             compactor: Signal::default(),
             closing: AtomicBool::new(false),
-            ended: watch::Sender::new(0),
+            ended_workers: watch::Sender::new(0),
         }
     }
 
-    pub(crate) fn views(&self) -> MutexGuard<'_, Views> {
+    pub(crate) fn views(&self) -> MutexGuard<'_, OpenViews> {
         self.views.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What opens and builds indexes.
-    pub(crate) fn starting(&self) -> Starting<'_> {
+    pub(crate) fn index_loader(&self) -> IndexLoader<'_> {
         let Self { environment, options, auditor, files, merger, .. } = self;
-        Starting { environment, options, auditor, files, merger }
+        IndexLoader { environment, options, auditor, files, merger }
     }
 
     /// Begins a data file. An index in memory is built at each start, so only one on disk has a use for maps.
@@ -140,22 +140,22 @@ impl Shared {
     }
 
     /// How long the verification still has to wait.
-    pub(crate) fn head_start(&self) -> Option<Duration> {
-        (self.opened + HEAD_START).checked_sub(self.environment.clock.monotonic())
+    pub(crate) fn verification_delay(&self) -> Option<Duration> {
+        (self.opened_at + VERIFICATION_DELAY).checked_sub(self.environment.clock.monotonic())
     }
 
     /// Notes that the index is verified or built up to this key.
-    pub(crate) fn index_reached(&self, key: &[u8]) {
+    pub(crate) fn note_index_progress(&self, key: &[u8]) {
         if let Some(direct) = self.tables.load().index.standby.get() {
             self.index_percent.store(direct.percent_before(key), Ordering::Relaxed);
         }
     }
 
-    /// See [`StoreStatus::verified_percent`](crate::StoreStatus::verified_percent).
+    /// How much of the files and the index has been verified, in per cent.
     pub(crate) fn verified_percent(&self) -> u8 {
         match self.tables.load().index.standby.get() {
             Some(_) => self.index_percent.load(Ordering::Relaxed).min(99),
-            None if self.unread.is_empty() => 100,
+            None if self.scrub_queue.is_empty() => 100,
             None => 99,
         }
     }
@@ -173,18 +173,18 @@ impl Shared {
     }
 
     /// Tells the index `index` that its files have changed, which matters if it reads them directly.
-    pub(crate) fn follow(&self, index: u64) -> Result<(), Fault> {
+    pub(crate) fn refresh_files(&self, index: u64) -> Result<(), Fault> {
         let tables = self.tables.load();
-        if tables.number == index { tables.index.standby.follow(&self.files, index) } else { Ok(()) }
+        if tables.number == index { tables.index.standby.refresh_files(&self.files, index) } else { Ok(()) }
     }
 
     /// Drops merged memtables and undo tables that no open view needs.
-    pub(crate) fn collect(&self) {
+    pub(crate) fn release_unused(&self) {
         let tables = self.tables.load();
         let views = self.views();
         // A merged table is needed by views of revisions within it, since the index no longer has their versions. An undo table
         // is needed by views older than its merge.
-        let useless: Vec<_> = tables
+        let unused_tables: Vec<_> = tables
             .frozen
             .iter()
             .filter(|frozen| {
@@ -193,20 +193,20 @@ impl Shared {
             })
             .cloned()
             .collect();
-        let undone: Vec<_> = tables
+        let unused_undo: Vec<_> = tables
             .undo
             .iter()
             .filter(|undo| !undo.merging.load(Ordering::Acquire) && !views.any_within(0, undo.revision))
             .cloned()
             .collect();
         drop(views);
-        if useless.is_empty() && undone.is_empty() {
+        if unused_tables.is_empty() && unused_undo.is_empty() {
             return;
         }
         // No view can start to need them before the update: views of such old revisions can no longer be opened.
         self.update(|tables| {
-            tables.frozen.retain(|frozen| !useless.iter().any(|useless| Arc::ptr_eq(useless, frozen)));
-            tables.undo.retain(|undo| !undone.iter().any(|undone| Arc::ptr_eq(undone, undo)));
+            tables.frozen.retain(|frozen| !unused_tables.iter().any(|unused| Arc::ptr_eq(unused, frozen)));
+            tables.undo.retain(|undo| !unused_undo.iter().any(|unused| Arc::ptr_eq(unused, undo)));
         });
     }
 
@@ -220,23 +220,23 @@ impl Shared {
                     return;
                 }
                 let undo = tables.undo.iter().map(|undo| undo.revision);
-                let held = tables.frozen.iter().filter(|frozen| frozen.is_merged());
-                undo.chain(held.map(|frozen| frozen.checkpoint.revision)).max().unwrap_or(0)
+                let merged = tables.frozen.iter().filter(|frozen| frozen.is_merged());
+                undo.chain(merged.map(|frozen| frozen.checkpoint.revision)).max().unwrap_or(0)
             };
             if !self.views().end_oldest(newest) {
                 return;
             }
             tracing::warn!(bound, "old views kept too much data; ended the oldest one");
-            self.collect();
+            self.release_unused();
         }
     }
 }
 
 /// Counts a worker as ended when dropped, so also after a panic or when its runtime is torn down.
-pub(crate) struct EndOfWorker(pub(crate) Arc<Shared>);
+pub(crate) struct WorkerExitGuard(pub(crate) Arc<Shared>);
 
-impl Drop for EndOfWorker {
+impl Drop for WorkerExitGuard {
     fn drop(&mut self) {
-        self.0.ended.send_modify(|ended| *ended += 1);
+        self.0.ended_workers.send_modify(|ended_workers| *ended_workers += 1);
     }
 }

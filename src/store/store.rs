@@ -22,10 +22,10 @@ use crate::{
     memtable::flush::Flusher,
     read::{
         self,
-        tables::Frozen,
+        tables::FrozenTable,
         view::{View, ViewError},
     },
-    recovery::start::{Started, start},
+    recovery::start::{OpenedStore, start},
     shared::{Ages, Shared},
     snapshot::{
         Snapshot,
@@ -37,14 +37,14 @@ use crate::{
 /// checkpoint forward so that the log can be purged.
 const EMPTY_AGE_FACTOR: u32 = 10;
 /// The writer pauses when this many frozen tables wait to be merged, whatever their size.
-const FROZEN_TABLES: usize = 16;
+const MAX_FROZEN_TABLES: usize = 16;
 
 /// From this many unmerged tables on, no table is frozen because of its age alone: on a full disk, where none can be flushed,
 /// their number would grow without end.
-const AGED_TABLES: usize = 4;
+const MAX_TABLES_FROZEN_BY_AGE: usize = 4;
 
 /// Superseded versions, kept for readers of slightly older revisions, may take up this fraction (1/4) of a memtable's size limit.
-const SPARE_PART: usize = 4;
+const SUPERSEDED_DIVISOR: usize = 4;
 /// A memtable is also frozen when this many times its size limit was written into it, even if overwrites kept it small: all of
 /// those writes are still in the log and would have to be replayed.
 const WRITTEN_FACTOR: usize = 4;
@@ -155,15 +155,15 @@ impl Store {
         durable: watch::Receiver<u64>,
     ) -> Result<(Self, Vec<NamedWorker>), Fault> {
         let merger = Signal::default();
-        let Started { files, tables, reclaim, unverified } = start(environment, &options, &auditor, &merger)?;
+        let OpenedStore { files, tables, reclaim, unverified } = start(environment, &options, &auditor, &merger)?;
         let shared = Arc::new(Shared::new(environment.clone(), options, auditor, files, tables, reclaim, merger));
         let rebuild = match unverified {
             Some(set) => {
-                scrub::all(&shared);
+                scrub::queue_all(&shared);
                 Rebuild::verifying(&shared, set)?
             }
             None => {
-                scrub::unmapped(&shared);
+                scrub::queue_unmapped(&shared);
                 Rebuild::default()
             }
         };
@@ -203,7 +203,7 @@ impl Store {
         }
     }
 
-    /// Stops the workers and closes the index; an index closed in order is marked as such for the next start. Memtables are not
+    /// Stops the workers and closes the index; an index closed cleanly is marked as such for the next start. Memtables are not
     /// flushed, since the log has their content. Later reads fail. Returns when the workers have ended, or were torn down with
     /// their runtime.
     pub async fn close(&self) {
@@ -212,7 +212,7 @@ impl Store {
             signal.raise();
         }
         // Cannot fail: the sender lives in `self`.
-        let _ = self.0.ended.subscribe().wait_for(|ended| *ended >= 3).await;
+        let _ = self.0.ended_workers.subscribe().wait_for(|ended_workers| *ended_workers >= 3).await;
     }
 }
 
@@ -238,12 +238,12 @@ impl Store {
     /// that no open view needs are dropped; older revisions can then no longer be opened.
     pub fn settle(&self, revision: u64) {
         let tables = self.0.tables.load();
-        let spare = self.0.options.flush_bytes / SPARE_PART;
-        if tables.active.superseded_bytes() <= spare {
+        let allowance = self.0.options.flush_bytes / SUPERSEDED_DIVISOR;
+        if tables.active.superseded_bytes() <= allowance {
             return;
         }
-        let Some(wanted) = tables.active.to_retire(spare - spare / SPARE_PART) else { return };
-        let oldest = self.0.views().settle(wanted.min(revision));
+        let Some(retire_up_to) = tables.active.to_retire(allowance - allowance / SUPERSEDED_DIVISOR) else { return };
+        let oldest = self.0.views().settle(retire_up_to.min(revision));
         tables.active.retire(oldest);
     }
 
@@ -255,7 +255,7 @@ impl Store {
     /// Up to `limit` pairs with `start <= key < end` (`None`: to the last key), in order, with their latest values. Fewer only if
     /// there are no more.
     pub fn range_latest(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        read::range(&self.0.tables, (start, end), limit, read::LATEST, false)
+        read::range(&self.0.tables, start, end, limit, read::LATEST, false)
     }
 
     /// Whether the writer should call [`Store::freeze`]: the memtable is large or old, or a flush was requested.
@@ -266,10 +266,10 @@ impl Store {
         let superseded = active.superseded_bytes();
         let large = active.bytes().saturating_sub(superseded).max(superseded) >= options.flush_bytes;
         let long = active.written_bytes() >= options.flush_bytes.saturating_mul(WRITTEN_FACTOR);
-        if self.0.requested.load(Ordering::Acquire) || large || long {
+        if self.0.flush_requested.load(Ordering::Acquire) || large || long {
             return true;
         }
-        if tables.unmerged().count() >= AGED_TABLES {
+        if tables.unmerged().count() >= MAX_TABLES_FROZEN_BY_AGE {
             return false;
         }
         let Ages { active_since, written_since } = *ages.lock().unwrap_or_else(PoisonError::into_inner);
@@ -283,7 +283,7 @@ impl Store {
     /// Freezes the memtable, whose content with all before it is the state at `checkpoint`, and has it flushed. Does not wait for
     /// that.
     pub fn freeze(&self, checkpoint: Checkpoint) {
-        self.0.requested.store(false, Ordering::Release);
+        self.0.flush_requested.store(false, Ordering::Release);
         let active_since = self.0.environment.clock.monotonic();
         *self.0.ages.lock().unwrap_or_else(PoisonError::into_inner) = Ages { active_since, written_since: None };
         let tables = self.0.tables.load();
@@ -298,7 +298,7 @@ impl Store {
         let drops = self.0.dropped.swap(false, Ordering::AcqRel);
         self.0.update(|tables| {
             let table = std::mem::take(&mut tables.active);
-            tables.frozen.insert(0, Arc::new(Frozen::new(table, checkpoint, drops)));
+            tables.frozen.insert(0, Arc::new(FrozenTable::new(table, checkpoint, drops)));
         });
         self.0.flusher.raise();
     }
@@ -308,7 +308,7 @@ impl Store {
     pub fn is_backed_up(&self) -> bool {
         let tables = self.0.tables.load();
         let flush_bytes = self.0.options.flush_bytes;
-        tables.unmerged().count() >= FROZEN_TABLES
+        tables.unmerged().count() >= MAX_FROZEN_TABLES
             || tables.ahead_bytes() >= flush_bytes.saturating_add(flush_bytes / 2)
     }
 
@@ -353,7 +353,7 @@ impl Store {
 
     /// Requests a flush: [`Store::freeze_due`] answers true until the next freeze.
     pub fn request_flush(&self) {
-        self.0.requested.store(true, Ordering::Release);
+        self.0.flush_requested.store(true, Ordering::Release);
     }
 
     /// Tells the store whether the disk is short of space. While it is, files with deletions are compacted at once, which frees

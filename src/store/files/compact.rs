@@ -24,10 +24,10 @@ use super::{
 };
 use crate::{
     integrity::Audit,
-    memtable::flush::ROOM_CHECK,
+    memtable::flush::DISK_FULL_RETRY,
     merge::Merge,
     pace::Pace,
-    shared::{EndOfWorker, Shared},
+    shared::{Shared, WorkerExitGuard},
 };
 
 /// Bytes of pairs that one step copies, about.
@@ -64,15 +64,15 @@ fn plan(base: u64, runs: &[u64], min_bytes: u64, max_runs: usize) -> Option<Plan
     if base > joined { Some(Plan { runs: 0..runs.len(), with_base: false }) } else { everything }
 }
 
-/// See the module's documentation.
+/// The worker that compacts data files. It also runs the [`Scrub`], which goes first.
 pub(crate) struct Compactor {
     shared: Arc<Shared>,
     scrub: Scrub,
-    joining: Option<Joining>,
-    _end: EndOfWorker,
+    compaction: Option<Compaction>,
+    _exit: WorkerExitGuard,
 }
 
-struct Joining {
+struct Compaction {
     index: u64,
     number: u64,
     kind: FileKind,
@@ -86,8 +86,8 @@ struct Joining {
 
 impl Compactor {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        let _end = EndOfWorker(shared.clone());
-        Self { shared, scrub: Scrub::default(), joining: None, _end }
+        let _exit = WorkerExitGuard(shared.clone());
+        Self { shared, scrub: Scrub::default(), compaction: None, _exit }
     }
 
     /// The files to join, newest first, and the kind of the result. Only files that the index holds: the merger still has to mark
@@ -101,7 +101,7 @@ impl Compactor {
         let options = &self.shared.options;
         let base = set.base.as_ref().map_or(0, |base| base.bytes);
         let planned = plan(base, &lengths, options.compact_bytes, options.compact_runs);
-        let Plan { runs: range, with_base } = planned.or_else(|| self.make_room(lengths.len(), deletions))?;
+        let Plan { runs: range, with_base } = planned.or_else(|| self.plan_for_space(lengths.len(), deletions))?;
         let mut inputs: Vec<_> = runs.get(range)?.iter().rev().cloned().collect();
         if with_base {
             inputs.extend(set.base.clone());
@@ -110,7 +110,7 @@ impl Compactor {
     }
 
     /// What to join while the disk is short of space. Deletions free space only when everything is joined into a new base.
-    fn make_room(&self, runs: usize, deletions: bool) -> Option<Plan> {
+    fn plan_for_space(&self, runs: usize, deletions: bool) -> Option<Plan> {
         let helps = runs > 0 && deletions && self.shared.short_of_space.load(Ordering::Acquire);
         helps.then_some(Plan { runs: 0..runs, with_base: true })
     }
@@ -128,7 +128,7 @@ impl Compactor {
         }
         if self.shared.rebuilding.load(Ordering::Acquire) {
             // The new index is being built from the current set of files.
-            return Ok(Step::WaitFor(ROOM_CHECK));
+            return Ok(Step::WaitFor(DISK_FULL_RETRY));
         }
         // Cleared before the files are looked at, so that a run that arrives now sets it again.
         let deleted = deletions.swap(false, Ordering::AcqRel);
@@ -144,13 +144,13 @@ impl Compactor {
         }
         let Some((inputs, kind)) = chosen else { return Ok(Step::Wait) };
         if !fits {
-            return Ok(Step::WaitFor(ROOM_CHECK));
+            return Ok(Step::WaitFor(DISK_FULL_RETRY));
         }
         let readers = inputs.iter().map(|file| files.read(file)).collect::<Result<Vec<_>, _>>()?;
         let Some(newest) = readers.first() else { return Ok(Step::Wait) };
         let checkpoint = newest.header().checkpoint.clone();
         let number = files.new_number();
-        self.joining = Some(Joining {
+        self.compaction = Some(Compaction {
             index,
             number,
             kind,
@@ -163,14 +163,14 @@ impl Compactor {
         Ok(Step::Again)
     }
 
-    fn finish(&self, joining: Joining) -> Result<(), Fault> {
-        let Joining { index, number, kind, inputs, revision, writer, .. } = joining;
+    fn finish(&self, compaction: Compaction) -> Result<(), Fault> {
+        let Compaction { index, number, kind, inputs, revision, writer, .. } = compaction;
         let dropped_at = self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner).newest_drop(revision);
         self.shared.compacted_drop.fetch_max(dropped_at, Ordering::AcqRel);
-        let (bytes, place) = writer.finish()?;
-        let file = Arc::new(StoredFile { number, bytes, indexed: true, place: Arc::new(place) });
+        let (bytes, guard) = writer.finish()?;
+        let file = Arc::new(StoredFile { number, bytes, indexed: true, guard: Arc::new(guard) });
         let committed = self.shared.files.commit(index, |set| {
-            file.place.keep();
+            file.guard.keep();
             let at = set.runs.iter().position(|run| inputs.contains(&run.number)).unwrap_or(0);
             set.runs.retain(|run| !inputs.contains(&run.number));
             match kind {
@@ -179,11 +179,11 @@ impl Compactor {
             }
         });
         committed.inspect_err(|fault| file.dispose_if_full(fault))?;
-        self.shared.follow(index)
+        self.shared.refresh_files(index)
     }
 
     fn advance(&mut self) -> Result<Step, Fault> {
-        let Some(mut joining) = self.joining.take() else { return self.begin() };
+        let Some(mut compaction) = self.compaction.take() else { return self.begin() };
         let free = self.shared.files.free_bytes()?;
         if free < self.shared.options.floor_bytes {
             // The remaining space is reserved for writes that cannot wait.
@@ -191,18 +191,18 @@ impl Compactor {
         }
         let clock = &*self.shared.environment.clock;
         let pace = Pace::begin(clock);
-        if joining.advance()? {
-            self.shared.compacting_bytes.store(joining.writer.written(), Ordering::Release);
-            self.joining = Some(joining);
+        if compaction.advance()? {
+            self.shared.compacting_bytes.store(compaction.writer.written(), Ordering::Release);
+            self.compaction = Some(compaction);
         } else {
-            self.finish(joining)?;
+            self.finish(compaction)?;
             self.shared.compacting_bytes.store(0, Ordering::Release);
         }
         Ok(pace.next(clock, false))
     }
 }
 
-impl Joining {
+impl Compaction {
     /// Copies some pairs; false if there are no more.
     fn advance(&mut self) -> Result<bool, Fault> {
         let mut bytes = 0;
@@ -223,7 +223,7 @@ impl Joining {
 impl Worker for Compactor {
     fn step(&mut self) -> Result<Step, Fault> {
         if self.shared.is_closing() {
-            self.joining = None;
+            self.compaction = None;
             return Ok(Step::Done);
         }
         match self.advance() {
@@ -232,7 +232,7 @@ impl Worker for Compactor {
                 self.shared.compacting_bytes.store(0, Ordering::Release);
                 // The compaction given up may have been the one that would have removed deletions.
                 self.shared.deletions.store(true, Ordering::Release);
-                Ok(Step::WaitFor(ROOM_CHECK))
+                Ok(Step::WaitFor(DISK_FULL_RETRY))
             }
             done => done,
         }

@@ -20,18 +20,19 @@ pub(crate) struct Manifest {
     /// The next free number for a file or an index.
     pub(crate) next_number: u64,
     /// The base, if there is one.
-    pub(crate) base: Option<Listed>,
+    pub(crate) base: Option<ManifestEntry>,
     /// The runs on top of the base, oldest first.
-    pub(crate) runs: Vec<Listed>,
+    pub(crate) runs: Vec<ManifestEntry>,
     /// The number of the index.
     pub(crate) index: u64,
-    /// Whether the index was closed in order and not opened since.
+    /// Whether the index was closed cleanly and not opened since.
     pub(crate) clean: bool,
 }
 
 /// A file in the manifest. Frozen: version 1 of the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Listed {
+#[serde(rename = "Listed")]
+pub(crate) struct ManifestEntry {
     /// Its number.
     pub(crate) number: u64,
     /// Its length in bytes.
@@ -93,8 +94,8 @@ mod tests {
         let manifest = Manifest {
             cluster: 7,
             next_number: 9,
-            base: Some(Listed { number: 4, bytes: 1_000, indexed: true }),
-            runs: vec![Listed { number: 8, bytes: 70_000, indexed: false }],
+            base: Some(ManifestEntry { number: 4, bytes: 1_000, indexed: true }),
+            runs: vec![ManifestEntry { number: 8, bytes: 70_000, indexed: false }],
             index: 2,
             clean: true,
         };

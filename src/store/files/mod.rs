@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use self::{
     disposable::Disposable,
     format::{FileKind, MAPPED_BYTES, Map, Reader},
-    manifest::{Listed, Manifest},
+    manifest::{Manifest, ManifestEntry},
 };
 use crate::checkpoint::Checkpoint;
 
@@ -37,7 +37,7 @@ pub(crate) struct StoredFile {
     pub(crate) bytes: u64,
     pub(crate) indexed: bool,
     /// Shared by all copies of this entry. Removes the file when it was dropped from the set and nobody uses it.
-    pub(crate) place: Arc<Disposable>,
+    pub(crate) guard: Arc<Disposable>,
 }
 
 impl StoredFile {
@@ -50,7 +50,7 @@ impl StoredFile {
     /// go; otherwise a manifest may name it, so it stays.
     pub(crate) fn dispose_if_full(&self, fault: &Fault) {
         if fault.is_full() {
-            self.place.dispose();
+            self.guard.dispose();
         }
     }
 }
@@ -78,14 +78,14 @@ impl FileSet {
     }
 
     /// Marks files as held by the index.
-    pub(crate) fn mark_indexed(&mut self, which: impl Fn(u64) -> bool) {
+    pub(crate) fn mark_indexed(&mut self, selects: impl Fn(u64) -> bool) {
         for file in self.runs.iter_mut().chain(&mut self.base) {
-            if which(file.number) && !file.indexed {
+            if selects(file.number) && !file.indexed {
                 *file = Arc::new(StoredFile {
                     number: file.number,
                     bytes: file.bytes,
                     indexed: true,
-                    place: file.place.clone(),
+                    guard: file.guard.clone(),
                 });
             }
         }
@@ -96,19 +96,19 @@ impl FileSet {
     }
 }
 
-/// The last commit: number of the index, whether it was closed in order, and the files.
+/// The last commit: number of the index, whether it was closed cleanly, and the files.
 #[derive(Clone)]
 struct Committed {
     index: u64,
     clean: bool,
     set: Arc<FileSet>,
-    /// See [`Files::set_index_aside`].
-    held_aside: Option<BTreeSet<u64>>,
+    /// The files that the index on disk holds, while readers bypass it ([`Files::set_index_aside`]).
+    indexed_on_disk: Option<BTreeSet<u64>>,
     /// Set after a failed sync, when the state on disk is unknown. A later sync that succeeds would prove nothing.
     failed: Option<Fault>,
 }
 
-/// See the module's documentation.
+/// The data files of a store, and the manifest commits that change them.
 pub(crate) struct Files {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) directory: PathBuf,
@@ -134,7 +134,7 @@ impl Files {
 
     /// Runs an operation of an index. An index opens its files itself and so cannot draw on the disk's reserve. If it finds no
     /// room, some of the reserve is released and the operation repeated, until the reserve has nothing more to give.
-    pub(crate) fn insist<T>(&self, attempt: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
+    pub(crate) fn retry_with_reserve<T>(&self, attempt: impl Fn() -> Result<T, Fault>) -> Result<T, Fault> {
         loop {
             match attempt() {
                 Err(fault) if fault.is_full() && self.disk.give_way(&self.directory) => {}
@@ -157,7 +157,7 @@ impl Files {
                 index: manifest.index,
                 clean: manifest.clean,
                 set,
-                held_aside: None,
+                indexed_on_disk: None,
                 failed: None,
             }),
             flushed,
@@ -186,7 +186,7 @@ impl Files {
 
     /// Opens a file of the set for reading.
     pub(crate) fn read(&self, file: &StoredFile) -> Result<Reader, Fault> {
-        open_listed(&self.disk, file.place.path(), self.cluster, file.bytes)
+        open_listed(&self.disk, file.guard.path(), self.cluster, file.bytes)
     }
 
     /// The number of the current index.
@@ -208,13 +208,15 @@ impl Files {
         let index = self.new_number();
         self.replace(None, |committed, set| {
             change(set);
-            (committed.index, committed.clean, committed.held_aside) = (index, false, None);
+            committed.index = index;
+            committed.clean = false;
+            committed.indexed_on_disk = None;
         })?;
         Ok(index)
     }
 
     /// The files as of the last commit, if the index still is `index`.
-    pub(crate) fn set_of(&self, index: u64) -> Option<Arc<FileSet>> {
+    pub(crate) fn set_if_current(&self, index: u64) -> Option<Arc<FileSet>> {
         let committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner);
         (committed.index == index).then(|| committed.set.clone())
     }
@@ -222,7 +224,9 @@ impl Files {
     /// Replaces the index `index` durably by the index `new`, which has the same content. False if `index` is no longer current.
     pub(crate) fn commit_index(&self, index: u64, new: u64) -> Result<bool, Fault> {
         self.replace(Some(index), |committed, _| {
-            (committed.index, committed.clean, committed.held_aside) = (new, false, None)
+            committed.index = new;
+            committed.clean = false;
+            committed.indexed_on_disk = None;
         })
     }
 
@@ -231,19 +235,20 @@ impl Files {
     pub(crate) fn set_index_aside(&self) {
         let mut committed = self.committed.lock().unwrap_or_else(PoisonError::into_inner);
         let mut set = FileSet::clone(&committed.set);
-        committed.held_aside = Some(set.newest_first().filter(|file| file.indexed).map(|file| file.number).collect());
+        committed.indexed_on_disk =
+            Some(set.newest_first().filter(|file| file.indexed).map(|file| file.number).collect());
         set.mark_indexed(|_| true);
         committed.set = Arc::new(set);
         self.published.store(committed.set.clone());
     }
 
-    /// Like [`Map::withdraw`], for damage in any of the files: the next start verifies all of them, whichever map it misses.
-    pub(crate) fn withdraw_maps(&self, fault: Fault) -> Fault {
-        let mut told = fault.clone();
+    /// Like [`Map::invalidate`], for damage in any of the files: the next start verifies all of them, whichever map it misses.
+    pub(crate) fn invalidate_maps(&self, fault: Fault) -> Fault {
+        let mut reported = fault.clone();
         for file in self.set().newest_first().filter(|file| file.is_mapped()) {
-            told = Map::withdraw(&*self.disk, file.place.path(), fault.clone());
+            reported = Map::invalidate(&*self.disk, file.guard.path(), fault.clone());
         }
-        told
+        reported
     }
 
     /// Whether a commit has failed, so that the state on disk is unknown.
@@ -257,7 +262,7 @@ impl Files {
         Fault::damage(format!("the files in {directory} do not match their recorded counts and hashes: {difference}"))
     }
 
-    /// Records durably whether the index is closed in order.
+    /// Records durably whether the index is closed cleanly.
     pub(crate) fn commit_clean(&self, clean: bool) -> Result<(), Fault> {
         self.replace(None, |committed, _| committed.clean = clean).map(drop)
     }
@@ -275,8 +280,8 @@ impl Files {
         let mut next = committed.clone();
         change(&mut next, &mut set);
         let listed = |file: &Arc<StoredFile>| {
-            let indexed = next.held_aside.as_ref().map_or(file.indexed, |held| held.contains(&file.number));
-            Listed { number: file.number, bytes: file.bytes, indexed }
+            let indexed = next.indexed_on_disk.as_ref().map_or(file.indexed, |on_disk| on_disk.contains(&file.number));
+            ManifestEntry { number: file.number, bytes: file.bytes, indexed }
         };
         let manifest = Manifest {
             cluster: self.cluster,
@@ -291,9 +296,9 @@ impl Files {
             return Err(fault);
         }
         for file in before.newest_first().filter(|file| !set.contains(file.number)) {
-            file.place.dispose();
+            file.guard.dispose();
             if file.is_mapped() {
-                Disposable::file(self.disk.clone(), Map::path(file.place.path())).dispose();
+                Disposable::file(self.disk.clone(), Map::path(file.guard.path())).dispose();
             }
         }
         next.set = Arc::new(set);

@@ -10,7 +10,7 @@ use meshstore_platform::Step;
 
 use super::{
     Files, StoredFile,
-    format::{Map, Mapper, Reader},
+    format::{Map, MapBuilder, Reader},
 };
 use crate::{EngineKind, pace::Pace, shared::Shared};
 
@@ -19,9 +19,9 @@ const STEP_CHUNKS: usize = 16;
 
 /// The files that are still to be read.
 #[derive(Default)]
-pub(crate) struct Unread(Mutex<Vec<Arc<StoredFile>>>);
+pub(crate) struct ScrubQueue(Mutex<Vec<Arc<StoredFile>>>);
 
-impl Unread {
+impl ScrubQueue {
     fn files(&self) -> MutexGuard<'_, Vec<Arc<StoredFile>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -31,67 +31,68 @@ impl Unread {
     }
 }
 
-/// Has all files read. Small ones are left out, since every start reads them.
-pub(crate) fn all(shared: &Shared) {
-    *shared.unread.files() = shared.files.set().newest_first().filter(|file| file.is_mapped()).cloned().collect();
+/// Queues all files for verification. Small ones are left out, since every start reads them.
+pub(crate) fn queue_all(shared: &Shared) {
+    *shared.scrub_queue.files() = shared.files.set().newest_first().filter(|file| file.is_mapped()).cloned().collect();
 }
 
-/// Has the files read that lack their map.
-pub(crate) fn unmapped(shared: &Shared) {
+/// Queues the files that lack their map.
+pub(crate) fn queue_unmapped(shared: &Shared) {
     if shared.options.engine == EngineKind::Sled {
         let set = shared.files.set();
-        *shared.unread.files() = set.newest_first().filter(|file| lacks_map(&shared.files, file)).cloned().collect();
+        *shared.scrub_queue.files() =
+            set.newest_first().filter(|file| lacks_map(&shared.files, file)).cloned().collect();
     }
 }
 
 fn lacks_map(files: &Files, file: &StoredFile) -> bool {
-    file.is_mapped() && Map::load(&*files.disk, file.place.path()).is_none()
+    file.is_mapped() && Map::load(&*files.disk, file.guard.path()).is_none()
 }
 
-/// See the module's documentation.
+/// Verifies the queued files, a few chunks in each step.
 #[derive(Default)]
-pub(crate) struct Scrub(Option<Reading>);
+pub(crate) struct Scrub(Option<FileScan>);
 
-struct Reading {
+struct FileScan {
     number: u64,
     reader: Reader,
-    mapper: Mapper,
+    mapper: MapBuilder,
 }
 
 impl Scrub {
     /// Reads some chunks, and says when to go on; `None` if there are none to read. Errors: damage, with file and offset.
     pub(crate) fn step(&mut self, shared: &Shared) -> Result<Option<Step>, Fault> {
-        let begun = self.0.take();
-        let next = shared.unread.files().first().cloned();
+        let in_progress = self.0.take();
+        let next = shared.scrub_queue.files().first().cloned();
         let Some(file) = next else { return Ok(None) };
-        if let Some(rest) = shared.head_start() {
-            return Ok(Some(Step::WaitFor(rest)));
+        if let Some(delay) = shared.verification_delay() {
+            return Ok(Some(Step::WaitFor(delay)));
         }
         let clock = &*shared.environment.clock;
         let pace = Pace::begin(clock);
-        let read = read(&shared.files, &file, begun.filter(|reading| reading.number == file.number));
-        self.0 = read.map_err(|fault| Map::withdraw(&*shared.files.disk, file.place.path(), fault))?;
+        let read = read(&shared.files, &file, in_progress.filter(|scan| scan.number == file.number));
+        self.0 = read.map_err(|fault| Map::invalidate(&*shared.files.disk, file.guard.path(), fault))?;
         if self.0.is_none() {
-            shared.unread.files().retain(|unread| unread.number != file.number);
+            shared.scrub_queue.files().retain(|queued| queued.number != file.number);
         }
         Ok(Some(pace.next(clock, false)))
     }
 }
 
 /// Begins or continues to read a file; `None` at its end.
-fn read(files: &Files, file: &StoredFile, begun: Option<Reading>) -> Result<Option<Reading>, Fault> {
-    let mut reading = match begun {
-        Some(reading) => reading,
-        None => Reading { number: file.number, reader: files.read(file)?, mapper: Mapper::default() },
+fn read(files: &Files, file: &StoredFile, in_progress: Option<FileScan>) -> Result<Option<FileScan>, Fault> {
+    let mut scan = match in_progress {
+        Some(scan) => scan,
+        None => FileScan { number: file.number, reader: files.read(file)?, mapper: MapBuilder::default() },
     };
-    let enough = reading.mapper.chunks() + STEP_CHUNKS;
-    while reading.mapper.read(&mut reading.reader)? {
-        if reading.mapper.chunks() > enough {
-            return Ok(Some(reading));
+    let last_chunk = scan.mapper.chunks() + STEP_CHUNKS;
+    while scan.mapper.read(&mut scan.reader)? {
+        if scan.mapper.chunks() > last_chunk {
+            return Ok(Some(scan));
         }
     }
     if lacks_map(files, file) {
-        reading.mapper.finish().save(&*files.disk, file.place.path())?;
+        scan.mapper.finish().save(&*files.disk, file.guard.path())?;
     }
     Ok(None)
 }

@@ -15,7 +15,7 @@ use meshstore_api::error::Fault;
 use meshstore_platform::Step;
 
 use super::{
-    background_verify::{Verdict, Verifying},
+    background_verify::{Verdict, Verification},
     build::{Batch, take_step},
     engine::ROOM_BYTES,
     fallback::indexed,
@@ -31,26 +31,26 @@ use crate::{
 };
 
 /// How soon to check again whether there is room.
-const ROOM_CHECK: Duration = Duration::from_secs(5);
+const DISK_FULL_RETRY: Duration = Duration::from_secs(5);
 /// How much larger an index may be than the compressed files it is built from.
-const GROWTH: u64 = 4;
+const INDEX_GROWTH_FACTOR: u64 = 4;
 
-/// See the module's documentation.
+/// The background verification or build of an index, if one is under way.
 #[derive(Default)]
 pub(crate) struct Rebuild(Option<Stage>);
 
 enum Stage {
-    Verifying(Box<Verifying>),
-    Building(Building),
+    Verifying(Box<Verification>),
+    Building(IndexBuild),
 }
 
-struct Building {
+struct IndexBuild {
     /// The number of the index in use.
-    before: u64,
+    replaces: u64,
     number: u64,
     index: Index,
     /// The files whose content the index will have when the pass ends.
-    holds: BTreeSet<u64>,
+    file_numbers: BTreeSet<u64>,
     pass: Option<Pass>,
 }
 
@@ -59,7 +59,7 @@ struct Pass {
     pairs: Merge<Reader>,
     audit: Box<dyn Audit>,
     /// Whether these are all files, so that their pairs must add up to the accounts.
-    is_whole: bool,
+    covers_all_files: bool,
     /// Whether it is a single run. Merges wait for it, or under steady writes the index would always lack the newest one.
     is_last: bool,
 }
@@ -68,123 +68,126 @@ impl Rebuild {
     /// Begins with the index that a start has found for these files.
     pub(crate) fn verifying(shared: &Shared, set: Arc<FileSet>) -> Result<Self, Fault> {
         shared.rebuilding.store(true, Ordering::Release);
-        Ok(Self(Some(Stage::Verifying(Verifying::new(shared, set)?))))
+        Ok(Self(Some(Stage::Verifying(Verification::new(shared, set)?))))
     }
 
     /// Whether the next merge must wait for the next step.
-    pub(crate) fn comes_first(&self) -> bool {
+    pub(crate) fn blocks_merges(&self) -> bool {
         matches!(&self.0, Some(Stage::Building(building)) if building.pass.as_ref().is_none_or(|pass| pass.is_last))
     }
 
     /// Takes a step in the middle of a merge, unless that step could replace the index.
     pub(crate) fn step_beside_merge(&mut self, shared: &Shared) -> Result<(), Fault> {
-        if self.0.is_none() || self.comes_first() { Ok(()) } else { self.step(shared).map(drop) }
+        if self.0.is_none() || self.blocks_merges() { Ok(()) } else { self.step(shared).map(drop) }
     }
 
     /// Continues, or begins to build if there is room.
     pub(crate) fn step(&mut self, shared: &Shared) -> Result<Step, Fault> {
-        if let (Some(Stage::Verifying(_)), Some(rest)) = (&self.0, shared.head_start()) {
-            return Ok(Step::WaitFor(rest));
+        if let Some(delay) = shared.verification_delay()
+            && let Some(Stage::Verifying(_)) = &self.0
+        {
+            return Ok(Step::WaitFor(delay));
         }
         let clock = &*shared.environment.clock;
         let pace = Pace::begin(clock);
         let stepped = match self.0.take() {
             Some(Stage::Verifying(verifying)) => verify(shared, verifying),
             Some(Stage::Building(building)) => building.advance(shared),
-            None => Building::begin(shared),
+            None => IndexBuild::begin(shared),
         };
         match stepped {
             Ok(Some(stage)) => {
                 self.0 = Some(stage);
-                return Ok(pace.next(clock, self.comes_first()));
+                return Ok(pace.next(clock, self.blocks_merges()));
             }
             Ok(None) => {}
             // A compaction or a snapshot has overtaken it, which is nothing to warn of.
             Err(fault) if fault.is_closed() => tracing::debug!(%fault, "building the index begins again"),
-            Err(fault) if fault.is_damage() => return Err(shared.files.withdraw_maps(fault)),
+            Err(fault) if fault.is_damage() => return Err(shared.files.invalidate_maps(fault)),
             Err(fault) if shared.files.has_failed() => return Err(fault),
             // No reason to stop the node: readers have an index that works.
             Err(fault) => tracing::warn!(%fault, "the index is not built yet"),
         }
-        ended(shared);
-        Ok(Step::WaitFor(ROOM_CHECK))
+        resume_compaction(shared);
+        Ok(Step::WaitFor(DISK_FULL_RETRY))
     }
 
     /// Gives up the work for an index that a snapshot has replaced by the index `current`.
-    pub(crate) fn drop_unless_for(&mut self, shared: &Shared, current: u64) {
+    pub(crate) fn cancel_if_replaced(&mut self, shared: &Shared, current: u64) {
         let is_replaced = |stage: &mut Stage| match stage {
             Stage::Verifying(verifying) => verifying.number != current,
-            Stage::Building(building) => building.before != current,
+            Stage::Building(building) => building.replaces != current,
         };
         match self.0.take_if(is_replaced) {
             Some(Stage::Verifying(verifying)) => verifying.discard(shared),
-            Some(Stage::Building(building)) => building.index.place.iter().for_each(|place| place.dispose()),
+            Some(Stage::Building(building)) => building.index.guard.iter().for_each(|guard| guard.dispose()),
             None => return,
         }
-        ended(shared);
+        resume_compaction(shared);
     }
 }
 
 /// Whether an index can be built without taking the room that a running node needs.
 pub(crate) fn has_room(files: &Files, options: &Options) -> Result<bool, Fault> {
     let bytes: u64 = files.set().newest_first().map(|file| file.bytes).sum();
-    let needed = bytes.saturating_mul(GROWTH).saturating_add(options.floor_bytes).saturating_add(2 * ROOM_BYTES);
+    let needed =
+        bytes.saturating_mul(INDEX_GROWTH_FACTOR).saturating_add(options.floor_bytes).saturating_add(2 * ROOM_BYTES);
     Ok(files.unreserved_bytes()? >= needed)
 }
 
 /// Lets the compactor join files again.
-fn ended(shared: &Shared) {
+fn resume_compaction(shared: &Shared) {
     shared.rebuilding.store(false, Ordering::Release);
     shared.index_percent.store(0, Ordering::Relaxed);
     shared.compactor.raise();
 }
 
-fn verify(shared: &Shared, verifying: Box<Verifying>) -> Result<Option<Stage>, Fault> {
+fn verify(shared: &Shared, verifying: Box<Verification>) -> Result<Option<Stage>, Fault> {
     let number = verifying.number;
     let set = Arc::clone(&verifying.set);
     match verifying.step(shared)? {
-        Verdict::Open(verifying) => Ok(Some(Stage::Verifying(verifying))),
-        Verdict::Whole(engine) => {
-            let index = shared.starting().index(engine, number);
-            let holds = set.newest_first().map(|file| file.number).collect();
-            Ok(Some(Stage::Building(Building { before: number, number, index, holds, pass: None })))
+        Verdict::InProgress(verifying) => Ok(Some(Stage::Verifying(verifying))),
+        Verdict::Intact(engine) => {
+            let index = shared.index_loader().index(engine, number);
+            let file_numbers = set.newest_first().map(|file| file.number).collect();
+            Ok(Some(Stage::Building(IndexBuild { replaces: number, number, index, file_numbers, pass: None })))
         }
         Verdict::Discarded => {
             let advice = "the disk has no room to build it in the background; free some, or restart the node";
-            Building::begin(shared)?.ok_or_else(|| Fault::full(advice)).map(Some)
+            IndexBuild::begin(shared)?.ok_or_else(|| Fault::full(advice)).map(Some)
         }
     }
 }
 
-impl Building {
+impl IndexBuild {
     /// Begins to build; `None` if there is no room.
     fn begin(shared: &Shared) -> Result<Option<Stage>, Fault> {
         let Shared { files, options, .. } = shared;
-        let before = files.index();
-        let Some(set) = files.set_of(before) else { return Ok(None) };
+        let replaces = files.index();
+        let Some(set) = files.set_if_current(replaces) else { return Ok(None) };
         if indexed(&set).next().is_none() || !has_room(files, options)? {
             return Ok(None);
         }
         shared.rebuilding.store(true, Ordering::Release);
         let number = files.new_number();
-        let index = shared.starting().create(number)?;
+        let index = shared.index_loader().create(number)?;
         // Its directory is removed when it is dropped, until it becomes the current index.
-        index.place.iter().for_each(|place| place.dispose());
+        index.guard.iter().for_each(|guard| guard.dispose());
         tracing::info!("building the index in the background");
-        Ok(Some(Stage::Building(Self { before, number, index, holds: BTreeSet::new(), pass: None })))
+        Ok(Some(Stage::Building(Self { replaces, number, index, file_numbers: BTreeSet::new(), pass: None })))
     }
 
     /// Takes a step; `None` when it has become the current index.
     fn advance(mut self, shared: &Shared) -> Result<Option<Stage>, Fault> {
-        let goes_on = match self.pass.take() {
+        let has_more = match self.pass.take() {
             Some(pass) => self.write(shared, pass).map(|()| true),
             None => self.catch_up(shared),
         };
-        match goes_on {
+        match has_more {
             Ok(true) => return Ok(Some(Stage::Building(self))),
             Ok(false) => self.take_over(shared),
             Err(fault) => {
-                self.index.place.iter().for_each(|place| place.dispose());
+                self.index.guard.iter().for_each(|guard| guard.dispose());
                 return Err(fault);
             }
         }
@@ -195,19 +198,19 @@ impl Building {
     fn write(&mut self, shared: &Shared, mut pass: Pass) -> Result<(), Fault> {
         let pairs = take_step(&mut pass.pairs)?;
         match pairs.last() {
-            None if pass.is_whole => {
+            None if pass.covers_all_files => {
                 pass.audit.finish().map_err(|difference| shared.files.mismatch(&difference))?;
                 tracing::info!("built the index");
                 return Ok(());
             }
             None => return Ok(()),
-            Some((key, _)) if pass.is_whole => shared.index_reached(key),
+            Some((key, _)) if pass.covers_all_files => shared.note_index_progress(key),
             Some(_) => {}
         }
         let mut batch = Batch::new(&*self.index.engine, &shared.files);
         for (key, value) in pairs {
             let is_live = pass.audit.is_live(&key);
-            if let Some(value) = value.as_ref().filter(|_| is_live && pass.is_whole) {
+            if let Some(value) = value.as_ref().filter(|_| is_live && pass.covers_all_files) {
                 pass.audit.count(&key, value)?;
             }
             // An open view may still read a scope that was dropped since it was opened.
@@ -223,18 +226,20 @@ impl Building {
     fn catch_up(&mut self, shared: &Shared) -> Result<bool, Fault> {
         let set = shared.files.set();
         let numbers: BTreeSet<u64> = indexed(&set).map(|file| file.number).collect();
-        if !self.holds.is_subset(&numbers) {
-            // By a compaction that had already begun, or by a snapshot. New content cannot be told from old.
+        if !self.file_numbers.is_subset(&numbers) {
+            // Files were replaced, by a compaction that had already begun or by a snapshot, so it is unknown which content the
+            // index lacks.
             return Err(Fault::closed("the set of files from which it is built"));
         }
-        let is_new = |file: &&Arc<StoredFile>| !self.holds.contains(&file.number);
+        let is_new = |file: &&Arc<StoredFile>| !self.file_numbers.contains(&file.number);
         let readers = indexed(&set).filter(is_new).map(|file| shared.files.read(file));
         let readers = readers.collect::<Result<Vec<_>, _>>()?;
         let Some(newest) = readers.first() else { return self.commit(shared).map(|()| false) };
         let audit = shared.auditor.begin(&newest.header().checkpoint.meta)?;
-        let is_whole = self.holds.is_empty();
-        let is_last = !is_whole && readers.len() == 1;
-        (self.pass, self.holds) = (Some(Pass { pairs: Merge::new(readers), audit, is_whole, is_last }), numbers);
+        let covers_all_files = self.file_numbers.is_empty();
+        let is_last = !covers_all_files && readers.len() == 1;
+        self.pass = Some(Pass { pairs: Merge::new(readers), audit, covers_all_files, is_last });
+        self.file_numbers = numbers;
         Ok(true)
     }
 
@@ -242,22 +247,24 @@ impl Building {
     fn commit(&self, shared: &Shared) -> Result<(), Fault> {
         self.index.engine.sync()?;
         if self.index.standby.get().is_some() {
-            // It has ignored all writes since, and nobody has told it of newer files.
+            // The new index has failed over to direct reads. It has ignored all writes since, and does not know the newer
+            // files.
             return Err(Fault::new("it broke while it was built"));
         }
-        let is_current = shared.files.commit_index(self.before, self.number)?;
+        let is_current = shared.files.commit_index(self.replaces, self.number)?;
         is_current.then_some(()).ok_or_else(|| Fault::closed("the index that it was to replace"))
     }
 
     /// Gives readers the index, which the manifest names already.
     fn take_over(self, shared: &Shared) {
-        let Self { before, number, index, .. } = self;
-        index.place.iter().for_each(|place| place.keep());
+        let Self { replaces, number, index, .. } = self;
+        index.guard.iter().for_each(|guard| guard.keep());
         let index = Arc::new(index);
         shared.update(|tables| {
-            if tables.number == before {
-                tables.index.place.iter().for_each(|place| place.dispose());
-                (tables.number, tables.index) = (number, Arc::clone(&index));
+            if tables.number == replaces {
+                tables.index.guard.iter().for_each(|guard| guard.dispose());
+                tables.number = number;
+                tables.index = Arc::clone(&index);
             }
         });
         // Any compaction that still works for the replaced index will be refused, so its deletions must be considered again.

@@ -19,12 +19,12 @@ use crate::{
     files::{FileSet, disposable::Disposable, format::Reader},
     integrity::Audit,
     merge::Merge,
-    recovery::verify::{Counted, attempted},
+    recovery::verify::{IndexScan, panic_to_fault},
     shared::Shared,
 };
 
-/// See the module's documentation.
-pub(crate) struct Verifying {
+/// The state of a step-by-step verification of the index on disk.
+pub(crate) struct Verification {
     /// The number of the index.
     pub(crate) number: u64,
     /// The files as the manifest listed them at the start.
@@ -35,20 +35,20 @@ pub(crate) struct Verifying {
     missing: Merge<Reader>,
     audit: Box<dyn Audit>,
     revision: u64,
-    counted: Counted,
+    counted: IndexScan,
     /// The first key that is not counted.
     next: Vec<u8>,
 }
 
 /// How a step has ended.
 pub(crate) enum Verdict {
-    Open(Box<Verifying>),
-    Whole(Box<dyn Engine>),
+    InProgress(Box<Verification>),
+    Intact(Box<dyn Engine>),
     /// The index cannot be trusted, and was removed.
     Discarded,
 }
 
-impl Verifying {
+impl Verification {
     pub(crate) fn new(shared: &Shared, set: Arc<FileSet>) -> Result<Box<Self>, Fault> {
         let checkpoint = set.checkpoint.as_ref().ok_or_else(|| Fault::bug("files without a checkpoint"))?;
         let missing = set.newest_first().filter(|file| !file.indexed).map(|file| shared.files.read(file));
@@ -58,7 +58,7 @@ impl Verifying {
             missing: Merge::new(missing.collect::<Result<Vec<_>, _>>()?),
             audit: shared.auditor.begin(&checkpoint.meta)?,
             revision: checkpoint.revision,
-            counted: Counted::default(),
+            counted: IndexScan::default(),
             next: Vec::new(),
             set,
         }))
@@ -67,14 +67,14 @@ impl Verifying {
     /// Takes a step. Errors: damage in a data file.
     pub(crate) fn step(mut self: Box<Self>, shared: &Shared) -> Result<Verdict, Fault> {
         if self.engine.is_none()
-            && let Some(reason) = shared.starting().hopeless(self.number, &self.set)?
+            && let Some(reason) = shared.index_loader().unusable_reason(self.number, &self.set)?
         {
             tracing::info!(reason, "there is no index: building one");
             self.discard(shared);
             return Ok(Verdict::Discarded);
         }
-        let proven = match attempted(panic::catch_unwind(AssertUnwindSafe(|| self.advance(shared)))) {
-            Ok(true) => return Ok(Verdict::Open(self)),
+        let proven = match panic_to_fault(panic::catch_unwind(AssertUnwindSafe(|| self.advance(shared)))) {
+            Ok(true) => return Ok(Verdict::InProgress(self)),
             Ok(false) => self.audit.finish(),
             Err(fault) if fault.is_damage() => return Err(fault),
             Err(fault) => Err(fault.to_string()),
@@ -84,7 +84,7 @@ impl Verifying {
                 tracing::info!(scanned = self.counted.pairs, "scanned the index");
                 let mut reclaim = shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
                 self.counted.dropped.iter().for_each(|prefix| reclaim.add(*prefix, self.revision));
-                Ok(Verdict::Whole(engine))
+                Ok(Verdict::Intact(engine))
             }
             (proven, broken) => {
                 tracing::warn!(reason = proven.err(), "the index may be damaged: rebuilding it");
@@ -102,7 +102,7 @@ impl Verifying {
     /// Opens the index, adds some pairs or counts some; false when all are counted. May panic if the index is damaged.
     fn advance(&mut self, shared: &Shared) -> Result<bool, Fault> {
         let Some(engine) = self.engine.as_deref() else {
-            self.engine = Some(shared.starting().open_engine(self.number)?);
+            self.engine = Some(shared.index_loader().open_engine(self.number)?);
             return Ok(true);
         };
         let missing = take_step(&mut self.missing)?;
@@ -112,7 +112,7 @@ impl Verifying {
             return batch.write().map(|()| true);
         }
         let Some(next) = self.counted.page(engine, &*self.audit, &self.next, None)? else { return Ok(false) };
-        shared.index_reached(&next);
+        shared.note_index_progress(&next);
         self.next = next;
         Ok(true)
     }
@@ -120,5 +120,5 @@ impl Verifying {
 
 fn remove(shared: &Shared, number: u64, engine: Option<Box<dyn Engine>>) {
     engine.into_iter().for_each(Engine::abandon);
-    Disposable::directory(shared.files.disk.clone(), shared.starting().index_path(number)).dispose();
+    Disposable::directory(shared.files.disk.clone(), shared.index_loader().index_path(number)).dispose();
 }

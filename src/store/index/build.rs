@@ -10,7 +10,7 @@ use meshstore_api::error::Fault;
 
 use super::{
     engine::{Engine, Pair, ROOM_BYTES},
-    fallback::Direct,
+    fallback::DirectIndex,
 };
 use crate::{
     EngineKind,
@@ -19,7 +19,7 @@ use crate::{
     integrity::Auditor,
     merge::Merge,
     read::tables::{Index, Tables},
-    recovery::{start::Starting, verify::attempted},
+    recovery::{start::IndexLoader, verify::panic_to_fault},
 };
 
 /// Most pairs in one write to an index that is being built.
@@ -29,20 +29,20 @@ const BATCH_BYTES: usize = 1 << 20;
 /// Batches in a step of background work: more than in a step of a merge, so that an index catches up under any load.
 const STEP_BATCHES: usize = 4;
 
-impl Starting<'_> {
+impl IndexLoader<'_> {
     /// Builds a new index from the files and makes it the current one. The files are checked against their accounts on the way; a
     /// difference there is damage that no rebuild can repair.
     pub(crate) fn rebuild(&self) -> Result<Tables, Fault> {
-        let before = self.index_path(self.files.index());
+        let old_path = self.index_path(self.files.index());
         let number = self.files.commit_new_index(|set| {
             for file in set.runs.iter_mut().chain(&mut set.base) {
-                let StoredFile { number, bytes, ref place, .. } = **file;
-                *file = Arc::new(StoredFile { number, bytes, indexed: false, place: place.clone() });
+                let StoredFile { number, bytes, ref guard, .. } = **file;
+                *file = Arc::new(StoredFile { number, bytes, indexed: false, guard: guard.clone() });
             }
         })?;
         // The old index goes first, since there may not be room for both.
-        if self.files.disk.exists(&before).is_ok_and(|exists| exists) {
-            Disposable::directory(self.files.disk.clone(), before).dispose();
+        if self.files.disk.exists(&old_path).is_ok_and(|exists| exists) {
+            Disposable::directory(self.files.disk.clone(), old_path).dispose();
         }
         let index = self.build(number)?;
         self.files.commit(number, |set| set.mark_indexed(|_| true))?;
@@ -56,30 +56,30 @@ impl Starting<'_> {
         let began = self.environment.clock.monotonic();
         // sled may panic on a full disk, too, so panics are caught here as for an existing index.
         let mut opened = None;
-        let filled = attempted(panic::catch_unwind(AssertUnwindSafe(|| {
+        let result = panic_to_fault(panic::catch_unwind(AssertUnwindSafe(|| {
             let engine = &**opened.insert(self.open_engine(number)?);
             self.fill(engine, &set)
         })));
-        match (filled, opened) {
+        match (result, opened) {
             (Ok(pairs), Some(engine)) => {
                 let took_ms = self.environment.clock.monotonic().saturating_sub(began).as_millis();
                 tracing::info!(pairs, took_ms, "built the index");
                 Ok(self.index(engine, number))
             }
-            (Err(fault), broken) if self.lacks_room(&fault) => {
+            (Err(fault), broken) if self.is_out_of_space(&fault) => {
                 broken.into_iter().for_each(Engine::abandon);
                 Disposable::directory(self.files.disk.clone(), self.index_path(number)).dispose();
                 tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
-                let direct = Direct::open(self.files, set.newest_first())?;
+                let direct = DirectIndex::open(self.files, set.newest_first())?;
                 self.fill(&direct, &set)?;
                 Ok(Index::direct(direct))
             }
-            (filled, _) => Err(filled.err().unwrap_or_else(|| Fault::bug("the index was built, but is missing"))),
+            (result, _) => Err(result.err().unwrap_or_else(|| Fault::bug("the index was built, but is missing"))),
         }
     }
 
     /// Whether building the index failed for lack of space. sled does not always say so, so the free space is checked, too.
-    fn lacks_room(&self, fault: &Fault) -> bool {
+    fn is_out_of_space(&self, fault: &Fault) -> bool {
         let is_short = || self.files.unreserved_bytes().is_ok_and(|free| free < ROOM_BYTES);
         self.options.engine == EngineKind::Sled && !fault.is_damage() && (fault.is_full() || is_short())
     }
@@ -90,23 +90,23 @@ impl Starting<'_> {
         let readers = set.newest_first().map(|file| self.files.read(file)).collect::<Result<Vec<_>, _>>()?;
         let built = build_from(Batch::new(engine, self.files), readers, &**self.auditor, checkpoint)?;
         let pairs = built.map_err(|difference| self.files.mismatch(&difference))?;
-        self.files.insist(|| engine.sync())?;
+        self.files.retry_with_reserve(|| engine.sync())?;
         Ok(pairs)
     }
 }
 
 /// The pairs for a step of background work; none at the end.
 pub(crate) fn take_step(pairs: &mut Merge<Reader>) -> Result<Vec<Pair>, Fault> {
-    let mut taken = Vec::new();
+    let mut batch = Vec::new();
     let mut bytes = 0;
-    while taken.len() < STEP_BATCHES * BATCH_PAIRS
+    while batch.len() < STEP_BATCHES * BATCH_PAIRS
         && bytes < STEP_BATCHES * BATCH_BYTES
         && let Some(pair) = pairs.next().transpose()?
     {
         bytes += pair.0.len() + pair.1.as_ref().map_or(0, Bytes::len);
-        taken.push(pair);
+        batch.push(pair);
     }
-    Ok(taken)
+    Ok(batch)
 }
 
 /// Collects pairs into larger writes to an index.
@@ -131,7 +131,7 @@ impl<'a> Batch<'a> {
 
     /// Writes the collected pairs.
     pub(crate) fn write(&mut self) -> Result<(), Fault> {
-        self.files.insist(|| self.engine.write(&self.pairs))?;
+        self.files.retry_with_reserve(|| self.engine.write(&self.pairs))?;
         self.pairs.clear();
         self.bytes = 0;
         Ok(())

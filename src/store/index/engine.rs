@@ -1,7 +1,7 @@
 //! The interface of the index over the data files: an ordered map of bytes for random reads.
 //!
 //! An index can be deleted and rebuilt from base and runs at any time. Implementations: [`sled`](super::sled) on disk,
-//! [`memory`](super::memory), and [`fallback_index`](super::fallback), which reads the data files themselves.
+//! [`memory`](super::memory), and [`fallback`](super::fallback), which reads the data files themselves.
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
@@ -93,11 +93,11 @@ impl Engine for Closed {
         Self::fault()
     }
 
-    fn range(&self, _start: &[u8], _end: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
+    fn range(&self, _start: &[u8], _exit: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
         Self::fault()
     }
 
-    fn range_back(&self, _start: &[u8], _end: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
+    fn range_back(&self, _start: &[u8], _exit: Option<&[u8]>, _limit: usize) -> Result<Page, Fault> {
         Self::fault()
     }
 

@@ -1,9 +1,9 @@
 //! An index that needs no disk space: it reads base and runs directly.
 //!
-//! It is used while the index on disk [is verified](super::background_verify) after a start, when a start finds no room for one, and when
-//! one [breaks](Sheltered), by damage or a full disk. A read decompresses a whole chunk, so a real index takes over as soon as
-//! it can ([`super::background_build`]). Its content is that of a real index: the files that are marked as indexed. Writes do
-//! nothing; it [follows](Standby::follow) the set of files instead.
+//! It is used while the index on disk [is verified](super::background_verify) after a start, when a start finds no room for
+//! one, and when one [breaks](FailoverEngine), by damage or a full disk. A read decompresses a whole chunk, so a real index
+//! takes over as soon as it can ([`super::background_build`]). Its content is that of a real index: the files that are marked
+//! as indexed. Writes do nothing; it [follows](Standby::refresh_files) the set of files instead.
 
 use std::{
     panic::{self, AssertUnwindSafe},
@@ -22,16 +22,16 @@ use crate::{
         format::{Chunks, Map},
     },
     merge::Merge,
-    recovery::verify::attempted,
+    recovery::verify::panic_to_fault,
 };
 
-/// See the module's documentation.
-pub(crate) struct Direct {
+/// An [`Engine`] that serves reads from the data files and ignores writes.
+pub(crate) struct DirectIndex {
     /// The files with their numbers, newest first.
     files: ArcSwap<Vec<(u64, Arc<Chunks>)>>,
 }
 
-impl Direct {
+impl DirectIndex {
     /// Opens files, which must be given newest first. Those without a saved map are read through.
     pub(crate) fn open<'a>(
         files: &Files,
@@ -45,7 +45,7 @@ impl Direct {
     pub(crate) fn open_quickly(files: &Files, set: &FileSet) -> Result<Option<Arc<Self>>, Fault> {
         let mut opened = Vec::new();
         for file in set.newest_first() {
-            let path = file.place.path();
+            let path = file.guard.path();
             let map = match file.is_mapped() {
                 true => Map::load(&*files.disk, path),
                 false => Some(Map::read_through(files.read(file)?)?),
@@ -68,7 +68,7 @@ impl Direct {
     }
 
     /// Adds files that have become indexed, and closes those that no longer belong to the set.
-    fn follow(&self, files: &Files, set: &FileSet) -> Result<(), Fault> {
+    fn refresh_files(&self, files: &Files, set: &FileSet) -> Result<(), Fault> {
         let before = self.files.load();
         let opened = indexed(set).map(|file| match before.iter().find(|(number, _)| *number == file.number) {
             Some(known) => Ok(known.clone()),
@@ -78,7 +78,7 @@ impl Direct {
         Ok(())
     }
 
-    fn page(&self, (start, end): (&[u8], Option<&[u8]>), limit: usize, back: bool) -> Result<Page, Fault> {
+    fn page(&self, start: &[u8], end: Option<&[u8]>, limit: usize, back: bool) -> Result<Page, Fault> {
         let files = self.files.load();
         let ranges = files.iter().map(|(_, file)| file.range(start, end, back));
         let merged = if back { Merge::back(ranges) } else { Merge::new(ranges) };
@@ -96,10 +96,10 @@ pub(crate) fn indexed(set: &FileSet) -> impl Iterator<Item = &Arc<StoredFile>> {
 }
 
 fn open(files: &Files, file: &StoredFile) -> Result<(u64, Arc<Chunks>), Fault> {
-    Ok((file.number, Arc::new(Chunks::open(&files.disk, file.place.path())?)))
+    Ok((file.number, Arc::new(Chunks::open(&files.disk, file.guard.path())?)))
 }
 
-impl Engine for Arc<Direct> {
+impl Engine for Arc<DirectIndex> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         for (_, file) in self.files.load().iter() {
             if let Some(value) = file.get(key)? {
@@ -110,11 +110,11 @@ impl Engine for Arc<Direct> {
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        self.page((start, end), limit, false)
+        self.page(start, end, limit, false)
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        self.page((start, end), limit, true)
+        self.page(start, end, limit, true)
     }
 
     fn write(&self, _: &[Pair]) -> Result<(), Fault> {
@@ -131,30 +131,30 @@ impl Engine for Arc<Direct> {
     }
 }
 
-/// Holds the [`Direct`] index, if one had to take the place of an index on disk.
+/// Holds the [`DirectIndex`], if one had to take the place of an index on disk.
 #[derive(Default)]
 pub(crate) struct Standby {
-    direct: OnceLock<Arc<Direct>>,
+    direct: OnceLock<Arc<DirectIndex>>,
     changing: Mutex<()>,
 }
 
 impl Standby {
     /// A direct index is in use from the beginning.
-    pub(crate) fn with(direct: Arc<Direct>) -> Self {
+    pub(crate) fn with(direct: Arc<DirectIndex>) -> Self {
         Self { direct: OnceLock::from(direct), changing: Mutex::default() }
     }
 
     /// The direct index, if it is in use.
-    pub(crate) fn get(&self) -> Option<&Arc<Direct>> {
+    pub(crate) fn get(&self) -> Option<&Arc<DirectIndex>> {
         self.direct.get()
     }
 
     /// Takes over a changed set of files. Does nothing if `index` is no longer the current index.
-    pub(crate) fn follow(&self, files: &Files, index: u64) -> Result<(), Fault> {
+    pub(crate) fn refresh_files(&self, files: &Files, index: u64) -> Result<(), Fault> {
         // With this lock, a concurrent `take_over` either sees the new files or is finished before.
         let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        match (self.get(), files.set_of(index)) {
-            (Some(direct), Some(set)) => direct.follow(files, &set),
+        match (self.get(), files.set_if_current(index)) {
+            (Some(direct), Some(set)) => direct.refresh_files(files, &set),
             _ => Ok(()),
         }
     }
@@ -163,14 +163,15 @@ impl Standby {
     /// index.
     fn take_over(&self, files: &Files, index: u64) -> Result<bool, Fault> {
         let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (None, Some(set)) = (self.get(), files.set_of(index)) else { return Ok(false) };
-        Ok(self.direct.set(Direct::open(files, indexed(&set))?).is_ok())
+        let is_direct = self.get().is_some();
+        let Some(set) = files.set_if_current(index).filter(|_| !is_direct) else { return Ok(false) };
+        Ok(self.direct.set(DirectIndex::open(files, indexed(&set))?).is_ok())
     }
 }
 
 /// An index on disk that switches to direct reads if it breaks. Its caller notices nothing: the operation is repeated on the data
 /// files, and the merger builds a new index. A failed fsync is passed on, since it means that the disk cannot be trusted.
-pub(crate) struct Sheltered {
+pub(crate) struct FailoverEngine {
     /// `None` once it is closed.
     engine: Option<Box<dyn Engine>>,
     standby: Arc<Standby>,
@@ -179,7 +180,7 @@ pub(crate) struct Sheltered {
     merger: Signal,
 }
 
-impl Sheltered {
+impl FailoverEngine {
     /// Wraps the index with this number.
     pub(crate) fn new(
         engine: Box<dyn Engine>,
@@ -196,18 +197,18 @@ impl Sheltered {
     }
 
     /// Reads or writes. Any fault means that the engine is broken, except one that only says to try again when there is room.
-    fn attempt<T>(&self, operation: impl Fn(&dyn Engine) -> Result<T, Fault>) -> Result<T, Fault> {
+    fn with_failover<T>(&self, operation: impl Fn(&dyn Engine) -> Result<T, Fault>) -> Result<T, Fault> {
         if let Some(direct) = self.standby.get() {
             return operation(direct);
         }
-        match attempted(panic::catch_unwind(AssertUnwindSafe(|| operation(self.engine())))) {
+        match panic_to_fault(panic::catch_unwind(AssertUnwindSafe(|| operation(self.engine())))) {
             Err(fault) if !fault.is_full() => operation(self.fall_back(fault)?),
             done => done,
         }
     }
 
     /// Gives up the engine because of this fault. Errors: that fault, if this is not the current index; damage in a data file.
-    fn fall_back(&self, fault: Fault) -> Result<&Arc<Direct>, Fault> {
+    fn fall_back(&self, fault: Fault) -> Result<&Arc<DirectIndex>, Fault> {
         if self.standby.take_over(&self.files, self.number)? {
             if self.engine().ran_out() {
                 tracing::warn!(%fault, "no room for the index: reading directly from the files until there is room");
@@ -224,26 +225,26 @@ impl Sheltered {
     }
 }
 
-impl Engine for Sheltered {
+impl Engine for FailoverEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.attempt(|engine| engine.get(key))
+        self.with_failover(|engine| engine.get(key))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        self.attempt(|engine| engine.range(start, end, limit))
+        self.with_failover(|engine| engine.range(start, end, limit))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        self.attempt(|engine| engine.range_back(start, end, limit))
+        self.with_failover(|engine| engine.range_back(start, end, limit))
     }
 
     fn write(&self, pairs: &[Pair]) -> Result<(), Fault> {
-        self.attempt(|engine| engine.write(pairs))
+        self.with_failover(|engine| engine.write(pairs))
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        // The inner result is that of the disk, and goes past `attempt`.
-        self.attempt(|engine| match engine.sync() {
+        // The inner result is that of the disk, and goes past `with_failover`.
+        self.with_failover(|engine| match engine.sync() {
             Err(fault) if engine.ran_out() || engine.is_damaged() => Err(fault),
             synced => Ok(synced),
         })?
@@ -263,7 +264,7 @@ impl Engine for Sheltered {
     }
 }
 
-impl Drop for Sheltered {
+impl Drop for FailoverEngine {
     fn drop(&mut self) {
         // Closing a broken engine in order could wait for threads that have died.
         if self.is_broken() || self.engine().is_damaged() {

@@ -32,21 +32,19 @@ impl Memory {
     }
 }
 
-fn cloned((key, value): (&Bytes, &Bytes)) -> Result<Option<(Bytes, Bytes)>, Fault> {
-    Ok(Some((key.clone(), value.clone())))
-}
-
 impl Engine for Memory {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         Ok(self.0.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned())
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        self.within(start, end, |pairs| Page::fill(pairs, limit, cloned))
+        self.within(start, end, |pairs| Page::fill(pairs, limit, |(key, value)| Ok(Some((key.clone(), value.clone())))))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        self.within(start, end, |pairs| Page::fill(pairs.rev(), limit, cloned))
+        self.within(start, end, |pairs| {
+            Page::fill(pairs.rev(), limit, |(key, value)| Ok(Some((key.clone(), value.clone()))))
+        })
     }
 
     fn write(&self, pairs: &[Pair]) -> Result<(), Fault> {

@@ -21,16 +21,16 @@ use meshstore_platform::{Step, Worker};
 use super::{
     background_build::Rebuild,
     engine::{Closed, Pair},
-    reclaim::Dropped,
+    reclaim::DroppedScope,
 };
 use crate::{
-    memtable::flush::ROOM_CHECK,
+    memtable::flush::DISK_FULL_RETRY,
     pace::Pace,
     read::{
-        tables::{Frozen, Index, Tables},
+        tables::{FrozenTable, Index, Tables},
         undo::Undo,
     },
-    shared::{EndOfWorker, Shared},
+    shared::{Shared, WorkerExitGuard},
 };
 
 /// Bytes of pairs that one step writes, about.
@@ -38,19 +38,19 @@ const STEP_BYTES: usize = 1 << 20;
 /// How soon to check again whether the last reader has released an index that is to be closed.
 const CLOSE_POLL: Duration = Duration::from_millis(1);
 
-/// See the module's documentation.
+/// The worker that writes frozen memtables into the index.
 pub(crate) struct Merger {
     shared: Arc<Shared>,
-    merging: Option<Merging>,
+    merging: Option<TableMerge>,
     closing: Option<Arc<Index>>,
     rebuild: Rebuild,
     /// Whether the last attempt found no room.
-    lacks_room: bool,
-    _end: EndOfWorker,
+    disk_full: bool,
+    _exit: WorkerExitGuard,
 }
 
-struct Merging {
-    frozen: Arc<Frozen>,
+struct TableMerge {
+    frozen: Arc<FrozenTable>,
     undo: Arc<Undo>,
     tables: Arc<Tables>,
     last_key: Option<Bytes>,
@@ -58,8 +58,8 @@ struct Merging {
 
 impl Merger {
     pub(crate) fn new(shared: Arc<Shared>, rebuild: Rebuild) -> Self {
-        let _end = EndOfWorker(shared.clone());
-        Self { shared, merging: None, closing: None, rebuild, lacks_room: false, _end }
+        let _exit = WorkerExitGuard(shared.clone());
+        Self { shared, merging: None, closing: None, rebuild, disk_full: false, _exit }
     }
 
     fn begin(&mut self) -> Result<Step, Fault> {
@@ -68,8 +68,8 @@ impl Merger {
             // A snapshot is being installed; the install wakes this worker when it is done.
             return Ok(Step::Wait);
         }
-        self.rebuild.drop_unless_for(&self.shared, tables.number);
-        if self.rebuild.comes_first() {
+        self.rebuild.cancel_if_replaced(&self.shared, tables.number);
+        if self.rebuild.blocks_merges() {
             return self.rebuild.step(&self.shared).map(|_| Step::Again);
         }
         let Some(frozen) = tables.unmerged().next().filter(|frozen| frozen.run.get().is_some()) else {
@@ -88,13 +88,13 @@ impl Merger {
             }
         });
         if current {
-            self.merging = Some(Merging { frozen: frozen.clone(), undo, tables, last_key: None });
+            self.merging = Some(TableMerge { frozen: frozen.clone(), undo, tables, last_key: None });
         }
         Ok(Step::Again)
     }
 
     /// Continues a merge; false if it is complete.
-    fn merge(&self, merging: &mut Merging) -> Result<bool, Fault> {
+    fn merge(&self, merging: &mut TableMerge) -> Result<bool, Fault> {
         if self.advance(merging)? {
             return Ok(true);
         }
@@ -106,14 +106,14 @@ impl Merger {
         if !fault.is_full() {
             return Err(fault);
         }
-        if !std::mem::replace(&mut self.lacks_room, true) {
+        if !std::mem::replace(&mut self.disk_full, true) {
             tracing::warn!(%fault, "the index is not updated until there is room on the disk");
         }
-        Ok(Step::WaitFor(ROOM_CHECK))
+        Ok(Step::WaitFor(DISK_FULL_RETRY))
     }
 
     /// Writes the next pairs; false if there are no more.
-    fn advance(&self, merging: &mut Merging) -> Result<bool, Fault> {
+    fn advance(&self, merging: &mut TableMerge) -> Result<bool, Fault> {
         let start = merging.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let limit = self.shared.options.merge_pairs.max(1);
         let mut pairs: Vec<Pair> = Vec::with_capacity(limit);
@@ -130,30 +130,30 @@ impl Merger {
         let engine = &merging.tables.index.engine;
         if self.shared.views().any_within(0, merging.undo.revision) {
             for (key, _) in &pairs {
-                merging.undo.keep((key.clone(), engine.get(key)?));
+                merging.undo.save(key.clone(), engine.get(key)?);
             }
             self.shared.bound_undo();
         }
-        self.shared.files.insist(|| engine.write(&pairs))?;
+        self.shared.files.retry_with_reserve(|| engine.write(&pairs))?;
         merging.last_key = Some(last_key);
         merging.frozen.merged_keys.fetch_add(pairs.len(), Ordering::Relaxed);
         Ok(true)
     }
 
-    fn finish(&self, merging: &Merging) -> Result<(), Fault> {
-        let Merging { frozen, undo, tables, .. } = merging;
-        self.shared.files.insist(|| tables.index.engine.sync())?;
+    fn finish(&self, merging: &TableMerge) -> Result<(), Fault> {
+        let TableMerge { frozen, undo, tables, .. } = merging;
+        self.shared.files.retry_with_reserve(|| tables.index.engine.sync())?;
         let run = frozen.run.get().copied();
         if !self.shared.files.commit(tables.number, |set| set.mark_indexed(|number| Some(number) == run))? {
             // A snapshot was installed, which has replaced this index.
             return Ok(());
         }
-        self.shared.follow(tables.number)?;
+        self.shared.refresh_files(tables.number)?;
         // In this order: the index must be complete before readers may skip the table.
         frozen.merged.store(true, Ordering::Release);
         undo.merging.store(false, Ordering::Release);
         self.shared.merged_revision.fetch_max(frozen.checkpoint.revision, Ordering::AcqRel);
-        self.shared.collect();
+        self.shared.release_unused();
         self.shared.compactor.raise();
         Ok(())
     }
@@ -163,7 +163,7 @@ impl Merger {
         let merged = self.shared.merged_revision.load(Ordering::Acquire);
         let queue = || self.shared.reclaim.lock().unwrap_or_else(PoisonError::into_inner);
         let ready = |at| at <= merged && !self.shared.views().any_within(0, at);
-        let Some(Dropped { prefix, .. }) = queue().next(ready) else { return Ok(Step::Wait) };
+        let Some(DroppedScope { prefix, .. }) = queue().next(ready) else { return Ok(Step::Wait) };
         let end = key::prefix_end(&prefix);
         let page = tables.index.engine.range(&prefix, end.as_deref(), self.shared.options.merge_pairs.max(1))?;
         if page.pairs.is_empty() {
@@ -179,17 +179,17 @@ impl Merger {
         Ok(Step::Again)
     }
 
-    /// Closes the index, and marks it as closed in order for the next start.
+    /// Closes the index, and marks it as closed cleanly for the next start.
     fn close(&mut self) -> Result<Step, Fault> {
         // This worker ends last, because any commit by the other two would clear that mark.
-        if *self.shared.ended.borrow() < 2 {
+        if *self.shared.ended_workers.borrow() < 2 {
             return Ok(Step::WaitFor(CLOSE_POLL));
         }
         let index = match self.closing.take() {
             Some(index) => index,
             None => {
                 let index = self.shared.tables.load().index.clone();
-                let closed = Arc::new(Index { engine: Box::new(Closed), place: None, standby: Arc::default() });
+                let closed = Arc::new(Index { engine: Box::new(Closed), guard: None, standby: Arc::default() });
                 self.shared.update(|tables| tables.index = closed);
                 index
             }
@@ -216,7 +216,7 @@ impl Worker for Merger {
     fn step(&mut self) -> Result<Step, Fault> {
         let clock = &*self.shared.environment.clock;
         let pace = Pace::begin(clock);
-        self.shared.collect();
+        self.shared.release_unused();
         let Some(mut merging) = self.merging.take() else {
             return if self.shared.is_closing() {
                 self.close()
@@ -231,7 +231,7 @@ impl Worker for Merger {
         }
         match self.merge(&mut merging) {
             Ok(true) => self.merging = Some(merging),
-            Ok(false) => self.lacks_room = false,
+            Ok(false) => self.disk_full = false,
             // The next start merges the rest.
             Err(fault) if fault.is_full() && self.shared.is_closing() => {}
             Err(fault) => {

@@ -1,6 +1,6 @@
 //! The index over the data files, for random reads. It holds nothing that the files do not, so it can be rebuilt at any time.
 //!
-//! [`engine`] is its interface, implemented by [`sled`](self::sled), [`memory`] and [`fallback`]. The [`merger`] keeps it up to
+//! [`engine`] is its interface, implemented by [`sled`], [`memory`] and [`fallback`]. The [`merger`] keeps it up to
 //! date, and [`build`] makes a new one from the files.
 
 pub(crate) mod background_build;

@@ -7,11 +7,11 @@ use meshstore_api::model::key::PREFIX_BYTES;
 
 /// Dropped scopes whose pairs are still in the index.
 #[derive(Default)]
-pub(crate) struct Reclaim(VecDeque<Dropped>);
+pub(crate) struct Reclaim(VecDeque<DroppedScope>);
 
 /// A dropped scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Dropped {
+pub(crate) struct DroppedScope {
     /// The prefix of its keys.
     pub(crate) prefix: [u8; PREFIX_BYTES],
     /// The revision at which it was dropped.
@@ -22,12 +22,12 @@ impl Reclaim {
     /// Notes a dropped scope.
     pub(crate) fn add(&mut self, prefix: [u8; PREFIX_BYTES], at: u64) {
         if !self.0.iter().any(|dropped| dropped.prefix == prefix) {
-            self.0.push_back(Dropped { prefix, at });
+            self.0.push_back(DroppedScope { prefix, at });
         }
     }
 
     /// A scope for whose drop revision `ready` answers true, which means that nobody can read its pairs any more.
-    pub(crate) fn next(&self, ready: impl Fn(u64) -> bool) -> Option<Dropped> {
+    pub(crate) fn next(&self, ready: impl Fn(u64) -> bool) -> Option<DroppedScope> {
         self.0.iter().find(|dropped| ready(dropped.at)).copied()
     }
 

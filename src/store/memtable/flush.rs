@@ -22,8 +22,8 @@ use crate::{
         StoredFile,
         format::{FileKind, Writer},
     },
-    read::tables::Frozen,
-    shared::{EndOfWorker, Shared},
+    read::tables::FrozenTable,
+    shared::{Shared, WorkerExitGuard},
 };
 
 /// Bytes of pairs that one step writes, about.
@@ -32,22 +32,22 @@ const STEP_BYTES: usize = 1 << 20;
 /// synced them.
 const DURABLE_POLL: Duration = Duration::from_millis(5);
 /// How soon to check again whether there is room. Nothing signals that space was freed.
-pub(crate) const ROOM_CHECK: Duration = Duration::from_secs(1);
+pub(crate) const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 /// A run that took longer than this to write is logged.
-const SLOW: Duration = Duration::from_secs(10);
+const SLOW_FLUSH: Duration = Duration::from_secs(10);
 
-/// See the module's documentation.
+/// The worker that writes frozen memtables as runs.
 pub(crate) struct Flusher {
     shared: Arc<Shared>,
     durable: watch::Receiver<u64>,
-    writing: Option<Writing>,
+    flush: Option<Flush>,
     /// Whether the last attempt found no room.
-    lacks_room: bool,
-    _end: EndOfWorker,
+    disk_full: bool,
+    _exit: WorkerExitGuard,
 }
 
-struct Writing {
-    frozen: Arc<Frozen>,
+struct Flush {
+    frozen: Arc<FrozenTable>,
     index: u64,
     number: u64,
     writer: Writer,
@@ -58,8 +58,8 @@ struct Writing {
 
 impl Flusher {
     pub(crate) fn new(shared: Arc<Shared>, durable: watch::Receiver<u64>) -> Self {
-        let _end = EndOfWorker(shared.clone());
-        Self { shared, durable, writing: None, lacks_room: false, _end }
+        let _exit = WorkerExitGuard(shared.clone());
+        Self { shared, durable, flush: None, disk_full: false, _exit }
     }
 
     fn begin(&mut self) -> Result<Step, Fault> {
@@ -71,7 +71,7 @@ impl Flusher {
         }
         let number = self.shared.files.new_number();
         let writer = self.shared.create_file(number, FileKind::Run, &frozen.checkpoint)?;
-        self.writing = Some(Writing {
+        self.flush = Some(Flush {
             frozen: frozen.clone(),
             index: tables.number,
             number,
@@ -83,13 +83,13 @@ impl Flusher {
         Ok(Step::Again)
     }
 
-    fn finish(&mut self, writing: Writing) -> Result<(), Fault> {
-        let Writing { frozen, index, number, writer, began, deletes, .. } = writing;
-        let (bytes, place) = writer.finish()?;
-        let file = StoredFile { number, bytes, indexed: false, place: Arc::new(place) };
+    fn finish(&mut self, flush: Flush) -> Result<(), Fault> {
+        let Flush { frozen, index, number, writer, began, deletes, .. } = flush;
+        let (bytes, guard) = writer.finish()?;
+        let file = StoredFile { number, bytes, indexed: false, guard: Arc::new(guard) };
         let file = Arc::new(file);
         let committed = self.shared.files.commit(index, |set| {
-            file.place.keep();
+            file.guard.keep();
             set.runs.push(file.clone());
             set.checkpoint = Some(Arc::new(frozen.checkpoint.clone()));
         });
@@ -104,7 +104,7 @@ impl Flusher {
             return Err(Fault::bug("a memtable was flushed twice"));
         }
         let took = self.shared.environment.clock.monotonic().saturating_sub(began);
-        if took > SLOW {
+        if took > SLOW_FLUSH {
             tracing::warn!(bytes, took_ms = took.as_millis(), position = %frozen.checkpoint.position, "slow flush");
         }
         self.shared.merger.raise();
@@ -113,13 +113,13 @@ impl Flusher {
     }
 
     fn write(&mut self) -> Result<Step, Fault> {
-        let Some(mut writing) = self.writing.take() else { return self.begin() };
+        let Some(mut flush) = self.flush.take() else { return self.begin() };
         let mut bytes = 0;
-        let start = writing.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let start = flush.last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut last_key = None;
-        for (key, value) in writing.frozen.table.scan(start, None, u64::MAX) {
-            writing.writer.push(&key, value.as_deref())?;
-            writing.deletes |= value.is_none();
+        for (key, value) in flush.frozen.table.scan(start, None, u64::MAX) {
+            flush.writer.push(&key, value.as_deref())?;
+            flush.deletes |= value.is_none();
             bytes += key.len() + value.map_or(0, |value| value.len());
             last_key = Some(key);
             if bytes >= STEP_BYTES {
@@ -127,11 +127,11 @@ impl Flusher {
             }
         }
         if bytes >= STEP_BYTES {
-            writing.last_key = last_key;
-            self.writing = Some(writing);
+            flush.last_key = last_key;
+            self.flush = Some(flush);
         } else {
-            self.finish(writing)?;
-            self.lacks_room = false;
+            self.finish(flush)?;
+            self.disk_full = false;
         }
         Ok(Step::Again)
     }
@@ -141,15 +141,15 @@ impl Worker for Flusher {
     fn step(&mut self) -> Result<Step, Fault> {
         if self.shared.closing.load(Ordering::Acquire) {
             // Nothing is lost: the log holds all of it.
-            self.writing = None;
+            self.flush = None;
             return Ok(Step::Done);
         }
         match self.write() {
             Err(fault) if fault.is_full() => {
-                if !std::mem::replace(&mut self.lacks_room, true) {
+                if !std::mem::replace(&mut self.disk_full, true) {
                     tracing::warn!(%fault, "a flush is waiting for room on the disk");
                 }
-                Ok(Step::WaitFor(ROOM_CHECK))
+                Ok(Step::WaitFor(DISK_FULL_RETRY))
             }
             done => done,
         }

@@ -38,24 +38,24 @@ const SLOT_OVERHEAD: usize = 232;
 /// Memory for an older version beyond its value, in bytes.
 const VERSION_OVERHEAD: usize = 96;
 /// Keys up to this length are stored inline, without an allocation of their own.
-const INLINE: usize = 38;
+const INLINE_KEY_BYTES: usize = 38;
 /// The hash table has 2^6 shards, each with its own lock.
 const SHARDS_LOG2: u32 = 6;
 
 /// A key, inline if it is short.
 #[derive(Clone)]
-enum Name {
-    Short { len: u8, bytes: [u8; INLINE] },
+enum SlotKey {
+    Short { len: u8, bytes: [u8; INLINE_KEY_BYTES] },
     Long(Bytes),
 }
 
-impl Name {
+impl SlotKey {
     /// Copies the key, which may be a slice of a much larger buffer.
     fn new(key: &[u8]) -> Self {
-        let mut bytes = [0; INLINE];
+        let mut bytes = [0; INLINE_KEY_BYTES];
         match (u8::try_from(key.len()), bytes.get_mut(..key.len())) {
-            (Ok(len), Some(place)) => {
-                place.copy_from_slice(key);
+            (Ok(len), Some(prefix)) => {
+                prefix.copy_from_slice(key);
                 Self::Short { len, bytes }
             }
             _ => Self::Long(Bytes::copy_from_slice(key)),
@@ -77,31 +77,31 @@ impl Name {
     }
 }
 
-impl Borrow<[u8]> for Name {
+impl Borrow<[u8]> for SlotKey {
     fn borrow(&self) -> &[u8] {
         self.as_slice()
     }
 }
 
-impl Ord for Name {
+impl Ord for SlotKey {
     fn cmp(&self, other: &Self) -> cmp::Ordering {
         self.as_slice().cmp(other.as_slice())
     }
 }
 
-impl PartialOrd for Name {
+impl PartialOrd for SlotKey {
     fn partial_cmp(&self, other: &Self) -> Option<cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Name {
+impl PartialEq for SlotKey {
     fn eq(&self, other: &Self) -> bool {
         self.as_slice() == other.as_slice()
     }
 }
 
-impl Eq for Name {}
+impl Eq for SlotKey {}
 
 struct Version {
     revision: u64,
@@ -134,7 +134,7 @@ impl Versions {
 
 /// The entry of a key, shared by hash table and skip list.
 struct Slot {
-    name: Name,
+    name: SlotKey,
     versions: Mutex<Versions>,
 }
 
@@ -150,24 +150,24 @@ impl Slot {
 }
 
 /// The hash table from keys to slots, in shards.
-struct Places(Box<[RwLock<HashTable<Arc<Slot>>>]>);
+struct SlotTable(Box<[RwLock<HashTable<Arc<Slot>>>]>);
 
-impl Default for Places {
+impl Default for SlotTable {
     fn default() -> Self {
         Self((0..1_u32 << SHARDS_LOG2).map(|_| RwLock::default()).collect())
     }
 }
 
-impl Places {
+impl SlotTable {
     fn shard(&self, hash: u64) -> Option<&RwLock<HashTable<Arc<Slot>>>> {
         // The upper half of the hash chooses the shard; the table inside it uses the other bits.
         self.0.get(usize::try_from(hash >> (u64::BITS / 2)).ok()? % self.0.len())
     }
 
-    /// Calls `look` with the slot of a key, if there is one.
-    fn look<T>(&self, hash: u64, key: &[u8], look: impl FnOnce(&Arc<Slot>) -> T) -> Option<T> {
+    /// Calls `read` with the slot of a key, if there is one.
+    fn with_slot<T>(&self, hash: u64, key: &[u8], read: impl FnOnce(&Arc<Slot>) -> T) -> Option<T> {
         let shard = self.shard(hash)?.read().unwrap_or_else(PoisonError::into_inner);
-        shard.find(hash, |slot| slot.name.as_slice() == key).map(look)
+        shard.find(hash, |slot| slot.name.as_slice() == key).map(read)
     }
 
     fn add(&self, hash: u64, slot: Arc<Slot>) {
@@ -190,8 +190,8 @@ struct Superseded {
 /// Recent versions of keys.
 #[derive(Default)]
 pub struct Memtable {
-    order: SkipMap<Name, Arc<Slot>>,
-    places: Places,
+    order: SkipMap<SlotKey, Arc<Slot>>,
+    slots: SlotTable,
     /// Ordered by the revisions of the newer versions.
     superseded: Mutex<VecDeque<Superseded>>,
     superseded_bytes: AtomicUsize,
@@ -209,14 +209,14 @@ impl Memtable {
         let version = Version { revision, value };
         let bytes = version.bytes();
         self.written.fetch_add(key.len() + bytes + VERSION_OVERHEAD, Ordering::Relaxed);
-        if let Some(slot) = self.places.look(hash, &key, Arc::clone) {
+        if let Some(slot) = self.slots.with_slot(hash, &key, Arc::clone) {
             self.supersede(slot, version);
         } else {
-            let name = Name::new(&key);
+            let name = SlotKey::new(&key);
             let versions = Versions { newest: version, older: VecDeque::new() };
             let slot = Arc::new(Slot { name: name.clone(), versions: versions.into() });
             self.order.insert(name, slot.clone());
-            self.places.add(hash, slot);
+            self.slots.add(hash, slot);
             self.bytes.fetch_add(key.len() + bytes + SLOT_OVERHEAD, Ordering::Relaxed);
         }
         if self.lowest.load(Ordering::Relaxed) == 0 {
@@ -277,7 +277,7 @@ impl Memtable {
 
     /// The newest version of a key up to a revision: `None` if the table has none, `Some(None)` if it is a deletion.
     pub fn get(&self, key: &[u8], revision: u64) -> Option<Option<Bytes>> {
-        self.places.look(xxh3_64(key), key, |slot| slot.at(revision)).flatten()
+        self.slots.with_slot(xxh3_64(key), key, |slot| slot.at(revision)).flatten()
     }
 
     /// For each key in `start..end` (`None`: to the last key) its newest version up to a revision, in key order, with deletions.

@@ -47,7 +47,8 @@ pub(crate) fn get(tables: &ArcSwap<Tables>, key: &[u8], revision: u64) -> Result
 /// Up to `limit` pairs with `start <= key < end` at a revision, in order. With `back`, the last pairs in reverse order.
 pub(crate) fn range(
     tables: &ArcSwap<Tables>,
-    (start, end): (&[u8], Option<&[u8]>),
+    start: &[u8],
+    end: Option<&[u8]>,
     limit: usize,
     revision: u64,
     back: bool,
@@ -64,7 +65,7 @@ pub(crate) fn range(
             true => sources.push(Box::new(table.scan_back(start, end, revision).with_gaps().map(Ok))),
         }
     }
-    sources.push(Box::new(Indexed {
+    sources.push(Box::new(IndexCursor {
         tables,
         before: before.clone(),
         rest: Some((Bytes::copy_from_slice(start), end.map(Bytes::copy_from_slice))),
@@ -85,8 +86,8 @@ pub(crate) fn range(
 }
 
 /// The content of the index as of a revision, read page by page. A key that the index did not have at that revision is passed on
-/// as deleted. Left out, a range in which all are newer would be read to its end before the memtables could go on.
-struct Indexed<'a> {
+/// as deleted. If such keys were skipped, a range of only newer keys would be read to its end before the memtables could go on.
+struct IndexCursor<'a> {
     tables: &'a ArcSwap<Tables>,
     before: Arc<Tables>,
     /// The part of the range that is still to be read; `None` at the end.
@@ -98,8 +99,8 @@ struct Indexed<'a> {
     page_limit: usize,
 }
 
-impl Indexed<'_> {
-    fn fill(&mut self, (start, end): (Bytes, Option<Bytes>)) -> Result<(), Fault> {
+impl IndexCursor<'_> {
+    fn fill(&mut self, start: Bytes, end: Option<Bytes>) -> Result<(), Fault> {
         let engine = &self.before.index.engine;
         let Page { pairs, complete } = match self.back {
             false => engine.range(&start, end.as_deref(), self.page_limit)?,
@@ -107,7 +108,7 @@ impl Indexed<'_> {
         };
         // The part of the range that this page covers, and the rest.
         let last = pairs.last().map(|(last, _)| last.clone()).filter(|_| !complete);
-        let (stretch, rest) = match (last, self.back) {
+        let (covered, rest) = match (last, self.back) {
             (None, _) => ((start, end), None),
             (Some(last), false) => ((start, Some(successor(&last).into())), Some((successor(&last).into(), end))),
             (Some(last), true) => ((last.clone(), end), Some((start, Some(last)))),
@@ -117,7 +118,7 @@ impl Indexed<'_> {
         // looked up there, not only the keys of the page. Newest first, so that the oldest undo table overwrites the others.
         let mut undone = BTreeMap::new();
         for undo in after.undo.iter().rev().filter(|undo| undo.revision > self.revision) {
-            undone.extend(undo.range(&stretch.0, stretch.1.as_deref()));
+            undone.extend(undo.range(&covered.0, covered.1.as_deref()));
         }
         let mut pairs: Vec<Pair> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
         if !undone.is_empty() {
@@ -136,7 +137,7 @@ impl Indexed<'_> {
     }
 }
 
-impl Iterator for Indexed<'_> {
+impl Iterator for IndexCursor<'_> {
     type Item = Result<Next, Fault>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -144,8 +145,8 @@ impl Iterator for Indexed<'_> {
             if let Some(pair) = self.page.next() {
                 return Some(Ok(Next::Pair(pair)));
             }
-            let rest = self.rest.take()?;
-            if let Err(fault) = self.fill(rest) {
+            let (start, end) = self.rest.take()?;
+            if let Err(fault) = self.fill(start, end) {
                 return Some(Err(fault));
             }
         }
@@ -157,7 +158,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::{
-        tables::{Frozen, Index},
+        tables::{FrozenTable, Index},
         undo::Undo,
         *,
     };
@@ -215,13 +216,13 @@ mod tests {
         let keys: Vec<Bytes> = (0..KEYS).map(|key| format!("{key:06}").into()).collect();
         for key in &keys {
             table.insert(1, key.clone(), Some(key.clone()));
-            undo.keep((key.clone(), None));
+            undo.save(key.clone(), None);
             engine.write(&[(key.clone(), Some(key.clone()))]).unwrap();
         }
         let read = engine.1.clone();
-        let index = Index { engine: Box::new(engine), place: None, standby: Arc::default() };
+        let index = Index { engine: Box::new(engine), guard: None, standby: Arc::default() };
         // The view is of revision 5; the table was written into the index at revision 9.
-        let frozen = Frozen::new(Arc::new(table), Checkpoint { revision: 9, ..Checkpoint::default() }, false);
+        let frozen = FrozenTable::new(Arc::new(table), Checkpoint { revision: 9, ..Checkpoint::default() }, false);
         frozen.merged.store(true, Ordering::Release);
         let tables =
             Tables { frozen: vec![Arc::new(frozen)], undo: vec![Arc::new(undo)], ..Tables::new(1, Arc::new(index)) };
@@ -231,7 +232,7 @@ mod tests {
             let mut start = Bytes::new();
             let mut end = None;
             loop {
-                let page = range(&tables, (&start[..], end.as_deref()), PAGE, 5, back).unwrap();
+                let page = range(&tables, &start[..], end.as_deref(), PAGE, 5, back).unwrap();
                 let Some((last, _)) = page.last().cloned() else { break };
                 if back {
                     end = Some(last)

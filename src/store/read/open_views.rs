@@ -24,13 +24,13 @@ impl Token {
 }
 
 /// The open views: for each revision their number and their token.
-pub(crate) struct Views {
+pub(crate) struct OpenViews {
     open: BTreeMap<u64, (usize, Arc<Token>)>,
     /// The oldest revision at which a view can be opened.
     oldest: u64,
 }
 
-impl Views {
+impl OpenViews {
     /// No views are open, and none can be opened before `oldest`.
     pub(crate) fn new(oldest: u64) -> Self {
         Self { open: BTreeMap::new(), oldest }

@@ -14,7 +14,7 @@ use crate::{
     files::disposable::Disposable,
     index::{
         engine::Engine,
-        fallback::{Direct, Standby},
+        fallback::{DirectIndex, Standby},
     },
     memtable::Memtable,
 };
@@ -23,21 +23,21 @@ use crate::{
 pub(crate) struct Index {
     // Fields are dropped in this order: the engine closes its files before the directory is removed.
     pub(crate) engine: Box<dyn Engine>,
-    pub(crate) place: Option<Disposable>,
+    pub(crate) guard: Option<Disposable>,
     /// Reads the data files directly while there is no engine on disk that can be used.
     pub(crate) standby: Arc<Standby>,
 }
 
 impl Index {
     /// An index that reads the data files directly.
-    pub(crate) fn direct(direct: Arc<Direct>) -> Self {
+    pub(crate) fn direct(direct: Arc<DirectIndex>) -> Self {
         let standby = Arc::new(Standby::with(Arc::clone(&direct)));
-        Self { engine: Box::new(direct), place: None, standby }
+        Self { engine: Box::new(direct), guard: None, standby }
     }
 }
 
 /// A memtable that is no longer written, on its way to disk.
-pub(crate) struct Frozen {
+pub(crate) struct FrozenTable {
     pub(crate) table: Arc<Memtable>,
     pub(crate) checkpoint: Checkpoint,
     /// Whether a scope was dropped while it was active.
@@ -50,7 +50,7 @@ pub(crate) struct Frozen {
     pub(crate) merged: AtomicBool,
 }
 
-impl Frozen {
+impl FrozenTable {
     pub(crate) fn new(table: Arc<Memtable>, checkpoint: Checkpoint, drops: bool) -> Self {
         Self {
             table,
@@ -74,14 +74,14 @@ impl Frozen {
     }
 }
 
-/// The state that readers use; see the module's documentation.
+/// A consistent set of memtables, undo tables and index.
 #[derive(Clone)]
 pub(crate) struct Tables {
     /// Number of the index; see [`crate::files::Files`].
     pub(crate) number: u64,
     pub(crate) active: Arc<Memtable>,
     /// Newest first. Merged tables stay while an open view needs a version in them.
-    pub(crate) frozen: Vec<Arc<Frozen>>,
+    pub(crate) frozen: Vec<Arc<FrozenTable>>,
     /// Undo tables, oldest first.
     pub(crate) undo: Vec<Arc<Undo>>,
     pub(crate) index: Arc<Index>,
@@ -113,7 +113,7 @@ impl Tables {
     }
 
     /// The frozen tables that are not merged into the index yet, oldest first.
-    pub(crate) fn unmerged(&self) -> impl Iterator<Item = &Arc<Frozen>> {
+    pub(crate) fn unmerged(&self) -> impl Iterator<Item = &Arc<FrozenTable>> {
         self.frozen.iter().rev().filter(|frozen| !frozen.is_merged())
     }
 
@@ -125,7 +125,7 @@ impl Tables {
     }
 
     /// The oldest frozen table that was not written as a run yet.
-    pub(crate) fn next_to_flush(&self) -> Option<&Arc<Frozen>> {
+    pub(crate) fn next_to_flush(&self) -> Option<&Arc<FrozenTable>> {
         self.frozen.iter().rev().find(|frozen| frozen.run.get().is_none())
     }
 

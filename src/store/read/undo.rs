@@ -31,7 +31,7 @@ impl Undo {
 
     /// Saves the index's value of a key. This must happen before the index changes: readers look at the index first and at the
     /// undo tables second, so they find either the old value or its copy.
-    pub(crate) fn keep(&self, (key, value): Pair) {
+    pub(crate) fn save(&self, key: Bytes, value: Option<Bytes>) {
         let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + ENTRY_OVERHEAD;
         self.before.insert(key, value);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);

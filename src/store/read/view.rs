@@ -60,24 +60,24 @@ impl View {
     /// The value of a key. Errors: `TooOld` if the view was ended meanwhile.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let value = read::get(&self.shared.tables, key, self.revision);
-        self.vouch(value)
+        self.check_still_open(value)
     }
 
     /// Up to `limit` pairs with `start <= key < end` (`None`: to the last key), in order; fewer only if there
     /// are no more. Errors: `TooOld` if the view was ended meanwhile.
     pub fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, ViewError> {
-        let pairs = read::range(&self.shared.tables, (start, end), limit, self.revision, false);
-        self.vouch(pairs)
+        let pairs = read::range(&self.shared.tables, start, end, limit, self.revision, false);
+        self.check_still_open(pairs)
     }
 
     /// Like [`View::range`], but the last pairs, in reverse order. Errors: `TooOld` if the view was ended meanwhile.
     pub fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, ViewError> {
-        let pairs = read::range(&self.shared.tables, (start, end), limit, self.revision, true);
-        self.vouch(pairs)
+        let pairs = read::range(&self.shared.tables, start, end, limit, self.revision, true);
+        self.check_still_open(pairs)
     }
 
     /// Passes on what was read only if the view has not been ended; otherwise versions may have been missing.
-    fn vouch<T>(&self, read: Result<T, Fault>) -> Result<T, ViewError> {
+    fn check_still_open<T>(&self, read: Result<T, Fault>) -> Result<T, ViewError> {
         if self.token.has_ended() || self.has_lost_a_scope() {
             return Err(ViewError::TooOld { revision: self.revision, oldest: self.shared.views().oldest() });
         }

@@ -14,7 +14,7 @@ use crate::{
     merge::Merge,
 };
 
-/// See the module's documentation.
+/// The data files of a closed store, opened for reading.
 pub struct Archive {
     disk: Arc<dyn Disk>,
     cluster: u128,
@@ -71,13 +71,13 @@ impl Archive {
     /// All pairs in order, without deletions and without pairs of dropped scopes.
     pub fn pairs(&self, auditor: &dyn Auditor) -> Result<Pairs, Fault> {
         let open =
-            |file: &Arc<crate::files::StoredFile>| open_listed(&self.disk, file.place.path(), self.cluster, file.bytes);
+            |file: &Arc<crate::files::StoredFile>| open_listed(&self.disk, file.guard.path(), self.cluster, file.bytes);
         let readers = self.set.newest_first().map(open).collect::<Result<Vec<_>, _>>()?;
         Ok(Pairs { merged: Merge::new(readers), audit: auditor.begin(&self.checkpoint.meta)? })
     }
 }
 
-/// See [`Archive::pairs`].
+/// An iterator over the live pairs of an [`Archive`], in key order.
 pub struct Pairs {
     merged: Merge<Reader>,
     audit: Box<dyn Audit>,

@@ -21,7 +21,7 @@ use crate::{
     files::{
         file_name,
         format::{FileKind, Writer},
-        manifest::{Listed, Manifest},
+        manifest::{Manifest, ManifestEntry},
     },
     index::engine::Pair,
     integrity::Auditor,
@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// The number of the only file in a new directory.
-const BASE: u64 = 1;
+const BASE_NUMBER: u64 = 1;
 
 /// A storage directory that is being written, under a temporary name.
 pub struct Replacement {
@@ -61,18 +61,18 @@ impl Replacement {
     ) -> Result<Self, Fault> {
         let disk = Arc::clone(&environment.disk);
         let new = directory.with_extension("new");
-        let made = || {
+        let create = || {
             if disk.exists(&new)? {
                 disk.remove_dir_all(&new)?;
             }
             disk.create_dir_all(&new)
         };
-        made().map_err(|error| Fault::io("making", &new, &error))?;
+        create().map_err(|error| Fault::io("making", &new, &error))?;
         Ok(Self { disk, auditor, directory: directory.to_owned(), new, cluster, file: None, length: 0 })
     }
 
     fn base(&self) -> PathBuf {
-        self.new.join(file_name(BASE, FileKind::Base))
+        self.new.join(file_name(BASE_NUMBER, FileKind::Base))
     }
 
     /// Appends the next bytes of a received base. Writes to disk: do not call this from an async task.
@@ -101,8 +101,8 @@ impl Replacement {
             let (key, value) = pair?;
             writer.push(&key, value.as_deref())?;
         }
-        let (length, place) = writer.finish()?;
-        place.keep();
+        let (length, guard) = writer.finish()?;
+        guard.keep();
         self.length = length;
         self.complete()
     }
@@ -122,9 +122,9 @@ impl Replacement {
         let verified = verify(disk, &self.base(), cluster, &**auditor);
         let verified = verified.map_err(|fault| ReceiveError::Refused(fault.to_string()))?;
         let (checkpoint, pairs) = verified.map_err(ReceiveError::Refused)?;
-        let base = Some(Listed { number: BASE, bytes: length, indexed: false });
+        let base = Some(ManifestEntry { number: BASE_NUMBER, bytes: length, indexed: false });
         // Writing the manifest also syncs the directory, and with it the name of the base.
-        Manifest { cluster, next_number: BASE + 1, base, ..Manifest::default() }.write(disk, &self.new)?;
+        Manifest { cluster, next_number: BASE_NUMBER + 1, base, ..Manifest::default() }.write(disk, &self.new)?;
         let Self { disk, directory, new, .. } = self;
         Ok(Prepared { disk, directory, new, checkpoint, pairs })
     }

@@ -1,8 +1,8 @@
 //! Opens a data directory. The index is used only once it is proven whole; otherwise it is [built anew](crate::index::build).
 //!
-//! * A large store serves at once, [from its data files](crate::index::fallback). Meanwhile [the files](crate::files::scrub) and [the
-//!   index](crate::index::background_verify) are verified in the background. A small store, and one that misses the map of a file, is
-//!   [verified first](super::verify).
+//! * A large store serves at once, [from its data files](crate::index::fallback). Meanwhile
+//!   [the files](crate::files::scrub) and [the index](crate::index::background_verify) are verified in the background.
+//!   A small store, and one that misses the map of a file, is [verified first](super::verify).
 //! * Damage in the manifest, the base or a run is a fault that names file and offset, since these are the source of truth.
 //! * Damage in the index costs only time. Runs that it may lack are merged again (records are physical, so that is idempotent),
 //!   then it is counted. On any difference, error or panic it is rebuilt in a new directory.
@@ -18,7 +18,7 @@ use std::{
 use meshstore_api::error::Fault;
 use meshstore_platform::{Disk, Environment, Signal};
 
-use super::verify::{attempted, prove};
+use super::verify::{panic_to_fault, prove};
 use crate::{
     EngineKind, Options,
     files::{
@@ -26,14 +26,14 @@ use crate::{
         disposable::Disposable,
         file_name,
         format::{CHUNK_BYTES, FileKind, Map},
-        manifest::{Listed, Manifest},
+        manifest::{Manifest, ManifestEntry},
         open_listed,
     },
     index::{
         background_build::has_room,
         build::Batch,
         engine::{Engine, ROOM_BYTES},
-        fallback::{Direct, Sheltered, Standby},
+        fallback::{DirectIndex, FailoverEngine, Standby},
         memory::Memory,
         reclaim::Reclaim,
         sled::Sled,
@@ -44,10 +44,10 @@ use crate::{
 };
 
 /// A store is small if it holds less than this fraction (1/4) of a memtable: verifying it takes less than replaying the log may.
-const SMALL_PART: usize = 4;
+const SMALL_STORE_DIVISOR: usize = 4;
 
 /// The state of a store after its start.
-pub(crate) struct Started {
+pub(crate) struct OpenedStore {
     pub(crate) files: Arc<Files>,
     pub(crate) tables: Tables,
     pub(crate) reclaim: Reclaim,
@@ -61,10 +61,10 @@ pub(crate) fn start(
     options: &Options,
     auditor: &Arc<dyn Auditor>,
     merger: &Signal,
-) -> Result<Started, Fault> {
+) -> Result<OpenedStore, Fault> {
     let (files, clean) = open_files(&environment.disk, options)?;
     let files = Arc::new(files);
-    // If this start is cut off, the next one must not believe that the index was closed in order.
+    // If this start is cut off, the next one must not believe that the index was closed cleanly.
     if clean {
         match files.commit_clean(false) {
             // If the mark stays, only what the next start logs about this stop may be wrong.
@@ -74,27 +74,27 @@ pub(crate) fn start(
     } else if files.set().checkpoint.is_some() {
         tracing::info!("the node was not shut down cleanly");
     }
-    let starting = Starting { environment, options, auditor, files: &files, merger };
+    let index_loader = IndexLoader { environment, options, auditor, files: &files, merger };
     let set = files.set();
     let mut reclaim = Reclaim::default();
-    if let Some(tables) = starting.serve_from_files(&set)? {
-        return Ok(Started { files, tables, reclaim, unverified: Some(set) });
+    if let Some(tables) = index_loader.serve_from_files(&set)? {
+        return Ok(OpenedStore { files, tables, reclaim, unverified: Some(set) });
     }
-    let reason = match starting.reuse(&set, &mut reclaim)? {
-        Ok(tables) => return Ok(Started { files, tables, reclaim, unverified: None }),
+    let reason = match index_loader.reuse(&set, &mut reclaim)? {
+        Ok(tables) => return Ok(OpenedStore { files, tables, reclaim, unverified: None }),
         Err(reason) => reason,
     };
     match reason {
-        Reason::Expected => {}
-        Reason::Missing(reason) => tracing::info!(reason, "there is no index: building one"),
-        Reason::Unexpected(reason) => tracing::warn!(reason, "the index may be damaged: rebuilding it"),
+        RebuildReason::Expected => {}
+        RebuildReason::Missing(reason) => tracing::info!(reason, "there is no index: building one"),
+        RebuildReason::Unexpected(reason) => tracing::warn!(reason, "the index may be damaged: rebuilding it"),
     }
-    let tables = starting.rebuild()?;
-    Ok(Started { files, tables, reclaim: Reclaim::default(), unverified: None })
+    let tables = index_loader.rebuild()?;
+    Ok(OpenedStore { files, tables, reclaim: Reclaim::default(), unverified: None })
 }
 
 /// Why an index cannot be used.
-enum Reason {
+enum RebuildReason {
     /// There is none yet, or the engine keeps nothing on disk.
     Expected,
     /// It was removed or not finished, as after a change of the engine, or a stop while it was built.
@@ -104,7 +104,7 @@ enum Reason {
 }
 
 /// Reads the manifest and the headers of the files that it names, and removes files that it does not name. Also answers whether
-/// the index was closed in order.
+/// the index was closed cleanly.
 fn open_files(disk: &Arc<dyn Disk>, options: &Options) -> Result<(Files, bool), Fault> {
     let directory = &options.directory;
     let failed = |doing, error| Fault::io(doing, directory, &error);
@@ -146,7 +146,7 @@ fn index_name(number: u64) -> String {
 
 pub(crate) fn open_set(disk: &Arc<dyn Disk>, directory: &Path, manifest: &Manifest) -> Result<FileSet, Fault> {
     let mut set = FileSet::default();
-    let mut open = |listed: &Listed, kind| {
+    let mut open = |listed: &ManifestEntry, kind| {
         let path = directory.join(file_name(listed.number, kind));
         let reader = open_listed(disk, &path, manifest.cluster, listed.bytes)?;
         let header = reader.header();
@@ -154,12 +154,13 @@ pub(crate) fn open_set(disk: &Arc<dyn Disk>, directory: &Path, manifest: &Manife
             return Err(Fault::damaged(&path, 0, format!("a {kind:?} should be here, not a {:?}", header.kind)));
         }
         set.checkpoint = Some(Arc::new(header.checkpoint.clone()));
-        let Listed { number, bytes, indexed } = *listed;
-        Ok(Arc::new(StoredFile { number, bytes, indexed, place: Arc::new(Disposable::file(disk.clone(), path)) }))
+        let ManifestEntry { number, bytes, indexed } = *listed;
+        Ok(Arc::new(StoredFile { number, bytes, indexed, guard: Arc::new(Disposable::file(disk.clone(), path)) }))
     };
     let base = manifest.base.as_ref().map(|listed| open(listed, FileKind::Base)).transpose()?;
     let runs = manifest.runs.iter().map(|listed| open(listed, FileKind::Run)).collect::<Result<_, _>>()?;
-    (set.base, set.runs) = (base, runs);
+    set.base = base;
+    set.runs = runs;
     Ok(set)
 }
 
@@ -183,8 +184,8 @@ fn remove_orphans(disk: &Arc<dyn Disk>, directory: &Path, names: &[String], mani
     Ok(())
 }
 
-/// Context for the steps of a start, or of an install.
-pub(crate) struct Starting<'a> {
+/// Opens, verifies and builds indexes: at a start, for a snapshot, and in the background.
+pub(crate) struct IndexLoader<'a> {
     pub(crate) environment: &'a Environment,
     pub(crate) options: &'a Options,
     pub(crate) auditor: &'a Arc<dyn Auditor>,
@@ -193,46 +194,47 @@ pub(crate) struct Starting<'a> {
     pub(crate) merger: &'a Signal,
 }
 
-impl Starting<'_> {
+impl IndexLoader<'_> {
     /// Tables that read the data files directly, if the store is large and all maps are there.
     fn serve_from_files(&self, set: &FileSet) -> Result<Option<Tables>, Fault> {
         if self.options.engine == EngineKind::Memory || !set.newest_first().any(|file| file.is_mapped()) {
             return Ok(None);
         }
         // Before the node serves, an index may take all the room that there is.
-        if self.hopeless(self.files.index(), set)?.is_some() && !has_room(self.files, self.options)? {
+        if self.unusable_reason(self.files.index(), set)?.is_some() && !has_room(self.files, self.options)? {
             return Ok(None);
         }
-        let is_large = |direct: &Arc<Direct>| direct.chunks() * CHUNK_BYTES >= self.options.flush_bytes / SMALL_PART;
-        let Some(direct) = Direct::open_quickly(self.files, set)?.filter(is_large) else { return Ok(None) };
+        let is_large =
+            |direct: &Arc<DirectIndex>| direct.chunks() * CHUNK_BYTES >= self.options.flush_bytes / SMALL_STORE_DIVISOR;
+        let Some(direct) = DirectIndex::open_quickly(self.files, set)?.filter(is_large) else { return Ok(None) };
         tracing::info!("reading directly from the files until the index is verified");
         self.files.set_index_aside();
         Ok(Some(Tables::new(self.files.index(), Arc::new(Index::direct(direct)))))
     }
 
     /// Why the index on disk is not worth opening, if it is not.
-    pub(crate) fn hopeless(&self, number: u64, set: &FileSet) -> Result<Option<String>, Fault> {
+    pub(crate) fn unusable_reason(&self, number: u64, set: &FileSet) -> Result<Option<String>, Fault> {
         if set.base.as_ref().is_some_and(|base| !base.indexed) {
             return Ok(Some("it was never finished".into()));
         }
-        let place = self.index_path(number);
-        let exists = self.files.disk.exists(&place).map_err(|error| Fault::io("looking for", &place, &error))?;
-        Ok((!exists).then(|| format!("{} does not exist", place.display())))
+        let path = self.index_path(number);
+        let exists = self.files.disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?;
+        Ok((!exists).then(|| format!("{} does not exist", path.display())))
     }
 
     /// Uses the existing index, if it can be proven whole.
-    fn reuse(&self, set: &FileSet, reclaim: &mut Reclaim) -> Result<Result<Tables, Reason>, Fault> {
+    fn reuse(&self, set: &FileSet, reclaim: &mut Reclaim) -> Result<Result<Tables, RebuildReason>, Fault> {
         let number = self.files.index();
-        let Some(checkpoint) = &set.checkpoint else { return Ok(Err(Reason::Expected)) };
+        let Some(checkpoint) = &set.checkpoint else { return Ok(Err(RebuildReason::Expected)) };
         if self.options.engine == EngineKind::Memory {
-            return Ok(Err(Reason::Expected));
+            return Ok(Err(RebuildReason::Expected));
         }
-        if let Some(reason) = self.hopeless(number, set)? {
-            return Ok(Err(Reason::Missing(reason)));
+        if let Some(reason) = self.unusable_reason(number, set)? {
+            return Ok(Err(RebuildReason::Missing(reason)));
         }
         // Declared outside of the closure that may panic: dropping a broken sled while unwinding could panic again.
         let mut opened: Option<Box<dyn Engine>> = None;
-        let caught_up = attempted(panic::catch_unwind(AssertUnwindSafe(|| {
+        let caught_up = panic_to_fault(panic::catch_unwind(AssertUnwindSafe(|| {
             let engine = &*opened.insert(self.open_engine(number)?);
             self.catch_up(&**engine, set)
         })));
@@ -250,9 +252,13 @@ impl Starting<'_> {
         match (proven, opened) {
             (Ok(Ok((caught_up, dropped))), Some(engine)) => {
                 // A failed sync is no reason to rebuild: the disk is broken, unless it is only full.
-                if caught_up && let Err(fault) = self.files.insist(|| engine.sync()) {
+                if caught_up && let Err(fault) = self.files.retry_with_reserve(|| engine.sync()) {
                     engine.abandon();
-                    return if fault.is_full() { Ok(Err(Reason::Unexpected(fault.to_string()))) } else { Err(fault) };
+                    return if fault.is_full() {
+                        Ok(Err(RebuildReason::Unexpected(fault.to_string())))
+                    } else {
+                        Err(fault)
+                    };
                 }
                 if set.newest_first().any(|file| !file.indexed) {
                     self.files.commit(number, |set| set.mark_indexed(|_| true))?;
@@ -263,7 +269,7 @@ impl Starting<'_> {
             (proven, broken) => {
                 // Its directory is not used again; the rebuild makes a new one.
                 broken.into_iter().for_each(Engine::abandon);
-                Ok(Err(Reason::Unexpected(proven?.err().unwrap_or_default())))
+                Ok(Err(RebuildReason::Unexpected(proven?.err().unwrap_or_default())))
             }
         }
     }
@@ -275,11 +281,12 @@ impl Starting<'_> {
     pub(crate) fn index(&self, engine: Box<dyn Engine>, number: u64) -> Index {
         let standby = Arc::<Standby>::default();
         if self.options.engine == EngineKind::Memory {
-            return Index { engine, place: None, standby };
+            return Index { engine, guard: None, standby };
         }
-        let engine = Sheltered::new(engine, Arc::clone(&standby), Arc::clone(self.files), number, self.merger.clone());
-        let place = Disposable::directory(self.files.disk.clone(), self.index_path(number));
-        Index { engine: Box::new(engine), place: Some(place), standby }
+        let engine =
+            FailoverEngine::new(engine, Arc::clone(&standby), Arc::clone(self.files), number, self.merger.clone());
+        let guard = Disposable::directory(self.files.disk.clone(), self.index_path(number));
+        Index { engine: Box::new(engine), guard: Some(guard), standby }
     }
 
     pub(crate) fn open_engine(&self, number: u64) -> Result<Box<dyn Engine>, Fault> {

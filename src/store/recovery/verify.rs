@@ -5,7 +5,7 @@
 //! the newest checkpoint. Both happen after an orderly stop, too: the index has no checksums that could be trusted, and a bit on
 //! the disk may flip while the node is down.
 //!
-//! The largest file is read first. Its keys tell where to split the index into stretches, which the other threads share.
+//! The largest file is read first. Its keys tell where to split the index into key ranges, which the other threads share.
 
 use std::{
     cmp::Reverse,
@@ -33,14 +33,14 @@ use crate::{
     integrity::Audit,
 };
 
-/// Pairs of the largest file after which a new stretch begins.
-const STRETCH_PAIRS: u64 = 16 << 10;
+/// Pairs of the largest file after which a new key range begins.
+const RANGE_PAIRS: u64 = 16 << 10;
 /// Pairs that are read from the index at once.
 const PAGE_PAIRS: usize = 1_024;
 /// How often progress is logged.
-const SAY_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The result.
+/// The result of verifying the data files and the index.
 pub(crate) struct Proof {
     /// Errors: a data file is damaged; the fault names file and offset.
     pub(crate) files: Result<(), Fault>,
@@ -51,7 +51,7 @@ pub(crate) struct Proof {
 type Prefix = [u8; PREFIX_BYTES];
 
 /// A range of keys in the index: start (included) and end (excluded).
-type Stretch = (Bytes, Option<Bytes>);
+type KeyRange = (Bytes, Option<Bytes>);
 
 /// Reads all files and counts the content of the index, which takes as long as reading everything.
 pub(crate) fn prove(
@@ -64,16 +64,15 @@ pub(crate) fn prove(
     let began = clock.monotonic();
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let (sender, receiver) = mpsc::sync_channel(threads);
-    let stretches = Arc::new(Mutex::new(receiver));
+    let ranges = Arc::new(Mutex::new(receiver));
     let (read, counted) = thread::scope(|scope| {
         let audit = &*audit;
-        let counting: Vec<_> = iter::repeat_n(stretches, threads)
-            .map(|stretches| scope.spawn(move || count(engine, audit, &stretches)))
-            .collect();
+        let counting: Vec<_> =
+            iter::repeat_n(ranges, threads).map(|ranges| scope.spawn(move || count(engine, audit, &ranges))).collect();
         // Each side owns one end of the channel. If one side stops early, sends or receives of the other fail instead of
         // blocking.
         let read = read_all(clock, files, set, sender);
-        let counted: Vec<_> = counting.into_iter().map(|counting| attempted(counting.join())).collect();
+        let counted: Vec<_> = counting.into_iter().map(|counting| panic_to_fault(counting.join())).collect();
         (read, counted)
     });
     let counted: Result<Vec<_>, Fault> = counted.into_iter().collect();
@@ -87,7 +86,7 @@ pub(crate) fn prove(
 }
 
 /// The result of work with an index, where a panic counts as a fault: damaged index files may cause one.
-pub(crate) fn attempted<T>(done: thread::Result<Result<T, Fault>>) -> Result<T, Fault> {
+pub(crate) fn panic_to_fault<T>(done: thread::Result<Result<T, Fault>>) -> Result<T, Fault> {
     done.unwrap_or_else(|panicked| {
         let text = panicked.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panicked.downcast_ref::<&str>().copied());
@@ -95,50 +94,50 @@ pub(crate) fn attempted<T>(done: thread::Result<Result<T, Fault>>) -> Result<T, 
     })
 }
 
-fn read_all(clock: &dyn Clock, files: &Files, set: &FileSet, stretches: SyncSender<Stretch>) -> Result<(), Fault> {
+fn read_all(clock: &dyn Clock, files: &Files, set: &FileSet, ranges: SyncSender<KeyRange>) -> Result<(), Fault> {
     let mut largest_first: Vec<_> = set.newest_first().collect();
     largest_first.sort_by_key(|file| Reverse(file.bytes));
     let total: u64 = largest_first.iter().map(|file| file.bytes).sum();
     let mut begin = Bytes::new();
-    let mut stretches = Some(stretches);
-    let mut before = 0;
-    let mut said = clock.monotonic();
+    let mut ranges = Some(ranges);
+    let mut bytes_done = 0;
+    let mut last_logged = clock.monotonic();
     for file in largest_first {
         let mut reader = files.read(file)?;
         while let Some(pair) = reader.next() {
             let (key, _) = pair?;
             let (pairs, deletions) = reader.counts();
-            if (pairs + deletions) % STRETCH_PAIRS != 0 {
+            if (pairs + deletions) % RANGE_PAIRS != 0 {
                 continue;
             }
-            if let Some(stretches) = &stretches {
+            if let Some(ranges) = &ranges {
                 // Fails if all counting threads have stopped because the index is broken.
-                let _ = stretches.send((mem::replace(&mut begin, key.clone()), Some(key)));
+                let _ = ranges.send((mem::replace(&mut begin, key.clone()), Some(key)));
             }
             let now = clock.monotonic();
-            if now.saturating_sub(said) >= SAY_EVERY {
-                let percent = (before + reader.position()) * 100 / total.max(1);
+            if now.saturating_sub(last_logged) >= PROGRESS_LOG_INTERVAL {
+                let percent = (bytes_done + reader.position()) * 100 / total.max(1);
                 tracing::info!(percent, "reading all files, and counting what the index holds");
-                said = now;
+                last_logged = now;
             }
         }
-        if let Some(stretches) = stretches.take() {
-            let _ = stretches.send((mem::take(&mut begin), None));
+        if let Some(ranges) = ranges.take() {
+            let _ = ranges.send((mem::take(&mut begin), None));
         }
-        before += file.bytes;
+        bytes_done += file.bytes;
     }
     Ok(())
 }
 
 /// What was counted of an index.
 #[derive(Default)]
-pub(crate) struct Counted {
+pub(crate) struct IndexScan {
     pub(crate) pairs: u64,
     /// Prefixes of dropped scopes of which the index still holds pairs.
     pub(crate) dropped: BTreeSet<Prefix>,
 }
 
-impl Counted {
+impl IndexScan {
     /// Counts the first page of `start..end`. Returns where the next one begins, if there is one.
     pub(crate) fn page(
         &mut self,
@@ -160,9 +159,9 @@ impl Counted {
     }
 }
 
-fn count(engine: &dyn Engine, audit: &dyn Audit, stretches: &Mutex<Receiver<Stretch>>) -> Result<Counted, Fault> {
-    let mut counted = Counted::default();
-    let next = || stretches.lock().unwrap_or_else(PoisonError::into_inner).recv();
+fn count(engine: &dyn Engine, audit: &dyn Audit, ranges: &Mutex<Receiver<KeyRange>>) -> Result<IndexScan, Fault> {
+    let mut counted = IndexScan::default();
+    let next = || ranges.lock().unwrap_or_else(PoisonError::into_inner).recv();
     while let Ok((begin, end)) = next() {
         let mut rest = Some(begin.to_vec());
         while let Some(start) = rest {

@@ -33,7 +33,7 @@ impl Backup {
     /// Errors: the file is no backup, or damaged; the fault names file and offset.
     pub fn inspect(file: Box<dyn File>, path: &Path, auditor: &dyn Auditor) -> Result<Self, Fault> {
         let mut reader = Reader::of(file, path)?;
-        let (checkpoint, pairs) = account(&mut reader, auditor)?
+        let (checkpoint, pairs) = audit_base(&mut reader, auditor)?
             .map_err(|difference| Fault::damage(format!("{} is not a valid backup: {difference}", path.display())))?;
         Ok(Self { cluster: reader.header().cluster, checkpoint, pairs, bytes: reader.length() })
     }
@@ -69,7 +69,10 @@ impl Backup {
 }
 
 /// Reads a base completely. Returns its checkpoint and number of pairs, or how it differs from its own accounts.
-pub(crate) fn account(reader: &mut Reader, auditor: &dyn Auditor) -> Result<Result<(Checkpoint, u64), String>, Fault> {
+pub(crate) fn audit_base(
+    reader: &mut Reader,
+    auditor: &dyn Auditor,
+) -> Result<Result<(Checkpoint, u64), String>, Fault> {
     if reader.header().kind != FileKind::Base {
         return Ok(Err("it is not a base".into()));
     }

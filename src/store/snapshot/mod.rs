@@ -70,7 +70,7 @@ impl Snapshot {
     }
 }
 
-/// See [`Snapshot::reader`].
+/// An iterator over the bytes of a [`Snapshot`], encoded as one base file.
 pub struct SnapshotReader {
     files: Arc<Files>,
     /// Keeps the files until the last byte is read.
@@ -115,9 +115,10 @@ impl Iterator for SnapshotReader {
         if self.ready.is_empty()
             && let Err(fault) = self.fill()
         {
-            (self.encoder, self.buffer) = (None, Vec::new());
+            self.encoder = None;
+            self.buffer = Vec::new();
             // Otherwise the node might lead and meet the damage again after each start, before it has verified this file.
-            self.files.withdraw_maps(fault.clone());
+            self.files.invalidate_maps(fault.clone());
             return Some(Err(fault));
         }
         if self.ready.is_empty() {

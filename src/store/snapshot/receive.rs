@@ -16,7 +16,7 @@ use std::{
 use meshstore_api::error::Fault;
 use meshstore_platform::disk::{Disk, File, OpenMode};
 
-use super::backup::account;
+use super::backup::audit_base;
 use crate::{
     checkpoint::Checkpoint,
     files::{
@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// The free disk space is checked each time that this many bytes were received.
-const ROOM_EVERY: u64 = 8 << 20;
+const SPACE_CHECK_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot was not received.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -48,14 +48,14 @@ pub enum ReceiveError {
 pub struct Incoming {
     shared: Arc<Shared>,
     file: Box<dyn File>,
-    place: Disposable,
+    guard: Disposable,
     number: u64,
     length: u64,
 }
 
 /// A snapshot that was received, verified and synced. If dropped before it is installed, it leaves no file behind.
 pub struct Received {
-    place: Disposable,
+    guard: Disposable,
     number: u64,
     length: u64,
     checkpoint: Checkpoint,
@@ -68,28 +68,28 @@ impl Incoming {
         let path = shared.files.path(number, FileKind::Base);
         let opened = shared.files.disk.open(&path, OpenMode::Create);
         let file = opened.map_err(|error| Fault::io("creating", &path, &error))?;
-        let place = Disposable::file(shared.files.disk.clone(), path);
-        place.dispose();
-        Ok(Self { shared, file, place, number, length: 0 })
+        let guard = Disposable::file(shared.files.disk.clone(), path);
+        guard.dispose();
+        Ok(Self { shared, file, guard, number, length: 0 })
     }
 
     /// Appends the next bytes. Writes to disk: do not call this from an async task.
     ///
     /// Errors: also when it would leave too little free space, so that the snapshot fails and not the log.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        if self.length / ROOM_EVERY != (self.length + bytes.len() as u64) / ROOM_EVERY {
-            self.check_room()?;
+        if self.length / SPACE_CHECK_BYTES != (self.length + bytes.len() as u64) / SPACE_CHECK_BYTES {
+            self.check_disk_space()?;
         }
         let written = self.file.write_all_at(bytes, self.length);
-        written.map_err(|error| Fault::io("writing", self.place.path(), &error))?;
+        written.map_err(|error| Fault::io("writing", self.guard.path(), &error))?;
         self.length += bytes.len() as u64;
         Ok(())
     }
 
-    fn check_room(&self) -> Result<(), Fault> {
+    fn check_disk_space(&self) -> Result<(), Fault> {
         let free = self.shared.files.free_bytes()?;
-        let path = self.place.path();
-        if free < self.shared.options.floor_bytes.saturating_add(ROOM_EVERY) {
+        let path = self.guard.path();
+        if free < self.shared.options.floor_bytes.saturating_add(SPACE_CHECK_BYTES) {
             return Err(Fault::new(format!("there is no room for {}: {} MiB are free", path.display(), free >> 20)));
         }
         Ok(())
@@ -103,15 +103,15 @@ impl Incoming {
     /// Syncs the file and reads all of it back to verify checksums, counts, order, cluster and the accounts of the core. Takes as
     /// long as reading the file: do not call this from an async task.
     pub fn finish(self) -> Result<Received, ReceiveError> {
-        let Self { shared, file, place, number, length } = self;
-        let failed = |error| Fault::io("syncing", place.path(), &error);
+        let Self { shared, file, guard, number, length } = self;
+        let failed = |error| Fault::io("syncing", guard.path(), &error);
         file.sync().map_err(failed)?;
         shared.files.disk.sync_dir(&shared.files.directory).map_err(failed)?;
         drop(file);
-        let verified = verify(&shared.files.disk, place.path(), shared.files.cluster, &*shared.auditor);
+        let verified = verify(&shared.files.disk, guard.path(), shared.files.cluster, &*shared.auditor);
         let verified = verified.map_err(|fault| ReceiveError::Refused(fault.to_string()))?;
         let (checkpoint, pairs) = verified.map_err(ReceiveError::Refused)?;
-        Ok(Received { place, number, length, checkpoint, pairs })
+        Ok(Received { guard, number, length, checkpoint, pairs })
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn verify(
     cluster: u128,
     auditor: &dyn Auditor,
 ) -> Result<Result<(Checkpoint, u64), String>, Fault> {
-    account(&mut Reader::open(disk, path, cluster)?, auditor)
+    audit_base(&mut Reader::open(disk, path, cluster)?, auditor)
 }
 
 impl Received {
@@ -136,18 +136,18 @@ impl Received {
         self.pairs
     }
 
-    /// See [`crate::Store::build`].
+    /// Switches the manifest to the received base, and builds an index for it.
     pub(crate) fn build(self, shared: &Shared) -> Result<Built, Fault> {
-        let Self { place, number, length, checkpoint, .. } = self;
-        let file = StoredFile { number, bytes: length, indexed: false, place: Arc::new(place) };
+        let Self { guard, number, length, checkpoint, .. } = self;
+        let file = StoredFile { number, bytes: length, indexed: false, guard: Arc::new(guard) };
         let index_number = shared.files.commit_new_index(|set| {
-            file.place.keep();
+            file.guard.keep();
             let checkpoint = Some(Arc::new(checkpoint.clone()));
             *set = FileSet { base: Some(Arc::new(file)), runs: Vec::new(), checkpoint };
         })?;
-        let index = shared.starting().build(index_number)?;
+        let index = shared.index_loader().build(index_number)?;
         shared.files.commit(index_number, |set| set.mark_indexed(|_| true))?;
-        scrub::unmapped(shared);
+        scrub::queue_unmapped(shared);
         Ok(Built { index_number, index, checkpoint })
     }
 }
@@ -160,11 +160,11 @@ pub struct Built {
 }
 
 impl Built {
-    /// See [`crate::Store::install`].
+    /// Ends all views and switches readers to the new index.
     pub(crate) fn install(self, shared: &Shared) -> (Checkpoint, Replaced) {
         let Self { index_number, index, checkpoint } = self;
-        if let Some(place) = &shared.tables.load().index.place {
-            place.dispose();
+        if let Some(guard) = &shared.tables.load().index.guard {
+            guard.dispose();
         }
         // Ended before the tables change, so that a view that is still read notices.
         shared.views().end_all(checkpoint.revision);

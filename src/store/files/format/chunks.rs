@@ -21,17 +21,17 @@ use super::{
 use crate::index::engine::Pair;
 
 /// How many chunks of a file stay in memory after they were read.
-const CACHED: usize = 32;
+const CACHED_CHUNKS: usize = 32;
 
-/// See the module's documentation.
+/// A data file that is open for point and range reads, with a small cache of decompressed chunks.
 pub struct Chunks {
     disk: Arc<dyn Disk>,
     file: Box<dyn File>,
     path: Box<Path>,
     length: u64,
     map: Map,
-    /// The number of a chunk decides its place here.
-    cache: Mutex<[Option<Arc<Chunk>>; CACHED]>,
+    /// Direct-mapped: a chunk's slot is its number modulo the size of the cache.
+    cache: Mutex<[Option<Arc<Chunk>>; CACHED_CHUNKS]>,
 }
 
 /// A decompressed chunk.
@@ -91,18 +91,18 @@ impl Chunks {
 
     fn chunk(&self, number: usize) -> Result<Arc<Chunk>, Fault> {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = cache().get(number % CACHED).cloned().flatten();
+        let cached = cache().get(number % CACHED_CHUNKS).cloned().flatten();
         if let Some(chunk) = cached.filter(|chunk| chunk.number == number) {
             return Ok(chunk);
         }
         let entry = self.map.chunks().get(number).ok_or_else(|| Fault::bug("a chunk beyond the map was read"))?;
-        let chunk = self.read(number, entry).map_err(|fault| Map::withdraw(&*self.disk, &self.path, fault))?;
+        let chunk = self.read(number, entry).map_err(|fault| Map::invalidate(&*self.disk, &self.path, fault))?;
         let chunk = Arc::new(chunk);
         // A larger chunk is a single value of up to many megabytes.
         if chunk.pairs.len() <= CHUNK_BYTES
-            && let Some(place) = cache().get_mut(number % CACHED)
+            && let Some(slot) = cache().get_mut(number % CACHED_CHUNKS)
         {
-            *place = Some(Arc::clone(&chunk));
+            *slot = Some(Arc::clone(&chunk));
         }
         Ok(chunk)
     }

@@ -38,7 +38,7 @@ pub(super) struct Entry {
     filter: Bytes,
 }
 
-/// Tells a file from all others. Frozen: version 1 of the format.
+/// Identifies the data file that a map belongs to. Frozen: version 1 of the format.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Fingerprint {
     bytes: u64,
@@ -53,7 +53,7 @@ impl Map {
 
     /// Makes the map of a file by reading and verifying all of it.
     pub(crate) fn read_through(mut reader: Reader) -> Result<Self, Fault> {
-        let mut mapper = Mapper::default();
+        let mut mapper = MapBuilder::default();
         while mapper.read(&mut reader)? {}
         Ok(mapper.finish())
     }
@@ -63,20 +63,20 @@ impl Map {
         let saved = disk.open(&Self::path(file), OpenMode::Read).ok()?;
         let mut sealed = vec![0; usize::try_from(saved.len().ok()?).ok()?];
         saved.read_at(&mut sealed, 0).ok()?;
-        let (of, map): (Fingerprint, Self) = codec::decode(Kind::FileMap, &sealed).ok()?;
-        (of == Fingerprint::of(disk, file).ok()?).then_some(map)
+        let (fingerprint, map): (Fingerprint, Self) = codec::decode(Kind::FileMap, &sealed).ok()?;
+        (fingerprint == Fingerprint::read(disk, file).ok()?).then_some(map)
     }
 
     /// Saves the map beside its data file, unless that is small or the disk is full.
     pub(crate) fn save(&self, disk: &dyn Disk, file: &Path) -> Result<(), Fault> {
         let path = Self::path(file);
         let save = || {
-            let of = Fingerprint::of(disk, file)?;
-            if of.bytes < MAPPED_BYTES {
+            let fingerprint = Fingerprint::read(disk, file)?;
+            if fingerprint.bytes < MAPPED_BYTES {
                 return Ok(());
             }
             let saved = disk.open(&path, OpenMode::Create)?;
-            saved.write_all_at(&codec::encode(Kind::FileMap, &(of, self)), 0)?;
+            saved.write_all_at(&codec::encode(Kind::FileMap, &(fingerprint, self)), 0)?;
             saved.sync()
         };
         let saved = save().map_err(|error| Fault::io("writing", &path, &error));
@@ -85,7 +85,7 @@ impl Map {
 
     /// To be called with a fault of a data file that the start has not verified. If it is damage, the map is removed and the fault
     /// asks for a restart: a start that misses a map verifies everything before it serves, and so has the damage repaired.
-    pub(crate) fn withdraw(disk: &dyn Disk, file: &Path, fault: Fault) -> Fault {
+    pub(crate) fn invalidate(disk: &dyn Disk, file: &Path, fault: Fault) -> Fault {
         if !fault.is_damage() || fault.asks_for_rebuild() {
             return fault;
         }
@@ -119,7 +119,7 @@ fn bits(hash: u64, filter_bytes: usize) -> impl Iterator<Item = (usize, u8)> {
 }
 
 impl Fingerprint {
-    fn of(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
+    fn read(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
         let file = disk.open(path, OpenMode::Read)?;
         let bytes = file.len()?;
         let mut end = [0; END_BYTES];
@@ -130,13 +130,13 @@ impl Fingerprint {
 
 /// Makes a map while a file is written or read.
 #[derive(Default)]
-pub(crate) struct Mapper {
+pub(crate) struct MapBuilder {
     chunks: Vec<Entry>,
     /// The hashes of the keys of the last chunk.
     hashes: Vec<u64>,
 }
 
-impl Mapper {
+impl MapBuilder {
     /// Adds the next key, which stands in the chunk at `offset`.
     pub(super) fn push(&mut self, key: &[u8], offset: u64) {
         if self.chunks.last().is_none_or(|last| last.offset != offset) {
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_filter_passes_its_keys_and_few_others() {
-        let mut mapper = Mapper::default();
+        let mut mapper = MapBuilder::default();
         (0..200_u32).for_each(|key| mapper.push(&key.to_be_bytes(), 40));
         let map = mapper.finish();
         let passed = |keys: std::ops::Range<u32>| keys.filter(|key| map.0[0].may_have(&key.to_be_bytes())).count();
@@ -193,7 +193,7 @@ mod tests {
     /// A saved filter whose bits were looked up elsewhere would hide keys.
     #[test]
     fn a_map_has_exactly_these_bytes() {
-        let mut mapper = Mapper::default();
+        let mut mapper = MapBuilder::default();
         [(b"a", 40), (b"b", 40), (b"c", 90)].into_iter().for_each(|(key, offset)| mapper.push(key, offset));
         assert_eq!(codec::encode_payload(&mapper.finish()), [2, 1, 97, 40, 3, 73, 79, 33, 1, 99, 90, 2, 66, 101]);
     }

@@ -18,7 +18,7 @@ mod write;
 
 use bytes::Bytes;
 pub use chunks::Chunks;
-pub(crate) use map::{MAPPED_BYTES, Map, Mapper};
+pub(crate) use map::{MAPPED_BYTES, Map, MapBuilder};
 use meshstore_api::{error::Fault, model::Position};
 pub use read::Reader;
 use serde::{Deserialize, Serialize};

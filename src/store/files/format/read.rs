@@ -115,7 +115,7 @@ impl Reader {
         Fault::damaged(&self.path, self.offset, what)
     }
 
-    fn pull(&mut self) -> Result<Option<Pair>, Fault> {
+    fn next_pair(&mut self) -> Result<Option<Pair>, Fault> {
         while self.chunk.is_empty() {
             if !self.advance()? {
                 return Ok(None);
@@ -142,7 +142,7 @@ impl Reader {
         let sealed = read_envelope(&*self.file, &self.path, self.offset, self.length)?;
         let (envelope, _) = codec::open_any(&sealed).map_err(|error| self.damaged(error))?;
         let more = if envelope.kind == Kind::FileTrailer as u8 {
-            self.end(&sealed)?;
+            self.check_trailer(&sealed)?;
             false
         } else {
             self.chunk = open_chunk(&sealed).map_err(|error| self.damaged(error))?;
@@ -155,7 +155,7 @@ impl Reader {
         Ok(more)
     }
 
-    fn end(&mut self, sealed: &[u8]) -> Result<(), Fault> {
+    fn check_trailer(&mut self, sealed: &[u8]) -> Result<(), Fault> {
         let trailer: StoredTrailer = open_envelope(sealed, Kind::FileTrailer)
             .and_then(codec::decode_payload)
             .map_err(|error| self.damaged(error))?;
@@ -163,9 +163,9 @@ impl Reader {
         if self.counted != trailer {
             return Err(self.damaged(format!("the trailer says {trailer:?}, the file holds {:?}", self.counted)));
         }
-        let behind = self.length - self.offset.saturating_add(sealed.len() as u64).min(self.length);
-        if behind > 0 {
-            return Err(self.damaged(format!("{behind} unexpected bytes follow the trailer")));
+        let trailing = self.length - self.offset.saturating_add(sealed.len() as u64).min(self.length);
+        if trailing > 0 {
+            return Err(self.damaged(format!("{trailing} unexpected bytes follow the trailer")));
         }
         Ok(())
     }
@@ -178,9 +178,9 @@ impl Iterator for Reader {
         if self.ended {
             return None;
         }
-        let pulled = self.pull().transpose();
-        self.ended = !matches!(pulled, Some(Ok(_)));
-        pulled
+        let pair = self.next_pair().transpose();
+        self.ended = !matches!(pair, Some(Ok(_)));
+        pair
     }
 }
 
@@ -209,13 +209,13 @@ pub(super) fn read_envelope(file: &dyn File, path: &Path, offset: u64, length: u
     };
     let mut front = [0; codec::HEADER_BYTES];
     read(&mut front, offset)?;
-    let Some(whole) = codec::sealed_len(&front) else {
+    let Some(sealed_len) = codec::sealed_len(&front) else {
         return Err(damaged(DecodeError::Payload("no envelope begins here".into())));
     };
-    if whole as u64 > length.saturating_sub(offset) {
+    if sealed_len as u64 > length.saturating_sub(offset) {
         return Err(damaged(DecodeError::Short));
     }
-    let mut sealed = vec![0; whole];
+    let mut sealed = vec![0; sealed_len];
     if let Some((begin, rest)) = sealed.split_first_chunk_mut() {
         *begin = front;
         read(rest, offset + codec::HEADER_BYTES as u64)?;

@@ -10,7 +10,7 @@ use meshstore_platform::{
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    CHUNK_BYTES, CHUNK_BYTES_MAX, FORMAT, FileKind, Mapper, StoredTrailer, ZSTD_LEVEL, encode_header, zstd_failed,
+    CHUNK_BYTES, CHUNK_BYTES_MAX, FORMAT, FileKind, MapBuilder, StoredTrailer, ZSTD_LEVEL, encode_header, zstd_failed,
 };
 use crate::{
     checkpoint::Checkpoint,
@@ -96,11 +96,11 @@ impl Encoder {
 pub struct Writer {
     disk: Arc<dyn Disk>,
     file: Box<dyn File>,
-    place: Disposable,
+    guard: Disposable,
     encoder: Encoder,
     buffer: Vec<u8>,
     offset: u64,
-    mapper: Option<Mapper>,
+    mapper: Option<MapBuilder>,
 }
 
 impl Writer {
@@ -113,16 +113,16 @@ impl Writer {
         checkpoint: &Checkpoint,
     ) -> Result<Self, Fault> {
         let file = disk.open(path, OpenMode::Create).map_err(|error| Fault::io("creating", path, &error))?;
-        let place = Disposable::file(disk.clone(), path.to_owned());
-        place.dispose();
+        let guard = Disposable::file(disk.clone(), path.to_owned());
+        guard.dispose();
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + CHUNK_BYTES);
         let encoder = Encoder::new(kind, cluster, checkpoint, &mut buffer)?;
-        Ok(Self { disk: disk.clone(), file, place, encoder, buffer, offset: 0, mapper: None })
+        Ok(Self { disk: disk.clone(), file, guard, encoder, buffer, offset: 0, mapper: None })
     }
 
     /// Has the [map](super::map) of the file saved with it.
     pub(crate) fn with_map(self) -> Self {
-        Self { mapper: Some(Mapper::default()), ..self }
+        Self { mapper: Some(MapBuilder::default()), ..self }
     }
 
     /// Adds a pair. Keys must be ascending.
@@ -148,21 +148,21 @@ impl Writer {
     pub fn finish(mut self) -> Result<(u64, Disposable), Fault> {
         let encoder = self.encoder;
         encoder.finish(&mut self.buffer)?;
-        let failed = |doing, error| Fault::io(doing, self.place.path(), &error);
+        let failed = |doing, error| Fault::io(doing, self.guard.path(), &error);
         self.file.write_all_at(&self.buffer, self.offset).map_err(|error| failed("writing", error))?;
         self.file.sync().map_err(|error| failed("syncing", error))?;
         if let Some(mapper) = self.mapper {
-            mapper.finish().save(&*self.disk, self.place.path())?;
+            mapper.finish().save(&*self.disk, self.guard.path())?;
         }
-        let directory = self.place.path().parent().unwrap_or(Path::new("/"));
+        let directory = self.guard.path().parent().unwrap_or(Path::new("/"));
         self.disk.sync_dir(directory).map_err(|error| failed("syncing the directory of", error))?;
-        Ok((self.offset + self.buffer.len() as u64, self.place))
+        Ok((self.offset + self.buffer.len() as u64, self.guard))
     }
 
     fn write(&mut self) -> Result<(), Fault> {
         self.file
             .write_all_at(&self.buffer, self.offset)
-            .map_err(|error| Fault::io("writing", self.place.path(), &error))?;
+            .map_err(|error| Fault::io("writing", self.guard.path(), &error))?;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())

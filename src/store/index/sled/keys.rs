@@ -9,7 +9,7 @@ const STUFFING: u8 = 0;
 const RUN: [u8; 3] = [0xFF; 3];
 
 /// Encodes a key.
-pub(super) fn stuffed(key: &[u8]) -> Cow<'_, [u8]> {
+pub(super) fn escape(key: &[u8]) -> Cow<'_, [u8]> {
     if !key.windows(RUN.len()).any(|run| run == RUN) {
         return Cow::Borrowed(key);
     }
@@ -27,7 +27,7 @@ pub(super) fn stuffed(key: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Decodes a stored key; `None` if it is not a valid encoding, as with an index that holds unencoded keys.
-pub(super) fn unstuffed(stored: &[u8]) -> Option<Bytes> {
+pub(super) fn unescape(stored: &[u8]) -> Option<Bytes> {
     if !stored.contains(&0xFF) {
         return Some(Bytes::copy_from_slice(stored));
     }
@@ -60,10 +60,10 @@ pub(super) mod tests {
     #[test]
     fn a_stored_key_keeps_its_place_and_comes_back() {
         let keys = keys();
-        let stored: Vec<_> = keys.iter().map(|key| stuffed(key).into_owned()).collect();
+        let stored: Vec<_> = keys.iter().map(|key| escape(key).into_owned()).collect();
         assert!(stored.is_sorted());
         for (key, stored) in keys.iter().zip(&stored) {
-            assert_eq!(unstuffed(stored).as_deref(), Some(key.as_slice()));
+            assert_eq!(unescape(stored).as_deref(), Some(key.as_slice()));
             assert!(!stored.windows(4).any(|run| run == [0xFF; 4]), "{key:?}");
         }
     }

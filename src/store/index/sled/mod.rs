@@ -8,9 +8,9 @@
 //!   background thread does sync, but only logs a failure. The kernel reports a write error once to each descriptor that was open
 //!   at the time, so one descriptor is kept open here to learn of such errors, too.
 //! * A write that finds no room breaks sled for good, reads included. So before each write, sled's file is given as many blocks
-//!   as the write can need ([`AHEAD_BYTES`]). If there are none, the write fails here and never reaches sled.
+//!   as the write can need ([`PREALLOCATE_BYTES`]). If there are none, the write fails here and never reaches sled.
 //! * A leaf holds up to 17 values whatever their size, and is copied as a whole whenever one of them changes. A page over 128 KiB
-//!   becomes a file of its own that is never synced. So values of [`APART_BYTES`] or more are kept in files beside sled
+//!   becomes a file of its own that is never synced. So values of [`EXTERNAL_VALUE_BYTES`] or more are kept in files beside sled
 //!   ([`values`]), and sled stores only where they are.
 //! * It may panic on damaged files, in `open` and later. Panics are caught, and the index is rebuilt ([`crate::recovery::start`],
 //!   [`super::fallback`]).
@@ -18,7 +18,7 @@
 //!   bytes 0xFF. If there are keys beyond that guess, they loop or panic. So no stored key has four such bytes in a row
 //!   ([`keys`]).
 //!
-//! The first byte of a stored value says whether the value itself follows, or its place.
+//! The first byte of a stored value says whether the value itself follows, or a pointer to it.
 
 mod keys;
 mod values;
@@ -41,17 +41,17 @@ use meshstore_api::error::{Fault, says_full};
 use sled::{Config, Db, IVec, Mode, Tree};
 
 use self::{
-    keys::{stuffed, unstuffed},
-    values::{Ahead, Place, Values},
+    keys::{escape, unescape},
+    values::{ReadAhead, ValuePointer, Values},
 };
 use super::engine::{Engine, Page, Pair, ROOM_BYTES};
 
 /// Values from this size on are kept beside sled. This keeps sled's pages small enough for its cache: a get of 256 bytes among
-/// 100,000 values takes 4 µs instead of 16. For shorter values, the place would take more space than it saves.
-const APART_BYTES: usize = 128;
+/// 100,000 values takes 4 µs instead of 16. For shorter values, the pointer would take more space than it saves.
+const EXTERNAL_VALUE_BYTES: usize = 128;
 /// Disk blocks that sled's file must own beyond its end before a write: more than one write takes, including pages that sled
 /// moves.
-const AHEAD_BYTES: u64 = ROOM_BYTES;
+const PREALLOCATE_BYTES: u64 = ROOM_BYTES;
 /// How often sled's background thread moves live pages out of mostly dead segments. Without it the file only grows.
 const CLEAN_EVERY: Duration = Duration::from_millis(1_000);
 /// How many times to try to lock an index. After a close in the same process, sled's threads may hold the lock a little longer.
@@ -60,24 +60,24 @@ const LOCK_TRIES: u32 = 200;
 const LOCK_WAIT: Duration = Duration::from_millis(10);
 
 /// The name of sled's data file.
-const FILE: &str = "db";
+const DATA_FILE: &str = "db";
 
 /// First byte of a stored value: the value itself follows.
-const WHOLE: u8 = 0;
-/// First byte of a stored value: its place in the files beside sled follows. (1 is taken by another layout.)
-const PLACED: u8 = 2;
+const TAG_INLINE: u8 = 0;
+/// First byte of a stored value: a pointer to it in the files beside sled follows. (1 is taken by another layout.)
+const TAG_POINTER: u8 = 2;
 /// Key, outside of the tree of pairs, of the counts of dead bytes that [`Values::open`] needs.
-const DEAD: &[u8] = b"dead";
+const DEAD_BYTES_KEY: &[u8] = b"dead";
 
 /// sled, in a directory of its own.
 pub(crate) struct Sled {
     directory: PathBuf,
     /// sled's data file, opened before any write, so that it hears of every failed sync.
-    own: fs::File,
+    data_file: fs::File,
     db: Db,
     pairs: Tree,
     values: Values,
-    writing: Mutex<Writing>,
+    writing: Mutex<WriterState>,
     /// Whether sled itself found no room for a write, which breaks it.
     ran_out: AtomicBool,
     /// Whether sled has read something that it did not write.
@@ -86,11 +86,11 @@ pub(crate) struct Sled {
 
 /// State that only the writer uses.
 #[derive(Default)]
-struct Writing {
+struct WriterState {
     /// Buffer for a stored value, which sled then copies.
     scratch: Vec<u8>,
     /// The value file that is being emptied, and the offset reached.
-    emptying: Option<(u32, u32)>,
+    collecting: Option<(u32, u32)>,
 }
 
 impl Sled {
@@ -115,15 +115,15 @@ impl Sled {
                 Err(error) => return Err(failed("opening", &error)),
             }
         };
-        let path = directory.join(FILE);
-        let own = fs::File::options().read(true).write(true).open(&path);
-        let own = own.map_err(|error| Fault::io("opening", &path, &error))?;
+        let path = directory.join(DATA_FILE);
+        let data_file = fs::File::options().read(true).write(true).open(&path);
+        let data_file = data_file.map_err(|error| Fault::io("opening", &path, &error))?;
         let pairs = db.open_tree("pairs").map_err(|error| failed("opening", &error))?;
-        let dead = db.get(DEAD).map_err(|error| failed("reading", &error))?.unwrap_or_default();
+        let dead = db.get(DEAD_BYTES_KEY).map_err(|error| failed("reading", &error))?.unwrap_or_default();
         let values = Values::open(directory.join("values"), &dead)?;
         Ok(Self {
             directory: directory.to_owned(),
-            own,
+            data_file,
             db,
             pairs,
             values,
@@ -146,10 +146,11 @@ impl Sled {
     /// Reserves disk space for sled's next write.
     ///
     /// Errors: the disk is full.
-    fn go_ahead(&self) -> Result<(), Fault> {
-        let allocated = self.own.metadata().and_then(|file| {
+    fn preallocate(&self) -> Result<(), Fault> {
+        let allocated = self.data_file.metadata().and_then(|file| {
             let behind_the_end = rustix::fs::FallocateFlags::KEEP_SIZE;
-            rustix::fs::fallocate(&self.own, behind_the_end, file.len(), AHEAD_BYTES).map_err(std::io::Error::from)
+            rustix::fs::fallocate(&self.data_file, behind_the_end, file.len(), PREALLOCATE_BYTES)
+                .map_err(std::io::Error::from)
         });
         match allocated {
             Err(error) if says_full(&error) => Err(Fault::io("writing", &self.directory, &error)),
@@ -159,28 +160,28 @@ impl Sled {
     }
 
     /// Syncs sled's data file. Reports earlier failed syncs by sled's own thread, too.
-    fn sync_own(&self) -> Result<(), Fault> {
-        self.own.sync_all().map_err(|error| unsynced(&self.directory.join(FILE), &error))
+    fn sync_data_file(&self) -> Result<(), Fault> {
+        self.data_file.sync_all().map_err(|error| sync_fault(&self.directory.join(DATA_FILE), &error))
     }
 
     fn damaged(&self, key: &[u8], what: &str) -> Fault {
         Fault::new(format!("the index {} is damaged at key {}: {what}", self.directory.display(), key.escape_ascii()))
     }
 
-    fn writing(&self) -> MutexGuard<'_, Writing> {
+    fn writing(&self) -> MutexGuard<'_, WriterState> {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The value that a stored entry stands for; `None` if it was moved or removed meanwhile.
-    fn load(&self, key: &[u8], stored: &[u8], ahead: &mut Ahead) -> Result<Option<Bytes>, Fault> {
+    fn load(&self, key: &[u8], stored: &[u8], ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
         match stored.split_first() {
-            Some((&WHOLE, value)) => Ok(Some(Bytes::copy_from_slice(value))),
-            _ => self.values.get(key, place(stored).ok_or_else(|| self.damaged(key, "not a value"))?, ahead),
+            Some((&TAG_INLINE, value)) => Ok(Some(Bytes::copy_from_slice(value))),
+            _ => self.values.get(key, pointer(stored).ok_or_else(|| self.damaged(key, "not a value"))?, ahead),
         }
     }
 
     /// The value of a stored key, given its entry in sled. Reads the entry again for as long as it changes meanwhile.
-    fn follow(&self, key: &[u8], mut stored: IVec, ahead: &mut Ahead) -> Result<Option<Bytes>, Fault> {
+    fn resolve(&self, key: &[u8], mut stored: IVec, ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
         loop {
             if let Some(value) = self.load(key, &stored, ahead)? {
                 return Ok(Some(value));
@@ -201,8 +202,8 @@ impl Sled {
     ) -> impl DoubleEndedIterator<Item = Result<(IVec, IVec), sled::Error>> {
         let found = match end {
             Some(end) if end <= start => None,
-            Some(end) => Some(self.pairs.range(stuffed(start)..stuffed(end))),
-            None => Some(self.pairs.range(stuffed(start)..)),
+            Some(end) => Some(self.pairs.range(escape(start)..escape(end))),
+            None => Some(self.pairs.range(escape(start)..)),
         };
         found.into_iter().flatten()
     }
@@ -211,11 +212,11 @@ impl Sled {
     fn pair(
         &self,
         found: Result<(IVec, IVec), sled::Error>,
-        ahead: &mut Ahead,
+        ahead: &mut ReadAhead,
     ) -> Result<Option<(Bytes, Bytes)>, Fault> {
         let (stored, value) = found.map_err(|error| self.fault(error))?;
-        let key = unstuffed(&stored).ok_or_else(|| self.damaged(&stored, "it is not as keys are stored"))?;
-        Ok(self.follow(&stored, value, ahead)?.map(|value| (key, value)))
+        let key = unescape(&stored).ok_or_else(|| self.damaged(&stored, "it is not as keys are stored"))?;
+        Ok(self.resolve(&stored, value, ahead)?.map(|value| (key, value)))
     }
 
     /// Stores an entry in sled. Returns the previous one.
@@ -229,88 +230,92 @@ impl Sled {
     /// Stores in sled how much of each value file is dead. This happens with each write that frees something: sled's thread
     /// persists removals on its own, and if the process is killed before the next sync, nothing else would know that this space
     /// can be reclaimed.
-    fn note_dead(&self) -> Result<(), Fault> {
-        self.db.insert(DEAD, self.values.dead()).map(drop).map_err(|error| self.fault(error))
+    fn save_dead_bytes(&self) -> Result<(), Fault> {
+        self.db.insert(DEAD_BYTES_KEY, self.values.dead()).map(drop).map_err(|error| self.fault(error))
     }
 
     /// Continues to empty value files that are mostly dead, by about `bytes`: entries still in use are appended elsewhere.
-    fn empty(&self, Writing { scratch, emptying }: &mut Writing, mut bytes: u64) -> Result<(), Fault> {
+    fn collect_garbage(
+        &self,
+        WriterState { scratch, collecting }: &mut WriterState,
+        mut bytes: u64,
+    ) -> Result<(), Fault> {
         while bytes > 0
-            && let Some((file, offset)) = emptying.take().or_else(|| Some((self.values.wasteful()?, 0)))
+            && let Some((file, offset)) = collecting.take().or_else(|| Some((self.values.next_to_collect()?, 0)))
         {
             let entries = self.values.read(file, offset)?;
-            let Some(end) = entries.last().map(|last| last.place.end()) else {
-                self.values.emptied(file);
+            let Some(end) = entries.last().map(|last| last.pointer.end()) else {
+                self.values.mark_unused(file);
                 continue;
             };
             bytes = bytes.saturating_sub((end - offset).into());
-            *emptying = Some((file, end));
+            *collecting = Some((file, end));
             let mut used = Vec::new();
             for entry in &entries {
                 let stored = self.pairs.get(&entry.key).map_err(|error| self.fault(error))?;
-                if stored.as_deref().and_then(place) == Some(entry.place) {
+                if stored.as_deref().and_then(pointer) == Some(entry.pointer) {
                     used.push((entry.key.as_ref(), entry.value.as_ref()));
                 }
             }
-            for ((key, _), place) in used.iter().zip(self.values.append(used.iter().copied())?) {
-                self.put(key, PLACED, &place.encode(), scratch)?;
+            for ((key, _), pointer) in used.iter().zip(self.values.append(used.iter().copied())?) {
+                self.put(key, TAG_POINTER, &pointer.encode(), scratch)?;
             }
         }
         Ok(())
     }
 }
 
-/// The place in a stored entry, if its value is kept beside sled.
-fn place(stored: &[u8]) -> Option<Place> {
-    stored.strip_prefix(&[PLACED]).and_then(Place::decode)
+/// The pointer in a stored entry, if its value is kept beside sled.
+fn pointer(stored: &[u8]) -> Option<ValuePointer> {
+    stored.strip_prefix(&[TAG_POINTER]).and_then(ValuePointer::decode)
 }
 
 impl Engine for Sled {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let key = stuffed(key);
+        let key = escape(key);
         match self.pairs.get(&key).map_err(|error| self.fault(error))? {
-            Some(stored) => self.follow(&key, stored, &mut Ahead::default()),
+            Some(stored) => self.resolve(&key, stored, &mut ReadAhead::default()),
             None => Ok(None),
         }
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        let mut ahead = Ahead::of(limit);
+        let mut ahead = ReadAhead::for_entries(limit);
         Page::fill(self.within(start, end), limit, |pair| self.pair(pair, &mut ahead))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Page, Fault> {
-        let mut ahead = Ahead::default();
+        let mut ahead = ReadAhead::default();
         Page::fill(self.within(start, end).rev(), limit, |pair| self.pair(pair, &mut ahead))
     }
 
     fn write(&self, pairs: &[Pair]) -> Result<(), Fault> {
         let mut writing = self.writing();
-        self.go_ahead()?;
-        let pairs: Vec<_> = pairs.iter().map(|(key, value)| (stuffed(key), value.as_deref())).collect();
-        let apart = |value: &&[u8]| value.len() >= APART_BYTES;
-        // Written before sled's entries, so that a reader who finds a place finds the value there.
-        let mut places = self
+        self.preallocate()?;
+        let pairs: Vec<_> = pairs.iter().map(|(key, value)| (escape(key), value.as_deref())).collect();
+        let is_external = |value: &&[u8]| value.len() >= EXTERNAL_VALUE_BYTES;
+        // Written before sled's entries, so that a reader who finds a pointer finds the value there.
+        let mut pointers = self
             .values
-            .append(pairs.iter().filter_map(|(key, value)| Some((key.as_ref(), value.filter(apart)?))))?
+            .append(pairs.iter().filter_map(|(key, value)| Some((key.as_ref(), value.filter(is_external)?))))?
             .into_iter();
         let mut freed = Vec::new();
         for (key, value) in &pairs {
             let before = match value {
                 None => self.pairs.remove(key).map_err(|error| self.fault(error))?,
-                Some(value) => match apart(value).then(|| places.next()).flatten() {
-                    Some(place) => self.put(key, PLACED, &place.encode(), &mut writing.scratch)?,
-                    None => self.put(key, WHOLE, value, &mut writing.scratch)?,
+                Some(value) => match is_external(value).then(|| pointers.next()).flatten() {
+                    Some(pointer) => self.put(key, TAG_POINTER, &pointer.encode(), &mut writing.scratch)?,
+                    None => self.put(key, TAG_INLINE, value, &mut writing.scratch)?,
                 },
             };
-            freed.extend(before.as_deref().and_then(place));
+            freed.extend(before.as_deref().and_then(pointer));
         }
         let freed = self.values.free(&freed);
         if freed > 0 {
-            self.note_dead()?;
+            self.save_dead_bytes()?;
         }
         // A file is emptied once half of it is dead. Twice as much as this write has freed therefore keeps up with any load.
-        match self.empty(&mut writing, 2 * freed) {
+        match self.collect_garbage(&mut writing, 2 * freed) {
             // A later write continues.
             Err(fault) if fault.is_full() => Ok(()),
             emptied => emptied,
@@ -320,17 +325,17 @@ impl Engine for Sled {
     fn sync(&self) -> Result<(), Fault> {
         // Holding the lock keeps writers from emptying a file meanwhile.
         let _writing = self.writing();
-        self.go_ahead()?;
-        self.note_dead()?;
+        self.preallocate()?;
+        self.save_dead_bytes()?;
         self.db.flush().map_err(|error| self.fault(error))?;
-        self.sync_own()?;
+        self.sync_data_file()?;
         sync_index(&self.directory)?;
         self.values.remove_emptied()
     }
 
     fn close(self: Box<Self>) -> Result<(), Fault> {
         let synced = self.sync();
-        let Self { directory, own, db, pairs, .. } = *self;
+        let Self { directory, data_file, db, pairs, .. } = *self;
         if let Err(fault) = synced {
             if fault.is_full() {
                 // Dropping the handles would make sled write.
@@ -340,7 +345,7 @@ impl Engine for Sled {
         }
         // sled's threads write until the last handle is gone. Only then can everything be synced for good.
         drop((pairs, db));
-        own.sync_all().map_err(|error| unsynced(&directory.join(FILE), &error))?;
+        data_file.sync_all().map_err(|error| sync_fault(&directory.join(DATA_FILE), &error))?;
         sync_index(&directory)
     }
 
@@ -349,13 +354,13 @@ impl Engine for Sled {
     }
 
     fn is_damaged(&self) -> bool {
-        self.corrupt.load(Ordering::Acquire) || matches!(self.directory.join(FILE).try_exists(), Ok(false))
+        self.corrupt.load(Ordering::Acquire) || matches!(self.directory.join(DATA_FILE).try_exists(), Ok(false))
     }
 
     fn abandon(self: Box<Self>) {
-        let Self { own, db, pairs, .. } = *self;
+        let Self { data_file, db, pairs, .. } = *self;
         // The file stays open in the leaked handles and would keep its disk space even after it is removed.
-        let _ = own.set_len(0);
+        let _ = data_file.set_len(0);
         mem::forget((db, pairs));
     }
 }
@@ -380,13 +385,13 @@ fn sync_path(path: &Path) -> Result<(), Fault> {
     match fs::File::open(path).and_then(|file| file.sync_all()) {
         // sled's thread may replace its snapshot file at any time, having synced the new one.
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        synced => synced.map_err(|error| unsynced(path, &error)),
+        synced => synced.map_err(|error| sync_fault(path, &error)),
     }
 }
 
 /// The fault of a failed sync. Even for lack of space it is never [`Fault::is_full`], which would have the sync repeated: the
 /// next one would succeed although the data of this one is lost.
-fn unsynced(path: &Path, error: &std::io::Error) -> Fault {
+fn sync_fault(path: &Path, error: &std::io::Error) -> Fault {
     Fault::new(format!("syncing {}: {error}", path.display()))
 }
 

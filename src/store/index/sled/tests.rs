@@ -9,7 +9,7 @@ fn a_key_that_an_earlier_program_wrote_is_found_out() {
     let directory = tempfile::tempdir().unwrap();
     let sled = Sled::open(directory.path(), 1 << 20).unwrap();
     // If it were decoded as it stands, it would be counted, though `get` would not find it.
-    sled.pairs.insert(b"key\xFF\xFF\xFF", &[WHOLE, 1]).unwrap();
+    sled.pairs.insert(b"key\xFF\xFF\xFF", &[TAG_INLINE, 1]).unwrap();
     assert_eq!(sled.get(b"key\xFF\xFF\xFF").unwrap(), None);
     let fault = sled.range(b"", None, 10).unwrap_err().to_string();
     assert!(fault.contains("it is not as keys are stored"), "{fault}");
@@ -97,7 +97,7 @@ fn what_was_removed_before_a_kill_is_won_back() {
 fn a_value_that_was_damaged_is_not_served() {
     let directory = tempfile::tempdir().unwrap();
     let sled = Sled::open(directory.path(), 1 << 20).unwrap();
-    let pair = |key: &'static str, byte| (Bytes::from(key), Some(Bytes::from(vec![byte; APART_BYTES])));
+    let pair = |key: &'static str, byte| (Bytes::from(key), Some(Bytes::from(vec![byte; EXTERNAL_VALUE_BYTES])));
     sled.write(&[pair("a", 1), pair("b", 2), pair("c", 3)]).unwrap();
     let file = directory.path().join("values/0");
     let mut bytes = fs::read(&file).unwrap();
@@ -121,10 +121,10 @@ fn owned(path: &Path) -> u64 {
 fn what_a_write_may_take_is_there_before_it_begins() {
     let directory = tempfile::tempdir().unwrap();
     let sled = Sled::open(directory.path(), 1 << 20).unwrap();
-    let file = directory.path().join(FILE);
+    let file = directory.path().join(DATA_FILE);
     let length = fs::metadata(&file).unwrap().len();
     sled.write(&[("a".into(), Some("b".into()))]).unwrap();
-    assert!(owned(&file) >= length + AHEAD_BYTES, "{length} bytes, {} owned", owned(&file));
+    assert!(owned(&file) >= length + PREALLOCATE_BYTES, "{length} bytes, {} owned", owned(&file));
 }
 
 /// A file system in a file on a small tmpfs. When the tmpfs is full, writes to the inner file system cannot reach it. `None`,
@@ -149,13 +149,13 @@ fn a_sync_that_failed_for_another_is_heard() {
         let mut ballast = fs::File::create(home.path().join("memory/ballast")).unwrap();
         while std::io::Write::write_all(&mut ballast, &[7; 4_096]).is_ok() {}
         // More data takes the same way: into the page cache, where it can never be written back.
-        let file = fs::File::options().write(true).open(disk.join("index").join(FILE)).unwrap();
+        let file = fs::File::options().write(true).open(disk.join("index").join(DATA_FILE)).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &vec![7; 8 << 20], 16 << 20).unwrap();
         // sled's thread gets the error, and only logs it.
-        let told = file.sync_all().is_err();
-        let heard = sled.sync_own();
+        let other_sync_failed = file.sync_all().is_err();
+        let heard = sled.sync_data_file();
         Box::new(sled).abandon();
-        (told, heard.map_err(|fault| fault.is_full()))
+        (other_sync_failed, heard.map_err(|fault| fault.is_full()))
     });
     let unmount = "umount -l disk; umount -l memory";
     let _ = Command::new("sh").args(["-c", unmount]).current_dir(home.path()).output();

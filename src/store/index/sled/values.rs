@@ -1,7 +1,7 @@
 //! Stores the values of the index on disk in files beside sled, except for the shortest ones.
 //!
 //! sled copies a whole page, with all values on it, whenever one of its pairs changes, and reads the whole page for one value. So
-//! sled stores only the [`Place`] of a value, and the value itself is appended to a file here. This more than halves the
+//! sled stores only the [`ValuePointer`] of a value, and the value itself is appended to a file here. This more than halves the
 //! processor time of overwriting values of 4 KiB at random.
 //!
 //! ```text
@@ -13,7 +13,7 @@
 //! served, and the index is rebuilt.
 //!
 //! Space is reclaimed file by file. The entries of a file that are still in use are appended elsewhere, and once sled has synced
-//! their new places, the file is removed. The counts of dead bytes are approximate and only serve to choose a file. Whether an
+//! their new pointers, the file is removed. The counts of dead bytes are approximate and only serve to choose a file. Whether an
 //! entry is in use is decided by whether sled refers to it.
 
 use std::{
@@ -34,25 +34,25 @@ use crate::codec::{self, Kind};
 /// A new file is begun after this many bytes. The size keeps the number of open files small even with hundreds of gigabytes.
 const FILE_BYTES: u64 = 256 << 20;
 /// The file that is being written is emptied only from this size on.
-const SMALL_BYTES: u64 = 16 << 20;
+const MIN_COLLECT_BYTES: u64 = 16 << 20;
 /// Bytes that are written at once, or read at once while a file is emptied; more if an entry is longer.
 const PIECE_BYTES: usize = 1 << 20;
 /// Most bytes that are read at once when entries are read in sequence.
-const AHEAD_BYTES: u32 = 64 << 10;
+const READ_AHEAD_BYTES: u32 = 64 << 10;
 /// Values from this size on are answered as a slice of the bytes read; shorter ones are copied.
-const SHARED_BYTES: usize = 4 << 10;
+const ZERO_COPY_BYTES: usize = 4 << 10;
 /// The only version of an entry. An index with another version is rebuilt.
 const FORMAT: u8 = 1;
 
 /// The location of a value's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct ValuePointer {
     file: u32,
     offset: u32,
     bytes: u32,
 }
 
-impl Place {
+impl ValuePointer {
     pub(super) fn encode(self) -> [u8; 12] {
         let mut encoded = [0; 12];
         for (part, number) in encoded.chunks_exact_mut(4).zip([self.file, self.offset, self.bytes]) {
@@ -62,12 +62,12 @@ impl Place {
     }
 
     pub(super) fn decode(mut encoded: &[u8]) -> Option<Self> {
-        let place = Self {
+        let pointer = Self {
             file: encoded.try_get_u32_le().ok()?,
             offset: encoded.try_get_u32_le().ok()?,
             bytes: encoded.try_get_u32_le().ok()?,
         };
-        encoded.is_empty().then_some(place)
+        encoded.is_empty().then_some(pointer)
     }
 
     /// The offset of the next entry.
@@ -78,33 +78,33 @@ impl Place {
 
 /// An entry with its location.
 pub(super) struct Entry {
-    pub(super) place: Place,
+    pub(super) pointer: ValuePointer,
     pub(super) key: Bytes,
     pub(super) value: Bytes,
 }
 
 /// Read-ahead buffer of one reader. Values that were merged together are stored in sequence, so more is read than was asked for.
 #[derive(Default)]
-pub(super) struct Ahead {
+pub(super) struct ReadAhead {
     file: u32,
     offset: u32,
     read: Bytes,
     /// File and end offset of the last requested entry.
     last: Option<(u32, u32)>,
     /// How many more entries the reader may ask for.
-    wanted: u32,
+    remaining: u32,
 }
 
-impl Ahead {
+impl ReadAhead {
     /// For a reader of up to so many entries.
-    pub(super) fn of(entries: usize) -> Self {
-        Self { wanted: length(entries), ..Self::default() }
+    pub(super) fn for_entries(entries: usize) -> Self {
+        Self { remaining: length(entries), ..Self::default() }
     }
 
-    fn entry(&self, place: Place) -> Option<&[u8]> {
-        let begin = place.offset.checked_sub(self.offset).filter(|_| self.file == place.file)?;
+    fn entry(&self, pointer: ValuePointer) -> Option<&[u8]> {
+        let begin = pointer.offset.checked_sub(self.offset).filter(|_| self.file == pointer.file)?;
         let begin = usize::try_from(begin).ok()?;
-        let bytes = usize::try_from(place.bytes).ok()?;
+        let bytes = usize::try_from(pointer.bytes).ok()?;
         self.read.get(begin..)?.get(..bytes)
     }
 }
@@ -117,12 +117,12 @@ pub(super) struct Values {
 
 #[derive(Default)]
 struct Files {
-    stored: BTreeMap<u32, Stored>,
+    stored: BTreeMap<u32, ValueFile>,
     /// The number of the file that is written; it exists once something was written.
     last: u32,
 }
 
-struct Stored {
+struct ValueFile {
     file: Arc<File>,
     bytes: u64,
     /// Approximate number of dead bytes, which no entry in sled refers to.
@@ -145,9 +145,11 @@ impl Values {
                 number.ok_or_else(|| Fault::new(format!("{} is not a file of values", path.display())))?;
             let file = File::open(&path).map_err(|error| failed(&path, error))?;
             let bytes = file.metadata().map_err(|error| failed(&path, error))?.len();
-            stored.insert(number, Stored { file: Arc::new(file), bytes, dead: 0, emptied: false });
+            stored.insert(number, ValueFile { file: Arc::new(file), bytes, dead: 0, emptied: false });
         }
-        while let (Ok(number), Ok(dead)) = (dead.try_get_u32_le(), dead.try_get_u64_le()) {
+        while let Ok(number) = dead.try_get_u32_le()
+            && let Ok(dead) = dead.try_get_u64_le()
+        {
             if let Some(stored) = stored.get_mut(&number) {
                 stored.dead = dead;
             }
@@ -173,48 +175,54 @@ impl Values {
         self.directory.join(number.to_string())
     }
 
-    fn damaged(&self, place: Place, what: &str) -> Fault {
+    fn damaged(&self, pointer: ValuePointer, what: &str) -> Fault {
         // Not reported as damage, which would ask peers for help: the index is rebuilt from this node's own files.
         Fault::new(format!(
             "{} is not what was written at offset {}: {what}",
-            self.path(place.file).display(),
-            place.offset
+            self.path(pointer.file).display(),
+            pointer.offset
         ))
     }
 
-    /// The value at a place, whose entry must have this key; `None` if the file was removed meanwhile.
-    pub(super) fn get(&self, key: &[u8], place: Place, ahead: &mut Ahead) -> Result<Option<Bytes>, Fault> {
-        if ahead.entry(place).is_none() {
-            let Some((file, bytes)) = self.file(place.file) else { return Ok(None) };
-            let rest = bytes.saturating_sub(place.offset.into());
-            if u64::from(place.bytes) > rest {
-                return Err(self.damaged(place, "it ends there"));
+    /// The value at a pointer, whose entry must have this key; `None` if the file was removed meanwhile.
+    pub(super) fn get(&self, key: &[u8], pointer: ValuePointer, ahead: &mut ReadAhead) -> Result<Option<Bytes>, Fault> {
+        if ahead.entry(pointer).is_none() {
+            let Some((file, bytes)) = self.file(pointer.file) else { return Ok(None) };
+            let rest = bytes.saturating_sub(pointer.offset.into());
+            if u64::from(pointer.bytes) > rest {
+                return Err(self.damaged(pointer, "it ends there"));
             }
-            let in_a_row = ahead.last == Some((place.file, place.offset));
-            let likely = place.bytes.saturating_mul(ahead.wanted).min(AHEAD_BYTES);
-            let bytes = if in_a_row { u64::from(place.bytes.max(likely)).min(rest) } else { place.bytes.into() };
+            let is_sequential = ahead.last == Some((pointer.file, pointer.offset));
+            let likely = pointer.bytes.saturating_mul(ahead.remaining).min(READ_AHEAD_BYTES);
+            let bytes =
+                if is_sequential { u64::from(pointer.bytes.max(likely)).min(rest) } else { pointer.bytes.into() };
             // Reuses the buffer, unless a returned value is still a slice of it.
             let mut read = mem::take(&mut ahead.read).try_into_mut().unwrap_or_default();
             read.resize(usize::try_from(bytes).unwrap_or(usize::MAX), 0);
-            file.read_exact_at(&mut read, place.offset.into())
-                .map_err(|error| Fault::io("reading", &self.path(place.file), &error))?;
-            (ahead.file, ahead.offset, ahead.read) = (place.file, place.offset, read.freeze());
+            file.read_exact_at(&mut read, pointer.offset.into())
+                .map_err(|error| Fault::io("reading", &self.path(pointer.file), &error))?;
+            ahead.file = pointer.file;
+            ahead.offset = pointer.offset;
+            ahead.read = read.freeze();
         }
-        (ahead.last, ahead.wanted) = (Some((place.file, place.end())), ahead.wanted.saturating_sub(1));
-        match ahead.entry(place).and_then(parse) {
+        ahead.last = Some((pointer.file, pointer.end()));
+        ahead.remaining = ahead.remaining.saturating_sub(1);
+        match ahead.entry(pointer).and_then(parse) {
             // Copied, because a slice would keep everything that was read with it in memory.
-            Some((of, value)) if of == key && value.len() < SHARED_BYTES => Ok(Some(Bytes::copy_from_slice(value))),
-            Some((of, value)) if of == key => Ok(Some(ahead.read.slice_ref(value))),
-            _ => Err(self.damaged(place, "its checksum or its key differs")),
+            Some((stored_key, value)) if stored_key == key && value.len() < ZERO_COPY_BYTES => {
+                Ok(Some(Bytes::copy_from_slice(value)))
+            }
+            Some((stored_key, value)) if stored_key == key => Ok(Some(ahead.read.slice_ref(value))),
+            _ => Err(self.damaged(pointer, "its checksum or its key differs")),
         }
     }
 
-    /// Appends values. Returns their places. Readers can use them at once; they are durable after a sync.
+    /// Appends values. Returns pointers to them. Readers can use them at once; they are durable after a sync.
     pub(super) fn append<'a>(
         &self,
         pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
-    ) -> Result<Vec<Place>, Fault> {
-        let mut places = Vec::new();
+    ) -> Result<Vec<ValuePointer>, Fault> {
+        let mut pointers = Vec::new();
         let mut piece = Vec::new();
         let mut pairs = pairs.into_iter().peekable();
         while pairs.peek().is_some() {
@@ -224,7 +232,7 @@ impl Values {
                 && let Some((key, value)) = pairs.next()
             {
                 let bytes = push(key, value, &mut piece);
-                places.push(Place { file: number, offset, bytes });
+                pointers.push(ValuePointer { file: number, offset, bytes });
                 offset = offset.saturating_add(bytes);
             }
             file.write_all_at(&piece, begin).map_err(|error| Fault::io("writing", &self.path(number), &error))?;
@@ -233,7 +241,7 @@ impl Values {
             }
             piece.clear();
         }
-        Ok(places)
+        Ok(pointers)
     }
 
     /// The file to write to, and its length.
@@ -249,27 +257,27 @@ impl Values {
         let path = self.path(number);
         let file = File::options().read(true).write(true).create_new(true).open(&path);
         let file = Arc::new(file.map_err(|error| Fault::io("creating", &path, &error))?);
-        files.stored.insert(number, Stored { file: file.clone(), bytes: 0, dead: 0, emptied: false });
+        files.stored.insert(number, ValueFile { file: file.clone(), bytes: 0, dead: 0, emptied: false });
         Ok((number, file, 0))
     }
 
     /// Counts entries as dead, because sled no longer refers to them. Returns their size in bytes.
-    pub(super) fn free(&self, places: &[Place]) -> u64 {
+    pub(super) fn free(&self, pointers: &[ValuePointer]) -> u64 {
         let mut files = self.files_mut();
-        for place in places {
-            if let Some(stored) = files.stored.get_mut(&place.file) {
-                stored.dead += u64::from(place.bytes);
+        for pointer in pointers {
+            if let Some(stored) = files.stored.get_mut(&pointer.file) {
+                stored.dead += u64::from(pointer.bytes);
             }
         }
-        places.iter().map(|place| u64::from(place.bytes)).sum()
+        pointers.iter().map(|pointer| u64::from(pointer.bytes)).sum()
     }
 
     /// A file of which at least half is dead, if there is one. Nothing is appended to it from then on.
-    pub(super) fn wasteful(&self) -> Option<u32> {
+    pub(super) fn next_to_collect(&self) -> Option<u32> {
         let mut files = self.files_mut();
         let last = files.last;
         let (number, _) = files.stored.iter().find(|(number, stored)| {
-            let worth = **number != last || stored.bytes >= SMALL_BYTES;
+            let worth = **number != last || stored.bytes >= MIN_COLLECT_BYTES;
             worth && !stored.emptied && stored.dead >= stored.bytes / 2
         })?;
         let number = *number;
@@ -282,8 +290,8 @@ impl Values {
     pub(super) fn read(&self, number: u32, mut offset: u32) -> Result<Vec<Entry>, Fault> {
         let Some((file, bytes)) = self.file(number) else { return Ok(Vec::new()) };
         while u64::from(offset) < bytes {
-            let piece = self.piece(number, &file, (offset, bytes))?;
-            let entries = entries(piece.clone(), Place { file: number, offset, bytes: 0 });
+            let piece = self.read_piece(number, &file, offset, bytes)?;
+            let entries = entries(piece.clone(), ValuePointer { file: number, offset, bytes: 0 });
             if !entries.is_empty() {
                 return Ok(entries);
             }
@@ -293,7 +301,7 @@ impl Values {
     }
 
     /// A part of the file (`bytes` long) at an offset. If an entry begins there, the part holds at least all of it.
-    fn piece(&self, number: u32, file: &File, (offset, bytes): (u32, u64)) -> Result<Bytes, Fault> {
+    fn read_piece(&self, number: u32, file: &File, offset: u32, bytes: u64) -> Result<Bytes, Fault> {
         let rest = usize::try_from(bytes.saturating_sub(offset.into())).unwrap_or(usize::MAX);
         let read = |bytes: usize| {
             let mut piece = vec![0; bytes.min(rest)];
@@ -308,7 +316,7 @@ impl Values {
     }
 
     /// Marks a file as unused. The next sync may remove it.
-    pub(super) fn emptied(&self, number: u32) {
+    pub(super) fn mark_unused(&self, number: u32) {
         if let Some(stored) = self.files_mut().stored.get_mut(&number) {
             stored.emptied = true;
         }
@@ -355,14 +363,14 @@ fn push(key: &[u8], value: &[u8], piece: &mut Vec<u8>) -> u32 {
     length(piece.len() - begin)
 }
 
-/// The complete entries at the front of a piece, whose first byte is at `place`.
-fn entries(mut piece: Bytes, mut place: Place) -> Vec<Entry> {
+/// The complete entries at the front of a piece, whose first byte is at `pointer`.
+fn entries(mut piece: Bytes, mut pointer: ValuePointer) -> Vec<Entry> {
     let mut entries = Vec::new();
     while let Some(bytes) = codec::sealed_len(&piece).filter(|bytes| *bytes <= piece.len()) {
         let entry = piece.split_to(bytes);
         let Some((key, value)) = parse(&entry) else { break };
-        place = Place { offset: place.end(), bytes: length(bytes), ..place };
-        entries.push(Entry { place, key: entry.slice_ref(key), value: entry.slice_ref(value) });
+        pointer = ValuePointer { offset: pointer.end(), bytes: length(bytes), ..pointer };
+        entries.push(Entry { pointer, key: entry.slice_ref(key), value: entry.slice_ref(value) });
     }
     entries
 }
@@ -392,15 +400,15 @@ mod tests {
         let values = Values::open(directory.path().join("values"), &[]).unwrap();
         let lengths = [3 * PIECE_BYTES, 0, 700, PIECE_BYTES, 1, 2 * PIECE_BYTES];
         let pairs = lengths.map(|length| (length.to_string(), vec![7; length]));
-        let places = values.append(pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_slice()))).unwrap();
+        let pointers = values.append(pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_slice()))).unwrap();
         let mut offset = 0;
-        let mut ahead = Ahead::of(pairs.len());
-        for ((key, value), place) in pairs.iter().zip(places) {
-            assert_eq!(values.get(key.as_bytes(), place, &mut ahead).unwrap().as_deref(), Some(value.as_slice()));
+        let mut ahead = ReadAhead::for_entries(pairs.len());
+        for ((key, value), pointer) in pairs.iter().zip(pointers) {
+            assert_eq!(values.get(key.as_bytes(), pointer, &mut ahead).unwrap().as_deref(), Some(value.as_slice()));
             let entries = values.read(0, offset).unwrap();
-            let Entry { place: found, key: of, value: read } = &entries[0];
-            assert_eq!((*found, of.as_ref(), read.as_ref()), (place, key.as_bytes(), value.as_slice()));
-            offset = place.end();
+            let Entry { pointer: found, key: stored_key, value: read } = &entries[0];
+            assert_eq!((*found, stored_key.as_ref(), read.as_ref()), (pointer, key.as_bytes(), value.as_slice()));
+            offset = pointer.end();
         }
         assert!(values.read(0, offset).unwrap().is_empty());
     }
@@ -411,21 +419,21 @@ mod tests {
         let path = directory.path().join("values");
         let values = Values::open(path.clone(), &[]).unwrap();
         let pairs: Vec<_> = (0..10u8).map(|number| (vec![number], vec![number + 1; PIECE_BYTES / 3])).collect();
-        let places = values.append(pairs.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
+        let pointers = values.append(pairs.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
         // As after a power cut: the second to the sixth entry were never written, and the last is cut off.
         let file = File::options().write(true).open(path.join("0")).unwrap();
-        let hole = vec![0; usize::try_from(places[6].offset - places[1].offset).unwrap() + 20];
-        file.write_all_at(&hole, (places[1].offset - 10).into()).unwrap();
-        file.set_len((places[9].end() - 1).into()).unwrap();
+        let hole = vec![0; usize::try_from(pointers[6].offset - pointers[1].offset).unwrap() + 20];
+        file.write_all_at(&hole, (pointers[1].offset - 10).into()).unwrap();
+        file.set_len((pointers[9].end() - 1).into()).unwrap();
         let values = Values::open(path, &[]).unwrap();
         let mut offset = 0;
         let mut found = Vec::new();
         loop {
             let entries = values.read(0, offset).unwrap();
             let Some(last) = entries.last() else { break };
-            offset = last.place.end();
-            found.extend(entries.iter().map(|entry| entry.place));
+            offset = last.pointer.end();
+            found.extend(entries.iter().map(|entry| entry.pointer));
         }
-        assert_eq!(found, places[7..9]);
+        assert_eq!(found, pointers[7..9]);
     }
 }

@@ -24,8 +24,8 @@ pub fn decode(sealed: &Bytes) -> Result<Batch, DecodeError> {
             return codec::decode_payload(envelope.payload);
         }
         let (mut batch, requests): (Batch, Requests) = codec::decode_payload(envelope.payload)?;
-        for (place, request) in requests {
-            let proposal = usize::try_from(place).ok().and_then(|place| batch.proposals.get_mut(place));
+        for (ordinal, request) in requests {
+            let proposal = usize::try_from(ordinal).ok().and_then(|ordinal| batch.proposals.get_mut(ordinal));
             if let Some(call) = proposal.and_then(|proposal| proposal.call.as_mut()) {
                 call.request = Some(request);
             }

@@ -14,17 +14,17 @@ use meshstore_api::model::ScopeId;
 use crate::scope::Account;
 
 /// Most results. They are few and large, so a list is enough to find them.
-const RESULTS: usize = 64;
+const MAX_RESULTS: usize = 64;
 
 /// The results of one node. Clones share them.
 #[derive(Clone)]
 pub struct Cache {
     /// The least recently used result comes first.
-    results: Arc<Mutex<VecDeque<Kept>>>,
-    most_bytes: usize,
+    results: Arc<Mutex<VecDeque<CacheEntry>>>,
+    max_bytes: usize,
 }
 
-struct Kept {
+struct CacheEntry {
     scope: ScopeId,
     hash: u128,
     name: String,
@@ -41,8 +41,8 @@ pub struct ScopeCache {
 
 impl Cache {
     /// An empty cache that holds at most so many bytes.
-    pub fn new(most_bytes: usize) -> Self {
-        Self { results: Arc::default(), most_bytes }
+    pub fn new(max_bytes: usize) -> Self {
+        Self { results: Arc::default(), max_bytes }
     }
 
     /// The part for a reader of `revision`. `newest` is the scope's account at that revision or a later one. `None` if the scope
@@ -51,7 +51,7 @@ impl Cache {
         (newest.last_revision <= revision).then(|| ScopeCache { cache: self.clone(), scope, hash: newest.hash })
     }
 
-    fn results(&self) -> MutexGuard<'_, VecDeque<Kept>> {
+    fn results(&self) -> MutexGuard<'_, VecDeque<CacheEntry>> {
         self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -60,11 +60,12 @@ impl ScopeCache {
     /// The result with this name, if it was computed from the same pairs.
     pub fn get<T: Any + Send + Sync>(&self, name: &str) -> Option<Arc<T>> {
         let mut results = self.cache.results();
-        let at =
-            results.iter().position(|kept| (kept.scope, kept.hash) == (self.scope, self.hash) && kept.name == name)?;
-        let kept = results.remove(at)?;
-        let result = Arc::clone(&kept.result);
-        results.push_back(kept);
+        let at = results
+            .iter()
+            .position(|entry| (entry.scope, entry.hash) == (self.scope, self.hash) && entry.name == name)?;
+        let entry = results.remove(at)?;
+        let result = Arc::clone(&entry.result);
+        results.push_back(entry);
         result.downcast().ok()
     }
 
@@ -72,13 +73,13 @@ impl ScopeCache {
     /// name and the pairs of the scope.
     pub fn put<T: Any + Send + Sync>(&self, name: String, result: Arc<T>, bytes: usize) {
         let Self { cache, scope, hash } = self;
-        if bytes > cache.most_bytes / 2 {
+        if bytes > cache.max_bytes / 2 {
             return;
         }
         let mut results = cache.results();
-        results.retain(|kept| kept.scope != *scope || kept.hash == *hash && kept.name != name);
-        results.push_back(Kept { scope: *scope, hash: *hash, name, result, bytes });
-        while results.len() > RESULTS || results.iter().map(|kept| kept.bytes).sum::<usize>() > cache.most_bytes {
+        results.retain(|entry| entry.scope != *scope || entry.hash == *hash && entry.name != name);
+        results.push_back(CacheEntry { scope: *scope, hash: *hash, name, result, bytes });
+        while results.len() > MAX_RESULTS || results.iter().map(|entry| entry.bytes).sum::<usize>() > cache.max_bytes {
             results.pop_front();
         }
     }

@@ -22,16 +22,16 @@ pub struct Accounts;
 
 impl Auditor for Accounts {
     fn begin(&self, meta: &[u8]) -> Result<Box<dyn Audit>, Fault> {
-        Ok(Box::new(Counting { meta: Meta::decode(meta)?, counted: Mutex::default() }))
+        Ok(Box::new(AccountAudit { meta: Meta::decode(meta)?, counted: Mutex::default() }))
     }
 }
 
-struct Counting {
+struct AccountAudit {
     meta: Meta,
     counted: Mutex<BTreeMap<ScopeId, Delta>>,
 }
 
-impl Audit for Counting {
+impl Audit for AccountAudit {
     fn is_live(&self, key: &[u8]) -> bool {
         key::scope_of(key).is_some_and(|scope| self.meta.is_live(scope))
     }

@@ -4,11 +4,11 @@
 //! [`State::apply`] is a pure function of (state, log entry). It uses no clock, no randomness, no iteration order of a hash map,
 //! and no limit that a release may change; it may not even import `limits`. So two replicas at the same log index hold the same
 //! logical records, and [`Meta::state_hash`] proves it. The behavior of this module is fixed for good and pinned by
-//! `tests/state`: today's log entries must replay under every later version.
+//! its golden tests: today's log entries must replay under every later version.
 //!
-//! The path of a proposal: [`apply`] (advance log time, look up the session, check guards) → [`compare`] → [`operation`], on an
-//! [`overlay`] of pending writes → [`commit`] (the checks that wait for the last operation, then taking effect). A refusal drops
-//! the overlay, so nothing has changed. An `Err` means that the node is broken; a refused proposal is an
+//! The path of a proposal: [`apply`] (advance log time, look up the session, check guards) → its `compare` → `operation`, on an
+//! `overlay` of pending writes → `constraints` (the checks that wait for the last operation) → `commit`. A refusal drops the
+//! overlay, so nothing has changed. An `Err` means that the node is broken; a refused proposal is an
 //! [`Outcome`](meshstore_api::model::Outcome).
 //!
 //! A transaction writes each key at most once. Compares look at the state before it; unique entries, references and the limits of
@@ -22,6 +22,7 @@ pub mod base;
 pub mod batch;
 pub mod cache;
 pub mod change;
+mod compat;
 pub mod constants;
 mod derived;
 pub mod integrity;

@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::constants::{OUTCOME_BYTES, SESSION_OUTCOMES};
 
+#[doc(hidden)] // Released name.
+pub use self::{CallStatus as Known, RememberedCall as Kept};
+
 /// One session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
@@ -27,21 +30,21 @@ pub struct Session {
     /// The outcomes of calls below this number are forgotten, and such calls are never executed (again).
     pub answered_below: u64,
     /// The outcomes of later calls, by sequence number.
-    pub outcomes: BTreeMap<u64, Kept>,
+    pub outcomes: BTreeMap<u64, RememberedCall>,
 }
 
 /// A remembered call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
-pub struct Kept {
+pub struct RememberedCall {
     /// The hash of the request; `None` if the call had none.
     pub request: Option<u64>,
     /// The outcome of the call.
     pub outcome: Outcome,
 }
 
-/// The stored form of [`Kept`]. Without a hash it is encoded exactly as an [`Outcome`], which older programs read. Frozen: new
-/// variants are added at the end only.
+/// The stored form of [`RememberedCall`]. Without a hash it is encoded exactly as an [`Outcome`], which older programs read.
+/// Frozen: new variants are added at the end only.
 #[derive(Clone, Serialize, Deserialize)]
 enum Stored {
     Applied { revision: u64, succeeded: bool, results: Vec<OperationResult> },
@@ -52,8 +55,8 @@ enum Stored {
     Of { request: u64, outcome: Outcome },
 }
 
-impl From<Kept> for Stored {
-    fn from(Kept { request, outcome }: Kept) -> Self {
+impl From<RememberedCall> for Stored {
+    fn from(RememberedCall { request, outcome }: RememberedCall) -> Self {
         match (request, outcome) {
             (Some(request), outcome) => Self::Of { request, outcome },
             (None, Outcome::Applied { revision, succeeded, results }) => Self::Applied { revision, succeeded, results },
@@ -65,7 +68,7 @@ impl From<Kept> for Stored {
     }
 }
 
-impl From<Stored> for Kept {
+impl From<Stored> for RememberedCall {
     fn from(stored: Stored) -> Self {
         let outcome = match stored {
             Stored::Of { request, outcome } => return Self { request: Some(request), outcome },
@@ -96,7 +99,7 @@ impl Eq for Sessions {}
 
 /// What the sessions say about a call before it is executed.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum CallStatus {
     /// The call is new. Execute it, then call [`Sessions::record`].
     New,
     /// The call was executed already, with this outcome.
@@ -139,10 +142,10 @@ impl Sessions {
 
     /// Extends a principal's session. False if there is no such session.
     pub fn keep(&mut self, id: u64, principal: &str, now_ms: u64) -> bool {
-        self.kept(id, principal, now_ms).is_some()
+        self.touch(id, principal, now_ms).is_some()
     }
 
-    fn kept(&mut self, id: u64, principal: &str, now_ms: u64) -> Option<&mut Session> {
+    fn touch(&mut self, id: u64, principal: &str, now_ms: u64) -> Option<&mut Session> {
         let session = self.by_id.get_mut(&id).filter(|session| session.principal == principal)?;
         // The queue keeps the earlier deadline; `expire` corrects it when that time comes.
         session.deadline_ms = session.deadline_ms.max(now_ms.saturating_add(session.ttl_ms));
@@ -180,8 +183,8 @@ impl Sessions {
     }
 
     /// Looks up a call. Also extends its session, and forgets outcomes that the client has received.
-    pub fn look_up(&mut self, call: &Call, principal: &str, now_ms: u64) -> Known {
-        let Some(session) = self.kept(call.session, principal, now_ms) else { return Known::Expired };
+    pub fn look_up(&mut self, call: &Call, principal: &str, now_ms: u64) -> CallStatus {
+        let Some(session) = self.touch(call.session, principal, now_ms) else { return CallStatus::Expired };
         if call.answered_below > session.answered_below {
             session.answered_below = call.answered_below;
             while session.outcomes.first_key_value().is_some_and(|(sequence, _)| *sequence < call.answered_below) {
@@ -189,19 +192,23 @@ impl Sessions {
             }
         }
         if call.sequence < session.answered_below {
-            return Known::Expired;
+            return CallStatus::Expired;
         }
         match session.outcomes.get(&call.sequence) {
-            None => Known::New,
-            Some(kept) if kept.request.zip(call.request).is_some_and(|(before, now)| before != now) => Known::Another,
-            Some(kept) => Known::Answered(kept.outcome.clone()),
+            None => CallStatus::New,
+            Some(remembered) if remembered.request.zip(call.request).is_some_and(|(before, now)| before != now) => {
+                CallStatus::Another
+            }
+            Some(remembered) => CallStatus::Answered(remembered.outcome.clone()),
         }
     }
 
     /// Remembers the outcome of a call.
     pub fn record(&mut self, call: &Call, outcome: &Outcome) {
         let Some(session) = self.by_id.get_mut(&call.session) else { return };
-        session.outcomes.insert(call.sequence, Kept { request: call.request, outcome: brief(outcome) });
+        session
+            .outcomes
+            .insert(call.sequence, RememberedCall { request: call.request, outcome: compact_outcome(outcome) });
         while session.outcomes.len() > SESSION_OUTCOMES {
             if let Some((sequence, _)) = session.outcomes.pop_first() {
                 session.answered_below = session.answered_below.max(sequence.saturating_add(1));
@@ -215,7 +222,7 @@ fn queue(by_id: &BTreeMap<u64, Session>) -> BTreeSet<(u64, u64)> {
 }
 
 /// The form in which an outcome is remembered: without large results and reasons, and without slices of larger buffers.
-fn brief(outcome: &Outcome) -> Outcome {
+fn compact_outcome(outcome: &Outcome) -> Outcome {
     match outcome {
         Outcome::Applied { revision, succeeded, results } if codec::payload_len(results) > OUTCOME_BYTES => {
             Outcome::AppliedEarlier { revision: *revision, succeeded: *succeeded }
@@ -226,10 +233,10 @@ fn brief(outcome: &Outcome) -> Outcome {
         }
         Outcome::Refused { revision, refusal } => {
             let payload = codec::encode_payload(refusal);
-            let kept = Some(payload).filter(|payload| payload.len() <= OUTCOME_BYTES);
+            let remembered = Some(payload).filter(|payload| payload.len() <= OUTCOME_BYTES);
             let reason = || "refused earlier, for a reason that was too large to keep".to_owned();
-            let kept = kept.and_then(|payload| codec::decode_payload(&payload).ok());
-            Outcome::Refused { revision: *revision, refusal: kept.unwrap_or_else(|| Refusal::Layer(reason())) }
+            let remembered = remembered.and_then(|payload| codec::decode_payload(&payload).ok());
+            Outcome::Refused { revision: *revision, refusal: remembered.unwrap_or_else(|| Refusal::Layer(reason())) }
         }
         other => other.clone(),
     }
@@ -248,14 +255,14 @@ mod tests {
         let mut sessions = Sessions::default();
         sessions.open(5, "ada", 1_000, 0);
         let call = |sequence, request| Call { session: 5, sequence, answered_below: 1, request };
-        assert_eq!(sessions.look_up(&call(1, Some(7)), "ada", 0), Known::New);
+        assert_eq!(sessions.look_up(&call(1, Some(7)), "ada", 0), CallStatus::New);
         sessions.record(&call(1, Some(7)), &applied(9));
-        assert_eq!(sessions.look_up(&call(1, Some(7)), "ada", 0), Known::Answered(applied(9)));
-        assert_eq!(sessions.look_up(&call(1, Some(8)), "ada", 0), Known::Another);
+        assert_eq!(sessions.look_up(&call(1, Some(7)), "ada", 0), CallStatus::Answered(applied(9)));
+        assert_eq!(sessions.look_up(&call(1, Some(8)), "ada", 0), CallStatus::Another);
         // Until all members support request hashes, calls do not carry them.
-        assert_eq!(sessions.look_up(&call(1, None), "ada", 0), Known::Answered(applied(9)));
+        assert_eq!(sessions.look_up(&call(1, None), "ada", 0), CallStatus::Answered(applied(9)));
         sessions.record(&call(2, None), &applied(10));
-        assert_eq!(sessions.look_up(&call(2, Some(8)), "ada", 0), Known::Answered(applied(10)));
+        assert_eq!(sessions.look_up(&call(2, Some(8)), "ada", 0), CallStatus::Answered(applied(10)));
     }
 
     #[test]
@@ -263,14 +270,14 @@ mod tests {
         let refused = Outcome::Refused { revision: 4, refusal: Refusal::Layer("no".into()) };
         let earlier = Outcome::AppliedEarlier { revision: 300, succeeded: false };
         for outcome in [applied(3), earlier, Outcome::Raced, refused, Outcome::SessionExpired] {
-            let kept = Kept { request: None, outcome: outcome.clone() };
-            let payload = codec::encode_payload(&kept);
+            let remembered = RememberedCall { request: None, outcome: outcome.clone() };
+            let payload = codec::encode_payload(&remembered);
             assert_eq!(payload, codec::encode_payload(&outcome));
-            assert_eq!(codec::decode_payload(&payload), Ok(kept));
-            let kept = Kept { request: Some(7), outcome };
-            let payload = codec::encode_payload(&kept);
+            assert_eq!(codec::decode_payload(&payload), Ok(remembered));
+            let remembered = RememberedCall { request: Some(7), outcome };
+            let payload = codec::encode_payload(&remembered);
             assert_eq!(payload.get(..2), Some([5, 7].as_slice()));
-            assert_eq!(codec::decode_payload(&payload), Ok(kept));
+            assert_eq!(codec::decode_payload(&payload), Ok(remembered));
         }
     }
 }

@@ -11,8 +11,11 @@ use meshstore_api::{
 
 use crate::{View, scope::Account};
 
+#[doc(hidden)] // Released name.
+pub use self::SweepContext as Sight;
+
 /// What a step can read.
-pub struct Sight<'a> {
+pub struct SweepContext<'a> {
     /// Opens a view of the newest revision. A view kept for later steps costs memory, and may be ended.
     pub view: &'a dyn Fn() -> Result<View>,
     /// The current wall time, in milliseconds since 1970.
@@ -35,7 +38,7 @@ pub enum Step {
 /// Background work in steps, each of which reads a bounded part of the state.
 pub trait Sweep: Send {
     /// Takes the next step. After an error the sweep is started again.
-    fn step(&mut self, sight: &Sight<'_>) -> Result<Step>;
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step>;
     /// Starts again from the beginning, because a proposal failed or another node has led meanwhile.
     fn begin_anew(&mut self);
 }

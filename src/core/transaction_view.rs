@@ -1,4 +1,4 @@
-//! The view of an open transaction: committed state, overlaid with its own writes, and a record of everything it has read.
+//! The view of an interactive transaction: committed state, overlaid with its own writes, and a record of everything it has read.
 //!
 //! Reads are kept as compares that hold while nothing has changed: for a record the revision of its last write, for a range the
 //! number of records and that none was written since, for derived data the last change of its scope. They are noted below all
@@ -25,25 +25,28 @@ use meshstore_api::{
 };
 
 use crate::{
-    apply::overlay::{is_record_keyspace, merged},
+    apply::overlay::{is_record_keyspace, merge_range},
     constants::UNCHANGED_KEYS,
     pending::Pending,
     stored,
     view::Source,
 };
 
+#[doc(hidden)] // Released name.
+pub use self::{ReadLimits as Room, SharedReads as Noted, TransactionView as Shown};
+
 /// A committed view with pending writes on top.
-pub struct Shown {
+pub struct TransactionView {
     /// The committed view.
     pub ground: Arc<dyn Source>,
     /// The pending writes, which must have been laid over `ground`.
     pub pending: Arc<Pending>,
     /// Where reads are noted; `None` if they need not be.
-    pub reads: Option<Noted>,
+    pub reads: Option<SharedReads>,
 }
 
 /// The reads of a transaction, shared by all its views.
-pub type Noted = Arc<Mutex<Reads>>;
+pub type SharedReads = Arc<Mutex<Reads>>;
 
 /// What a transaction has read.
 #[derive(Clone, Debug, Default)]
@@ -58,12 +61,12 @@ pub struct Reads {
     counts: BTreeMap<ScopeId, u64>,
     /// Approximate size of the resulting compares, in bytes.
     bytes: usize,
-    room: Room,
+    limits: ReadLimits,
 }
 
 /// Limits for noted reads.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Room {
+pub struct ReadLimits {
     /// Number of compares.
     pub compares: usize,
     /// Size of the compares, in bytes.
@@ -75,8 +78,8 @@ const COMPARE_BYTES: usize = 32;
 
 impl Reads {
     /// No reads yet, with limits.
-    pub fn new(room: Room) -> Self {
-        Self { room, ..Self::default() }
+    pub fn new(limits: ReadLimits) -> Self {
+        Self { limits, ..Self::default() }
     }
 
     /// Approximate size of the resulting compares, in bytes.
@@ -97,8 +100,8 @@ impl Reads {
             return;
         }
         self.bytes += COMPARE_BYTES;
-        let of_scope = self.ranges.iter().filter(|(_, (start, _))| start.scope() == scope);
-        let ends: Vec<Bytes> = of_scope.map(|(end, _)| end.clone()).collect();
+        let in_scope = self.ranges.iter().filter(|(_, (start, _))| start.scope() == scope);
+        let ends: Vec<Bytes> = in_scope.map(|(end, _)| end.clone()).collect();
         ends.iter().for_each(|end| self.forget_range(end));
         self.counts.remove(&scope);
     }
@@ -115,7 +118,7 @@ impl Reads {
 
     /// Forgets all reads.
     pub fn clear(&mut self) {
-        *self = Self::new(self.room);
+        *self = Self::new(self.limits);
     }
 
     /// Adds other reads of the same view.
@@ -153,7 +156,7 @@ impl Reads {
         ranges.chain(self.scopes.iter().map(move |scope| Compare::unchanged_since(*scope, since)))
     }
 
-    fn note_range(&mut self, start: Key, end: Bytes, count: u64) {
+    fn note_range(&mut self, mut start: Key, end: Bytes, mut count: u64) {
         let scope = start.scope();
         if self.scopes.contains(&scope) || self.ranges.get(&end).is_some_and(|(wider, _)| *wider <= start) {
             return;
@@ -165,13 +168,12 @@ impl Reads {
             return self.note_scope(scope);
         }
         // A list is read in consecutive parts, which are joined into one range.
-        let mut start = start;
-        let mut count = count;
         if let Some((before, more)) = self.ranges.get(start.as_bytes()).cloned()
             && before.scope() == scope
         {
             self.forget_range(start.as_bytes());
-            (start, count) = (before, count + more);
+            start = before;
+            count += more;
         }
         self.forget_range(&end);
         self.bytes += range_bytes(&start, &end);
@@ -189,14 +191,14 @@ fn range_bytes(start: &Key, end: &Bytes) -> usize {
     start.as_bytes().len() + end.len() + COMPARE_BYTES
 }
 
-impl Shown {
+impl TransactionView {
     fn reads(&self) -> Option<MutexGuard<'_, Reads>> {
         self.reads.as_ref().map(|reads| reads.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Notes the read of a key and its result.
     fn note(&self, pair_key: &[u8], found: Option<&Bytes>) -> Result<()> {
-        let Some(mut reads) = self.reads().filter(|_| !is_no_answer(pair_key)) else { return Ok(()) };
+        let Some(mut reads) = self.reads().filter(|_| !is_index_progress(pair_key)) else { return Ok(()) };
         let key = Key::from_bytes(Bytes::copy_from_slice(pair_key));
         let key = key.ok_or_else(|| self.fault(Fault::bug("a key without a scope was read")))?;
         if is_record_keyspace(key.scope().keyspace) {
@@ -206,12 +208,13 @@ impl Shown {
         } else {
             reads.note_scope(key.scope());
         }
-        within_room(&mut reads)
+        check_limits(&mut reads)
     }
 
     /// Notes the read of a range that had `count` pairs.
     fn note_range(&self, start: &[u8], end: Bytes, count: usize) -> Result<()> {
-        let Some(mut reads) = self.reads().filter(|_| !is_no_answer(start) && !is_of_marks(start, &end)) else {
+        let Some(mut reads) = self.reads().filter(|_| !is_index_progress(start) && !is_index_mark_range(start, &end))
+        else {
             return Ok(());
         };
         let start = Key::from_bytes(Bytes::copy_from_slice(start));
@@ -223,36 +226,36 @@ impl Shown {
         } else {
             reads.note_scope(scope);
         }
-        within_room(&mut reads)
+        check_limits(&mut reads)
     }
 }
 
 /// Whether a pair is the build progress of an index. It influences how values are found, but not which, so reading it is not
 /// noted.
-fn is_no_answer(pair_key: &[u8]) -> bool {
+fn is_index_progress(pair_key: &[u8]) -> bool {
     let progress =
         |scope: ScopeId| matches!(scope.keyspace, keyspace::NAMESPACE_INDEXES | keyspace::COLLECTION_INDEXES);
     key::scope_of(pair_key).is_some_and(progress)
 }
 
 /// Whether a range holds only marks of an index, which tell how the index may be used. They change no result either.
-fn is_of_marks(start: &[u8], end: &[u8]) -> bool {
-    let of_layers =
+fn is_index_mark_range(start: &[u8], end: &[u8]) -> bool {
+    let is_layer_index =
         |scope: &ScopeId| scope.keyspace == keyspace::ENTRIES && scope.scope >= keyspace::FIRST_DYNAMIC_SCOPE;
-    let Some(scope) = key::scope_of(start).filter(of_layers) else { return false };
+    let Some(scope) = key::scope_of(start).filter(is_layer_index) else { return false };
     let first = scope.key(&[keyspace::INDEX_MARK]);
-    let behind = scope.key(&[keyspace::INDEX_MARK + 1]);
-    first.as_bytes().as_ref() <= start && end <= behind.as_bytes().as_ref()
+    let marks_end = scope.key(&[keyspace::INDEX_MARK + 1]);
+    first.as_bytes().as_ref() <= start && end <= marks_end.as_bytes().as_ref()
 }
 
 /// Errors: `Refused` if the limits are exceeded.
-fn within_room(reads: &mut Reads) -> Result<()> {
-    if reads.len() <= reads.room.compares && reads.bytes <= reads.room.bytes {
+fn check_limits(reads: &mut Reads) -> Result<()> {
+    if reads.len() <= reads.limits.compares && reads.bytes <= reads.limits.bytes {
         return Ok(());
     }
     // The call fails, so it shows nothing that would have to be checked.
     reads.clear();
-    let Room { compares, bytes } = reads.room;
+    let ReadLimits { compares, bytes } = reads.limits;
     Err(Error::Refused(format!(
         "the transaction has read more than can be checked at the commit, which has room for {compares} more records or \
          lists with {bytes} bytes of keys: read less, read whole lists instead of single records, or use a \
@@ -260,7 +263,7 @@ fn within_room(reads: &mut Reads) -> Result<()> {
     )))
 }
 
-impl Source for Shown {
+impl Source for TransactionView {
     fn get(&self, pair_key: &[u8]) -> Result<Option<Bytes>> {
         if let Some(pending) = self.pending.pairs().get(pair_key) {
             let shows_older =
@@ -276,10 +279,10 @@ impl Source for Shown {
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        let mut below: Vec<Bytes> = Vec::new();
-        let found = merged(self.pending.pairs(), (start, end), limit, |start, end, limit| {
+        let mut committed_keys: Vec<Bytes> = Vec::new();
+        let found = merge_range(self.pending.pairs(), start, end, limit, |start, end, limit| {
             let page = self.ground.range(start, end, limit)?;
-            below.extend(page.iter().map(|(key, _)| key.clone()));
+            committed_keys.extend(page.iter().map(|(key, _)| key.clone()));
             Ok::<_, Error>(page)
         })?;
         if self.reads.is_none() {
@@ -289,7 +292,7 @@ impl Source for Shown {
         let reached = found.last().filter(|_| found.len() >= limit).map(|(key, _)| Bytes::from(key::successor(key)));
         let end = reached.or_else(|| end.map(Bytes::copy_from_slice)).or_else(|| end_of_scope(start));
         let end = end.ok_or_else(|| self.fault(Fault::bug("a range without an end was read")))?;
-        let count = below.iter().filter(|key| **key < end).count();
+        let count = committed_keys.iter().filter(|key| **key < end).count();
         self.note_range(start, end, count)?;
         Ok(found)
     }

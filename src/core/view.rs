@@ -35,13 +35,13 @@ pub trait Source: Send + Sync {
         Ok(())
     }
 
-    /// The same source without the uncommitted writes of a transaction; `None` if it has none.
+    /// This source without the uncommitted writes of a transaction; `None` if it has none.
     fn committed(&self) -> Option<Arc<dyn Source>> {
         None
     }
 
     /// Receives the explanation of a search in a collection. Most sources ignore it.
-    fn searched(&self, _collection: &str, _how: &Explanation) {}
+    fn searched(&self, _collection: &str, _explanation: &Explanation) {}
 
     /// Where to keep what is computed from the pairs of a scope; `None` if it must be computed each time. A transaction has no
     /// cache: it must note what it reads, and shows its own writes.
@@ -71,7 +71,7 @@ pub struct IndexEntry {
 }
 
 /// More entries than the history of a record can have: versions, and markers of deletions between them.
-const VERSIONS: usize = 2 * crate::constants::HISTORY as usize + 2;
+const MAX_HISTORY_ENTRIES: usize = 2 * crate::constants::HISTORY as usize + 2;
 
 /// An entry in the history of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,8 +131,8 @@ impl Source for View {
         self.source.committed()
     }
 
-    fn searched(&self, collection: &str, how: &Explanation) {
-        self.source.searched(collection, how);
+    fn searched(&self, collection: &str, explanation: &Explanation) {
+        self.source.searched(collection, explanation);
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
@@ -151,7 +151,7 @@ impl View {
         self.revision
     }
 
-    /// The same view without the uncommitted writes of a transaction.
+    /// This view without the uncommitted writes of a transaction.
     #[must_use]
     pub fn committed(&self) -> Self {
         match self.source.committed() {
@@ -173,8 +173,8 @@ impl View {
     }
 
     /// Passes the explanation of a search in a collection to the source.
-    pub fn searched(&self, collection: &str, how: &Explanation) {
-        self.source.searched(collection, how);
+    pub fn searched(&self, collection: &str, explanation: &Explanation) {
+        self.source.searched(collection, explanation);
     }
 
     /// The record of a key.
@@ -247,7 +247,7 @@ impl View {
     /// The older versions of a record, as far as its scope keeps them, oldest first.
     pub fn versions(&self, key: &Key) -> Result<Vec<Version>> {
         let prefix = derived::history_prefix(key);
-        let stored = self.source.range(&prefix, key::prefix_end(&prefix).as_deref(), VERSIONS)?;
+        let stored = self.source.range(&prefix, key::prefix_end(&prefix).as_deref(), MAX_HISTORY_ENTRIES)?;
         let mut versions = Vec::with_capacity(stored.len());
         for (pair_key, bytes) in stored {
             let record = stored::decode(&pair_key, &bytes).map_err(|fault| self.source.fault(fault))?;
@@ -261,24 +261,19 @@ impl View {
 
     /// Up to `limit` keys of records that reference a record. Records of dropped scopes may be among them.
     pub fn referrers(&self, target: &Key, limit: usize) -> Result<Vec<Key>> {
-        self.referrers_from(target, (&[], None), limit)
+        self.referrers_from(target, &[], None, limit)
     }
 
     /// Like [`View::referrers`], but only from one scope, and only keys after `after` if given.
     pub fn referrers_in(&self, target: &Key, scope: ScopeId, after: Option<&Key>, limit: usize) -> Result<Vec<Key>> {
-        self.referrers_from(target, (scope.key(&[]).as_bytes(), after), limit)
+        self.referrers_from(target, scope.key(&[]).as_bytes(), after, limit)
     }
 
-    /// Referrers whose keys begin with `beginning` and come after `after`.
-    fn referrers_from(
-        &self,
-        target: &Key,
-        (beginning, after): (&[u8], Option<&Key>),
-        limit: usize,
-    ) -> Result<Vec<Key>> {
+    /// Referrers whose keys begin with `key_prefix` and come after `after`.
+    fn referrers_from(&self, target: &Key, key_prefix: &[u8], after: Option<&Key>, limit: usize) -> Result<Vec<Key>> {
         let malformed = || self.source.fault(Fault::new(format!("a referrer of {target} is malformed")));
         let prefix = derived::referrers_prefix(target);
-        let all = [prefix.as_ref(), beginning].concat();
+        let all = [prefix.as_ref(), key_prefix].concat();
         let start = after.map_or_else(|| all.clone(), |after| [prefix.as_ref(), after.as_bytes(), &[0]].concat());
         let pairs = self.source.range(&start, key::prefix_end(&all).as_deref(), limit)?;
         let parse = |(pair_key, value): (Bytes, Bytes)| derived::parse_referrer(&pair_key, &value, prefix.len());

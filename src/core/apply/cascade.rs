@@ -10,14 +10,14 @@ use meshstore_api::{
     model::{Key, ReferenceMode, Refusal, key},
 };
 
-use super::overlay::{Overlay, Stop};
+use super::overlay::{Abort, Overlay};
 use crate::{base::Base, constants::DELETES, derived};
 
 /// Fewest referrers that are read at once, even if one would do: some may belong to dropped scopes and are skipped.
-const PAGE: usize = 64;
+const MIN_PAGE: usize = 64;
 
 /// The records that a deletion removes.
-pub(crate) struct Closure {
+pub(crate) struct DeleteSet {
     /// The record and all records that cascade from it, breadth first.
     pub(crate) keys: Vec<Key>,
     /// Whether these are more than one transaction may delete. Then `keys` is incomplete.
@@ -26,11 +26,11 @@ pub(crate) struct Closure {
     restricting: BTreeSet<Key>,
 }
 
-impl Closure {
+impl DeleteSet {
     /// Whether a `restrict` reference from outside prevents the deletion.
-    pub(crate) fn is_held(&self) -> bool {
-        let going: BTreeSet<&Key> = self.keys.iter().collect();
-        self.restricting.iter().any(|referrer| !going.contains(referrer))
+    pub(crate) fn is_restricted(&self) -> bool {
+        let deleted: BTreeSet<&Key> = self.keys.iter().collect();
+        self.restricting.iter().any(|referrer| !deleted.contains(referrer))
     }
 }
 
@@ -42,38 +42,38 @@ impl<B: Base> Overlay<'_, B> {
         let mut found = Vec::new();
         let mut start = prefix.clone();
         loop {
-            let asked = limit.max(PAGE);
-            let page = self.pairs_in(&start, end.as_deref(), asked)?;
+            let page_limit = limit.max(MIN_PAGE);
+            let page = self.pairs_in(&start, end.as_deref(), page_limit)?;
             let Some((last, _)) = page.last() else { return Ok(found) };
             let mut next = last.to_vec();
             next.push(0);
-            let mut gone = None;
+            let mut dropped_scope = None;
             for (pair_key, value) in &page {
                 let (referrer, mode) = derived::parse_referrer(pair_key, value, prefix.len())
                     .ok_or_else(|| Fault::new(format!("a referrer of {target} is malformed")))?;
                 let scope = referrer.scope();
-                gone = (!self.is_live(scope)).then_some(scope);
-                if gone.is_none() {
+                dropped_scope = (!self.is_live(scope)).then_some(scope);
+                if dropped_scope.is_none() {
                     found.push((referrer, mode));
                 }
                 if found.len() >= limit {
                     return Ok(found);
                 }
             }
-            if page.len() < asked {
+            if page.len() < page_limit {
                 return Ok(found);
             }
-            start = match gone.map(|scope| key::prefix_end(&scope.prefix())) {
+            start = match dropped_scope.map(|scope| key::prefix_end(&scope.prefix())) {
                 None => next.into(),
                 // Skips the rest of the dropped scope, which may have millions of referrers.
-                Some(Some(behind)) => [prefix.as_ref(), behind.as_ref()].concat().into(),
+                Some(Some(scope_end)) => [prefix.as_ref(), scope_end.as_ref()].concat().into(),
                 Some(None) => return Ok(found),
             };
         }
     }
 
     /// Finds the records that deleting `root` would remove. `root` must exist.
-    pub(crate) fn closure(&self, root: &Key) -> Result<Closure, Fault> {
+    pub(crate) fn delete_set(&self, root: &Key) -> Result<DeleteSet, Fault> {
         let mut seen = BTreeSet::from([root.clone()]);
         let mut keys = Vec::new();
         let mut restricting = BTreeSet::new();
@@ -83,7 +83,8 @@ impl<B: Base> Overlay<'_, B> {
                 match mode {
                     ReferenceMode::Cascade if seen.insert(referrer.clone()) => queue.push_back(referrer),
                     ReferenceMode::Cascade => {}
-                    // So many cannot all be among the deleted records, so at least one of those kept prevents the deletion.
+                    // More than `DELETES` referrers cannot all be deleted, too, so those collected already suffice to refuse
+                    // the deletion.
                     ReferenceMode::Restrict if restricting.len() > DELETES => {}
                     ReferenceMode::Restrict => {
                         restricting.insert(referrer);
@@ -94,35 +95,35 @@ impl<B: Base> Overlay<'_, B> {
             if self.deleted + keys.len() + queue.len() > DELETES {
                 keys.extend(queue);
                 keys.truncate(DELETES + 1);
-                return Ok(Closure { keys, too_many: true, restricting });
+                return Ok(DeleteSet { keys, too_many: true, restricting });
             }
         }
-        Ok(Closure { keys, too_many: false, restricting })
+        Ok(DeleteSet { keys, too_many: false, restricting })
     }
 
     /// Deletes a record and all that cascades from it. Returns how many records were deleted.
-    pub(crate) fn delete(&mut self, root: &Key) -> Result<u64, Stop> {
+    pub(crate) fn delete(&mut self, root: &Key) -> Result<u64, Abort> {
         if self.touched.get(root).is_some_and(|touched| touched.new.is_some()) {
             return Err(Refusal::KeyWrittenTwice(root.clone()).into());
         }
         if !self.exists(root)? {
             return Ok(0);
         }
-        let closure = self.closure(root)?;
-        if closure.too_many {
+        let delete_set = self.delete_set(root)?;
+        if delete_set.too_many {
             return Err(Refusal::TooManyReferrers(root.clone()).into());
         }
-        for gone in &closure.keys {
-            self.delete_one(gone)?;
+        for record_key in &delete_set.keys {
+            self.delete_one(record_key)?;
             self.check_replaced()?;
         }
-        Ok(closure.keys.len() as u64)
+        Ok(delete_set.keys.len() as u64)
     }
 
     /// Deletes a single record, without cascading.
-    pub(crate) fn delete_one(&mut self, gone: &Key) -> Result<(), Stop> {
-        let old = self.record(gone)?;
-        self.replace(gone, old, None, true)?;
+    pub(crate) fn delete_one(&mut self, record_key: &Key) -> Result<(), Abort> {
+        let old = self.record(record_key)?;
+        self.replace(record_key, old, None, true)?;
         self.deleted += 1;
         Ok(())
     }

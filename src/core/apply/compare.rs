@@ -51,7 +51,7 @@ impl<B: Base> Overlay<'_, B> {
         })
     }
     fn is_unchanged(&self, start: &Key, end: &Bytes, count: u64, since: u64) -> Result<bool, Fault> {
-        if self.one_scope(start, end).is_err() {
+        if self.check_single_scope(start, end).is_err() {
             return Ok(false);
         }
         let Some(scope) = self.scope(start.scope()) else { return Ok(count == 0) };

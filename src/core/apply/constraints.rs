@@ -2,16 +2,16 @@
 
 use meshstore_api::model::{Entry, Key, Record, ReferenceMode, Refusal, ScopeId, keyspace};
 
-use super::overlay::{Displaced, Overlay, Stop};
+use super::overlay::{Abort, DisplacedEntry, Overlay};
 use crate::base::Base;
 
 impl<B: Base> Overlay<'_, B> {
     /// The checks that must wait for the last operation: unique entries, references and limits of scopes.
-    pub(crate) fn check_constraints(&self) -> Result<(), Stop> {
+    pub(crate) fn check_constraints(&self) -> Result<(), Abort> {
         for displaced in &self.displaced {
             let index = ScopeId::new(keyspace::UNIQUE, displaced.index);
             if self.is_live(index) && self.still_claims(displaced) {
-                let Displaced { index, entry_key, owner } = displaced.clone();
+                let DisplacedEntry { index, entry_key, owner } = displaced.clone();
                 return Err(Refusal::UniqueTaken { scope: index, entry: entry_key, owner }.into());
             }
         }
@@ -21,10 +21,10 @@ impl<B: Base> Overlay<'_, B> {
                 None => self.check_referrers(written)?,
             }
         }
-        self.check_scopes().map_err(Stop::Refused)
+        self.check_scopes().map_err(Abort::Refused)
     }
 
-    fn still_claims(&self, displaced: &Displaced) -> bool {
+    fn still_claims(&self, displaced: &DisplacedEntry) -> bool {
         let claims = |record: &Record| {
             let same =
                 |entry: &Entry| entry.unique && entry.scope == displaced.index && entry.key == displaced.entry_key;
@@ -37,7 +37,7 @@ impl<B: Base> Overlay<'_, B> {
         }
     }
 
-    fn check_references(&self, referrer: &Key, record: &Record) -> Result<(), Stop> {
+    fn check_references(&self, referrer: &Key, record: &Record) -> Result<(), Abort> {
         for reference in &record.references {
             if !self.exists(&reference.key)? {
                 let referrer = referrer.clone();
@@ -48,7 +48,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(())
     }
 
-    fn check_referrers(&self, deleted: &Key) -> Result<(), Stop> {
+    fn check_referrers(&self, deleted: &Key) -> Result<(), Abort> {
         let key = deleted.clone();
         match self.referrers(deleted, 1)?.pop() {
             None => Ok(()),

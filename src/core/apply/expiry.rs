@@ -19,8 +19,8 @@ use meshstore_api::{
 };
 
 use super::{
-    cascade::Closure,
-    overlay::{Overlay, Stop},
+    cascade::DeleteSet,
+    overlay::{Abort, Overlay},
 };
 use crate::{
     base::Base,
@@ -29,36 +29,36 @@ use crate::{
 };
 
 /// What happened to a record that is due.
-enum Due {
+enum ExpiryResult {
     /// It was deleted.
-    Gone,
+    Deleted,
     /// A `restrict` reference from outside holds it, or a record that would be deleted with it.
-    Held,
+    Restricted,
     /// It remains due: this transaction can delete no more of it.
-    Still,
+    StillDue,
 }
 
 impl<B: Base> Overlay<'_, B> {
     /// Deletes what is due at `log_time_ms`, as far as one transaction may. Returns when the next record is due; `None` if not
     /// known or if none expires. Postponed records are not considered.
-    pub(crate) fn expire(&mut self, log_time_ms: u64) -> Result<Option<u64>, Stop> {
-        let mut held = Vec::new();
-        let next = self.expire_due(log_time_ms, &mut held)?;
-        for record_key in held {
+    pub(crate) fn expire(&mut self, log_time_ms: u64) -> Result<Option<u64>, Abort> {
+        let mut restricted = Vec::new();
+        let next = self.expire_due(log_time_ms, &mut restricted)?;
+        for record_key in restricted {
             // It may have been deleted meanwhile, together with a record that came later in the list.
             if !self.touched.contains_key(&record_key) {
-                self.put_off(&record_key, log_time_ms)?;
+                self.postpone(&record_key, log_time_ms)?;
             }
         }
         Ok(next)
     }
 
-    fn expire_due(&mut self, log_time_ms: u64, held: &mut Vec<Key>) -> Result<Option<u64>, Stop> {
+    fn expire_due(&mut self, log_time_ms: u64, restricted: &mut Vec<Key>) -> Result<Option<u64>, Abort> {
         let start = Bytes::copy_from_slice(&derived::EXPIRY.prefix());
         let end = key::prefix_end(&start);
-        let behind = log_time_ms.checked_add(1).map(derived::expiry_prefix).or_else(|| end.clone());
+        let due_end = log_time_ms.checked_add(1).map(derived::expiry_prefix).or_else(|| end.clone());
         // One more than may be deleted, to see when the next one is due.
-        let due = self.pairs_in(&start, behind.as_deref(), EXPIRIES + 1)?;
+        let due = self.pairs_in(&start, due_end.as_deref(), EXPIRIES + 1)?;
         for (index, (pair_key, value)) in due.iter().enumerate() {
             let (at_ms, record_key) = parse(pair_key)?;
             if index == EXPIRIES || self.deleted >= DELETES || self.replaced_bytes >= REPLACED_BYTES {
@@ -73,69 +73,69 @@ impl<B: Base> Overlay<'_, B> {
                 continue;
             }
             match self.expire_record(&record_key)? {
-                Due::Gone => {}
-                Due::Held => held.push(record_key),
-                Due::Still => return Ok(Some(at_ms)),
+                ExpiryResult::Deleted => {}
+                ExpiryResult::Restricted => restricted.push(record_key),
+                ExpiryResult::StillDue => return Ok(Some(at_ms)),
             }
         }
-        let later = self.pairs_in(behind.as_deref().unwrap_or(&start), end.as_deref(), 1)?;
+        let later = self.pairs_in(due_end.as_deref().unwrap_or(&start), end.as_deref(), 1)?;
         Ok(later.first().map(|(pair_key, _)| parse(pair_key)).transpose()?.map(|(at_ms, _)| at_ms))
     }
 
-    fn expire_record(&mut self, record_key: &Key) -> Result<Due, Stop> {
-        let closure = self.closure(record_key)?;
-        if closure.too_many || self.is_heavy(&closure)? {
+    fn expire_record(&mut self, record_key: &Key) -> Result<ExpiryResult, Abort> {
+        let delete_set = self.delete_set(record_key)?;
+        if delete_set.too_many || self.is_too_large(&delete_set)? {
             // Left for the next expiry, which has the whole limit to itself.
-            return if self.deleted > 0 { Ok(Due::Still) } else { self.expire_in_part(closure.keys) };
+            return if self.deleted > 0 { Ok(ExpiryResult::StillDue) } else { self.expire_in_part(delete_set.keys) };
         }
-        if closure.is_held() {
-            return Ok(Due::Held);
+        if delete_set.is_restricted() {
+            return Ok(ExpiryResult::Restricted);
         }
-        for gone in &closure.keys {
-            self.delete_one(gone)?;
+        for member in &delete_set.keys {
+            self.delete_one(member)?;
         }
-        Ok(Due::Gone)
+        Ok(ExpiryResult::Deleted)
     }
 
     /// Deletes a part of what cascades from a record, because all of it is too much for one transaction. The deepest records go
     /// first, each with all that cascades from it. `found` is the beginning of the cascade, breadth first.
-    fn expire_in_part(&mut self, mut found: Vec<Key>) -> Result<Due, Stop> {
+    fn expire_in_part(&mut self, mut found: Vec<Key>) -> Result<ExpiryResult, Abort> {
         for _ in 0..PART_HOPS {
             let Some(deepest) = found.last() else { break };
-            let below = self.closure(deepest)?;
+            let below = self.delete_set(deepest)?;
             if !below.too_many {
                 break;
             }
             found = below.keys;
         }
-        let mut looked_at = 0;
+        let mut examined = 0;
         for candidate in found.iter().rev() {
-            if self.deleted >= DELETES || self.replaced_bytes >= REPLACED_BYTES || looked_at >= PART_RECORDS {
+            if self.deleted >= DELETES || self.replaced_bytes >= REPLACED_BYTES || examined >= PART_RECORDS {
                 break;
             }
             if self.touched.contains_key(candidate) {
                 continue;
             }
-            let closure = self.closure(candidate)?;
-            looked_at += closure.keys.len();
-            if closure.too_many || self.is_heavy(&closure)? || closure.is_held() {
+            let delete_set = self.delete_set(candidate)?;
+            examined += delete_set.keys.len();
+            if delete_set.too_many || self.is_too_large(&delete_set)? || delete_set.is_restricted() {
                 continue;
             }
-            for gone in &closure.keys {
-                self.delete_one(gone)?;
+            for member in &delete_set.keys {
+                self.delete_one(member)?;
             }
         }
-        Ok(if self.deleted > 0 { Due::Still } else { Due::Held })
+        Ok(if self.deleted > 0 { ExpiryResult::StillDue } else { ExpiryResult::Restricted })
     }
 
     /// Whether these records are too large to be in memory together.
-    fn is_heavy(&self, closure: &Closure) -> Result<bool, Fault> {
-        if closure.too_many || closure.keys.len() <= UNWEIGHED_RECORDS {
+    fn is_too_large(&self, delete_set: &DeleteSet) -> Result<bool, Fault> {
+        if delete_set.too_many || delete_set.keys.len() <= UNWEIGHED_RECORDS {
             return Ok(false);
         }
         let mut bytes = self.replaced_bytes;
-        for going in &closure.keys {
-            bytes += self.record(going)?.map_or(0, |record| scope::answer_bytes(going.as_bytes(), &record));
+        for member in &delete_set.keys {
+            bytes += self.record(member)?.map_or(0, |record| scope::answer_bytes(member.as_bytes(), &record));
             if bytes > REPLACED_BYTES {
                 return Ok(true);
             }
@@ -144,11 +144,11 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Postpones the expiry of a record that a reference holds. Readers see no change.
-    fn put_off(&mut self, record_key: &Key, log_time_ms: u64) -> Result<(), Stop> {
+    fn postpone(&mut self, record_key: &Key, log_time_ms: u64) -> Result<(), Abort> {
         let Some(record) = self.record(record_key)? else { return Ok(()) };
         let expires_at_ms = Some(log_time_ms.saturating_add(EXPIRY_PUT_OFF_MS));
-        let put_off = Record { expires_at_ms, ..record.clone() };
-        self.replace(record_key, Some(record), Some(put_off), false)
+        let postponed = Record { expires_at_ms, ..record.clone() };
+        self.replace(record_key, Some(record), Some(postponed), false)
     }
 }
 

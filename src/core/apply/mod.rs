@@ -1,11 +1,11 @@
 //! Applies log entries to the state: a pure function of both.
 
-pub(crate) mod cascade;
+mod cascade;
 pub(crate) mod commit;
-pub(crate) mod compare;
-pub(crate) mod constraints;
-pub(crate) mod expiry;
-pub(crate) mod operation;
+mod compare;
+mod constraints;
+mod expiry;
+mod operation;
 pub(crate) mod overlay;
 
 use meshstore_api::{
@@ -17,14 +17,14 @@ use meshstore_api::{
     },
 };
 
-use self::overlay::{Overlay, Stop};
+use self::overlay::{Abort, Overlay};
 use crate::{
     base::Base,
     change::Commit,
     constants::{APPLY_VERSION, SESSIONS},
     derived,
     meta::{self, Meta},
-    session::Known,
+    session::CallStatus,
 };
 
 /// The replicated state, except for the stored pairs, which are in a [`Base`].
@@ -69,7 +69,7 @@ impl State {
         let proposals = batch.proposals.len();
         let mut applied = Applied { outcomes: Vec::with_capacity(proposals), commits: Vec::with_capacity(proposals) };
         for proposal in &batch.proposals {
-            self.pass_time(base, batch, &mut applied)?;
+            self.advance_time(base, batch, &mut applied)?;
             let outcome = self.apply_one(base, batch, proposal, &mut applied)?;
             applied.outcomes.push(outcome);
         }
@@ -81,7 +81,7 @@ impl State {
     }
 
     /// Advances log time, and deletes the records that have expired.
-    fn pass_time(&mut self, base: &mut impl Base, batch: &Batch, applied: &mut Applied) -> Result<(), Fault> {
+    fn advance_time(&mut self, base: &mut impl Base, batch: &Batch, applied: &mut Applied) -> Result<(), Fault> {
         self.meta.log_time_ms = self.meta.log_time_ms.max(batch.log_time_ms);
         let now_ms = self.meta.log_time_ms;
         self.meta.sessions.expire(now_ms);
@@ -91,8 +91,8 @@ impl State {
         let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms);
         let next = match overlay.expire(now_ms) {
             Ok(next) => next,
-            Err(Stop::Fault(fault)) => return Err(fault),
-            Err(Stop::Refused(refusal)) => return Err(Fault::bug(format!("expiry was refused: {refusal}"))),
+            Err(Abort::Fault(fault)) => return Err(fault),
+            Err(Abort::Refused(refusal)) => return Err(Fault::bug(format!("expiry was refused: {refusal}"))),
         };
         // Set before the effect is taken, which may lower it again: a record whose expiry was postponed may be due earlier.
         let effect = overlay.has_changes().then(|| overlay.into_effect());
@@ -113,10 +113,10 @@ impl State {
         let now_ms = self.meta.log_time_ms;
         if let Some(call) = &proposal.call {
             match self.meta.sessions.look_up(call, &proposal.principal, now_ms) {
-                Known::New => {}
-                Known::Answered(outcome) => return Ok(outcome),
-                Known::Another => return Ok(self.refused(Refusal::NumberUsed { sequence: call.sequence })),
-                Known::Expired => return Ok(Outcome::SessionExpired),
+                CallStatus::New => {}
+                CallStatus::Answered(outcome) => return Ok(outcome),
+                CallStatus::Another => return Ok(self.refused(Refusal::NumberUsed { sequence: call.sequence })),
+                CallStatus::Expired => return Ok(Outcome::SessionExpired),
             }
         }
         let outcome = match &proposal.action {
@@ -155,7 +155,7 @@ impl State {
         applied: &mut Applied,
     ) -> Result<Outcome, Fault> {
         let mut overlay = Overlay::new(&self.meta, &*base, batch.wall_ms);
-        if !overlay.guarded(guards)? {
+        if !overlay.guards_hold(guards)? {
             return Ok(Outcome::Raced);
         }
         let succeeded = overlay.all_hold(&transaction.compares)?;
@@ -163,15 +163,15 @@ impl State {
         let run = |overlay: &mut Overlay<'_, _>| {
             let mut results = Vec::with_capacity(operations.len());
             for operation in operations {
-                results.push(overlay.operate(operation, self.meta.log_time_ms)?);
+                results.push(overlay.execute(operation, self.meta.log_time_ms)?);
             }
             overlay.check_constraints()?;
             Ok(results)
         };
         let results = match run(&mut overlay) {
             Ok(results) => results,
-            Err(Stop::Refused(refusal)) => return Ok(self.refused(refusal)),
-            Err(Stop::Fault(fault)) => return Err(fault),
+            Err(Abort::Refused(refusal)) => return Ok(self.refused(refusal)),
+            Err(Abort::Fault(fault)) => return Err(fault),
         };
         if overlay.has_changes() {
             let effect = overlay.into_effect();
@@ -183,7 +183,7 @@ impl State {
     fn take_effect(
         &mut self,
         base: &mut impl Base,
-        effect: self::commit::Effect,
+        effect: commit::Effect,
         applied: &mut Applied,
     ) -> Result<(), Fault> {
         effect.apply_to(&mut self.meta);
@@ -219,7 +219,7 @@ impl State {
 
 impl<B: Base> Overlay<'_, B> {
     /// Whether the guards hold, that is, whether nothing has changed that the proposal was decided on.
-    fn guarded(&self, guards: &Guards) -> Result<bool, Fault> {
+    fn guards_hold(&self, guards: &Guards) -> Result<bool, Fault> {
         let security = self.scope(ScopeId::new(keyspace::SECURITY, keyspace::NO_SCOPE));
         if security.map_or(0, |scope| scope.account.last_revision) != guards.security_revision {
             return Ok(false);

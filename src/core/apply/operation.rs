@@ -9,7 +9,7 @@ use meshstore_api::{
     },
 };
 
-use super::overlay::{Overlay, Stop, is_record_keyspace};
+use super::overlay::{Abort, Overlay, is_record_keyspace};
 use crate::{
     base::Base,
     constants::{ANSWER_BYTES, DELETES, HISTORY, RANGE_BYTES, RANGE_RECORDS, REPLACED_BYTES},
@@ -19,22 +19,22 @@ use crate::{
 
 impl<B: Base> Overlay<'_, B> {
     /// Executes one operation.
-    pub(crate) fn operate(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Stop> {
+    pub(crate) fn execute(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Abort> {
         let result = self.dispatch(operation, log_time_ms)?;
         self.check_replaced()?;
         Ok(result)
     }
 
-    fn dispatch(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Stop> {
+    fn dispatch(&mut self, operation: &Operation, log_time_ms: u64) -> Result<OperationResult, Abort> {
         match operation {
             Operation::Put { key, put } => self.put(key.clone(), put, log_time_ms),
             Operation::PutStamped { prefix, put } => {
                 let stamped = self.stamped_key(prefix);
                 self.put(stamped, put, log_time_ms)
             }
-            Operation::Add { key, delta, min, max } => self.add(key, *delta, (*min, *max)),
+            Operation::Add { key, delta, min, max } => self.add(key, *delta, *min, *max),
             Operation::Delete { key } => {
-                writable(key)?;
+                check_writable(key)?;
                 Ok(OperationResult::Deleted(self.delete(key)?))
             }
             Operation::DeleteRange { start, end } => self.delete_range(start, end),
@@ -43,21 +43,23 @@ impl<B: Base> Overlay<'_, B> {
             Operation::DropScope { scope } => self.drop_scope(*scope),
             Operation::Get { key } => {
                 let record = self.record(key)?;
-                self.answer(record.as_ref().map_or(0, |record| scope::answer_bytes(key.as_bytes(), record)))?;
+                self.count_result_bytes(
+                    record.as_ref().map_or(0, |record| scope::answer_bytes(key.as_bytes(), record)),
+                )?;
                 Ok(OperationResult::Record(record))
             }
             Operation::Range { start, end, limit } => self.range(start, end, *limit),
             Operation::Referrers { key, limit } => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX).min(RANGE_RECORDS);
                 let found = if limit == 0 { Vec::new() } else { self.referrers(key, limit)? };
-                self.answer(found.iter().map(|(referrer, _)| referrer.as_bytes().len() + 64).sum())?;
+                self.count_result_bytes(found.iter().map(|(referrer, _)| referrer.as_bytes().len() + 64).sum())?;
                 Ok(OperationResult::Keys(found.into_iter().map(|(referrer, _)| referrer).collect()))
             }
         }
     }
 
     /// Counts bytes of results. Refuses a transaction that returns more than fits in memory, or in an answer, at once.
-    fn answer(&mut self, bytes: usize) -> Result<(), Refusal> {
+    fn count_result_bytes(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.answered_bytes += bytes;
         if self.answered_bytes > ANSWER_BYTES { Err(Refusal::AnswerTooLarge) } else { Ok(()) }
     }
@@ -75,7 +77,7 @@ impl<B: Base> Overlay<'_, B> {
         prefix.scope().key(&bytes)
     }
 
-    fn put(&mut self, record_key: Key, put: &Put, log_time_ms: u64) -> Result<OperationResult, Stop> {
+    fn put(&mut self, record_key: Key, put: &Put, log_time_ms: u64) -> Result<OperationResult, Abort> {
         let old = self.writable_record(&record_key)?;
         let record = Record {
             value: put.value.clone(),
@@ -93,7 +95,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(OperationResult::Put { key: record_key, version })
     }
 
-    fn add(&mut self, record_key: &Key, delta: i64, (min, max): (i64, i64)) -> Result<OperationResult, Stop> {
+    fn add(&mut self, record_key: &Key, delta: i64, min: i64, max: i64) -> Result<OperationResult, Abort> {
         let old = self.writable_record(record_key)?;
         let current = match &old {
             None => 0,
@@ -129,9 +131,9 @@ impl<B: Base> Overlay<'_, B> {
         Ok(OperationResult::Sum(sum))
     }
 
-    fn delete_range(&mut self, start: &Key, end: &Bytes) -> Result<OperationResult, Stop> {
-        writable(start)?;
-        self.one_scope(start, end)?;
+    fn delete_range(&mut self, start: &Key, end: &Bytes) -> Result<OperationResult, Abort> {
+        check_writable(start)?;
+        self.check_single_scope(start, end)?;
         let mut keys = Vec::new();
         if self.is_live(start.scope()) {
             self.scan(start.as_bytes(), end, DELETES + 1, |found, _| {
@@ -146,7 +148,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(OperationResult::Deleted(total))
     }
 
-    fn reindex(&mut self, record_key: &Key, entries: &[Entry]) -> Result<OperationResult, Stop> {
+    fn reindex(&mut self, record_key: &Key, entries: &[Entry]) -> Result<OperationResult, Abort> {
         let Some(old) = self.writable_record(record_key)? else { return Ok(OperationResult::Changed(false)) };
         if old.entries == entries {
             return Ok(OperationResult::Changed(false));
@@ -156,7 +158,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(OperationResult::Changed(true))
     }
 
-    fn set_scope(&mut self, scope: ScopeId, settings: ScopeSettings) -> Result<OperationResult, Stop> {
+    fn set_scope(&mut self, scope: ScopeId, settings: ScopeSettings) -> Result<OperationResult, Abort> {
         let settings = ScopeSettings { history: settings.history.min(HISTORY), ..settings };
         if !may_have_scopes(scope.keyspace) {
             return Err(Refusal::ScopeNotNew(scope).into());
@@ -176,7 +178,7 @@ impl<B: Base> Overlay<'_, B> {
         Ok(OperationResult::Changed(true))
     }
 
-    fn drop_scope(&mut self, scope: ScopeId) -> Result<OperationResult, Stop> {
+    fn drop_scope(&mut self, scope: ScopeId) -> Result<OperationResult, Abort> {
         // Derived data is dropped only together with the records that it is derived from.
         if scope::is_permanent(scope) || !may_have_scopes(scope.keyspace) {
             return Err(Refusal::ScopePermanent(scope).into());
@@ -189,16 +191,16 @@ impl<B: Base> Overlay<'_, B> {
             return Err(Refusal::KeyWrittenTwice(written.clone()).into());
         }
         self.scopes.insert(scope, None);
-        for home in scope.derived() {
-            if self.is_live(home) {
-                self.scopes.insert(home, None);
+        for derived_scope in scope.derived() {
+            if self.is_live(derived_scope) {
+                self.scopes.insert(derived_scope, None);
             }
         }
         Ok(OperationResult::Changed(true))
     }
 
-    fn range(&mut self, start: &Key, end: &Bytes, limit: u32) -> Result<OperationResult, Stop> {
-        self.one_scope(start, end)?;
+    fn range(&mut self, start: &Key, end: &Bytes, limit: u32) -> Result<OperationResult, Abort> {
+        self.check_single_scope(start, end)?;
         let limit = usize::try_from(limit).unwrap_or(usize::MAX).min(RANGE_RECORDS);
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -211,14 +213,14 @@ impl<B: Base> Overlay<'_, B> {
                 Ok::<_, Fault>(bytes < RANGE_BYTES)
             })?;
         }
-        self.answer(bytes)?;
+        self.count_result_bytes(bytes)?;
         Ok(OperationResult::Records(records))
     }
 
     /// The current record of a key that is to be written. Refused if the key is not writable, its scope does not exist, or the
     /// transaction has written it already.
-    fn writable_record(&self, record_key: &Key) -> Result<Option<Record>, Stop> {
-        writable(record_key)?;
+    fn writable_record(&self, record_key: &Key) -> Result<Option<Record>, Abort> {
+        check_writable(record_key)?;
         if !self.is_live(record_key.scope()) {
             return Err(Refusal::NoSuchScope(record_key.scope()).into());
         }
@@ -229,7 +231,7 @@ impl<B: Base> Overlay<'_, B> {
     }
 
     /// Refuses a range that is not within a single scope of records.
-    pub(crate) fn one_scope(&self, start: &Key, end: &Bytes) -> Result<(), Refusal> {
+    pub(crate) fn check_single_scope(&self, start: &Key, end: &Bytes) -> Result<(), Refusal> {
         let scope = start.scope();
         let ends_inside = key::scope_of(end) == Some(scope) || key::prefix_end(&scope.prefix()).as_ref() == Some(end);
         if start.is_well_formed() && is_record_keyspace(scope.keyspace) && ends_inside {
@@ -245,7 +247,7 @@ pub(crate) fn may_have_scopes(keyspace: keyspace::Keyspace) -> bool {
     is_record_keyspace(keyspace) || keyspace == keyspace::ENTRIES || keyspace == keyspace::UNIQUE
 }
 
-fn writable(record_key: &Key) -> Result<(), Refusal> {
+fn check_writable(record_key: &Key) -> Result<(), Refusal> {
     if record_key.is_well_formed() && is_record_keyspace(record_key.scope().keyspace) {
         Ok(())
     } else {

@@ -23,20 +23,20 @@ const PAGE: usize = 64;
 
 /// Why a transaction stops early.
 #[derive(Debug)]
-pub(crate) enum Stop {
+pub(crate) enum Abort {
     /// The state does not allow it.
     Refused(Refusal),
     /// The node is broken.
     Fault(Fault),
 }
 
-impl From<Fault> for Stop {
+impl From<Fault> for Abort {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)
     }
 }
 
-impl From<Refusal> for Stop {
+impl From<Refusal> for Abort {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
@@ -44,7 +44,7 @@ impl From<Refusal> for Stop {
 
 /// A record that the transaction has written or deleted.
 #[derive(Clone, Debug)]
-pub(crate) struct Touched {
+pub(crate) struct RecordChange {
     /// Before the transaction.
     pub(crate) old: Option<Record>,
     /// After the transaction.
@@ -55,7 +55,7 @@ pub(crate) struct Touched {
 
 /// A unique entry that was taken over from another record. That record must give it up before the transaction ends.
 #[derive(Clone, Debug)]
-pub(crate) struct Displaced {
+pub(crate) struct DisplacedEntry {
     /// The index.
     pub(crate) index: u32,
     /// The entry key.
@@ -72,12 +72,12 @@ pub(crate) struct Overlay<'a, B> {
     pub(crate) revision: u64,
     pub(crate) wall_ms: u64,
     pub(crate) pairs: BTreeMap<Bytes, Option<Bytes>>,
-    pub(crate) touched: BTreeMap<Key, Touched>,
+    pub(crate) touched: BTreeMap<Key, RecordChange>,
     pub(crate) deltas: BTreeMap<ScopeId, Delta>,
     pub(crate) links: BTreeMap<(ScopeId, ScopeId), i64>,
     pub(crate) scopes: BTreeMap<ScopeId, Option<Scope>>,
     pub(crate) last_scope: u32,
-    pub(crate) displaced: Vec<Displaced>,
+    pub(crate) displaced: Vec<DisplacedEntry>,
     /// Number of deleted records.
     pub(crate) deleted: usize,
     /// Bytes of replaced and deleted records.
@@ -140,7 +140,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        merged(&self.pairs, (start, end), limit, |start, end, limit| self.base.range(start, end, limit))
+        merge_range(&self.pairs, start, end, limit, |start, end, limit| self.base.range(start, end, limit))
     }
 
     /// Calls `visit` with up to `limit` pairs in `start..end`, with the writes of this transaction, until it returns false. Reads
@@ -155,9 +155,9 @@ impl<'a, B: Base> Overlay<'a, B> {
         let mut from = Bytes::copy_from_slice(start);
         let mut left = limit;
         while left > 0 {
-            let asked = left.min(PAGE);
-            let page = self.pairs_in(&from, Some(end), asked)?;
-            left = if page.len() < asked { 0 } else { left - asked };
+            let page_limit = left.min(PAGE);
+            let page = self.pairs_in(&from, Some(end), page_limit)?;
+            left = if page.len() < page_limit { 0 } else { left - page_limit };
             if let Some((last, _)) = page.last() {
                 from = key::successor(last).into();
             }
@@ -176,7 +176,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         if let Some(touched) = self.touched.get(record_key) {
             return Ok(touched.new.clone());
         }
-        let Some(bytes) = self.untouched(record_key)? else { return Ok(None) };
+        let Some(bytes) = self.stored_record(record_key)? else { return Ok(None) };
         stored::decode(record_key.as_bytes(), &bytes).map(Some)
     }
 
@@ -184,11 +184,11 @@ impl<'a, B: Base> Overlay<'a, B> {
     pub(crate) fn exists(&self, record_key: &Key) -> Result<bool, Fault> {
         match self.touched.get(record_key) {
             Some(touched) => Ok(touched.new.is_some()),
-            None => Ok(self.untouched(record_key)?.is_some()),
+            None => Ok(self.stored_record(record_key)?.is_some()),
         }
     }
 
-    fn untouched(&self, record_key: &Key) -> Result<Option<Bytes>, Fault> {
+    fn stored_record(&self, record_key: &Key) -> Result<Option<Bytes>, Fault> {
         let scope = record_key.scope();
         if is_record_keyspace(scope.keyspace) && self.is_live(scope) {
             self.base.get(record_key.as_bytes())
@@ -204,7 +204,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         old: Option<Record>,
         new: Option<Record>,
         visible: bool,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Abort> {
         if self.touched.contains_key(record_key) {
             return Err(Refusal::KeyWrittenTwice(record_key.clone()).into());
         }
@@ -232,13 +232,13 @@ impl<'a, B: Base> Overlay<'a, B> {
         delta.visible |= visible;
         let (stored, new) = new.map(stored::encode_shared).unzip();
         self.pairs.insert(record_key.as_bytes().clone(), stored);
-        self.touched.insert(record_key.clone(), Touched { old, new, visible });
+        self.touched.insert(record_key.clone(), RecordChange { old, new, visible });
         Ok(())
     }
 
     fn replace_derived(&mut self, record_key: &Key, old: Option<&Record>, new: Option<&Record>) -> Result<(), Fault> {
         for reference in new.iter().flat_map(|record| &record.references) {
-            self.open_home(reference.key.scope(), derived::referrers_scope(reference.key.scope()));
+            self.ensure_derived_scope(reference.key.scope(), derived::referrers_scope(reference.key.scope()));
         }
         let before = old.map(|record| derived::pairs(record_key, record)).unwrap_or_default();
         let after = new.map(|record| derived::pairs(record_key, record)).unwrap_or_default();
@@ -279,7 +279,7 @@ impl<'a, B: Base> Overlay<'a, B> {
         self.pairs.insert(pair_key.clone(), new.cloned());
     }
 
-    fn replace_unique(&mut self, record_key: &Key, old: Option<&Record>, new: Option<&Record>) -> Result<(), Stop> {
+    fn replace_unique(&mut self, record_key: &Key, old: Option<&Record>, new: Option<&Record>) -> Result<(), Abort> {
         for entry in old.iter().flat_map(|record| &record.entries).filter(|entry| entry.unique) {
             let slot = derived::unique_slot(entry.scope, &entry.key);
             let Some(value) = self.pair(&slot)? else { continue };
@@ -295,7 +295,7 @@ impl<'a, B: Base> Overlay<'a, B> {
             let before = self.pair(&slot)?;
             let owner = before.as_ref().and_then(derived::parse_unique_owner);
             if let Some(owner) = owner.filter(|owner| owner != record_key) {
-                self.displaced.push(Displaced { index: entry.scope, entry_key: entry.key.clone(), owner });
+                self.displaced.push(DisplacedEntry { index: entry.scope, entry_key: entry.key.clone(), owner });
             }
             let value = derived::unique_value(record_key, &entry.payload);
             self.set_derived(&slot, before.as_ref(), Some(&value));
@@ -307,22 +307,23 @@ impl<'a, B: Base> Overlay<'a, B> {
     /// the oldest versions above the limit. Markers do not count towards the limit, and are dropped with the version that they
     /// ended.
     fn keep_history(&mut self, record_key: &Key, old: Option<&Record>, deleted: bool) -> Result<(), Fault> {
-        let (Some(old), Some(scope)) = (old, self.scope(record_key.scope())) else { return Ok(()) };
+        let Some(old) = old else { return Ok(()) };
+        let Some(scope) = self.scope(record_key.scope()) else { return Ok(()) };
         let keep = scope.settings.history.min(HISTORY) as usize;
-        let home = derived::history_scope(record_key.scope());
-        let kept_before = self.scope(home).is_some_and(|home| home.account.count > 0);
-        if keep == 0 && !kept_before {
+        let derived_scope = derived::history_scope(record_key.scope());
+        let has_history = self.scope(derived_scope).is_some_and(|derived_scope| derived_scope.account.count > 0);
+        if keep == 0 && !has_history {
             return Ok(());
         }
-        self.open_home(record_key.scope(), home);
+        self.ensure_derived_scope(record_key.scope(), derived_scope);
         self.set_history(&derived::history(record_key, old.mod_revision), None, Some(old))?;
         if deleted {
             let deletion = derived::deletion(self.revision, self.wall_ms);
             self.set_history(&derived::history(record_key, self.revision), None, Some(&deletion))?;
         }
         let prefix = derived::history_prefix(record_key);
-        let most = 2 * (HISTORY as usize + 1);
-        let pairs = self.pairs_in(&prefix, key::prefix_end(&prefix).as_deref(), most)?;
+        let max_entries = 2 * (HISTORY as usize + 1);
+        let pairs = self.pairs_in(&prefix, key::prefix_end(&prefix).as_deref(), max_entries)?;
         let all = pairs.into_iter().map(|(pair_key, bytes)| Ok((stored::decode(&pair_key, &bytes)?, pair_key)));
         let all = all.collect::<Result<Vec<_>, Fault>>()?;
         let mut excess = all.iter().filter(|(version, _)| !derived::is_deletion(version)).count().saturating_sub(keep);
@@ -339,12 +340,12 @@ impl<'a, B: Base> Overlay<'a, B> {
         Ok(())
     }
 
-    /// Creates the scope for data derived from the records of scope `of`, unless it exists. It is dropped together with `of`.
-    fn open_home(&mut self, of: ScopeId, home: ScopeId) {
-        if !self.is_live(home)
-            && let Some(scope) = self.scope(of)
+    /// Creates the scope for data derived from the records of scope `parent`, unless it exists. It is dropped with `parent`.
+    fn ensure_derived_scope(&mut self, parent: ScopeId, derived_scope: ScopeId) {
+        if !self.is_live(derived_scope)
+            && let Some(scope) = self.scope(parent)
         {
-            self.scopes.insert(home, Some(Scope { incarnation: scope.incarnation, ..Scope::default() }));
+            self.scopes.insert(derived_scope, Some(Scope { incarnation: scope.incarnation, ..Scope::default() }));
         }
     }
 
@@ -364,9 +365,10 @@ impl<'a, B: Base> Overlay<'a, B> {
 }
 
 /// Up to `limit` pairs in `start..end`: those that `range` returns, overlaid with pending writes.
-pub(crate) fn merged<E>(
+pub(crate) fn merge_range<E>(
     pending: &BTreeMap<Bytes, Option<Bytes>>,
-    (start, end): (&[u8], Option<&[u8]>),
+    start: &[u8],
+    end: Option<&[u8]>,
     limit: usize,
     mut range: impl FnMut(&[u8], Option<&[u8]>, usize) -> Result<Vec<(Bytes, Bytes)>, E>,
 ) -> Result<Vec<(Bytes, Bytes)>, E> {

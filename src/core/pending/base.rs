@@ -12,43 +12,45 @@ use meshstore_api::{
     model::{Entry, Key, Record, Reference, ReferenceMode, ScopeId, key, keyspace, transaction::Operation},
 };
 
-use crate::{apply::overlay::merged, base::Base, constants::DELETES, derived, scope, stored, view::Source};
+use crate::{apply::overlay::merge_range, base::Base, constants::DELETES, derived, scope, stored, view::Source};
 
 /// The scopes that the core will need to execute these operations, except for permanent ones.
-pub(super) fn concerned(over: &Over<'_>, operations: &[Operation]) -> Result<BTreeSet<ScopeId>, Fault> {
+pub(super) fn affected_scopes(base: &PendingBase<'_>, operations: &[Operation]) -> Result<BTreeSet<ScopeId>, Fault> {
     let mut found = BTreeSet::new();
     let mut seen = BTreeSet::new();
-    let mut going = VecDeque::new();
+    let mut to_delete = VecDeque::new();
     for operation in operations {
         match operation {
             Operation::Put { key, put } => {
-                of_record(key, &put.entries, &put.references, &mut found);
-                if let Some(old) = over.record(key)? {
-                    of_record(key, &old.entries, &old.references, &mut found);
+                add_record_scopes(key, &put.entries, &put.references, &mut found);
+                if let Some(old) = base.record(key)? {
+                    add_record_scopes(key, &old.entries, &old.references, &mut found);
                 }
                 for entry in put.entries.iter().filter(|entry| entry.unique) {
-                    let taken = over.get(&derived::unique_slot(entry.scope, &entry.key))?;
-                    found.extend(taken.as_ref().and_then(derived::parse_unique_owner).map(|owner| owner.scope()));
+                    let slot = base.get(&derived::unique_slot(entry.scope, &entry.key))?;
+                    found.extend(slot.as_ref().and_then(derived::parse_unique_owner).map(|owner| owner.scope()));
                 }
             }
-            Operation::PutStamped { prefix, put } => of_record(prefix, &put.entries, &put.references, &mut found),
-            Operation::Delete { key } if seen.insert(key.clone()) => going.push_back(key.clone()),
+            Operation::PutStamped { prefix, put } => {
+                add_record_scopes(prefix, &put.entries, &put.references, &mut found)
+            }
+            Operation::Delete { key } if seen.insert(key.clone()) => to_delete.push_back(key.clone()),
             Operation::SetScope { scope, .. } => found.extend([*scope].into_iter().chain(scope.derived())),
             _ => {}
         }
     }
-    while let Some(key) = going.pop_front() {
-        if let Some(old) = over.record(&key)? {
-            of_record(&key, &old.entries, &old.references, &mut found);
+    while let Some(key) = to_delete.pop_front() {
+        if let Some(old) = base.record(&key)? {
+            add_record_scopes(&key, &old.entries, &old.references, &mut found);
         }
         let prefix = derived::referrers_prefix(&key);
-        let referrers = over.range(&prefix, key::prefix_end(&prefix).as_deref(), DELETES + 1)?;
+        let referrers = base.range(&prefix, key::prefix_end(&prefix).as_deref(), DELETES + 1)?;
         for (pair_key, value) in referrers {
             let Some((referrer, mode)) = derived::parse_referrer(&pair_key, &value, prefix.len()) else { continue };
             found.insert(referrer.scope());
             // Beyond this number the core refuses the whole deletion anyway.
             if mode == ReferenceMode::Cascade && seen.len() <= DELETES && seen.insert(referrer.clone()) {
-                going.push_back(referrer);
+                to_delete.push_back(referrer);
             }
         }
     }
@@ -56,7 +58,7 @@ pub(super) fn concerned(over: &Over<'_>, operations: &[Operation]) -> Result<BTr
     Ok(found)
 }
 
-fn of_record(key: &Key, entries: &[Entry], references: &[Reference], into: &mut BTreeSet<ScopeId>) {
+fn add_record_scopes(key: &Key, entries: &[Entry], references: &[Reference], into: &mut BTreeSet<ScopeId>) {
     into.insert(key.scope());
     into.extend(key.scope().derived());
     for entry in entries {
@@ -69,15 +71,15 @@ fn of_record(key: &Key, entries: &[Entry], references: &[Reference], into: &mut 
 }
 
 /// A source with pairs on top, as a [`Base`] for the core.
-pub(super) struct Over<'a> {
+pub(super) struct PendingBase<'a> {
     source: &'a dyn Source,
     pairs: &'a BTreeMap<Bytes, Option<Bytes>>,
     /// The error of a failed read. The core only knows faults, so it is kept here for the caller.
     failed: RefCell<Option<Error>>,
 }
 
-impl<'a> Over<'a> {
-    pub(super) fn of(source: &'a dyn Source, pairs: &'a BTreeMap<Bytes, Option<Bytes>>) -> Self {
+impl<'a> PendingBase<'a> {
+    pub(super) fn new(source: &'a dyn Source, pairs: &'a BTreeMap<Bytes, Option<Bytes>>) -> Self {
         Self { source, pairs, failed: RefCell::default() }
     }
 
@@ -99,7 +101,7 @@ impl<'a> Over<'a> {
     }
 }
 
-impl Base for Over<'_> {
+impl Base for PendingBase<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         match self.pairs.get(key) {
             Some(pending) => Ok(pending.clone()),
@@ -109,7 +111,7 @@ impl Base for Over<'_> {
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
         let range = |start: &[u8], end: Option<&[u8]>, limit| self.source.range(start, end, limit);
-        self.read(merged(self.pairs, (start, end), limit, range))
+        self.read(merge_range(self.pairs, start, end, limit, range))
     }
 
     fn write(&mut self, _revision: u64, _pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault> {

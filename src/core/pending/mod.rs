@@ -1,4 +1,4 @@
-//! The writes of an open transaction, and what a view would show with them.
+//! The writes of an interactive transaction, and what a view would show with them.
 //!
 //! A transaction that stays open must be able to read its own writes. They are laid over a view as *stored pairs*, below all
 //! layers, so every read works on them, through indexes and older versions as well. The pairs are made by the core's own
@@ -33,20 +33,23 @@ use meshstore_api::{
 };
 use meshstore_store::codec;
 
-use self::base::{Over, concerned};
+use self::base::{PendingBase, affected_scopes};
 use crate::{
-    apply::overlay::{Overlay, Stop},
+    apply::overlay::{Abort, Overlay},
     constants::{DELETES, REPLACED_BYTES},
     meta::Meta,
     scope::Scope,
     view::Source,
 };
 
-/// Looks up scopes; see [`Ground::scopes`].
+#[doc(hidden)] // Released name.
+pub use self::{CommittedState as Ground, StageOutcome as Taken, WriteLimits as Allowed};
+
+/// Looks up scopes; see [`CommittedState::scopes`].
 pub type Scopes<'a> = dyn Fn(&[ScopeId]) -> (u32, Vec<Option<Scope>>) + 'a;
 
 /// The committed state under the pending writes.
-pub struct Ground<'a> {
+pub struct CommittedState<'a> {
     /// The stored pairs of one revision.
     pub source: &'a dyn Source,
     /// Returns the highest scope number assigned so far, and the requested scopes, as far as they exist.
@@ -68,11 +71,11 @@ pub struct Pending {
     pairs: BTreeMap<Bytes, Option<Bytes>>,
     /// The scopes looked up so far, as changed by these writes.
     meta: Meta,
-    asked: BTreeSet<ScopeId>,
+    loaded_scopes: BTreeSet<ScopeId>,
     /// Encoded bytes of the writes.
     bytes: usize,
     /// Bytes of the pairs, which include older versions.
-    held: usize,
+    pair_bytes: usize,
     /// Bytes and number of the records that the commit will replace or delete, as the core counts them.
     replaced: usize,
     deleted: usize,
@@ -83,17 +86,17 @@ const PAIR_BYTES: usize = 64;
 
 /// Limits for new writes.
 #[derive(Clone, Copy)]
-pub struct Allowed<'a> {
+pub struct WriteLimits<'a> {
     /// Most encoded bytes of all pending writes together.
     pub bytes: usize,
-    /// Whether the commit can still be guarded on these records, too, which a cascade deletes.
+    /// Called with the records that a cascade would delete. Returns whether the commit has room to guard them, too.
     pub with: &'a dyn Fn(&[Key]) -> bool,
 }
 
 /// The result of adding writes.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Taken {
-    /// They are pending now. With their results, and the records that a cascade deletes with them.
+pub enum StageOutcome {
+    /// The writes were added. Holds their results, and the keys of the records that a cascade deletes with them.
     Taken(Vec<OperationResult>, Vec<Key>),
     /// A guard is false.
     Raced,
@@ -113,9 +116,9 @@ impl Default for Pending {
             scopes: BTreeMap::new(),
             pairs: BTreeMap::new(),
             meta: uncommitted(Meta::default()),
-            asked: BTreeSet::new(),
+            loaded_scopes: BTreeSet::new(),
             bytes: 0,
-            held: 0,
+            pair_bytes: 0,
             replaced: 0,
             deleted: 0,
         }
@@ -145,7 +148,7 @@ impl Pending {
 
     /// Memory used by the resulting pairs, in bytes.
     pub fn held(&self) -> usize {
-        self.held
+        self.pair_bytes
     }
 
     /// Whether a key is written.
@@ -188,33 +191,35 @@ impl Pending {
     }
 
     /// The record of a key, with these writes. Errors: those of the source.
-    pub fn record(&self, ground: &Ground<'_>, key: &Key) -> Result<Option<Record>> {
-        let over = Over::of(ground.source, &self.pairs);
-        over.record(key).map_err(|fault| over.error(fault))
+    pub fn record(&self, committed: &CommittedState<'_>, key: &Key) -> Result<Option<Record>> {
+        let base = PendingBase::new(committed.source, &self.pairs);
+        base.record(key).map_err(|fault| base.error(fault))
     }
 
     /// Whether a compare is true in a state without pending writes. Errors: those of the source.
-    pub fn holds(ground: &Ground<'_>, compare: &Compare) -> Result<bool> {
-        let held = Self::default().take(
-            ground,
-            (std::slice::from_ref(compare), &[]),
+    pub fn holds(committed: &CommittedState<'_>, compare: &Compare) -> Result<bool> {
+        let outcome = Self::default().stage(
+            committed,
+            std::slice::from_ref(compare),
             &[],
-            Allowed { bytes: 0, with: &|_| false },
+            &[],
+            WriteLimits { bytes: 0, with: &|_| false },
         )?;
-        Ok(held != Taken::Raced)
+        Ok(outcome != StageOutcome::Raced)
     }
 
     /// Adds operations, if `guards` and `compares` are true with the pending writes, and everything together can still be
-    /// committed within `allowed`. Otherwise nothing changes.
+    /// committed within `limits`. Otherwise nothing changes.
     ///
-    /// Errors: `Refused` for an operation that cannot be part of an open transaction; those of the source.
-    pub fn take(
+    /// Errors: `Refused` for an operation that cannot be part of an interactive transaction; those of the source.
+    pub fn stage(
         &mut self,
-        ground: &Ground<'_>,
-        (guards, compares): (&[Compare], &[Compare]),
+        committed: &CommittedState<'_>,
+        guards: &[Compare],
+        compares: &[Compare],
         operations: &[Operation],
-        allowed: Allowed<'_>,
-    ) -> Result<Taken> {
+        limits: WriteLimits<'_>,
+    ) -> Result<StageOutcome> {
         let can_wait = |operation: &Operation| {
             matches!(
                 operation,
@@ -228,133 +233,139 @@ impl Pending {
             return Err(Error::Refused("a change of this kind cannot be part of an open transaction".into()));
         }
         let compared = guards.iter().chain(compares).map(Compare::scope).collect();
-        let asked = self.ask(ground, operations, compared)?;
-        let taken = self.take_asked(ground, (guards, compares), operations, allowed);
-        if !matches!(taken, Ok(Taken::Taken(..))) {
+        let loaded_scopes = self.load_scopes(committed, operations, compared)?;
+        let outcome = self.try_stage(committed, guards, compares, operations, limits);
+        if !matches!(outcome, Ok(StageOutcome::Taken(..))) {
             // Nothing was added, so these scopes must be looked up again next time.
-            for scope in asked {
-                self.asked.remove(&scope);
+            for scope in loaded_scopes {
+                self.loaded_scopes.remove(&scope);
                 self.meta.scopes.remove(&scope);
             }
         }
-        taken
+        outcome
     }
 
-    fn take_asked(
+    fn try_stage(
         &mut self,
-        ground: &Ground<'_>,
-        (guards, compares): (&[Compare], &[Compare]),
+        committed: &CommittedState<'_>,
+        guards: &[Compare],
+        compares: &[Compare],
         operations: &[Operation],
-        allowed: Allowed<'_>,
-    ) -> Result<Taken> {
-        let over = Over::of(ground.source, &self.pairs);
-        let mut overlay = Overlay::new(&self.meta, &over, ground.wall_ms);
+        limits: WriteLimits<'_>,
+    ) -> Result<StageOutcome> {
+        let base = PendingBase::new(committed.source, &self.pairs);
+        let mut overlay = Overlay::new(&self.meta, &base, committed.wall_ms);
         overlay.stamped = u32::try_from(self.stamped.len()).unwrap_or(u32::MAX);
-        if !overlay.all_hold(guards).map_err(|fault| over.error(fault))? {
-            return Ok(Taken::Raced);
+        if !overlay.all_hold(guards).map_err(|fault| base.error(fault))? {
+            return Ok(StageOutcome::Raced);
         }
-        if !overlay.all_hold(compares).map_err(|fault| over.error(fault))? {
-            return Ok(Taken::Unmet);
+        if !overlay.all_hold(compares).map_err(|fault| base.error(fault))? {
+            return Ok(StageOutcome::Unmet);
         }
         let results = match run(&mut overlay, operations) {
             Ok(results) => results,
-            Err(Stop::Refused(refusal)) => return Ok(Taken::Refused(refusal)),
-            Err(Stop::Fault(fault)) => return Err(over.error(fault)),
+            Err(Abort::Refused(refusal)) => return Ok(StageOutcome::Refused(refusal)),
+            Err(Abort::Fault(fault)) => return Err(base.error(fault)),
         };
-        let gone: Vec<Key> =
+        let removed: Vec<Key> =
             overlay.touched.iter().filter(|(_, touched)| touched.new.is_none()).map(|(key, _)| key.clone()).collect();
         let replaced = self.replaced + overlay.replaced_bytes;
         let deletions = self.deleted + overlay.deleted;
         let effect = overlay.into_effect();
-        let named = deleted(operations);
-        let with: Vec<Key> = gone.iter().filter(|key| !named.contains(key) && !self.writes(key)).cloned().collect();
-        if let Some(first) = with.first().filter(|_| !(allowed.with)(&with)) {
-            return Ok(Taken::Refused(Refusal::TooManyReferrers(first.clone())));
+        let explicit = explicit_deletes(operations);
+        let cascaded: Vec<Key> =
+            removed.iter().filter(|key| !explicit.contains(key) && !self.writes(key)).cloned().collect();
+        if let Some(first) = cascaded.first().filter(|_| !(limits.with)(&cascaded)) {
+            return Ok(StageOutcome::Refused(Refusal::TooManyReferrers(first.clone())));
         }
-        let again = gone.iter().any(|key| self.writes(key)) || operations.iter().any(|write| self.wrote(write));
-        if again {
-            let mut next = self.unlaid();
-            next.note(operations, gone);
-            if next.bytes > allowed.bytes {
-                return Ok(Taken::TooLarge(next.bytes));
+        let overwrites =
+            removed.iter().any(|key| self.writes(key)) || operations.iter().any(|write| self.overwrites(write));
+        if overwrites {
+            let mut next = self.without_pairs();
+            next.record_writes(operations, removed);
+            if next.bytes > limits.bytes {
+                return Ok(StageOutcome::TooLarge(next.bytes));
             }
-            return Ok(match next.lay(ground)? {
-                Some(refusal) => Taken::Refused(refusal),
+            return Ok(match next.materialize(committed)? {
+                Some(refusal) => StageOutcome::Refused(refusal),
                 None => {
                     *self = next;
-                    Taken::Taken(results, with)
+                    StageOutcome::Taken(results, cascaded)
                 }
             });
         }
-        let bytes = self.bytes + added(operations, &gone);
-        if bytes > allowed.bytes {
-            return Ok(Taken::TooLarge(bytes));
+        let bytes = self.bytes + added_bytes(operations, &removed);
+        if bytes > limits.bytes {
+            return Ok(StageOutcome::TooLarge(bytes));
         }
         if replaced > REPLACED_BYTES {
-            return Ok(Taken::Refused(Refusal::TooManyBytes));
+            return Ok(StageOutcome::Refused(Refusal::TooManyBytes));
         }
-        if let Some(first) = gone.first().filter(|_| deletions > DELETES) {
-            return Ok(Taken::Refused(Refusal::TooManyReferrers(first.clone())));
+        if let Some(first) = removed.first().filter(|_| deletions > DELETES) {
+            return Ok(StageOutcome::Refused(Refusal::TooManyReferrers(first.clone())));
         }
         effect.apply_to(&mut self.meta);
         self.meta.revision = UNCOMMITTED - 1;
-        (self.replaced, self.deleted) = (replaced, deletions);
-        self.hold(effect.pairs);
-        self.note(operations, gone);
-        Ok(Taken::Taken(results, with))
+        self.replaced = replaced;
+        self.deleted = deletions;
+        self.insert_pairs(effect.pairs);
+        self.record_writes(operations, removed);
+        Ok(StageOutcome::Taken(results, cascaded))
     }
 
-    /// The same writes on top of another state, or the refusal if that does not allow them. Errors: those of the source.
-    pub fn laid_over(&self, ground: &Ground<'_>) -> Result<std::result::Result<Self, Refusal>> {
-        let mut laid = self.unlaid();
-        Ok(laid.lay(ground)?.map_or(Ok(laid), Err))
+    /// Replays these writes on another committed state. Returns the refusal if that state does not allow them. Errors: those of
+    /// the source.
+    pub fn laid_over(&self, committed: &CommittedState<'_>) -> Result<std::result::Result<Self, Refusal>> {
+        let mut rebased = self.without_pairs();
+        Ok(rebased.materialize(committed)?.map_or(Ok(rebased), Err))
     }
 
     /// A copy of the writes without the resulting pairs.
-    fn unlaid(&self) -> Self {
+    fn without_pairs(&self) -> Self {
         Self {
             writes: self.writes.clone(),
             stamped: self.stamped.clone(),
             scopes: self.scopes.clone(),
-            asked: self.asked.clone(),
+            loaded_scopes: self.loaded_scopes.clone(),
             bytes: self.bytes,
             ..Self::default()
         }
     }
 
     /// Computes the resulting pairs on top of a state. Returns the refusal if the state does not allow the writes.
-    fn lay(&mut self, ground: &Ground<'_>) -> Result<Option<Refusal>> {
-        let asked = std::mem::take(&mut self.asked);
+    fn materialize(&mut self, committed: &CommittedState<'_>) -> Result<Option<Refusal>> {
+        let loaded_scopes = std::mem::take(&mut self.loaded_scopes);
         let operations = self.operations();
-        self.ask(ground, &operations, asked)?;
+        self.load_scopes(committed, &operations, loaded_scopes)?;
         let nothing = BTreeMap::new();
-        let over = Over::of(ground.source, &nothing);
-        let mut overlay = Overlay::new(&self.meta, &over, ground.wall_ms);
+        let base = PendingBase::new(committed.source, &nothing);
+        let mut overlay = Overlay::new(&self.meta, &base, committed.wall_ms);
         match run(&mut overlay, &operations) {
             Ok(_) => {}
-            Err(Stop::Refused(refusal)) => return Ok(Some(refusal)),
-            Err(Stop::Fault(fault)) => return Err(over.error(fault)),
+            Err(Abort::Refused(refusal)) => return Ok(Some(refusal)),
+            Err(Abort::Fault(fault)) => return Err(base.error(fault)),
         }
-        (self.replaced, self.deleted) = (overlay.replaced_bytes, overlay.deleted);
+        self.replaced = overlay.replaced_bytes;
+        self.deleted = overlay.deleted;
         let effect = overlay.into_effect();
         effect.apply_to(&mut self.meta);
         self.meta.revision = UNCOMMITTED - 1;
-        self.hold(effect.pairs);
+        self.insert_pairs(effect.pairs);
         Ok(None)
     }
 
-    fn hold(&mut self, pairs: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
+    fn insert_pairs(&mut self, pairs: impl IntoIterator<Item = (Bytes, Option<Bytes>)>) {
         let size = |key: &Bytes, value: &Option<Bytes>| key.len() + value.as_ref().map_or(0, Bytes::len) + PAIR_BYTES;
         for (key, value) in pairs {
-            self.held += size(&key, &value);
+            self.pair_bytes += size(&key, &value);
             if let Some(before) = self.pairs.insert(key.clone(), value) {
-                self.held -= size(&key, &before);
+                self.pair_bytes -= size(&key, &before);
             }
         }
     }
 
     /// Whether an operation writes a key again, or changes a scope in which records may already be written.
-    fn wrote(&self, operation: &Operation) -> bool {
+    fn overwrites(&self, operation: &Operation) -> bool {
         match operation {
             Operation::Put { key, .. } | Operation::Delete { key } => self.writes(key),
             Operation::SetScope { scope, .. } => {
@@ -364,7 +375,7 @@ impl Pending {
         }
     }
 
-    fn note(&mut self, operations: &[Operation], gone: Vec<Key>) {
+    fn record_writes(&mut self, operations: &[Operation], removed: Vec<Key>) {
         for operation in operations {
             match operation {
                 Operation::Put { key, .. } | Operation::Delete { key } => self.write(key.clone(), operation.clone()),
@@ -379,7 +390,7 @@ impl Pending {
                 _ => {}
             }
         }
-        for key in gone {
+        for key in removed {
             self.write(key.clone(), Operation::Delete { key });
         }
     }
@@ -391,33 +402,34 @@ impl Pending {
         }
     }
 
-    /// Looks up the scopes that the operations affect, and those in `wanted`, unless that was done before. Returns the new ones.
-    fn ask(
+    /// Looks up the scopes that the operations affect, and those in `ids`, unless that was done before. Returns the new ones.
+    fn load_scopes(
         &mut self,
-        ground: &Ground<'_>,
+        committed: &CommittedState<'_>,
         operations: &[Operation],
-        mut wanted: BTreeSet<ScopeId>,
+        mut ids: BTreeSet<ScopeId>,
     ) -> Result<Vec<ScopeId>> {
-        let over = Over::of(ground.source, &self.pairs);
-        wanted.extend(concerned(&over, operations).map_err(|fault| over.error(fault))?);
-        wanted.retain(|scope| !self.asked.contains(scope));
-        let wanted: Vec<ScopeId> = wanted.into_iter().collect();
-        let (last_scope, found) = (ground.scopes)(&wanted);
+        let base = PendingBase::new(committed.source, &self.pairs);
+        ids.extend(affected_scopes(&base, operations).map_err(|fault| base.error(fault))?);
+        ids.retain(|scope| !self.loaded_scopes.contains(scope));
+        let ids: Vec<ScopeId> = ids.into_iter().collect();
+        let look_up = committed.scopes;
+        let (last_scope, found) = look_up(&ids);
         self.meta.last_scope = self.meta.last_scope.max(last_scope);
-        for (scope, found) in wanted.iter().copied().zip(found) {
-            self.asked.insert(scope);
-            // The ground may be older than the scopes: it may still show an index that was dropped since. Reads of that index
-            // must see these writes, though the commit will write nothing to it.
+        for (scope, found) in ids.iter().copied().zip(found) {
+            self.loaded_scopes.insert(scope);
+            // The committed view may be older than the scopes: it may still show an index that was dropped since. Reads of that
+            // index must see these writes, though the commit will write nothing to it.
             let dropped = matches!(scope.keyspace, keyspace::ENTRIES | keyspace::UNIQUE) && scope.scope <= last_scope;
             let found = found.or_else(|| dropped.then(Scope::default));
             self.meta.scopes.extend(found.map(|found| (scope, found)));
         }
-        Ok(wanted)
+        Ok(ids)
     }
 }
 
 /// The records that the operations delete explicitly.
-fn deleted(operations: &[Operation]) -> BTreeSet<&Key> {
+fn explicit_deletes(operations: &[Operation]) -> BTreeSet<&Key> {
     let keys = operations.iter().filter_map(|operation| match operation {
         Operation::Delete { key } => Some(key),
         _ => None,
@@ -426,15 +438,15 @@ fn deleted(operations: &[Operation]) -> BTreeSet<&Key> {
 }
 
 /// Encoded bytes of operations, and of the deletions that a cascade adds.
-fn added(operations: &[Operation], gone: &[Key]) -> usize {
-    let deleted = deleted(operations);
-    let with = gone.iter().filter(|key| !deleted.contains(key));
-    let with = with.map(|key| codec::payload_len(&Operation::Delete { key: key.clone() }));
-    operations.iter().map(codec::payload_len).sum::<usize>() + with.sum::<usize>()
+fn added_bytes(operations: &[Operation], removed: &[Key]) -> usize {
+    let deleted = explicit_deletes(operations);
+    let cascaded = removed.iter().filter(|key| !deleted.contains(key));
+    let cascaded = cascaded.map(|key| codec::payload_len(&Operation::Delete { key: key.clone() }));
+    operations.iter().map(codec::payload_len).sum::<usize>() + cascaded.sum::<usize>()
 }
 
-fn run(overlay: &mut Overlay<'_, Over<'_>>, operations: &[Operation]) -> Result<Vec<OperationResult>, Stop> {
-    let results = operations.iter().map(|operation| overlay.operate(operation, 0)).collect::<Result<_, _>>()?;
+fn run(overlay: &mut Overlay<'_, PendingBase<'_>>, operations: &[Operation]) -> Result<Vec<OperationResult>, Abort> {
+    let results = operations.iter().map(|operation| overlay.execute(operation, 0)).collect::<Result<_, _>>()?;
     overlay.check_constraints()?;
     Ok(results)
 }

@@ -2,7 +2,7 @@
 //!
 //! `consensus` is the handle that the rest of the node uses, `state_machine` applies the log. `log` is the write-ahead log.
 //! `network` is the calling side of the connections between nodes, `peer` the called side. `types` and `wire` have the frozen
-//! forms of entries and messages.
+//! forms of entries and messages. `monitor` keeps what nodes learn about each other on the way.
 //!
 //! * No other module names openraft, and openraft's own types are never serialised: we use an alpha version, whose types may
 //!   change between releases. (0.9, the stable line, waits for the disk once for each client write, so it cannot group
@@ -11,6 +11,7 @@
 //! * Votes and entries go through one writer, in order. Nothing is reported as durable before it is synced, and the first
 //!   write or sync that fails ends the log.
 
+mod compat;
 pub mod consensus;
 pub mod log;
 pub mod monitor;

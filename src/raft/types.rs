@@ -200,7 +200,9 @@ impl RaftEntry for LogEntry {
     }
 
     fn set_log_id(&mut self, new: LogId) {
-        (self.term, self.index, self.sealed) = (new.leader_id, new.index, None);
+        self.term = new.leader_id;
+        self.index = new.index;
+        self.sealed = None;
     }
 
     fn get_membership(&self) -> Option<Membership> {

@@ -11,7 +11,7 @@ use openraft::{
     entry::RaftEntry,
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        TransferLeaderResponse,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -25,17 +25,20 @@ use crate::{
     },
 };
 
+#[doc(hidden)] // Released name.
+pub use self::{VoteRequest as Ballot, VoteResponse as Balloted};
+
 /// openraft's request to append.
 pub type Append = AppendEntriesRequest<TypeConfig>;
-/// openraft's answer to it.
+/// openraft's response to an append.
 pub type Appended = AppendEntriesResponse<TypeConfig>;
 /// openraft's request for a vote, or a pre-vote.
-pub type Ballot = VoteRequest<TypeConfig>;
-/// openraft's answer to it.
-pub type Balloted = VoteResponse<TypeConfig>;
+pub type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
+/// openraft's response to a vote or a pre-vote.
+pub type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 /// openraft's request to take over the lead.
 pub type Transfer = TransferLeaderRequest<TypeConfig>;
-/// openraft's answer to it.
+/// openraft's response to a leadership transfer.
 pub type Transferred = TransferLeaderResponse<TypeConfig>;
 /// openraft's description of a snapshot: its last position and its membership.
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, NodeId, Member>;
@@ -92,7 +95,7 @@ pub struct SnapshotHead {
 ///
 /// Errors: it belongs to another call.
 pub fn answers(call: u64, answered: u64) -> Result<(), DecodeError> {
-    if answered == 0 || answered == call { Ok(()) } else { Err(other("the answer to this call")) }
+    if answered == 0 || answered == call { Ok(()) } else { Err(mismatch("the answer to this call")) }
 }
 
 /// Checksum of a read index and the call that it answers.
@@ -107,25 +110,25 @@ pub fn open_read_index(call: u64, answer: v1::ReadIndexResponse) -> Result<u64, 
     let v1::ReadIndexResponse { index, call: answered, crc32c } = answer;
     // Older programs send neither.
     if (answered, crc32c) != (0, 0) && (answered, crc32c) != (call, read_index_sum(index, call)) {
-        return Err(other("the answer to this call"));
+        return Err(mismatch("the answer to this call"));
     }
     Ok(index)
 }
 
-/// Checksum of the answer to a question, and of the question as it arrived.
-pub fn follows_sum(asked: &v1::FollowsRequest, follows: bool) -> u32 {
-    let v1::FollowsRequest { term, leader, call } = asked;
+/// Checksum of a leadership confirmation, which also covers the request as it arrived.
+pub fn follows_sum(request: &v1::FollowsRequest, follows: bool) -> u32 {
+    let v1::FollowsRequest { term, leader, call } = request;
     sum(&[], [*term, *leader, *call, u64::from(follows)].into_iter())
 }
 
-/// Whether a node follows this leader, as it answers this question.
+/// Decodes whether a node confirms the leadership that `request` names.
 ///
 /// Errors: it answers another question, or its checksum is wrong.
-pub fn open_follows(asked: &v1::FollowsRequest, answer: &v1::FollowsResponse) -> Result<bool, DecodeError> {
-    if answer.crc32c == follows_sum(asked, answer.follows) {
+pub fn open_follows(request: &v1::FollowsRequest, answer: &v1::FollowsResponse) -> Result<bool, DecodeError> {
+    if answer.crc32c == follows_sum(request, answer.follows) {
         Ok(answer.follows)
     } else {
-        Err(other("the answer to this call"))
+        Err(mismatch("the answer to this call"))
     }
 }
 
@@ -137,8 +140,8 @@ pub fn state_hash_sum(index: u64, hash: &str) -> u32 {
 /// The hash in an answer about this index; `None` if there is none, or the checksum is wrong.
 pub fn open_state_hash(index: u64, answer: &v1::StateHashResponse) -> Option<u128> {
     let v1::StateHashResponse { hash, crc32c } = answer;
-    let whole = *crc32c == 0 || *crc32c == state_hash_sum(index, hash);
-    from_hex(hash).filter(|_| whole)
+    let is_intact = *crc32c == 0 || *crc32c == state_hash_sum(index, hash);
+    from_hex(hash).filter(|_| is_intact)
 }
 
 /// Encodes an append. Its entries are already encoded: they are the bytes that stand in the log.
@@ -195,17 +198,17 @@ fn sum(bytes: &[u8], numbers: impl Iterator<Item = u64>) -> u32 {
 }
 
 /// Checks a message's checksum. Older programs send neither call number nor checksum.
-fn whole(call: u64, sum: u32, expected: impl FnOnce() -> u32) -> Result<(), DecodeError> {
-    if (call, sum) == (0, 0) || sum == expected() { Ok(()) } else { Err(other("what was sent")) }
+fn verify_checksum(call: u64, sum: u32, expected: impl FnOnce() -> u32) -> Result<(), DecodeError> {
+    if (call, sum) == (0, 0) || sum == expected() { Ok(()) } else { Err(mismatch("what was sent")) }
 }
 
 /// Decodes an append. Verifies the checksum of every entry, and that the entries follow each other.
 ///
 /// Errors: something in it is wrong.
 pub fn open_append(request: v1::AppendRequest) -> Result<Append, DecodeError> {
-    whole(request.call, request.sum, || append_sum(&request))?;
-    let Message::Append { vote, previous, committed } = open(&request.head)? else { return Err(other("an append")) };
-    of_a_leader(vote)?;
+    verify_checksum(request.call, request.sum, || append_sum(&request))?;
+    let Message::Append { vote, previous, committed } = open(&request.head)? else { return Err(mismatch("an append")) };
+    check_leader_vote(vote)?;
     let entries = request.entries.into_iter().map(LogEntry::open).collect::<Result<Vec<_>, _>>()?;
     let before = previous.map(|previous| previous.index);
     let indexes = before.into_iter().chain(entries.iter().map(|entry| RaftEntry::log_id(entry).index));
@@ -214,7 +217,7 @@ pub fn open_append(request: v1::AppendRequest) -> Result<Append, DecodeError> {
         let prev_log_id = previous.map(log_id_of);
         Ok(Append { vote, prev_log_id, entries, leader_commit: committed.map(log_id_of) })
     } else {
-        Err(other("entries that follow each other"))
+        Err(mismatch("entries that follow each other"))
     }
 }
 
@@ -232,7 +235,7 @@ pub fn appended(answer: &Appended) -> Bytes {
 ///
 /// Errors: those of [`open_appended`]; a wrong checksum.
 pub fn open_append_answer(answer: &v1::AppendResponse) -> Result<Appended, DecodeError> {
-    whole(answer.call, answer.sum, || appended_sum(answer))?;
+    verify_checksum(answer.call, answer.sum, || appended_sum(answer))?;
     open_appended(&answer.envelope)
 }
 
@@ -240,7 +243,7 @@ pub fn open_append_answer(answer: &v1::AppendResponse) -> Result<Appended, Decod
 ///
 /// Errors: the bytes are damaged, or another message. So with all functions whose names begin with `open`.
 pub fn open_appended(bytes: &[u8]) -> Result<Appended, DecodeError> {
-    let Message::Appended(answer) = open(bytes)? else { return Err(other("the answer to an append")) };
+    let Message::Appended(answer) = open(bytes)? else { return Err(mismatch("the answer to an append")) };
     Ok(match answer {
         AppendAnswer::Success => Appended::Success,
         AppendAnswer::Partial(position) => Appended::PartialSuccess(position.map(log_id_of)),
@@ -250,7 +253,7 @@ pub fn open_appended(bytes: &[u8]) -> Result<Appended, DecodeError> {
 }
 
 /// Encodes a request for a vote or a pre-vote.
-pub fn vote(request: &Ballot) -> Bytes {
+pub fn vote(request: &VoteRequest) -> Bytes {
     seal(&Message::Vote {
         vote: request.vote.into(),
         last: request.last_log_id.map(position_of),
@@ -259,13 +262,13 @@ pub fn vote(request: &Ballot) -> Bytes {
 }
 
 /// Decodes a request for a vote.
-pub fn open_vote(bytes: &[u8]) -> Result<Ballot, DecodeError> {
-    let Message::Vote { vote, last, leadership_transfer } = open(bytes)? else { return Err(other("a vote")) };
-    Ok(Ballot { vote: vote.into(), last_log_id: last.map(log_id_of), leadership_transfer })
+pub fn open_vote(bytes: &[u8]) -> Result<VoteRequest, DecodeError> {
+    let Message::Vote { vote, last, leadership_transfer } = open(bytes)? else { return Err(mismatch("a vote")) };
+    Ok(VoteRequest { vote: vote.into(), last_log_id: last.map(log_id_of), leadership_transfer })
 }
 
 /// Encodes the answer to a request for a vote.
-pub fn voted(answer: &Balloted) -> Bytes {
+pub fn voted(answer: &VoteResponse) -> Bytes {
     seal(&Message::Voted {
         vote: answer.vote.into(),
         granted: answer.vote_granted,
@@ -274,9 +277,9 @@ pub fn voted(answer: &Balloted) -> Bytes {
 }
 
 /// Decodes the answer to a request for a vote.
-pub fn open_voted(bytes: &[u8]) -> Result<Balloted, DecodeError> {
-    let Message::Voted { vote, granted, last } = open(bytes)? else { return Err(other("the answer to a vote")) };
-    Ok(Balloted { vote: vote.into(), vote_granted: granted, last_log_id: last.map(log_id_of) })
+pub fn open_voted(bytes: &[u8]) -> Result<VoteResponse, DecodeError> {
+    let Message::Voted { vote, granted, last } = open(bytes)? else { return Err(mismatch("the answer to a vote")) };
+    Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: last.map(log_id_of) })
 }
 
 /// Encodes a request to take over the lead.
@@ -290,7 +293,7 @@ pub fn transfer(request: &Transfer) -> Bytes {
 
 /// Decodes a request to take over the lead.
 pub fn open_transfer(bytes: &[u8]) -> Result<Transfer, DecodeError> {
-    let Message::Transfer { from, to, last } = open(bytes)? else { return Err(other("a transfer")) };
+    let Message::Transfer { from, to, last } = open(bytes)? else { return Err(mismatch("a transfer")) };
     Ok(Transfer::new(from.into(), to, last.map(log_id_of)))
 }
 
@@ -309,7 +312,7 @@ pub fn transferred(answer: &Transferred) -> Bytes {
 
 /// Decodes the answer to a request to take over the lead.
 pub fn open_transferred(bytes: &[u8]) -> Result<Transferred, DecodeError> {
-    let Message::Transferred(answer) = open(bytes)? else { return Err(other("the answer to a transfer")) };
+    let Message::Transferred(answer) = open(bytes)? else { return Err(mismatch("the answer to a transfer")) };
     Ok(match answer {
         TransferAnswer::Accepted => Ok(()),
         TransferAnswer::VoteChanged { expected, actual } => {
@@ -336,7 +339,7 @@ fn seal_head(vote: StoredVote, transfer: u64, meta: &SnapshotMeta) -> Bytes {
 /// Errors: also if no leader can have sent it. openraft would panic at such a snapshot.
 pub fn open_snapshot(bytes: &[u8]) -> Result<SnapshotHead, DecodeError> {
     open_head(bytes, |vote, last| {
-        of_a_leader(vote)?;
+        check_leader_vote(vote)?;
         if last.is_some_and(|last| last.term > vote.term) {
             return Err(DecodeError::Payload("the snapshot is of a later term than its sender's".into()));
         }
@@ -350,7 +353,7 @@ fn open_head(
     check: impl FnOnce(StoredVote, Option<Position>) -> Result<(), DecodeError>,
 ) -> Result<SnapshotHead, DecodeError> {
     let Message::Snapshot { vote, transfer, last, membership } = open(bytes)? else {
-        return Err(other("the head of a snapshot"));
+        return Err(mismatch("the head of a snapshot"));
     };
     check(vote, last)?;
     let last_membership = membership_at_from_stored(membership)?;
@@ -376,7 +379,7 @@ pub fn installed(answer: &Installed) -> Bytes {
 
 /// Decodes the answer to a snapshot.
 pub fn open_installed(bytes: &[u8]) -> Result<Installed, DecodeError> {
-    let Message::Installed { vote } = open(bytes)? else { return Err(other("the answer to a snapshot")) };
+    let Message::Installed { vote } = open(bytes)? else { return Err(mismatch("the answer to a snapshot")) };
     Ok(Installed { vote: vote.into() })
 }
 
@@ -387,18 +390,18 @@ pub fn write(transaction: Transaction) -> Bytes {
 
 /// Decodes a transaction that another node asks this leader to propose.
 pub fn open_write(bytes: &[u8]) -> Result<Transaction, DecodeError> {
-    let Message::Write(transaction) = open(bytes)? else { return Err(other("something to write")) };
+    let Message::Write(transaction) = open(bytes)? else { return Err(mismatch("something to write")) };
     Ok(transaction)
 }
 
-/// Encodes the answer that such a transaction was applied.
+/// Encodes the answer that a forwarded transaction was applied.
 pub fn written() -> Bytes {
     seal(&Message::Written)
 }
 
-/// Decodes the answer that such a transaction was applied.
+/// Decodes the answer that a forwarded transaction was applied.
 pub fn open_written(bytes: &[u8]) -> Result<(), DecodeError> {
-    let Message::Written = open(bytes)? else { return Err(other("that something was written")) };
+    let Message::Written = open(bytes)? else { return Err(mismatch("that something was written")) };
     Ok(())
 }
 
@@ -411,13 +414,13 @@ fn open(bytes: &[u8]) -> Result<Message, DecodeError> {
 }
 
 /// openraft asserts that only leaders append, and would panic. So this is checked here.
-fn of_a_leader(vote: StoredVote) -> Result<(), DecodeError> {
+fn check_leader_vote(vote: StoredVote) -> Result<(), DecodeError> {
     let refuse =
         || DecodeError::Payload(format!("no quorum has made node {} the leader of term {}", vote.node, vote.term));
     vote.committed.then_some(()).ok_or_else(refuse)
 }
 
-fn other(expected: &str) -> DecodeError {
+fn mismatch(expected: &str) -> DecodeError {
     DecodeError::Payload(format!("it is not {expected}"))
 }
 
@@ -601,9 +604,9 @@ mod tests {
         fn votes_and_transfers_come_out_as_they_went_in(
             ballot in votes(), last in ids(), flag in any::<bool>(), to in any::<u64>(), actual in ids()
         ) {
-            let request = Ballot { vote: ballot, last_log_id: last, leadership_transfer: flag };
+            let request = VoteRequest { vote: ballot, last_log_id: last, leadership_transfer: flag };
             prop_assert_eq!(open_vote(&vote(&request)).unwrap(), request);
-            let answer = Balloted { vote: ballot, vote_granted: flag, last_log_id: last };
+            let answer = VoteResponse { vote: ballot, vote_granted: flag, last_log_id: last };
             prop_assert_eq!(open_voted(&voted(&answer)).unwrap(), answer);
             let request = Transfer::new(ballot, to, last);
             prop_assert_eq!(open_transfer(&transfer(&request)).unwrap(), request);
@@ -647,7 +650,8 @@ mod tests {
     fn an_append_is_taken_as_it_was_sent_or_not_at_all() {
         use prost::Message as _;
         let mut request = after_two((3..6).map(plain).collect());
-        (request.echo, request.call) = (Some(pulse(9_000)), 5);
+        request.echo = Some(pulse(9_000));
+        request.call = 5;
         set_lead(&mut request, Some(Lead { quorum_age_ms: 40, applied_index: 2 }));
         request.sum = append_sum(&request);
         assert!(open_append(request.clone()).is_ok());

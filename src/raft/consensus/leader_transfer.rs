@@ -11,11 +11,11 @@ use openraft::{RaftMetrics, RaftState, ServerState};
 use super::{Consensus, Leadership};
 use crate::{
     types::{NodeId, StoredVote, TypeConfig},
-    wire::Ballot,
+    wire::VoteRequest,
 };
 
 /// How long the waits below take at most: until a leader is known, or until another node has taken over.
-const HAND_OVER: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Consensus {
     /// On the leader: [`furthest_voter`](super::RaftStatus::furthest_voter). If no eligible voter is known to be close
@@ -32,13 +32,13 @@ impl Consensus {
                 self.changed(&mut watch).await.ok()?;
             }
         };
-        tokio::time::timeout(HAND_OVER, found).await.ok().flatten()
+        tokio::time::timeout(TRANSFER_TIMEOUT, found).await.ok().flatten()
     }
 
     /// Asks a member to take the lead, and waits a while until this node no longer has it. Then it gives up the lead in any case.
     pub async fn hand_over(&self, to: NodeId) {
         let Leadership::Me { term } = self.leadership() else { return };
-        self.offered.fetch_max(term, Ordering::AcqRel);
+        self.transfer_term.fetch_max(term, Ordering::AcqRel);
         // Here and below an error means that Raft has stopped.
         let _ = self.raft().trigger().transfer_leader(to).await;
         if !self.is_replaced_in_time(term).await {
@@ -54,7 +54,7 @@ impl Consensus {
         let replaced = move |metrics: &RaftMetrics<TypeConfig>| {
             metrics.state != ServerState::Leader || metrics.current_term > term
         };
-        self.raft().wait(Some(HAND_OVER)).metrics(replaced, "leadership handed over").await.is_ok()
+        self.raft().wait(Some(TRANSFER_TIMEOUT)).metrics(replaced, "leadership handed over").await.is_ok()
     }
 
     /// openraft has no call for stepping down. So this node votes for its successor in the next term, as if that had asked. Such a
@@ -63,12 +63,12 @@ impl Consensus {
         let last = |state: &RaftState<TypeConfig>| state.log_ids.last().copied();
         let Ok(last_log_id) = self.raft().with_raft_state(last).await else { return };
         let vote = StoredVote { term: term + 1, node: successor, committed: false }.into();
-        let _ = self.raft().vote(Ballot { vote, last_log_id, leadership_transfer: true }).await;
+        let _ = self.raft().vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
     }
 
     /// Waits a while until it is known who leads.
     pub async fn leader_known(&self) {
         let known = |metrics: &RaftMetrics<TypeConfig>| metrics.current_leader.is_some();
-        let _ = self.raft().wait(Some(HAND_OVER)).metrics(known, "the leader is known").await;
+        let _ = self.raft().wait(Some(TRANSFER_TIMEOUT)).metrics(known, "the leader is known").await;
     }
 }

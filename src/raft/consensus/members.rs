@@ -101,12 +101,12 @@ impl Consensus {
     }
 
     async fn change(&self, changes: Changes, retain: bool) -> Result<()> {
-        self.raft().change_membership(changes, retain).await.map(drop).map_err(answer)
+        self.raft().change_membership(changes, retain).await.map(drop).map_err(change_error)
     }
 }
 
-/// What the caller is told if a change fails.
-fn answer(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
+/// Translates openraft's error for a membership change.
+fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
     let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
     match error {
         RaftError::Fatal(Fatal::Stopped) => Error::Unknown("the node stopped before it answered".into()),

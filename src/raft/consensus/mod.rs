@@ -29,7 +29,7 @@ use openraft::{
     impls::OneshotResponder,
 };
 
-use self::{quorum_wait::NO_QUORUM, runtime::PATIENCE, vote_hold::VoteHold};
+use self::{quorum_wait::NO_QUORUM, runtime::MIN_RPC_TIMEOUT, vote_hold::VoteHold};
 use crate::{
     log::adapter::LogStore,
     monitor::{
@@ -51,7 +51,7 @@ pub struct Timing {
     pub heartbeat_ms: u64,
     /// Least time without a leader before a follower asks for votes, in milliseconds.
     pub election_min_ms: u64,
-    /// Greatest such time, in milliseconds.
+    /// Upper bound of the election timeout, in milliseconds.
     pub election_max_ms: u64,
     /// How many entries that a snapshot covers stay in the log.
     pub keep_entries: u64,
@@ -65,7 +65,7 @@ pub struct Consensus {
     followers: Arc<Followers>,
     hold: VoteHold,
     /// The last term in which this node has asked another to take the lead.
-    pub(crate) offered: Arc<AtomicU64>,
+    transfer_term: Arc<AtomicU64>,
 }
 
 /// Who leads, as far as this node knows.
@@ -109,7 +109,7 @@ pub struct RaftStatus {
 }
 
 /// A voter that lacks at most this many entries may be given the lead: it catches up in a moment.
-const NEAR: u64 = 1_000;
+const MAX_TRANSFER_LAG: u64 = 1_000;
 
 impl RaftStatus {
     /// On the leader: the eligible voter with the most complete log; `None` if all of them are far behind. From the moment
@@ -118,7 +118,7 @@ impl RaftStatus {
     pub fn furthest_voter(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let voters = self.members.iter().filter(|(id, _, voter)| *voter && eligible(*id));
         let known = voters.filter_map(|(id, ..)| Some((*self.matched.get(id)?, *id)));
-        let near = known.filter(|(matched, _)| self.last_log_index.saturating_sub(*matched) <= NEAR);
+        let near = known.filter(|(matched, _)| self.last_log_index.saturating_sub(*matched) <= MAX_TRANSFER_LAG);
         near.max().map(|(_, id)| id)
     }
 }
@@ -126,9 +126,10 @@ impl RaftStatus {
 impl Consensus {
     /// Recovers Raft from log and state. Nothing runs before [`Consensus::run`]. `seed` decides its random
     /// choices (election timeouts).
-    pub async fn build(
+    pub async fn recover(
         node_id: NodeId,
-        (cluster_name, timing): (&str, Timing),
+        cluster_name: &str,
+        timing: Timing,
         seed: u64,
         log: LogStore,
         machine: Machine,
@@ -162,7 +163,7 @@ impl Consensus {
         let build = Raft::build(node_id, Arc::new(config), network, log, machine);
         let raft = Runtime::scope(seed, build).await;
         let raft = raft.map_err(|fatal| Fault::new(format!("Raft cannot start from what is on disk: {fatal}")))?;
-        Ok(Self { raft, node_id, followers, hold, offered: Arc::default() })
+        Ok(Self { raft, node_id, followers, hold, transfer_term: Arc::default() })
     }
 
     /// Starts the tasks of Raft on the current runtime.
@@ -176,7 +177,7 @@ impl Consensus {
         self.raft.runtime_config().elect(stands);
     }
 
-    /// For whom this node votes just after its start.
+    /// The restriction on this node's votes just after its start.
     pub fn hold(&self) -> VoteHold {
         self.hold
     }
@@ -234,10 +235,10 @@ impl Consensus {
     pub async fn read_index(&self) -> Result<u64, Error> {
         let unavailable = |reason: String| Error::Unavailable { reason, leader: None };
         // The previous heartbeat may still be under way, and the next is sent only after its answer.
-        let away = self.quorum_distance().map_or(PATIENCE, |distance| distance * 2);
+        let margin = self.quorum_distance().map_or(MIN_RPC_TIMEOUT, |distance| distance * 2);
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
-        let wanted = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(lease + away);
-        match self.raft.get_read_log_id(wanted).await {
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(lease + margin);
+        match self.raft.get_read_log_id(option).await {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 Err(not_leading(Some(&forward)))
@@ -258,17 +259,18 @@ impl Consensus {
     pub fn leased_index(&self, applied: impl FnOnce() -> Position) -> Option<u64> {
         let lease = Duration::from_millis(self.raft.config().election_timeout_min) * 9 / 10;
         let lease = if sabotage::on(Sabotage::LongLease) { lease * 100 } else { lease };
-        // By a clock that goes on while the machine is suspended.
+        // `lead` measures the quorum's age by a clock that keeps running while the machine is suspended.
         let lead = self.lead(applied)?;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        // openraft votes for another only when this long has passed since the answers that it has seen, which may be fewer.
+        // openraft withholds this node's own vote based on the acknowledgements that it has processed, which may be fewer than
+        // `lead` counts. So the lease must hold by openraft's measure, too.
         let alone = metrics.membership_config.voter_ids().all(|voter| voter == self.node_id);
         let followed = alone || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease);
         // A node that was asked to take the lead may be elected at any time.
-        let offered = self.offered.load(Ordering::Acquire) == metrics.current_term;
+        let is_transferring = self.transfer_term.load(Ordering::Acquire) == metrics.current_term;
         let leads = metrics.state == ServerState::Leader && Duration::from_millis(lead.quorum_age_ms) < lease;
-        (leads && followed && !offered).then_some(lead.applied_index)
+        (leads && followed && !is_transferring).then_some(lead.applied_index)
     }
 
     /// Tells Raft that storage has flushed, which makes a newer snapshot, so that it may purge the log.
@@ -280,22 +282,23 @@ impl Consensus {
     /// On the leader: whether some member lacks entries that would be purged if there was a snapshot up to `index`, so that
     /// it would need that snapshot. Only members that have answered within the last `within` count.
     pub fn holds_up(&self, index: u64, within: Duration) -> bool {
-        self.is_lacked(index.saturating_sub(self.raft.config().max_in_snapshot_log_to_keep), within)
+        self.live_member_lacks(index.saturating_sub(self.raft.config().max_in_snapshot_log_to_keep), within)
     }
 
     /// Purges the log up to `index`, as far as a snapshot covers it, unless a member that has answered within the last `within`
     /// lacks that entry.
     pub async fn purge(&self, index: u64, within: Duration) {
-        if !self.is_lacked(index, within) {
+        if !self.live_member_lacks(index, within) {
             // An error means that Raft has stopped.
             let _ = self.raft.trigger().purge_log(index).await;
         }
     }
 
-    fn is_lacked(&self, needed: u64, within: Duration) -> bool {
+    fn live_member_lacks(&self, needed: u64, within: Duration) -> bool {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        let (Some(replication), Some(heard)) = (&metrics.replication, &metrics.heartbeat) else { return false };
+        let Some(replication) = &metrics.replication else { return false };
+        let Some(heard) = &metrics.heartbeat else { return false };
         replication.iter().any(|(id, matched)| {
             let answers = heard.get(id).and_then(Option::as_ref).is_some_and(|heard| heard.elapsed() <= within);
             answers && matched.as_ref().map_or(0, |matched| matched.index) < needed
@@ -371,23 +374,23 @@ impl Consensus {
 
     /// On the leader: how long ago a quorum last followed it, in milliseconds.
     pub fn quorum_age_ms(&self) -> Option<u64> {
-        self.of_quorum(Followers::quorum_age).map(whole_ms)
+        self.query_followers(Followers::quorum_age).map(whole_ms)
     }
 
     /// How long a quorum takes to answer this node, if it was measured lately.
     pub fn quorum_distance(&self) -> Option<Duration> {
-        self.of_quorum(Followers::quorum_distance)
+        self.query_followers(Followers::quorum_distance)
     }
 
     /// The nearest nodes that are a quorum together with this one, if enough have followed it lately.
     pub fn nearest_quorum(&self) -> Option<BTreeSet<NodeId>> {
-        self.of_quorum(Followers::nearest_quorum)
+        self.query_followers(Followers::nearest_quorum)
     }
 
-    fn of_quorum<T>(&self, ask: impl FnOnce(&Followers, NodeId, &[BTreeSet<NodeId>]) -> T) -> T {
+    fn query_followers<T>(&self, query: impl FnOnce(&Followers, NodeId, &[BTreeSet<NodeId>]) -> T) -> T {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        ask(&self.followers, self.node_id, metrics.membership_config.membership().get_joint_config())
+        query(&self.followers, self.node_id, metrics.membership_config.membership().get_joint_config())
     }
 
     /// The data directory of each member, as the newest membership here has it.
@@ -417,7 +420,7 @@ fn matched(replication: &BTreeMap<NodeId, Option<LogId>>) -> BTreeMap<NodeId, u6
     replication.iter().filter_map(|(id, position)| Some((*id, position.as_ref()?.index))).collect()
 }
 
-/// See [`Consensus::watch`].
+/// A subscription to changes of Raft's state, for [`Consensus::changed`].
 pub struct MetricsWatch(openraft::type_config::alias::WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>);
 
 pub(crate) fn not_leading(forward: Option<&ForwardToLeader<TypeConfig>>) -> Error {

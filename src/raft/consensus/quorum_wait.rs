@@ -16,10 +16,10 @@ use tokio::time::{Instant, timeout_at};
 use super::Consensus;
 use crate::types::TypeConfig;
 
-/// Why openraft has refused such a write. It is certain not to be in the log.
+/// The reason given for a write that openraft refuses because no quorum answers. Such a write is certainly not in the log.
 pub(crate) const NO_QUORUM: &str = "this node is leader, but no quorum answers it in time";
 /// Writes wait until the quorum has been silent for this many of the longest election timeouts.
-const TIMEOUTS: u32 = 4;
+const MAX_SILENT_TIMEOUTS: u32 = 4;
 
 /// Whether a write was refused only because the quorum is silent.
 pub fn is_no_quorum(error: &Error) -> bool {
@@ -33,8 +33,8 @@ impl Consensus {
         let timeout = Duration::from_millis(self.raft().config().election_timeout_max);
         let mut metrics = self.raft().metrics();
         // A leader that was just elected has had no answer yet.
-        let left =
-            silence(&metrics.borrow_watched()).map_or(timeout, |since| (timeout * TIMEOUTS).saturating_sub(since));
+        let left = silence(&metrics.borrow_watched())
+            .map_or(timeout, |since| (timeout * MAX_SILENT_TIMEOUTS).saturating_sub(since));
         let lacks_quorum = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.state == ServerState::Leader && silence(metrics).is_none_or(|since| since >= timeout)
         };

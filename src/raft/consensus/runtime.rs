@@ -13,13 +13,16 @@ use std::{cell::Cell, future::Future, io, time::Duration};
 use openraft_rt::{AsyncRuntime, OptionalSend, deterministic_rng::DeterministicRng, task_local::TaskLocalFuture};
 use openraft_rt_tokio::TokioRuntime;
 
+#[doc(hidden)] // Released name.
+pub use self::MIN_RPC_TIMEOUT as PATIENCE;
+
 /// The shortest time that openraft waits for an answer. If a connection was lost it has to be opened first, which takes three
 /// or four round trips with TLS.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const MIN_RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Seeded = DeterministicRng<TokioRuntime>;
 
-/// See the module's text.
+/// openraft's tokio runtime, with seeded randomness and timeouts of at least [`MIN_RPC_TIMEOUT`].
 #[derive(Debug)]
 pub struct Runtime(Seeded);
 
@@ -60,7 +63,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Seeded::timeout(duration.max(PATIENCE), future)
+        Seeded::timeout(duration.max(MIN_RPC_TIMEOUT), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

@@ -11,15 +11,15 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     types::{NodeId, StoredVote},
-    wire::Ballot,
+    wire::VoteRequest,
 };
 
 /// Whom a restarted node may vote for, and from when on it may vote for others.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct VoteHold(Option<Held>);
+pub struct VoteHold(Option<Restriction>);
 
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct Restriction {
     /// The leader that this node may have followed just before it stopped.
     leader: NodeId,
     until: Instant,
@@ -31,25 +31,26 @@ impl VoteHold {
         // Before a node votes for somebody else, it has heard of no leader for longer than this. So only a vote for an elected
         // leader matters.
         let followed = vote.filter(|vote| vote.committed && vote.node != own);
-        Self(followed.map(|vote| Held { leader: vote.node, until: Instant::now() + time }))
+        Self(followed.map(|vote| Restriction { leader: vote.node, until: Instant::now() + time }))
     }
 
     /// Whether this request must be refused.
-    pub fn refuses(&self, request: &Ballot) -> bool {
-        // A leader that hands over has stopped to count on votes.
-        let held = self.0.filter(|held| !request.leadership_transfer && Instant::now() < held.until);
-        held.is_some_and(|held| StoredVote::from(request.vote).node != held.leader)
+    pub fn refuses(&self, request: &VoteRequest) -> bool {
+        // A leader that transfers leadership no longer relies on its lease.
+        let restriction =
+            self.0.filter(|restriction| !request.leadership_transfer && Instant::now() < restriction.until);
+        restriction.is_some_and(|restriction| StoredVote::from(request.vote).node != restriction.leader)
     }
 
     /// Whether this node may vote for anybody, and so stand for election.
     pub fn is_over(&self) -> bool {
-        self.0.is_none_or(|held| Instant::now() >= held.until)
+        self.0.is_none_or(|restriction| Instant::now() >= restriction.until)
     }
 
     /// Waits until this node may vote for anybody.
     pub async fn ended(&self) {
-        if let Some(held) = &self.0 {
-            sleep_until(held.until).await;
+        if let Some(restriction) = &self.0 {
+            sleep_until(restriction.until).await;
         }
     }
 }
@@ -60,8 +61,8 @@ mod tests {
 
     const TIME: Duration = Duration::from_millis(300);
 
-    fn asks(node: NodeId) -> Ballot {
-        Ballot {
+    fn request_from(node: NodeId) -> VoteRequest {
+        VoteRequest {
             vote: StoredVote { term: 8, node, committed: false }.into(),
             last_log_id: None,
             leadership_transfer: false,
@@ -71,12 +72,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_restarted_node_votes_only_for_the_leader_that_it_followed() {
         let hold = VoteHold::begin(Some(StoredVote { term: 7, node: 1, committed: true }), 2, TIME);
-        assert!(hold.refuses(&asks(3)) && !hold.refuses(&asks(1)));
-        assert!(!hold.refuses(&Ballot { leadership_transfer: true, ..asks(3) }));
+        assert!(hold.refuses(&request_from(3)) && !hold.refuses(&request_from(1)));
+        assert!(!hold.refuses(&VoteRequest { leadership_transfer: true, ..request_from(3) }));
         let begun = Instant::now();
         hold.ended().await;
         assert_eq!(begun.elapsed(), TIME);
-        assert!(!hold.refuses(&asks(3)));
+        assert!(!hold.refuses(&request_from(3)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -84,7 +85,7 @@ mod tests {
         let vote = |node, committed| Some(StoredVote { term: 7, node, committed });
         for vote in [None, vote(2, true), vote(1, false)] {
             let hold = VoteHold::begin(vote, 2, TIME);
-            assert!(!hold.refuses(&asks(3)), "{vote:?}");
+            assert!(!hold.refuses(&request_from(3)), "{vote:?}");
             let begun = Instant::now();
             hold.ended().await;
             assert_eq!(begun.elapsed(), Duration::ZERO);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use meshstore_api::{error::Fault, limits};
-use meshstore_platform::timeline::Begun;
+use meshstore_platform::timeline::StageStart;
 use openraft::{
     OptionalSend,
     entry::RaftEntry,
@@ -35,7 +35,7 @@ impl LogStore {
     }
 }
 
-fn failed(fault: Fault) -> io::Error {
+fn to_io_error(fault: Fault) -> io::Error {
     io::Error::other(fault)
 }
 
@@ -58,14 +58,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<LogEntry>> {
-        self.log.entries(indexes(&range), usize::MAX).map_err(failed)
+        self.log.entries(indexes(&range), usize::MAX).map_err(to_io_error)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         // Entries that are read from disk go to a node that catches up. They are sent in small pieces, so that writers wait
         // less.
         let bytes = if self.log.is_in_memory(start) { limits::APPEND_BYTES } else { limits::CATCH_UP_BYTES };
-        let entries = self.log.entries(start..end, bytes).map_err(failed)?;
+        let entries = self.log.entries(start..end, bytes).map_err(to_io_error)?;
         // openraft purges without waiting for the reader of a stream that it has given up, and would send what is left as if it
         // began at `start`. Given no entries, it sends an empty append, which ends the stream (`network::pipeline`).
         let is_purged = entries.first().is_some_and(|first| first.log_id().index != start);
@@ -90,11 +90,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.log.save_vote((*vote).into()).await.map_err(failed)
+        self.log.save_vote((*vote).into()).await.map_err(to_io_error)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.log.save_committed(committed.map(position_of)).map_err(failed)
+        self.log.save_committed(committed.map(position_of)).map_err(to_io_error)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -112,7 +112,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let last = at(entries.last());
         let _span = tracing::debug_span!("append", %first, %last).entered();
         tracing::debug!("appended to the log");
-        let traced = Begun::now().map(|begun| (self.log.clone(), begun));
+        let traced = StageStart::now().map(|begun| (self.log.clone(), begun));
         let done = move |result: Result<(), Fault>| {
             if result.is_ok() {
                 tracing::debug!(%first, %last, "synced");
@@ -120,16 +120,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                     log.timeline().note(first.index..=last.index, begun);
                 }
             }
-            callback.io_completed(result.map_err(failed));
+            callback.io_completed(result.map_err(to_io_error));
         };
-        self.log.append(entries, done).map_err(failed)
+        self.log.append(entries, done).map_err(to_io_error)
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        self.log.truncate_after(last.map(position_of)).map_err(failed)
+        self.log.truncate_after(last.map(position_of)).map_err(to_io_error)
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.log.purge(position_of(upto)).await.map_err(failed)
+        self.log.purge(position_of(upto)).await.map_err(to_io_error)
     }
 }

@@ -30,16 +30,16 @@ pub(super) struct Batch {
     /// The log's random id.
     pub(super) log: u128,
     /// Where this header or marker stands.
-    pub(super) at: Place,
+    pub(super) at: Location,
     /// Bytes of the records behind it; 0 for a marker.
     pub(super) bytes: u64,
     /// Everything before this was synced when this was written.
-    pub(super) synced: Place,
+    pub(super) synced: Location,
 }
 
 /// An offset in a segment. Ordered as the log is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct Location {
     /// The segment's sequence number.
     pub(super) segment: u64,
     /// The offset in it.
@@ -74,13 +74,13 @@ impl Batch {
     /// Decodes the payload of such an envelope.
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let stored: StoredBatch = codec::decode_payload(payload)?;
-        let place =
-            |segment, offset| Place { segment: u64::from_le_bytes(segment), offset: u64::from_le_bytes(offset) };
+        let location =
+            |segment, offset| Location { segment: u64::from_le_bytes(segment), offset: u64::from_le_bytes(offset) };
         Ok(Self {
             log: u128::from_le_bytes(stored.log),
-            at: place(stored.segment, stored.offset),
+            at: location(stored.segment, stored.offset),
             bytes: u64::from_le_bytes(stored.bytes),
-            synced: place(stored.synced_segment, stored.synced_offset),
+            synced: location(stored.synced_segment, stored.synced_offset),
         })
     }
 }
@@ -137,7 +137,7 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// Removes the entries behind `after`, but none that are purged.
+    /// Removes the entries that follow `after`, but none that are purged.
     pub(super) fn truncate(&mut self, after: Option<Position>) {
         let kept = if index_of(after) < index_of(self.purged) { self.purged } else { after };
         if index_of(kept) < index_of(self.last) {
@@ -175,7 +175,7 @@ pub(super) fn parse_segment_name(name: &str) -> Option<u64> {
 }
 
 /// The first place at or behind `offset` where a batch header fits: it must not cross a sector.
-pub(super) fn header_place(offset: u64) -> u64 {
+pub(super) fn next_header_offset(offset: u64) -> u64 {
     let left = SECTOR - offset % SECTOR;
     if left < BATCH_BYTES { offset + left } else { offset }
 }
@@ -192,9 +192,9 @@ mod tests {
     fn a_batch_header_has_exactly_these_bytes() {
         let batch = Batch {
             log: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
-            at: Place { segment: 3, offset: 512 },
+            at: Location { segment: 3, offset: 512 },
             bytes: 1000,
-            synced: Place { segment: 2, offset: 70_000 },
+            synced: Location { segment: 2, offset: 70_000 },
         };
         let sealed = batch.encode(Kind::LogBatch);
         assert_eq!(sealed.len() as u64, BATCH_BYTES);
@@ -247,9 +247,9 @@ mod tests {
     #[test]
     fn a_header_never_crosses_a_sector() {
         for offset in 0..2 * SECTOR {
-            let place = header_place(offset);
-            assert!(place >= offset && place - offset < BATCH_BYTES);
-            assert_eq!(place / SECTOR, (place + BATCH_BYTES - 1) / SECTOR);
+            let aligned = next_header_offset(offset);
+            assert!(aligned >= offset && aligned - offset < BATCH_BYTES);
+            assert_eq!(aligned / SECTOR, (aligned + BATCH_BYTES - 1) / SECTOR);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Where each entry stands on disk: an offset of four bytes for each, by segment.
+//! The location of each entry on disk: an offset of four bytes for each, by segment.
 
 use std::{
     collections::VecDeque,
@@ -65,7 +65,7 @@ impl Index {
     }
 
     /// Notes that an entry was written to the last segment, whether it can still be read or not.
-    pub(super) fn wrote(&mut self, index: u64) {
+    pub(super) fn note_written(&mut self, index: u64) {
         if let Some(segment) = self.segments.back_mut() {
             segment.highest = segment.highest.max(Some(index));
         }
@@ -74,7 +74,7 @@ impl Index {
     /// Adds an entry in the last segment. It has to follow all others.
     pub(super) fn push(&mut self, index: u64, offset: u64) -> Result<(), Fault> {
         let last = self.segments.iter().rev().find(|segment| !segment.offsets.is_empty()).map(Segment::end);
-        let (Some(segment), Ok(offset)) = (self.segments.back_mut(), u32::try_from(offset)) else {
+        let Some((segment, offset)) = self.segments.back_mut().zip(u32::try_from(offset).ok()) else {
             return Err(Fault::bug(format!("no segment can hold entry {index} at {offset}")));
         };
         if last.is_some_and(|next| next != index) {
@@ -87,7 +87,7 @@ impl Index {
         Ok(())
     }
 
-    /// Forgets the entries behind `last`; `None`: all.
+    /// Forgets the entries after `last`; `None`: all.
     pub(super) fn truncate(&mut self, last: Option<u64>) {
         let kept_end = last.map_or(0, |last| last.saturating_add(1));
         for segment in self.segments.iter_mut().rev().filter(|segment| !segment.offsets.is_empty()) {
@@ -164,7 +164,7 @@ impl Index {
 }
 
 impl Run {
-    /// The index behind its last entry.
+    /// The index after its last entry.
     pub(super) fn end(&self) -> u64 {
         self.first + self.offsets.len() as u64
     }
@@ -178,7 +178,7 @@ impl Run {
 
     /// Reads the entries.
     pub(super) fn read(&self) -> Result<Vec<LogEntry>, Fault> {
-        let (Some(&first), Some(&last)) = (self.offsets.first(), self.offsets.last()) else { return Ok(Vec::new()) };
+        let Some((&first, &last)) = self.offsets.first().zip(self.offsets.last()) else { return Ok(Vec::new()) };
         let header = self.bytes(u64::from(last), HEADER_BYTES)?;
         let length = codec::sealed_len(&header).ok_or_else(|| self.damaged(last, "no entry begins here"))?;
         let bytes = self.bytes(u64::from(first), (last - first) as usize + length)?;
@@ -249,7 +249,7 @@ mod tests {
         for (sequence, range) in (1..).zip(segments) {
             index.add(Segment::new(sequence, format!("{sequence}").into(), Arc::new(NoFile)));
             for at in range.clone() {
-                index.wrote(at);
+                index.note_written(at);
                 index.push(at, (at - range.start) * 100).unwrap();
             }
         }

@@ -19,7 +19,7 @@ pub mod adapter;
 mod format;
 mod index;
 pub mod offline;
-mod reading;
+mod reader;
 mod recovery;
 mod segment;
 mod state;
@@ -48,7 +48,7 @@ use tokio::sync::{oneshot, watch};
 
 use self::{
     format::{Checkpoint, index_of},
-    state::{Done, State, Written},
+    state::{Callback, State, Written},
 };
 use crate::types::{LogEntry, StoredVote};
 
@@ -157,11 +157,11 @@ impl Log {
             current: recovered.current,
             checkpoint: recovered.checkpoint,
             spare: None,
-            lacks_room: false,
+            disk_full: false,
             unmarked: recovered.unmarked,
-            active: environment.clock.monotonic(),
+            last_write_at: environment.clock.monotonic(),
             buffer: Vec::new(),
-            told: Vec::new(),
+            callbacks: Vec::new(),
         };
         let signal = shared.signal.clone();
         Ok((Self(shared), Box::new(writer), signal))
@@ -271,7 +271,7 @@ impl Log {
     /// closed: a crash may lose it, which costs no more than applying some entries again.
     pub fn save_committed(&self, committed: Option<Position>) -> Result<(), Fault> {
         let mut state = self.0.state();
-        state.accepts()?;
+        state.check_open()?;
         state.save_committed(committed);
         if state.idle {
             self.0.signal.raise();
@@ -279,7 +279,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the entries behind `after` (`None`: all). Durable before anything that is appended later.
+    /// Removes the entries that follow `after` (`None`: all). Durable before anything that is appended later.
     pub fn truncate_after(&self, after: Option<Position>) -> Result<(), Fault> {
         self.change(|state| {
             state.truncate(after);
@@ -295,20 +295,20 @@ impl Log {
     /// the last entry (a snapshot was installed) it becomes the log's end. That cannot be done in part, so this waits until
     /// the floor reaches it.
     pub async fn purge(&self, upto: Position) -> Result<(), Fault> {
-        let mut moved = self.0.floor.subscribe();
+        let mut floor_changes = self.0.floor.subscribe();
         loop {
             {
                 let mut state = self.0.state();
-                state.accepts()?;
+                state.check_open()?;
                 if !state.must_wait(upto) {
-                    state.want_purge(upto);
+                    state.request_purge(upto);
                     self.0.signal.raise();
                     return Ok(());
                 }
             }
             // Happens each time a snapshot was received.
             tracing::debug!(%upto, "postponing a purge beyond the end of the log until storage has these entries");
-            if moved.changed().await.is_err() {
+            if floor_changes.changed().await.is_err() {
                 return Err(Fault::bug("the log was closed while it was in use"));
             }
         }
@@ -319,7 +319,7 @@ impl Log {
         let mut state = self.0.state();
         if index_of(state.floor) < Some(floor.index) {
             state.floor = Some(floor);
-            if state.accepts().is_ok() && state.purge_allowed() {
+            if state.check_open().is_ok() && state.purge_allowed() {
                 self.0.signal.raise();
             }
             self.0.floor.send_replace(());
@@ -391,7 +391,7 @@ impl Log {
 
     fn change(&self, change: impl FnOnce(&mut State) -> Result<(), Fault>) -> Result<(), Fault> {
         let mut state = self.0.state();
-        state.accepts()?;
+        state.check_open()?;
         change(&mut state)?;
         drop(state);
         self.0.signal.raise();
@@ -425,14 +425,14 @@ impl Shared {
         }
     }
 
-    /// Ends the log, and tells the reason to all who wait: for the failed batch (`told`), for what is queued, and for the
+    /// Ends the log, and tells the reason to all who wait: for the failed batch (`callbacks`), for what is queued, and for the
     /// close.
-    fn end(&self, fault: &Fault, told: Vec<Done>) {
+    fn end(&self, fault: &Fault, callbacks: Vec<Callback>) {
         let (queued, waiting) = {
             let mut state = self.state();
             (state.end(fault), state.closing.take())
         };
-        for done in told.into_iter().chain(queued) {
+        for done in callbacks.into_iter().chain(queued) {
             done(Err(fault.clone()));
         }
         for sender in waiting.into_iter().flatten() {

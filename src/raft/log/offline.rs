@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use meshstore_api::{error::Fault, limits, model::Position};
-use meshstore_platform::{Environment, disk::read_only::Untouched};
+use meshstore_platform::{Environment, disk::read_only::ReadOnlyDisk};
 
 use super::Log;
 use crate::{
@@ -11,14 +11,17 @@ use crate::{
     types::{NodeId, StoredMembers, StoredVote},
 };
 
+#[doc(hidden)] // Released name.
+pub use self::open_read_only as look;
+
 /// Opens the log in a directory for reading. The files stay as they are: a torn end is ignored, not cut.
 ///
 /// Errors: damage, with file and offset.
-pub fn look(environment: &Environment, directory: &Path) -> Result<Log, Fault> {
-    let disk = Arc::new(Untouched(Arc::clone(&environment.disk)));
-    let untouched = Environment { disk, ..environment.clone() };
+pub fn open_read_only(environment: &Environment, directory: &Path) -> Result<Log, Fault> {
+    let disk = Arc::new(ReadOnlyDisk(Arc::clone(&environment.disk)));
+    let read_only = Environment { disk, ..environment.clone() };
     // Its writer is not started, so nothing can be appended.
-    let (log, _, _) = Log::open(&untouched, directory, log::Options::default())?;
+    let (log, _, _) = Log::open(&read_only, directory, log::Options::default())?;
     Ok(log)
 }
 

@@ -29,13 +29,13 @@ use meshstore_store::codec::{self, DecodeError, Envelope, Kind};
 
 use super::{
     Options,
-    format::{BATCH_BYTES, Checkpoint, SPARE, SegmentHeader, header_place, index_of, parse_segment_name},
+    format::{BATCH_BYTES, Checkpoint, SPARE, SegmentHeader, index_of, next_header_offset, parse_segment_name},
     index::{Index, Segment},
-    reading::{Found, Reading, check_version},
+    reader::{HeaderSlot, SegmentReader, check_version},
     segment::Spare,
     state::position,
     terms::Terms,
-    writer::Current,
+    writer::ActiveSegment,
 };
 use crate::types::LogEntry;
 
@@ -45,7 +45,7 @@ pub(super) struct Recovered {
     pub(super) checkpoint: Checkpoint,
     pub(super) index: Index,
     pub(super) terms: Terms,
-    pub(super) current: Current,
+    pub(super) current: ActiveSegment,
     /// Whether no marker follows the last batch.
     pub(super) unmarked: bool,
 }
@@ -69,7 +69,7 @@ pub(super) fn recover(environment: &Environment, directory: &Path, options: Opti
     }
     segments.sort();
     let Some(((oldest, _), (newest, _))) = segments.first().cloned().zip(segments.last().cloned()) else {
-        return begin(environment, directory, options);
+        return create(environment, directory, options);
     };
     for ((found, path), expected) in segments.iter().zip(oldest..) {
         if expected != *found {
@@ -80,32 +80,32 @@ pub(super) fn recover(environment: &Environment, directory: &Path, options: Opti
     let mut replay = Replay::default();
     let mut files = Vec::new();
     for (sequence, path) in segments {
-        files.push(Opened::open(environment, sequence, path)?);
+        files.push(OpenSegment::open(environment, sequence, path)?);
     }
     let ends = files.iter().skip(1).map(|next| Some(next.header.previous_end)).chain([None]).collect::<Vec<_>>();
     let mut current = None;
     for (file, end) in files.into_iter().zip(ends) {
-        current = Some(replay.segment(file, end)?);
+        current = Some(replay.replay_segment(file, end)?);
     }
     let Some(current) = current else { return Err(Fault::bug(format!("log segment {newest:08} was not read"))) };
     replay.finish(directory, current)
 }
 
-fn begin(environment: &Environment, directory: &Path, options: Options) -> Result<Recovered, Fault> {
+fn create(environment: &Environment, directory: &Path, options: Options) -> Result<Recovered, Fault> {
     let disk = &*environment.disk;
     let log = environment.clock.random();
     let checkpoint = Checkpoint::default();
     let bytes = options.segment_bytes;
     let header = SegmentHeader { log, sequence: 1, bytes, previous_end: 0, checkpoint };
-    let made = Spare::begin(disk, directory, bytes)?.into_segment(disk, directory, &header)?;
+    let created = Spare::begin(disk, directory, bytes)?.into_segment(disk, directory, &header)?;
     let mut index = Index::default();
-    index.add(Segment::new(1, made.path.clone(), made.file.clone()));
-    let current = Current { sequence: 1, path: made.path, file: made.file, bytes, end: made.header_end };
+    index.add(Segment::new(1, created.path.clone(), created.file.clone()));
+    let current = ActiveSegment { sequence: 1, path: created.path, file: created.file, bytes, end: created.header_end };
     Ok(Recovered { log, checkpoint, index, terms: Terms::default(), current, unmarked: false })
 }
 
 /// A segment whose header was read.
-struct Opened {
+struct OpenSegment {
     path: PathBuf,
     file: Arc<dyn File>,
     header: SegmentHeader,
@@ -113,7 +113,7 @@ struct Opened {
     length: u64,
 }
 
-impl Opened {
+impl OpenSegment {
     fn open(environment: &Environment, sequence: u64, path: PathBuf) -> Result<Self, Fault> {
         let failed = |error: std::io::Error| Fault::io("cannot read", &path, &error);
         let file: Arc<dyn File> = Arc::from(environment.disk.open(&path, OpenMode::Write).map_err(failed)?);
@@ -155,7 +155,7 @@ struct Replay {
     index: Index,
     terms: Terms,
     /// The last index in segments that are deleted; lower if the log was truncated since.
-    gone: Option<u64>,
+    last_deleted: Option<u64>,
     /// Whether no marker follows the last batch.
     unmarked: bool,
 }
@@ -163,7 +163,7 @@ struct Replay {
 impl Replay {
     /// Reads one segment. `end` is where it ends, as the header of the next one says. For the last segment it is `None`: its
     /// end has to be found, and is cut if it is torn.
-    fn segment(&mut self, opened: Opened, end: Option<u64>) -> Result<Current, Fault> {
+    fn replay_segment(&mut self, opened: OpenSegment, end: Option<u64>) -> Result<ActiveSegment, Fault> {
         let header = &opened.header;
         if *self.log.get_or_insert(header.log) != header.log {
             return Err(Fault::damaged(&opened.path, 0, "it belongs to another log"));
@@ -173,64 +173,72 @@ impl Replay {
         }
         if self.index.segments() == 0 {
             self.checkpoint = header.checkpoint;
-            self.gone = index_of(header.checkpoint.last);
+            self.last_deleted = index_of(header.checkpoint.last);
         } else if self.checkpoint != header.checkpoint {
             return Err(Fault::damaged(&opened.path, 0, "its header disagrees with the segments before it"));
         }
         self.index.add(Segment::new(header.sequence, opened.path.clone(), opened.file.clone()));
         let bytes = opened.read()?;
-        let mut reading = Reading::new(opened.path.clone(), bytes, header, opened.header_end);
+        let mut reader = SegmentReader::new(opened.path.clone(), bytes, header, opened.header_end);
         self.unmarked = false;
-        let found = self.batches(&mut reading, opened.header_end, end)?;
+        let found = self.replay_batches(&mut reader, opened.header_end, end)?;
         if end.is_none() {
-            reading.make_good(&*opened.file, found)?;
+            reader.repair_end(&*opened.file, found)?;
         }
-        let Opened { path, file, header, length, .. } = opened;
-        Ok(Current { sequence: header.sequence, path, file, bytes: length, end: found })
+        let OpenSegment { path, file, header, length, .. } = opened;
+        Ok(ActiveSegment { sequence: header.sequence, path, file, bytes: length, end: found })
     }
 
     /// Reads batches from `at` on, and returns where they end.
-    fn batches(&mut self, reading: &mut Reading, mut at: u64, end: Option<u64>) -> Result<u64, Fault> {
+    fn replay_batches(&mut self, reader: &mut SegmentReader, mut at: u64, end: Option<u64>) -> Result<u64, Fault> {
         while end.is_none_or(|end| at < end) {
-            let place = header_place(at);
-            let (records, marker) = match reading.header(place)? {
-                Found::Batch { records, marker } => (records, marker),
-                Found::Nothing(what) => return torn(reading, at, (place, place + BATCH_BYTES), end, &what),
+            let header_offset = next_header_offset(at);
+            let (records, marker) = match reader.header(header_offset)? {
+                HeaderSlot::Batch { records, marker } => (records, marker),
+                HeaderSlot::Unreadable(what) => {
+                    return end_if_torn(reader, at, header_offset..header_offset + BATCH_BYTES, end, &what);
+                }
             };
             // A batch counts wholly or not at all, so all of it is checked before any record is taken.
-            if let Err((offset, what)) = reading.check(&records)? {
-                return torn(reading, at, (offset, records.end), end, &what);
+            if let Err((offset, what)) = reader.check(&records)? {
+                return end_if_torn(reader, at, offset..records.end, end, &what);
             }
             at = records.end;
-            self.take(reading, records)?;
+            self.replay_records(reader, records)?;
             self.unmarked = !marker;
         }
         if end.is_some_and(|end| at != end) {
-            return Err(reading.damaged(at, "a batch extends beyond the end of the segment"));
+            return Err(reader.damaged(at, "a batch extends beyond the end of the segment"));
         }
         Ok(at)
     }
 
-    fn take(&mut self, reading: &Reading, records: Range<u64>) -> Result<(), Fault> {
+    fn replay_records(&mut self, reader: &SegmentReader, records: Range<u64>) -> Result<(), Fault> {
         let mut at = records.start;
         while at < records.end {
-            let (envelope, length) = reading.open(at).map_err(|error| reading.damaged(at, error))?;
-            let taken = self.record(reading, at, &envelope, length);
-            taken.map_err(|what| reading.damaged(at, what))?;
+            let (envelope, length) = reader.open(at).map_err(|error| reader.damaged(at, error))?;
+            let replayed = self.replay_record(reader, at, &envelope, length);
+            replayed.map_err(|what| reader.damaged(at, what))?;
             at += length as u64;
         }
         Ok(())
     }
 
-    fn record(&mut self, reading: &Reading, at: u64, envelope: &Envelope<&[u8]>, length: usize) -> Result<(), String> {
+    fn replay_record(
+        &mut self,
+        reader: &SegmentReader,
+        at: u64,
+        envelope: &Envelope<&[u8]>,
+        length: usize,
+    ) -> Result<(), String> {
         let payload = envelope.payload;
         let text = |error: DecodeError| error.to_string();
         if envelope.kind == Kind::LogEntry as u8 {
-            let entry = LogEntry::open(reading.sealed(at, length)).map_err(text)?;
+            let entry = LogEntry::open(reader.sealed(at, length)).map_err(text)?;
             let entry = position(&entry);
             self.checkpoint.append(entry)?;
             self.terms.push(entry);
-            self.index.wrote(entry.index);
+            self.index.note_written(entry.index);
             return self.index.push(entry.index, at).map_err(|fault| fault.to_string());
         }
         if envelope.kind == Kind::LogVote as u8 {
@@ -251,11 +259,11 @@ impl Replay {
         self.checkpoint.truncate(after);
         let last = index_of(self.checkpoint.last);
         if let Some(kept) = self.checkpoint.last.filter(|_| last > index_of(self.checkpoint.purged))
-            && !self.is_there(kept.index)
+            && !self.has_entry(kept.index)
         {
             return Err(format!("it voids the entries after {kept}, which is missing"));
         }
-        self.gone = self.gone.min(last);
+        self.last_deleted = self.last_deleted.min(last);
         self.index.truncate(last);
         self.terms.truncate(last);
         Ok(())
@@ -265,7 +273,7 @@ impl Replay {
         self.checkpoint.purge(upto);
         let purged = index_of(self.checkpoint.purged);
         let last = index_of(self.checkpoint.last);
-        if purged < last && !self.is_there(purged.map_or(0, |purged| purged.saturating_add(1))) {
+        if purged < last && !self.has_entry(purged.map_or(0, |purged| purged.saturating_add(1))) {
             return Err(format!("it purges up to {upto}, but the next entry is missing"));
         }
         self.index.purge(upto.index);
@@ -274,14 +282,14 @@ impl Replay {
     }
 
     /// Whether an entry was read, or stood in segments that are deleted. Only for indexes up to the last entry.
-    fn is_there(&self, index: u64) -> bool {
-        Some(index) <= self.gone || self.terms.at(index).is_some()
+    fn has_entry(&self, index: u64) -> bool {
+        Some(index) <= self.last_deleted || self.terms.at(index).is_some()
     }
 
     /// Checks that every entry from the purged position to the end is there.
-    fn finish(self, directory: &Path, current: Current) -> Result<Recovered, Fault> {
-        let Self { log, checkpoint, index, terms, gone, unmarked } = self;
-        if gone > index_of(checkpoint.purged) {
+    fn finish(self, directory: &Path, current: ActiveSegment) -> Result<Recovered, Fault> {
+        let Self { log, checkpoint, index, terms, last_deleted, unmarked } = self;
+        if last_deleted > index_of(checkpoint.purged) {
             let oldest = index.oldest_sequence().unwrap_or(0);
             let missing = oldest.saturating_sub(1);
             let what = format!("log segment {missing:08} is missing in {}: entries before", directory.display());
@@ -294,10 +302,10 @@ impl Replay {
 
 /// Returns `at` as the end of the log, if the unreadable bytes in `bad` are a torn end and not damage. In a segment with an
 /// `end`, which another segment follows, they are always damage.
-fn torn(reading: &Reading, at: u64, bad: (u64, u64), end: Option<u64>, what: &str) -> Result<u64, Fault> {
+fn end_if_torn(reader: &SegmentReader, at: u64, bad: Range<u64>, end: Option<u64>, what: &str) -> Result<u64, Fault> {
     if end.is_some() {
-        return Err(reading.damaged(bad.0, what));
+        return Err(reader.damaged(bad.start, what));
     }
-    reading.refuse_damage(bad.0, bad.1, what)?;
+    reader.check_torn_end(bad.start, bad.end, what)?;
     Ok(at)
 }

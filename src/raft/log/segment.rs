@@ -16,7 +16,7 @@ use meshstore_store::codec::{self, Kind};
 use super::format::{SPARE, SegmentHeader, segment_name};
 
 /// Zeros are written in pieces of this size, in bytes.
-const PIECE: u64 = 256 << 10;
+const FILL_BYTES: u64 = 256 << 10;
 
 /// The next segment while it is prepared: zeros up to `filled`, durable, under a name that recovery removes.
 pub(super) struct Spare {
@@ -27,7 +27,7 @@ pub(super) struct Spare {
 }
 
 /// A segment that has its name and its header.
-pub(super) struct Created {
+pub(super) struct NewSegment {
     /// Its path.
     pub(super) path: PathBuf,
     /// The open file.
@@ -37,7 +37,7 @@ pub(super) struct Created {
 }
 
 impl Spare {
-    /// Begins one of `bytes`.
+    /// Creates the empty file of a spare segment, which is to be filled up to `bytes`.
     pub(super) fn begin(disk: &dyn Disk, directory: &Path, bytes: u64) -> Result<Self, Fault> {
         let path = directory.join(SPARE);
         let file = disk.open(&path, OpenMode::Create).map_err(|error| Fault::io("cannot create", &path, &error))?;
@@ -49,9 +49,9 @@ impl Spare {
         self.bytes.saturating_sub(self.filled)
     }
 
-    /// Makes it smaller: `least` bytes, or as much as is already filled.
-    pub(super) fn shrink(&mut self, least: u64) -> Result<(), Fault> {
-        self.bytes = self.filled.max(least);
+    /// Makes it smaller: `min_bytes`, or as much as is already filled.
+    pub(super) fn shrink(&mut self, min_bytes: u64) -> Result<(), Fault> {
+        self.bytes = self.filled.max(min_bytes);
         self.file.set_len(self.bytes).map_err(|error| Fault::io("cannot shorten", &self.path, &error))
     }
 
@@ -63,7 +63,7 @@ impl Spare {
     /// Whether [`fill`](Self::fill) has something to do.
     pub(super) fn is_behind(&self, upto: u64) -> bool {
         let upto = upto.min(self.bytes);
-        upto > self.filled && (upto == self.bytes || upto - self.filled >= PIECE)
+        upto > self.filled && (upto == self.bytes || upto - self.filled >= FILL_BYTES)
     }
 
     /// Fills it up to `upto`, unless less than a piece is missing (the last piece may be shorter).
@@ -86,24 +86,25 @@ impl Spare {
         disk: &dyn Disk,
         directory: &Path,
         header: &SegmentHeader,
-    ) -> Result<Created, Fault> {
+    ) -> Result<NewSegment, Fault> {
         self.fill(self.bytes)?;
         let first = header.checkpoint.next_index().unwrap_or(0);
         let path = directory.join(segment_name(header.sequence, first));
         let sealed = codec::encode(Kind::LogSegment, header);
-        let made = self.file.write_all_at(&sealed, 0).and_then(|()| self.file.sync());
-        made.and_then(|()| disk.rename(&self.path, &path))
+        let created = self.file.write_all_at(&sealed, 0).and_then(|()| self.file.sync());
+        created
+            .and_then(|()| disk.rename(&self.path, &path))
             .and_then(|()| disk.sync_dir(directory))
             .map_err(|error| Fault::io("cannot create", &path, &error))?;
-        Ok(Created { path, file: self.file, header_end: sealed.len() as u64 })
+        Ok(NewSegment { path, file: self.file, header_end: sealed.len() as u64 })
     }
 }
 
 /// Writes zeros from one offset up to another.
 pub(super) fn write_zeros(file: &dyn File, mut from: u64, to: u64) -> std::io::Result<()> {
-    let zeros = vec![0; usize::try_from(to.saturating_sub(from).min(PIECE)).unwrap_or(0)];
+    let zeros = vec![0; usize::try_from(to.saturating_sub(from).min(FILL_BYTES)).unwrap_or(0)];
     while from < to {
-        let piece = usize::try_from((to - from).min(PIECE)).unwrap_or(0);
+        let piece = usize::try_from((to - from).min(FILL_BYTES)).unwrap_or(0);
         file.write_all_at(zeros.get(..piece).unwrap_or_default(), from)?;
         from += piece as u64;
     }

@@ -17,10 +17,10 @@ use super::{
 use crate::types::{LogEntry, StoredVote};
 
 /// About the size of a vote, a truncation or a purge, in bytes.
-const SMALL_BYTES: usize = 64;
+const CONTROL_RECORD_BYTES: usize = 64;
 
 /// Called when everything that was queued before it is durable, or never will be.
-pub(super) type Done = Box<dyn FnOnce(Result<(), Fault>) + Send>;
+pub(super) type Callback = Box<dyn FnOnce(Result<(), Fault>) + Send>;
 
 /// One record to write, or a caller to notify.
 pub(super) enum Operation {
@@ -28,15 +28,15 @@ pub(super) enum Operation {
     Vote(StoredVote),
     Truncate(Option<Position>),
     Purge(Position),
-    Tell(Done),
+    Notify(Callback),
 }
 
 impl Operation {
     fn bytes(&self) -> usize {
         match self {
             Self::Entry(_, sealed) => sealed.len(),
-            Self::Vote(_) | Self::Truncate(_) | Self::Purge(_) => SMALL_BYTES,
-            Self::Tell(_) => 0,
+            Self::Vote(_) | Self::Truncate(_) | Self::Purge(_) => CONTROL_RECORD_BYTES,
+            Self::Notify(_) => 0,
         }
     }
 }
@@ -59,14 +59,14 @@ pub(super) struct State {
     taken: u64,
     /// For each truncation that is not written yet: the last index that it keeps. Entries behind that which are written in
     /// the meantime do not count.
-    cuts: VecDeque<Option<u64>>,
+    pending_truncations: VecDeque<Option<u64>>,
     /// Set if the committed position is newer than the one in the log on disk: how many operations had been queued in all
     /// when it became known.
     committed_unsaved: Option<u64>,
     /// The purge floor: storage needs no entries up to there.
     pub(super) floor: Option<Position>,
     /// Up to where entries should be purged once the floor allows it.
-    wanted: Option<Position>,
+    purge_target: Option<Position>,
     /// Whether the writer waits until it is woken.
     pub(super) idle: bool,
     /// Why nothing is accepted any more.
@@ -85,10 +85,10 @@ impl State {
             terms,
             queue: VecDeque::new(),
             taken: 0,
-            cuts: VecDeque::new(),
+            pending_truncations: VecDeque::new(),
             committed_unsaved: None,
             floor: None,
-            wanted: None,
+            purge_target: None,
             idle: false,
             ended: None,
             closing: None,
@@ -96,7 +96,7 @@ impl State {
     }
 
     /// Whether changes are accepted; else why not.
-    pub(super) fn accepts(&self) -> Result<(), Fault> {
+    pub(super) fn check_open(&self) -> Result<(), Fault> {
         match (&self.ended, &self.closing) {
             (Some(fault), _) => Err(fault.clone()),
             (None, Some(_)) => Err(Fault::new("the log is closed")),
@@ -110,7 +110,7 @@ impl State {
     }
 
     /// Appends entries, which can be read at once. If one does not follow the one before it, none is added.
-    pub(super) fn append(&mut self, entries: Vec<LogEntry>, done: Done) -> Result<(), Fault> {
+    pub(super) fn append(&mut self, entries: Vec<LogEntry>, done: Callback) -> Result<(), Fault> {
         let mut after = self.checkpoint;
         for entry in &entries {
             after.append(position(entry)).map_err(Fault::bug)?;
@@ -123,14 +123,14 @@ impl State {
             self.tail.push(entry, sealed.len());
             self.queue.push_back(Operation::Entry(at, sealed));
         }
-        self.queue.push_back(Operation::Tell(done));
+        self.queue.push_back(Operation::Notify(done));
         Ok(())
     }
 
     /// Queues a vote.
-    pub(super) fn save_vote(&mut self, vote: StoredVote, done: Done) {
+    pub(super) fn save_vote(&mut self, vote: StoredVote, done: Callback) {
         self.queue.push_back(Operation::Vote(vote));
-        self.queue.push_back(Operation::Tell(done));
+        self.queue.push_back(Operation::Notify(done));
     }
 
     /// Notes the committed position.
@@ -141,33 +141,34 @@ impl State {
         }
     }
 
-    /// Removes the entries behind `after`.
+    /// Removes the entries that follow `after`.
     pub(super) fn truncate(&mut self, after: Option<Position>) {
         self.checkpoint.truncate(after);
         let kept = index_of(self.checkpoint.last);
         self.tail.truncate(kept);
         self.index.truncate(kept);
         self.terms.truncate(kept);
-        self.cuts.push_back(kept);
+        self.pending_truncations.push_back(kept);
         self.queue.push_back(Operation::Truncate(after));
     }
 
     /// Asks for a purge up to `upto`, and does it now as far as the floor allows.
-    pub(super) fn want_purge(&mut self, upto: Position) {
-        if index_of(self.wanted) < Some(upto.index) {
-            self.wanted = Some(upto);
+    pub(super) fn request_purge(&mut self, upto: Position) {
+        if index_of(self.purge_target) < Some(upto.index) {
+            self.purge_target = Some(upto);
         }
         self.purge_allowed();
     }
 
     /// Purges up to what was asked for and the floor allows. Returns whether anything was purged.
     pub(super) fn purge_allowed(&mut self) -> bool {
-        let (Some(wanted), Some(floor)) = (self.wanted, self.floor) else { return false };
-        let upto = if floor.index < wanted.index { floor } else { wanted };
+        let Some(purge_target) = self.purge_target else { return false };
+        let Some(floor) = self.floor else { return false };
+        let upto = if floor.index < purge_target.index { floor } else { purge_target };
         let purged = index_of(self.checkpoint.purged);
         let last = index_of(self.checkpoint.last);
         // A floor beyond the log's end does not purge that far: only an explicit purge (for a snapshot) does.
-        if Some(upto.index) <= purged || (Some(upto.index) > last && upto != wanted) {
+        if Some(upto.index) <= purged || (Some(upto.index) > last && upto != purge_target) {
             return false;
         }
         self.checkpoint.purge(upto);
@@ -216,8 +217,8 @@ impl State {
         let runs = self.index.runs(start..on_disk, max_bytes);
         let (runs, left) = runs.map_err(|at| Fault::bug(format!("log entry {at} is neither in memory nor on disk")))?;
         let at = runs.last().map_or(start, Run::end);
-        let whole = at >= on_disk && at < end && (left > 0 || runs.is_empty());
-        let tail = if whole { self.tail.read(at..end, left) } else { Vec::new() };
+        let reaches_tail = at >= on_disk && at < end && (left > 0 || runs.is_empty());
+        let tail = if reaches_tail { self.tail.read(at..end, left) } else { Vec::new() };
         Ok((runs, tail))
     }
 
@@ -228,13 +229,13 @@ impl State {
             let fits = bytes < max_bytes;
             bytes += operation.bytes();
             // Callers that wait for the last record of a batch are notified with it.
-            fits || matches!(operation, Operation::Tell(_))
+            fits || matches!(operation, Operation::Notify(_))
         })
     }
 
     /// An upper bound of the size of the batch that [`take`](Self::take) would return, in bytes; 0 if the queue is empty.
     pub(super) fn next_bytes(&self, max_bytes: usize) -> u64 {
-        self.next(max_bytes).map(|operation| (operation.bytes() + SMALL_BYTES) as u64).sum()
+        self.next(max_bytes).map(|operation| (operation.bytes() + CONTROL_RECORD_BYTES) as u64).sum()
     }
 
     /// Takes operations for one batch of about `max_bytes`, at least one if there is any.
@@ -258,7 +259,7 @@ impl State {
     }
 
     /// Whether the writer has nothing to do; if so, it has to be woken for new work.
-    pub(super) fn rests(&mut self) -> bool {
+    pub(super) fn try_go_idle(&mut self) -> bool {
         self.idle = self.queue.is_empty() && self.closing.is_none() && self.unsaved_committed().is_none();
         self.idle
     }
@@ -273,27 +274,27 @@ impl State {
     ) -> Result<Option<u64>, Fault> {
         for written in written {
             match written {
-                Written::Truncation => drop(self.cuts.pop_front()),
+                Written::Truncation => drop(self.pending_truncations.pop_front()),
                 Written::Entry { index, offset } => {
-                    self.index.wrote(index);
-                    let cut = self.cuts.iter().min().is_some_and(|kept| Some(index) > *kept);
-                    if !cut && Some(index) > index_of(self.checkpoint.purged) {
+                    self.index.note_written(index);
+                    let is_truncated = self.pending_truncations.iter().min().is_some_and(|kept| Some(index) > *kept);
+                    if !is_truncated && Some(index) > index_of(self.checkpoint.purged) {
                         self.index.push(index, offset)?;
                     }
                 }
             }
         }
         self.checkpoint.vote = end.vote;
-        let durable = self.cuts.iter().copied().fold(index_of(end.last), Ord::min);
+        let durable = self.pending_truncations.iter().copied().fold(index_of(end.last), Ord::min);
         self.tail.evict(tail_bytes, durable.map_or(0, |durable| durable.saturating_add(1)));
         Ok(durable)
     }
 
     /// Ends the log: nothing is accepted from now on. Returns those who wait in the queue, to be notified.
-    pub(super) fn end(&mut self, fault: &Fault) -> Vec<Done> {
+    pub(super) fn end(&mut self, fault: &Fault) -> Vec<Callback> {
         self.ended.get_or_insert_with(|| fault.clone());
-        let told = |operation| if let Operation::Tell(done) = operation { Some(done) } else { None };
-        mem::take(&mut self.queue).into_iter().filter_map(told).collect()
+        let callback = |operation| if let Operation::Notify(done) = operation { Some(done) } else { None };
+        mem::take(&mut self.queue).into_iter().filter_map(callback).collect()
     }
 }
 

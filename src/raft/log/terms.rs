@@ -29,7 +29,7 @@ impl Terms {
         }
     }
 
-    /// Forgets the entries behind `last`; `None`: all.
+    /// Forgets the entries after `last`; `None`: all.
     pub(super) fn truncate(&mut self, last: Option<u64>) {
         while self.runs.back().is_some_and(|(index, _)| Some(*index) > last) {
             self.runs.pop_back();
@@ -40,8 +40,8 @@ impl Terms {
     pub(super) fn purge(&mut self, upto: u64, last: Option<u64>) {
         let next = upto.saturating_add(1);
         let mut term = None;
-        while let Some((_, of)) = self.runs.pop_front_if(|(index, _)| *index <= upto) {
-            term = Some(of);
+        while let Some((_, purged_term)) = self.runs.pop_front_if(|(index, _)| *index <= upto) {
+            term = Some(purged_term);
         }
         if let Some(term) = term.filter(|_| last >= Some(next) && self.first() != Some(next)) {
             self.runs.push_front((next, term));
@@ -53,9 +53,9 @@ impl Terms {
 mod tests {
     use super::*;
 
-    fn terms(of: &[(u64, u64)]) -> Terms {
+    fn terms(positions: &[(u64, u64)]) -> Terms {
         let mut terms = Terms::default();
-        of.iter().for_each(|(term, index)| terms.push(Position { term: *term, index: *index }));
+        positions.iter().for_each(|(term, index)| terms.push(Position { term: *term, index: *index }));
         terms
     }
 

@@ -19,21 +19,21 @@ use meshstore_store::codec::{self, Kind};
 
 use super::{
     Shared,
-    format::{BATCH_BYTES, Batch, Checkpoint, Place, SegmentHeader, header_place, index_of},
+    format::{BATCH_BYTES, Batch, Checkpoint, Location, SegmentHeader, index_of, next_header_offset},
     index::Segment,
     segment::Spare,
-    state::{Done, Operation, Written},
+    state::{Callback, Operation, Written},
 };
 
 /// A marker is written after this long without a batch. It says that everything before it is synced.
-const IDLE: Duration = Duration::from_millis(20);
+const MARKER_DELAY: Duration = Duration::from_millis(20);
 
-/// How soon to look again whether there is room. Nothing tells when space is freed.
-const ROOM_CHECK: Duration = Duration::from_millis(200);
+/// How often a full disk is polled for free space.
+const DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 /// The smallest segment, if there is no room for a whole one. In bytes.
-const SMALLEST_BYTES: u64 = 1 << 20;
+const MIN_SEGMENT_BYTES: u64 = 1 << 20;
 /// What headers, a committed position and a marker take beside the operations of a batch. In bytes.
-const AROUND_BYTES: u64 = 512;
+const BATCH_OVERHEAD_BYTES: u64 = 512;
 /// What stands in front of the first batch of a segment. In bytes.
 const HEADER_BYTES: u64 = 512;
 
@@ -45,25 +45,25 @@ pub(super) struct Writer {
     /// The log's random id.
     pub(super) log: u128,
     /// The segment that is written to.
-    pub(super) current: Current,
+    pub(super) current: ActiveSegment,
     /// Summary of the log up to its end.
     pub(super) checkpoint: Checkpoint,
     /// The next segment, which may be prepared only in part.
     pub(super) spare: Option<Spare>,
     /// Whether the queue waits for room on the disk.
-    pub(super) lacks_room: bool,
+    pub(super) disk_full: bool,
     /// Whether no marker follows the last batch yet.
     pub(super) unmarked: bool,
     /// When the last batch was written.
-    pub(super) active: Duration,
+    pub(super) last_write_at: Duration,
     /// The bytes of the batch being built.
     pub(super) buffer: Vec<u8>,
-    /// Those who wait for that batch.
-    pub(super) told: Vec<Done>,
+    /// The callbacks to run once the batch in `buffer` is durable.
+    pub(super) callbacks: Vec<Callback>,
 }
 
 /// The segment that is written to. Between two steps everything before `end` is synced.
-pub(super) struct Current {
+pub(super) struct ActiveSegment {
     pub(super) sequence: u64,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn File>,
@@ -74,35 +74,35 @@ pub(super) struct Current {
 impl Worker for Writer {
     fn step(&mut self) -> Result<Step, Fault> {
         self.shared.busy.begin(self.environment.clock.monotonic());
-        let turn = self.turn();
+        let result = self.try_step();
         self.shared.busy.end();
-        turn.inspect_err(|fault| {
-            let told = mem::take(&mut self.told);
-            self.shared.end(fault, told);
+        result.inspect_err(|fault| {
+            let callbacks = mem::take(&mut self.callbacks);
+            self.shared.end(fault, callbacks);
         })
     }
 }
 
 impl Drop for Writer {
-    /// Whoever still waits must not wait for ever.
+    /// Fails all pending callbacks, so that no caller waits for ever.
     fn drop(&mut self) {
-        self.shared.end(&Fault::new("the log's writer is gone"), mem::take(&mut self.told));
+        self.shared.end(&Fault::new("the log's writer is gone"), mem::take(&mut self.callbacks));
     }
 }
 
 impl Writer {
-    fn turn(&mut self) -> Result<Step, Fault> {
-        match self.make_sure_of_room() {
+    fn try_step(&mut self) -> Result<Step, Fault> {
+        match self.ensure_space() {
             // Whoever closes the log waits until the queue is written, and would wait for ever on a full disk.
             Err(fault) if fault.is_full() && !self.shared.state().is_closing() => {
-                if !mem::replace(&mut self.lacks_room, true) {
+                if !mem::replace(&mut self.disk_full, true) {
                     tracing::error!(%fault, "the log accepts no entries until there is room on the disk");
                 }
-                return Ok(Step::WaitFor(ROOM_CHECK));
+                return Ok(Step::WaitFor(DISK_FULL_RETRY));
             }
-            made => made?,
+            result => result?,
         }
-        self.lacks_room = false;
+        self.disk_full = false;
         let (operations, committed, closing) = {
             let mut state = self.shared.state();
             state.idle = false;
@@ -113,41 +113,41 @@ impl Writer {
         if !operations.is_empty() {
             self.write(operations, committed)?;
             self.remove_purged()?;
-            self.prepare()?;
+            self.prefill_spare()?;
             return Ok(Step::Again);
         }
         if closing {
-            self.mark()?;
+            self.write_marker()?;
             self.shared.closed();
             return Ok(Step::Done);
         }
-        if self.is_markable() {
-            let idle = self.environment.clock.monotonic().saturating_sub(self.active);
-            if let Some(rest) = IDLE.checked_sub(idle).filter(|rest| !rest.is_zero()) {
-                return Ok(Step::WaitFor(rest));
+        if self.needs_marker() {
+            let idle = self.environment.clock.monotonic().saturating_sub(self.last_write_at);
+            if let Some(remaining) = MARKER_DELAY.checked_sub(idle).filter(|remaining| !remaining.is_zero()) {
+                return Ok(Step::WaitFor(remaining));
             }
-            self.mark()?;
+            self.write_marker()?;
         }
-        Ok(if self.shared.state().rests() { Step::Wait } else { Step::Again })
+        Ok(if self.shared.state().try_go_idle() { Step::Wait } else { Step::Again })
     }
 
     /// Prepares the next segment, if what is queued may not fit into the current one.
     ///
     /// Errors: if [there is no room](Fault::is_full) nothing was written and nothing taken from the queue.
-    fn make_sure_of_room(&mut self) -> Result<(), Fault> {
+    fn ensure_space(&mut self) -> Result<(), Fault> {
         let queued = self.shared.state().next_bytes(self.shared.options.batch_bytes);
-        let needed = queued.saturating_add(AROUND_BYTES);
-        if (queued == 0 && !self.is_markable()) || self.current.end.saturating_add(needed) <= self.current.bytes {
+        let needed = queued.saturating_add(BATCH_OVERHEAD_BYTES);
+        if (queued == 0 && !self.needs_marker()) || self.current.end.saturating_add(needed) <= self.current.bytes {
             return Ok(());
         }
         let disk = &*self.environment.disk;
-        let least = (HEADER_BYTES + needed).next_multiple_of(4096);
+        let min_bytes = (HEADER_BYTES + needed).next_multiple_of(4096);
         let mut spare = match self.spare.take() {
-            Some(spare) if spare.bytes() >= least => spare,
-            _ => Spare::begin(disk, &self.directory, self.shared.options.segment_bytes.max(least))?,
+            Some(spare) if spare.bytes() >= min_bytes => spare,
+            _ => Spare::begin(disk, &self.directory, self.shared.options.segment_bytes.max(min_bytes))?,
         };
         if free_bytes(disk, &self.directory)? < spare.missing() {
-            spare.shrink(least.max(SMALLEST_BYTES.min(self.shared.options.segment_bytes)))?;
+            spare.shrink(min_bytes.max(MIN_SEGMENT_BYTES.min(self.shared.options.segment_bytes)))?;
         }
         let bytes = spare.bytes();
         // Kept before it is filled: if that fails, the next try goes on with the blocks that it has.
@@ -163,11 +163,12 @@ impl Writer {
             self.put(operation, &mut written)?;
         }
         self.put_committed(committed);
-        let start = if self.buffer.len() as u64 == BATCH_BYTES { None } else { Some(self.place(&before)?) };
+        let start = if self.buffer.len() as u64 == BATCH_BYTES { None } else { Some(self.allocate(&before)?) };
         if let Some(start) = start {
             self.seal_batch(start);
             self.write_and_sync(start)?;
-            (self.unmarked, self.active) = (true, self.environment.clock.monotonic());
+            self.unmarked = true;
+            self.last_write_at = self.environment.clock.monotonic();
         }
         for entry in &mut written {
             if let Written::Entry { offset, .. } = entry {
@@ -175,7 +176,7 @@ impl Writer {
             }
         }
         self.shared.publish(written, &self.checkpoint)?;
-        for done in mem::take(&mut self.told) {
+        for done in mem::take(&mut self.callbacks) {
             done(Ok(()));
         }
         Ok(())
@@ -210,7 +211,7 @@ impl Writer {
                 self.checkpoint.purge(upto);
                 self.buffer.extend_from_slice(&codec::encode(Kind::LogPurge, &upto));
             }
-            Operation::Tell(done) => self.told.push(done),
+            Operation::Notify(done) => self.callbacks.push(done),
         }
         Ok(())
     }
@@ -225,9 +226,9 @@ impl Writer {
     }
 
     /// Where the batch in the buffer goes: in the current segment, or, if it does not fit, in a new one.
-    fn place(&mut self, before: &Checkpoint) -> Result<u64, Fault> {
+    fn allocate(&mut self, before: &Checkpoint) -> Result<u64, Fault> {
         let bytes = self.buffer.len() as u64;
-        let start = header_place(self.current.end);
+        let start = next_header_offset(self.current.end);
         // The room for a marker behind it is kept free.
         let room = |start: u64| start.saturating_add(bytes).saturating_add(2 * BATCH_BYTES);
         if room(start) <= self.current.bytes {
@@ -235,7 +236,7 @@ impl Writer {
         }
         let needed = room(HEADER_BYTES).next_multiple_of(4096);
         self.begin_segment(needed, *before)?;
-        Ok(header_place(self.current.end))
+        Ok(next_header_offset(self.current.end))
     }
 
     fn begin_segment(&mut self, needed: u64, checkpoint: Checkpoint) -> Result<(), Fault> {
@@ -250,9 +251,10 @@ impl Writer {
         let header =
             SegmentHeader { log: self.log, sequence, bytes: spare.bytes(), previous_end: self.current.end, checkpoint };
         let bytes = spare.bytes();
-        let made = spare.into_segment(disk, directory, &header)?;
-        self.shared.state().index.add(Segment::new(sequence, made.path.clone(), made.file.clone()));
-        self.current = Current { sequence, path: made.path, file: made.file, bytes, end: made.header_end };
+        let created = spare.into_segment(disk, directory, &header)?;
+        self.shared.state().index.add(Segment::new(sequence, created.path.clone(), created.file.clone()));
+        self.current =
+            ActiveSegment { sequence, path: created.path, file: created.file, bytes, end: created.header_end };
         Ok(())
     }
 
@@ -260,9 +262,9 @@ impl Writer {
         let segment = self.current.sequence;
         Batch {
             log: self.log,
-            at: Place { segment, offset: at },
+            at: Location { segment, offset: at },
             bytes,
-            synced: Place { segment, offset: self.current.end },
+            synced: Location { segment, offset: self.current.end },
         }
     }
 
@@ -274,7 +276,7 @@ impl Writer {
     }
 
     fn write_and_sync(&mut self, start: u64) -> Result<(), Fault> {
-        let Current { file, path, end, .. } = &mut self.current;
+        let ActiveSegment { file, path, end, .. } = &mut self.current;
         file.write_all_at(&self.buffer, start).map_err(|error| Fault::io("cannot write to", path, &error))?;
         let began = self.environment.clock.monotonic();
         file.sync().map_err(|error| Fault::io("cannot sync", path, &error))?;
@@ -284,26 +286,26 @@ impl Writer {
         Ok(())
     }
 
-    fn is_markable(&self) -> bool {
+    fn needs_marker(&self) -> bool {
         self.unmarked || self.shared.state().unsaved_committed().is_some()
     }
 
     /// Writes a marker, which says that everything before it was synced: at the next start, unreadable bytes there are
     /// damage, not a torn end. The committed position, if it has changed, is written in front of the marker, which does not
     /// vouch for it.
-    fn mark(&mut self) -> Result<(), Fault> {
-        if !self.is_markable() {
+    fn write_marker(&mut self) -> Result<(), Fault> {
+        if !self.needs_marker() {
             return Ok(());
         }
         let before = self.checkpoint;
         let committed = self.shared.state().take_committed();
         self.begin_batch();
         self.put_committed(committed);
-        let mut start = self.place(&before)?;
+        let mut start = self.allocate(&before)?;
         let mut marker_at = start;
         if self.buffer.len() as u64 > BATCH_BYTES {
             self.seal_batch(start);
-            marker_at = header_place(start + self.buffer.len() as u64);
+            marker_at = next_header_offset(start + self.buffer.len() as u64);
         } else {
             self.buffer.clear();
         }
@@ -331,7 +333,7 @@ impl Writer {
 
     /// Prepares more of the next segment, so that it is ready when three quarters of the current one are used. Does nothing
     /// if there is no room: this can wait.
-    fn prepare(&mut self) -> Result<(), Fault> {
+    fn prefill_spare(&mut self) -> Result<(), Fault> {
         let bytes = self.shared.options.segment_bytes;
         let upto = (self.current.end.saturating_mul(4) / 3).saturating_mul(bytes) / self.current.bytes.max(1);
         let disk = &*self.environment.disk;

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 /// How many hashes are kept: a voter that lags further than that is not asked.
-const KEPT: usize = 64;
+const MAX_HASHES: usize = 64;
 
 /// The hash of the state at a log index. Frozen (kind `StateCheck`, version 1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,14 +48,14 @@ pub struct Diverged {
 /// The hashes that this replica has noted, and whether it has diverged.
 pub struct Checks {
     every: u64,
-    noted: Mutex<BTreeMap<u64, u128>>,
+    hashes: Mutex<BTreeMap<u64, u128>>,
     diverged: watch::Sender<Option<Diverged>>,
 }
 
 impl Checks {
-    /// Notes at every index divisible by `every`.
+    /// Records the state hash at every index divisible by `every`.
     pub fn new(every: u64) -> Self {
-        Self { every: every.max(1), noted: Mutex::default(), diverged: watch::Sender::new(None) }
+        Self { every: every.max(1), hashes: Mutex::default(), diverged: watch::Sender::new(None) }
     }
 
     /// The last index up to `applied` at which the hash is noted; `None` before the first.
@@ -68,22 +68,22 @@ impl Checks {
         index.is_multiple_of(self.every)
     }
 
-    fn noted_lock(&self) -> MutexGuard<'_, BTreeMap<u64, u128>> {
-        self.noted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn hashes(&self) -> MutexGuard<'_, BTreeMap<u64, u128>> {
+        self.hashes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes the hash at an index.
     pub fn note(&self, index: u64, hash: u128) {
-        let mut noted = self.noted_lock();
-        noted.insert(index, hash);
-        while noted.len() > KEPT {
-            noted.pop_first();
+        let mut hashes = self.hashes();
+        hashes.insert(index, hash);
+        while hashes.len() > MAX_HASHES {
+            hashes.pop_first();
         }
     }
 
     /// The hash that was noted at an index; `None` if that is not applied yet, or forgotten.
     pub fn noted(&self, index: u64) -> Option<u128> {
-        self.noted_lock().get(&index).copied()
+        self.hashes().get(&index).copied()
     }
 
     /// Looks in an entry's commits for a hash that a majority agreed on, and compares it with this replica's.
@@ -93,12 +93,12 @@ impl Checks {
                 && *key == Self::key()
                 && let Ok(agreed) = codec::decode::<Check>(Kind::StateCheck, &record.value)
             {
-                self.agreed(agreed);
+                self.compare_with_majority(agreed);
             }
         }
     }
 
-    fn agreed(&self, Check { index, hash }: Check) {
+    fn compare_with_majority(&self, Check { index, hash }: Check) {
         let Some(own) = self.noted(index).filter(|own| *own != hash) else { return };
         // Only the first difference is kept: the later ones follow from it.
         self.diverged.send_if_modified(|diverged| {
@@ -118,7 +118,7 @@ impl Checks {
         ScopeId::new(keyspace::STATE_CHECKS, keyspace::NO_SCOPE).key(b"agreed")
     }
 
-    /// The value of that record.
+    /// Encodes an agreed hash as the value of the record at [`Self::key`].
     pub fn value(check: &Check) -> Bytes {
         codec::encode(Kind::StateCheck, check)
     }
@@ -143,10 +143,10 @@ pub fn judge(voters: usize, answers: impl IntoIterator<Item = u128>) -> Verdict 
         *counts.entry(hash).or_default() += 1;
         answered += 1;
     }
-    let Some((hash, most)) = counts.into_iter().max_by_key(|(_, count)| *count) else { return Verdict::Open };
-    if most > voters / 2 {
+    let Some((hash, votes)) = counts.into_iter().max_by_key(|(_, count)| *count) else { return Verdict::Open };
+    if votes > voters / 2 {
         Verdict::Agreed(hash)
-    } else if most + voters.saturating_sub(answered) > voters / 2 {
+    } else if votes + voters.saturating_sub(answered) > voters / 2 {
         Verdict::Open
     } else {
         Verdict::Split
@@ -179,18 +179,18 @@ mod tests {
         checks.note(10, 1);
         checks.note(20, 2);
         let mut diverged = checks.diverged();
-        checks.agreed(Check { index: 10, hash: 1 });
-        checks.agreed(Check { index: 30, hash: 9 });
+        checks.compare_with_majority(Check { index: 10, hash: 1 });
+        checks.compare_with_majority(Check { index: 30, hash: 9 });
         assert_eq!(*diverged.borrow_and_update(), None);
-        checks.agreed(Check { index: 20, hash: 3 });
-        checks.agreed(Check { index: 10, hash: 4 });
+        checks.compare_with_majority(Check { index: 20, hash: 3 });
+        checks.compare_with_majority(Check { index: 10, hash: 4 });
         assert_eq!(*diverged.borrow_and_update(), Some(Diverged { index: 20, own: 2, agreed: 3 }));
     }
 
     #[test]
     fn only_the_newest_notes_are_kept() {
         let checks = Checks::new(1);
-        for index in 1..=KEPT as u64 + 5 {
+        for index in 1..=MAX_HASHES as u64 + 5 {
             checks.note(index, u128::from(index));
         }
         assert_eq!((checks.noted(5), checks.noted(6)), (None, Some(6)));

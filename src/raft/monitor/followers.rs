@@ -18,44 +18,44 @@ use meshstore_platform::Clock;
 
 use crate::types::NodeId;
 
-/// See the module's text.
+/// The last acknowledgement and the round-trip time of each other node.
 pub struct Followers {
     clock: Arc<dyn Clock>,
-    known: Mutex<Known>,
+    state: Mutex<State>,
     /// The highest commit index that this node has sent to another.
     announced: AtomicU64,
 }
 
 #[derive(Default)]
-struct Known {
+struct State {
     /// The newest moment (monotonic) at which each is known to have followed.
     followed: BTreeMap<NodeId, Duration>,
-    distances: BTreeMap<NodeId, Distance>,
+    round_trips: BTreeMap<NodeId, RoundTrip>,
 }
 
 /// How long a node takes to answer.
-struct Distance {
+struct RoundTrip {
     /// The shortest time measured lately; `None` after the first answer only, which may have waited for the connection to
     /// open.
-    takes: Option<Duration>,
+    estimate: Option<Duration>,
     /// When the last answer came.
     answered: Duration,
 }
 
 /// A node that has followed within this time will probably answer.
-const LATELY: Duration = Duration::from_secs(1);
+const ACTIVE_WITHIN: Duration = Duration::from_secs(1);
 /// Older measurements are ignored. Only leaders and candidates ask, so a node that was neither has none that is newer.
-const FRESH: Duration = Duration::from_secs(10);
+const MAX_SAMPLE_AGE: Duration = Duration::from_secs(10);
 
 impl Followers {
-    /// Nobody has answered yet.
+    /// Starts without any measurements.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, known: Mutex::default(), announced: AtomicU64::default() }
+        Self { clock, state: Mutex::default(), announced: AtomicU64::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn state(&self) -> MutexGuard<'_, State> {
         // A panic cannot leave this half changed: what it guards is replaced whole.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The current time, on the monotonic clock.
@@ -74,10 +74,10 @@ impl Followers {
     }
 
     /// A node has taken an append that was made at this moment.
-    pub fn followed(&self, node: NodeId, made: Duration) {
-        let mut known = self.known();
-        let followed = known.followed.entry(node).or_default();
-        *followed = made.max(*followed);
+    pub fn followed(&self, node: NodeId, created_at: Duration) {
+        let mut state = self.state();
+        let followed = state.followed.entry(node).or_default();
+        *followed = created_at.max(*followed);
     }
 
     /// A node has answered a small request that was sent at this moment.
@@ -88,34 +88,36 @@ impl Followers {
         let next = |before: Option<Duration>| {
             before.map_or(took, |before| took.min(before + before / 8 + Duration::from_millis(1)))
         };
-        let mut known = self.known();
-        let takes = known.distances.get(&node).map(|distance| next(distance.takes));
-        known.distances.insert(node, Distance { takes, answered: now });
+        let mut state = self.state();
+        let estimate = state.round_trips.get(&node).map(|distance| next(distance.estimate));
+        state.round_trips.insert(node, RoundTrip { estimate, answered: now });
     }
 
     /// How long ago a quorum of each of these sets of voters last followed `own`, as far as is known. `own` follows itself.
     pub fn quorum_age(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
         let now = self.now();
-        let known = self.known();
+        let state = self.state();
         let age = |id: &NodeId| match *id == own {
             true => Some(Duration::ZERO),
-            false => known.followed.get(id).map(|followed| now.saturating_sub(*followed)),
+            false => state.followed.get(id).map(|followed| now.saturating_sub(*followed)),
         };
-        farthest_of_quorums(voters, age)
+        slowest_quorum_time(voters, age)
     }
 
     /// The nearest nodes that are a quorum of each of these sets of voters together with `own`; `None` if too few have followed
     /// lately.
     pub fn nearest_quorum(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<BTreeSet<NodeId>> {
         let now = self.now();
-        let known = self.known();
+        let state = self.state();
         let mut nearest = BTreeSet::new();
         for voters in voters {
-            let follows =
-                |id: &&NodeId| known.followed.get(id).is_some_and(|followed| now.saturating_sub(*followed) <= LATELY);
+            let follows = |id: &&NodeId| {
+                state.followed.get(id).is_some_and(|followed| now.saturating_sub(*followed) <= ACTIVE_WITHIN)
+            };
             let mut others: Vec<&NodeId> = voters.iter().filter(|id| **id != own).filter(follows).collect();
-            others
-                .sort_by_key(|id| known.distances.get(id).and_then(|distance| distance.takes).unwrap_or(Duration::MAX));
+            others.sort_by_key(|id| {
+                state.round_trips.get(id).and_then(|distance| distance.estimate).unwrap_or(Duration::MAX)
+            });
             let needed = voters.len() / 2 + usize::from(!voters.contains(&own));
             nearest.extend(others.get(..needed)?.iter().copied());
         }
@@ -125,19 +127,19 @@ impl Followers {
     /// How long a quorum of each of these sets of voters takes to answer `own`, if that was measured lately.
     pub fn quorum_distance(&self, own: NodeId, voters: &[BTreeSet<NodeId>]) -> Option<Duration> {
         let now = self.now();
-        let known = self.known();
-        let distance = |id: &NodeId| match known.distances.get(id) {
+        let state = self.state();
+        let distance = |id: &NodeId| match state.round_trips.get(id) {
             _ if *id == own => Some(Duration::ZERO),
-            Some(distance) if now.saturating_sub(distance.answered) <= FRESH => distance.takes,
+            Some(distance) if now.saturating_sub(distance.answered) <= MAX_SAMPLE_AGE => distance.estimate,
             _ => None,
         };
-        farthest_of_quorums(voters, distance)
+        slowest_quorum_time(voters, distance)
     }
 }
 
-/// For each set: the time within which the quickest majority is. Of these the greatest; `None` if a set has too few known
+/// The greatest, over all voter sets, of the time that the fastest majority of a set needs; `None` if a set has too few known
 /// times.
-fn farthest_of_quorums(voters: &[BTreeSet<NodeId>], time: impl Fn(&NodeId) -> Option<Duration>) -> Option<Duration> {
+fn slowest_quorum_time(voters: &[BTreeSet<NodeId>], time: impl Fn(&NodeId) -> Option<Duration>) -> Option<Duration> {
     let of_quorum = |voters: &BTreeSet<NodeId>| {
         let mut times: Vec<Duration> = voters.iter().filter_map(&time).collect();
         times.sort_unstable();
@@ -148,7 +150,7 @@ fn farthest_of_quorums(voters: &[BTreeSet<NodeId>], time: impl Fn(&NodeId) -> Op
 
 #[cfg(test)]
 mod tests {
-    use meshstore_platform::clock::testing::Hand;
+    use meshstore_platform::clock::testing::ManualClock;
 
     use super::*;
 
@@ -158,8 +160,8 @@ mod tests {
 
     #[test]
     fn the_nearest_that_follow_are_asked_first() {
-        let hand = Arc::new(Hand::default());
-        let followers = Followers::new(hand.clone());
+        let clock = Arc::new(ManualClock::default());
+        let followers = Followers::new(clock.clone());
         let three = BTreeSet::from([1, 2, 3]);
         let five = BTreeSet::from([1, 2, 3, 4, 5]);
         let nearest = |voters: &[&BTreeSet<NodeId>]| {
@@ -168,12 +170,12 @@ mod tests {
         };
         assert_eq!(nearest(&[&BTreeSet::from([1])]), Some(vec![]));
         assert_eq!(nearest(&[&three]), None, "nobody follows yet");
-        for (node, takes) in [(2, 40), (3, 10), (4, 20), (5, 30)] {
-            followers.followed(node, hand.monotonic());
+        for (node, estimate) in [(2, 40), (3, 10), (4, 20), (5, 30)] {
+            followers.followed(node, clock.monotonic());
             // The first measurement does not count.
             for _ in 0..2 {
-                hand.set_ms(1_000);
-                let sent = ms(1_000 - takes);
+                clock.set_ms(1_000);
+                let sent = ms(1_000 - estimate);
                 followers.answered(node, sent);
             }
             followers.followed(node, ms(1_000));
@@ -185,17 +187,17 @@ mod tests {
             Some(vec![3, 4, 5]),
             "it does not vote in the second set"
         );
-        hand.set_ms(1_900);
+        clock.set_ms(1_900);
         followers.followed(2, ms(1_900));
-        hand.set_ms(2_100);
+        clock.set_ms(2_100);
         assert_eq!(nearest(&[&three]), Some(vec![2]), "node 3 is silent");
         assert_eq!(nearest(&[&five]), None);
     }
 
     #[test]
     fn a_quorum_is_as_old_as_the_oldest_that_it_needs() {
-        let hand = Arc::new(Hand::default());
-        let followers = Followers::new(hand.clone());
+        let clock = Arc::new(ManualClock::default());
+        let followers = Followers::new(clock.clone());
         let three = BTreeSet::from([1, 2, 3]);
         let five = BTreeSet::from([1, 2, 3, 4, 5]);
         let age = |voters: &[&BTreeSet<NodeId>]| {
@@ -204,7 +206,7 @@ mod tests {
         };
         assert_eq!(age(&[&BTreeSet::from([1])]), Some(ms(0)), "it is a quorum alone");
         assert_eq!(age(&[&three]), None, "nobody has answered");
-        hand.set_ms(1_000);
+        clock.set_ms(1_000);
         followers.followed(2, ms(900));
         followers.followed(3, ms(700));
         followers.followed(3, ms(600));
@@ -213,17 +215,17 @@ mod tests {
         assert_eq!(age(&[&three, &BTreeSet::from([4, 5, 6])]), None);
         assert_eq!(age(&[]), None, "no members are known");
         // The machine is suspended for an hour.
-        hand.set_ms(3_601_000);
+        clock.set_ms(3_601_000);
         assert_eq!(age(&[&three]), Some(ms(3_600_100)));
     }
 
     #[test]
     fn one_late_answer_is_no_distance_and_many_are() {
-        let hand = Arc::new(Hand::default());
-        let followers = Followers::new(hand.clone());
+        let clock = Arc::new(ManualClock::default());
+        let followers = Followers::new(clock.clone());
         let voters = [BTreeSet::from([1, 2, 3])];
         let answer = |took: u64| {
-            hand.set_ms(10_000 + took);
+            clock.set_ms(10_000 + took);
             followers.answered(2, ms(10_000));
             followers.quorum_distance(1, &voters).unwrap_or_default()
         };
@@ -236,7 +238,7 @@ mod tests {
             last = answer(400);
         }
         assert_eq!(last, ms(400));
-        hand.set_ms(30_000);
+        clock.set_ms(30_000);
         assert_eq!(followers.quorum_distance(1, &voters), None, "it may have moved");
     }
 }

@@ -1,7 +1,7 @@
 //! The age of this node's data, for reads that may be stale.
 //!
 //! The age is the time since a moment for which it is *known* that everything is applied here that any node had applied by then.
-//! The moment at which a heartbeat arrives is none: a delayed heartbeat would make old data look fresh. So each answer to an
+//! The arrival of a heartbeat is no such moment: a delayed heartbeat would make old data look fresh. So each answer to an
 //! append carries a *pulse* (process, monotonic time), and the next append on that connection echoes it: that append was sent
 //! later than the pulse. It also says what the leader's commit index was when it was sent, and how long ago the leader had heard
 //! from a quorum. (Otherwise a leader that is cut off together with one follower would look fresh for ever.) Once that index is
@@ -30,18 +30,18 @@ pub struct Lead {
     pub applied_index: u64,
 }
 
-/// Measures the age of this node's data; see the module's text.
+/// Measures the age of this node's data from the pulses that the leader echoes.
 pub struct Freshness {
     clock: Arc<dyn Clock>,
     /// A random number for this process. Pulses of an earlier process are ignored, since its clock had another beginning.
     life: u64,
-    heard: Mutex<Heard>,
+    samples: Mutex<Samples>,
     /// Returns this node's [`Lead`] while it leads. Set once Raft runs.
     lead: OnceLock<Box<dyn Fn() -> Option<Lead> + Send + Sync>>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct Samples {
     /// Everything is applied here that any node had applied up to this moment (monotonic).
     covered: Option<Duration>,
     /// Moments that will be covered once an index is applied; in order.
@@ -50,14 +50,14 @@ struct Heard {
 
 /// How many moments may be pending. If there are more, every second one is dropped, so the age may look greater than it is
 /// for a while. The newest is always kept, since the next question for the age may come much later.
-const PENDING: usize = 64;
+const MAX_PENDING: usize = 64;
 
 impl Freshness {
-    /// Nothing is known yet.
+    /// Starts with an unknown age, and draws the number of this process.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         // The low half of 128 random bits is random enough to tell one process from the next.
         let life = u64::try_from(clock.random() & u128::from(u64::MAX)).unwrap_or_default();
-        Self { clock, life, heard: Mutex::default(), lead: OnceLock::new() }
+        Self { clock, life, samples: Mutex::default(), lead: OnceLock::new() }
     }
 
     /// The clock by which ages are measured.
@@ -77,8 +77,8 @@ impl Freshness {
     }
 
     /// Sets the function behind `lead`. Only the first call counts.
-    pub fn set_lead(&self, ask: impl Fn() -> Option<Lead> + Send + Sync + 'static) {
-        let _ = self.lead.set(Box::new(ask));
+    pub fn set_lead(&self, source: impl Fn() -> Option<Lead> + Send + Sync + 'static) {
+        let _ = self.lead.set(Box::new(source));
     }
 
     /// This node's [`Lead`]; `None` if it has not yet applied an entry of its own term, or does not lead. The moment is noted, for
@@ -94,43 +94,44 @@ impl Freshness {
     /// what `lead` says.
     pub fn heard(&self, echo: Option<Pulse>, lead: Option<Lead>) {
         // A pulse from the future was never sent by this node.
-        let given = |echo: &Pulse| echo.life == self.life && echo.at_ms <= self.pulse().at_ms;
-        let (Some(echo), Some(lead)) = (echo.filter(given), lead) else { return };
+        let is_ours = |echo: &Pulse| echo.life == self.life && echo.at_ms <= self.pulse().at_ms;
+        let Some(echo) = echo.filter(is_ours) else { return };
+        let Some(lead) = lead else { return };
         self.note(Duration::from_millis(echo.at_ms), lead);
     }
 
     /// Notes what a leader knew at some time after the moment `after`.
     fn note(&self, after: Duration, lead: Lead) {
         let mut at = after.saturating_sub(Duration::from_millis(lead.quorum_age_ms));
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((before, _)) = heard.pending.pop_back_if(|(_, index)| *index == lead.applied_index) {
+        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((before, _)) = samples.pending.pop_back_if(|(_, index)| *index == lead.applied_index) {
             at = at.max(before);
         }
-        if heard.pending.len() >= PENDING {
+        if samples.pending.len() >= MAX_PENDING {
             let mut keep = false;
-            heard.pending.retain(|_| {
+            samples.pending.retain(|_| {
                 keep = !keep;
                 keep
             });
         }
-        heard.pending.push_back((at, lead.applied_index));
+        samples.pending.push_back((at, lead.applied_index));
     }
 
     /// Whether this process has heard a leader, or was one.
     pub fn has_heard(&self) -> bool {
-        let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.covered.is_some() || !heard.pending.is_empty()
+        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        samples.covered.is_some() || !samples.pending.is_empty()
     }
 
     /// The age of what is applied up to `applied_index`, in milliseconds, rounded up; `u64::MAX` if nothing is known.
     pub fn age_ms(&self, applied_index: u64) -> u64 {
         let now = self.clock.monotonic();
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((at, _)) = heard.pending.front().copied().filter(|(_, index)| *index <= applied_index) {
-            heard.pending.pop_front();
-            heard.covered = heard.covered.max(Some(at));
+        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some((at, _)) = samples.pending.front().copied().filter(|(_, index)| *index <= applied_index) {
+            samples.pending.pop_front();
+            samples.covered = samples.covered.max(Some(at));
         }
-        heard.covered.map_or(u64::MAX, |at| whole_ms(now.saturating_sub(at)))
+        samples.covered.map_or(u64::MAX, |at| whole_ms(now.saturating_sub(at)))
     }
 }
 
@@ -141,7 +142,7 @@ pub fn whole_ms(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use meshstore_platform::clock::testing::Hand;
+    use meshstore_platform::clock::testing::ManualClock;
 
     use super::*;
 
@@ -151,10 +152,10 @@ mod tests {
 
     #[test]
     fn age_counts_from_the_answer_before_a_heartbeat_whose_index_is_applied_here() {
-        let hand = Arc::new(Hand::default());
-        let freshness = Freshness::new(hand.clone());
+        let clock = Arc::new(ManualClock::default());
+        let freshness = Freshness::new(clock.clone());
         let at = |at_ms| {
-            hand.set_ms(at_ms);
+            clock.set_ms(at_ms);
             Some(freshness.pulse())
         };
         freshness.heard(None, lead(0, 10));
@@ -164,23 +165,23 @@ mod tests {
         freshness.heard(at(1_000), lead(40, 10));
         freshness.heard(at(1_050), None);
         freshness.heard(at(1_100), lead(0, 20));
-        hand.set_ms(1_200);
+        clock.set_ms(1_200);
         assert_eq!(freshness.age_ms(9), u64::MAX, "index 10 is not applied yet");
         assert_eq!(freshness.age_ms(10), 240, "the first heartbeat, and the leader's own age");
         assert_eq!(freshness.age_ms(25), 100);
-        hand.set_ms(3_200);
+        clock.set_ms(3_200);
         assert_eq!(freshness.age_ms(25), 2_100);
     }
 
     #[test]
     fn what_is_heard_last_counts_however_long_nobody_asked() {
-        let hand = Arc::new(Hand::default());
-        let freshness = Freshness::new(hand.clone());
+        let clock = Arc::new(ManualClock::default());
+        let freshness = Freshness::new(clock.clone());
         for (beat, index) in (1..=1_000).map(|beat| (beat, 5)).chain((1_001..=2_000).map(|beat| (beat, beat))) {
-            hand.set_ms(beat * 100);
+            clock.set_ms(beat * 100);
             freshness.heard(Some(freshness.pulse()), lead(0, index));
         }
-        assert!(freshness.heard.lock().unwrap().pending.len() <= PENDING);
+        assert!(freshness.samples.lock().unwrap().pending.len() <= MAX_PENDING);
         assert_eq!(freshness.age_ms(5), 100_000, "the last heartbeat with this index");
         assert!(freshness.age_ms(1_900) < 20_000, "not all moments are kept, but some are");
         assert_eq!(freshness.age_ms(2_000), 0);

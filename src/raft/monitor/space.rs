@@ -16,8 +16,11 @@ use meshstore_platform::Clock;
 
 use crate::types::NodeId;
 
+#[doc(hidden)] // Released name.
+pub use self::DiskUsage as Room;
+
 /// Older reports are ignored.
-const FRESH: Duration = Duration::from_secs(3);
+const MAX_REPORT_AGE: Duration = Duration::from_secs(3);
 
 /// How full a disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,9 +34,9 @@ pub enum Level {
     Full,
 }
 
-/// The room on a node's disk.
+/// Free and needed space on a node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskUsage {
     /// Free bytes.
     pub free: u64,
     /// The bytes that should be free.
@@ -42,19 +45,19 @@ pub struct Room {
     pub level: Level,
 }
 
-impl fmt::Display for Room {
+impl fmt::Display for DiskUsage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} MiB free, {} MiB needed", self.free >> 20, self.needed.div_ceil(1 << 20))
     }
 }
 
-impl From<Room> for v1::DiskSpace {
-    fn from(Room { free, needed, level }: Room) -> Self {
+impl From<DiskUsage> for v1::DiskSpace {
+    fn from(DiskUsage { free, needed, level }: DiskUsage) -> Self {
         Self { free_bytes: free, needed_bytes: needed, short: level >= Level::Short, full: level == Level::Full }
     }
 }
 
-impl From<v1::DiskSpace> for Room {
+impl From<v1::DiskSpace> for DiskUsage {
     fn from(space: v1::DiskSpace) -> Self {
         let level = match (space.full, space.short) {
             (true, _) => Level::Full,
@@ -65,30 +68,30 @@ impl From<v1::DiskSpace> for Room {
     }
 }
 
-/// See the module's text.
+/// The latest disk usage of this node and of its peers.
 pub struct Space {
     clock: Arc<dyn Clock>,
     /// The data directory, which messages name.
     path: PathBuf,
-    known: Mutex<Known>,
+    reports: Mutex<Reports>,
 }
 
 #[derive(Default)]
-struct Known {
-    own: Option<Room>,
+struct Reports {
+    own: Option<DiskUsage>,
     /// The last report of each node, and when it came (monotonic).
-    others: BTreeMap<NodeId, (Room, Duration)>,
+    others: BTreeMap<NodeId, (DiskUsage, Duration)>,
 }
 
 impl Space {
-    /// Nothing is known yet. `path` is this node's data directory.
+    /// Starts without any reports. `path` is this node's data directory.
     pub fn new(clock: Arc<dyn Clock>, path: &Path) -> Self {
-        Self { clock, path: path.to_owned(), known: Mutex::default() }
+        Self { clock, path: path.to_owned(), reports: Mutex::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn reports(&self) -> MutexGuard<'_, Reports> {
         // A panic cannot leave this half changed: what it guards is replaced whole.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// This node's data directory.
@@ -97,8 +100,8 @@ impl Space {
     }
 
     /// The last measurement of this node's disk; `None` before the first.
-    pub fn own(&self) -> Option<Room> {
-        self.known().own
+    pub fn own(&self) -> Option<DiskUsage> {
+        self.reports().own
     }
 
     /// How full this node's disk is.
@@ -107,42 +110,43 @@ impl Space {
     }
 
     /// This node's disk was measured.
-    pub fn measured(&self, room: Room) {
-        self.known().own = Some(room);
+    pub fn measured(&self, usage: DiskUsage) {
+        self.reports().own = Some(usage);
     }
 
     /// Another node has reported its disk's space.
-    pub fn reported(&self, node: NodeId, room: Room) {
+    pub fn reported(&self, node: NodeId, usage: DiskUsage) {
         let now = self.clock.monotonic();
-        self.known().others.insert(node, (room, now));
+        self.reports().others.insert(node, (usage, now));
     }
 
     /// The reports of the other nodes, without old ones.
-    pub fn others(&self) -> BTreeMap<NodeId, Room> {
+    pub fn others(&self) -> BTreeMap<NodeId, DiskUsage> {
         let now = self.clock.monotonic();
-        let known = self.known();
-        let fresh = known.others.iter().filter(|(_, (_, heard))| now.saturating_sub(*heard) <= FRESH);
-        fresh.map(|(node, (room, _))| (*node, *room)).collect()
+        let reports = self.reports();
+        let fresh =
+            reports.others.iter().filter(|(_, (_, received_at))| now.saturating_sub(*received_at) <= MAX_REPORT_AGE);
+        fresh.map(|(node, (usage, _))| (*node, *usage)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use meshstore_platform::clock::testing::Hand;
+    use meshstore_platform::clock::testing::ManualClock;
 
     use super::*;
 
     #[test]
     fn what_was_told_long_ago_says_nothing() {
-        let hand = Arc::new(Hand::default());
-        let space = Space::new(hand.clone(), Path::new("data"));
-        let short = Room { free: 1, needed: 2, level: Level::Short };
+        let clock = Arc::new(ManualClock::default());
+        let space = Space::new(clock.clone(), Path::new("data"));
+        let short = DiskUsage { free: 1, needed: 2, level: Level::Short };
         space.reported(2, short);
-        hand.set_ms(2_000);
-        space.reported(3, Room::default());
-        assert_eq!(space.others(), BTreeMap::from([(2, short), (3, Room::default())]));
-        hand.set_ms(4_000);
-        assert_eq!(space.others(), BTreeMap::from([(3, Room::default())]));
+        clock.set_ms(2_000);
+        space.reported(3, DiskUsage::default());
+        assert_eq!(space.others(), BTreeMap::from([(2, short), (3, DiskUsage::default())]));
+        clock.set_ms(4_000);
+        assert_eq!(space.others(), BTreeMap::from([(3, DiskUsage::default())]));
         assert_eq!((space.own(), space.level()), (None, Level::Ample));
         space.measured(short);
         assert_eq!((space.own(), space.level()), (Some(short), Level::Short));
@@ -151,10 +155,10 @@ mod tests {
     #[test]
     fn a_report_survives_the_wire() {
         for level in [Level::Ample, Level::Short, Level::Full] {
-            let room = Room { free: 5, needed: 7, level };
-            assert_eq!(Room::from(v1::DiskSpace::from(room)), room);
+            let usage = DiskUsage { free: 5, needed: 7, level };
+            assert_eq!(DiskUsage::from(v1::DiskSpace::from(usage)), usage);
         }
-        let room = Room { free: 5 << 20, needed: (6 << 20) + 1, level: Level::Short };
-        assert_eq!(room.to_string(), "5 MiB free, 7 MiB needed");
+        let usage = DiskUsage { free: 5 << 20, needed: (6 << 20) + 1, level: Level::Short };
+        assert_eq!(usage.to_string(), "5 MiB free, 7 MiB needed");
     }
 }

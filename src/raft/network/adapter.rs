@@ -28,16 +28,16 @@ use tonic::{Response, Status};
 
 use super::{
     heartbeat,
-    peers::{Client, Install, Lane, Peers, is_odd, said},
-    pipeline::{self, Answers, Sent},
-    snapshot::{Outgoing, SILENCE, SnapshotSource},
+    peers::{Client, InstallGuard, Lane, Peers, status_text, suggests_broken_connection},
+    pipeline::{self, Answers, SentAppend},
+    snapshot::{Outgoing, STALL_TIMEOUT, SnapshotSource},
 };
 use crate::{
-    consensus::runtime::PATIENCE,
+    consensus::runtime::MIN_RPC_TIMEOUT,
     log::Log,
     monitor::followers::Followers,
     types::{Member, NodeId, TypeConfig, Vote},
-    wire::{self, Append, Appended, Ballot, Balloted, Installed, Snapshot, Transfer, Transferred},
+    wire::{self, Append, Appended, Installed, Snapshot, Transfer, Transferred, VoteRequest, VoteResponse},
 };
 
 pub(super) type Result<T, E = RPCError<TypeConfig>> = std::result::Result<T, E>;
@@ -47,9 +47,9 @@ const SLOWEST_BYTES_PER_MS: u64 = 4 << 10;
 /// After an append with entries a learner is sent none for this many times as long as the append took, so that a node which
 /// joins takes only a share of the leader's time from writers. Only learners are slowed down, since no write waits for them;
 /// a voter that lags may be the one whose acknowledgement is needed.
-const LEARNER_REST: u32 = 6;
-/// The longest such pause.
-const LEARNER_REST_MAX: Duration = Duration::from_millis(100);
+const LEARNER_PAUSE_FACTOR: u32 = 6;
+/// The longest pause between two appends to a learner.
+const LEARNER_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Makes connections for openraft. `D` is the state machine's snapshot data.
 pub struct PeerNetwork<D> {
@@ -76,19 +76,19 @@ impl<D> PeerNetwork<D> {
         self.peers.followers()
     }
 
-    fn connection(&mut self, node: NodeId, member: &Member, appends: Lane) -> PeerConnection<D> {
+    fn connection(&mut self, node: NodeId, member: &Member, append_lane: Lane) -> PeerConnection<D> {
         self.transfers += 1;
         PeerConnection {
             peers: self.peers.clone(),
             executor: self.executor.clone(),
             node,
             member: member.clone(),
-            appends,
+            append_lane,
             log: self.log.clone(),
             clients: BTreeMap::new(),
             transfer: self.transfers << 16,
-            aside: Arc::default(),
-            one_at_a_time: None,
+            append_state: Arc::default(),
+            unary_until: None,
             install: None,
             data: PhantomData,
         }
@@ -113,32 +113,32 @@ pub struct PeerConnection<D> {
     executor: Arc<dyn Executor>,
     pub(super) node: NodeId,
     member: Member,
-    pub(super) appends: Lane,
-    /// See [`PeerNetwork::paced_by`].
+    pub(super) append_lane: Lane,
+    /// This node's log, if appends are [paced](super::pacing) by it.
     pub(super) log: Option<Log>,
     clients: BTreeMap<Lane, Client>,
     transfer: u64,
-    pub(super) aside: Arc<Aside>,
+    pub(super) append_state: Arc<AppendState>,
     /// Until this moment appends are sent one at a time, since the node's program does not know streams of appends.
-    pub(super) one_at_a_time: Option<Instant>,
+    pub(super) unary_until: Option<Instant>,
     /// Set when a snapshot was sent, until entries follow it. While it exists the log behind the snapshot is kept.
-    pub(super) install: Option<Install>,
+    pub(super) install: Option<InstallGuard>,
     data: PhantomData<fn() -> D>,
 }
 
 /// What is kept between appends to a node.
 #[derive(Default)]
-pub(super) struct Aside {
+pub(super) struct AppendState {
     /// The pulse of the last answer, which the next append echoes.
     pulse: Mutex<Option<Pulse>>,
     /// Until this moment the node is sent no entries.
-    rests_until: Mutex<Option<Instant>>,
+    paused_until: Mutex<Option<Instant>>,
 }
 
-impl Aside {
+impl AppendState {
     /// Waits until entries may be sent.
-    pub(super) async fn rest(&self) {
-        let until = lock(&self.rests_until).take();
+    pub(super) async fn wait_out_pause(&self) {
+        let until = lock(&self.paused_until).take();
         if let Some(until) = until {
             tokio::time::sleep_until(until).await;
         }
@@ -183,7 +183,7 @@ impl<D> PeerConnection<D> {
     }
 
     /// Waits for an answer, but not longer than `limit`.
-    pub(super) async fn answer<T>(
+    pub(super) async fn await_response<T>(
         &mut self,
         lane: Lane,
         action: RPCTypes,
@@ -201,69 +201,72 @@ impl<D> PeerConnection<D> {
     /// a status.
     pub(super) fn refused(&mut self, lane: Lane, status: &Status) -> RPCError<TypeConfig> {
         self.peers.refused(self.node, &self.member, status);
-        if is_odd(status) {
-            self.let_go(lane);
+        if suggests_broken_connection(status) {
+            self.discard_connection(lane);
         }
-        unreachable(said(status))
+        unreachable(status_text(status))
     }
 
     /// Decodes the answer to a call. If it belongs to another call, or cannot be decoded, the connection is given up.
-    fn open<A: ?Sized, T>(
+    fn decode<A: ?Sized, T>(
         &mut self,
         lane: Lane,
-        (call, answered): (u64, u64),
+        call: u64,
+        answered: u64,
         answer: &A,
-        open: fn(&A) -> Result<T, DecodeError>,
+        decode: fn(&A) -> Result<T, DecodeError>,
     ) -> Result<T> {
-        let opened = wire::answers(call, answered).and_then(|()| open(answer));
+        let opened = wire::answers(call, answered).and_then(|()| decode(answer));
         opened.map_err(|error| {
-            self.let_go(lane);
+            self.discard_connection(lane);
             unreachable(format_args!("malformed answer: {error}"))
         })
     }
 
     #[cfg(test)]
-    pub(super) fn rests(&self) -> bool {
-        lock(&self.aside.rests_until).is_some()
+    pub(super) fn is_paused(&self) -> bool {
+        lock(&self.append_state.paused_until).is_some()
     }
 
     /// Delays the next entries if the node is a learner.
-    fn rest(&mut self, took: Duration) {
-        let rest = self.peers.members().is_learner(self.node).then(|| (took * LEARNER_REST).min(LEARNER_REST_MAX));
-        *lock(&self.aside.rests_until) = rest.map(|rest| Instant::now() + rest);
+    fn pause_if_learner(&mut self, took: Duration) {
+        let pause =
+            self.peers.members().is_learner(self.node).then(|| (took * LEARNER_PAUSE_FACTOR).min(LEARNER_PAUSE_MAX));
+        *lock(&self.append_state.paused_until) = pause.map(|pause| Instant::now() + pause);
     }
 
     /// Decodes the answer to an append, and notes what it says of the node.
-    pub(super) fn appended(&mut self, sent: &Sent, answer: &AppendResponse) -> Result<Appended> {
-        let appended = self.open(self.appends, (sent.call, answer.call), answer, wire::open_append_answer)?;
+    pub(super) fn on_append_response(&mut self, sent: &SentAppend, answer: &AppendResponse) -> Result<Appended> {
+        let appended = self.decode(self.append_lane, sent.call, answer.call, answer, wire::open_append_answer)?;
         if sent.bytes > 0 {
-            self.rest(sent.at.elapsed());
+            self.pause_if_learner(sent.at.elapsed());
         }
         if !matches!(appended, Appended::HigherVote(_)) {
-            self.peers.followers().followed(self.node, sent.made);
+            self.peers.followers().followed(self.node, sent.created_at);
         }
-        if self.appends == Lane::Liveness {
-            self.peers.followers().answered(self.node, sent.made);
+        if self.append_lane == Lane::Liveness {
+            self.peers.followers().answered(self.node, sent.created_at);
         }
-        *lock(&self.aside.pulse) = answer.pulse;
+        *lock(&self.append_state.pulse) = answer.pulse;
         if let Some(disk) = answer.disk {
             self.peers.space().reported(self.node, disk.into());
         }
         Ok(appended)
     }
 
-    fn let_go(&mut self, lane: Lane) {
-        self.peers.let_go(self.node, lane);
+    fn discard_connection(&mut self, lane: Lane) {
+        self.peers.discard_connection(self.node, lane);
         self.clients.remove(&lane);
     }
 
     /// Sends a small request.
-    async fn ask<T, F>(
+    async fn call_unary<T, F>(
         &mut self,
-        (action, option): (RPCTypes, &RPCOption),
+        action: RPCTypes,
+        option: &RPCOption,
         envelope: Bytes,
         send: impl FnOnce(Client, Frame) -> F,
-        open: fn(&[u8]) -> Result<T, DecodeError>,
+        decode: fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<T>
     where
         F: Future<Output = Result<Response<Frame>, Status>>,
@@ -272,9 +275,10 @@ impl<D> PeerConnection<D> {
         let call = self.peers.next_call();
         let sent = self.peers.followers().now();
         let answer = send(client, Frame { envelope, call });
-        let answer = self.answer(Lane::Liveness, action, option.soft_ttl().max(PATIENCE), answer).await?;
+        let answer =
+            self.await_response(Lane::Liveness, action, option.soft_ttl().max(MIN_RPC_TIMEOUT), answer).await?;
         self.peers.followers().answered(self.node, sent);
-        self.open(Lane::Liveness, (call, answer.call), answer.envelope.as_ref(), open)
+        self.decode(Lane::Liveness, call, answer.call, answer.envelope.as_ref(), decode)
     }
 }
 
@@ -285,7 +289,7 @@ impl<D: SnapshotSource> PeerConnection<D> {
         input: impl Stream<Item = Append> + Send + Unpin + 'static,
         option: RPCOption,
     ) -> BoxFuture<'_, Result<Answers<'_>>> {
-        if self.one_at_a_time.is_some_and(|until| Instant::now() < until) {
+        if self.unary_until.is_some_and(|until| Instant::now() < until) {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(ready(Ok(pipeline::answers(self, input, option))))
@@ -298,36 +302,37 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
     async fn append_entries(&mut self, rpc: Append, option: RPCOption) -> Result<Appended> {
         self.install = None;
         if !rpc.entries.is_empty() {
-            self.aside.rest().await;
+            self.append_state.wait_out_pause().await;
         }
-        let mut client = self.client(self.appends).map_err(unreachable)?;
+        let mut client = self.client(self.append_lane).map_err(unreachable)?;
         let call = self.peers.next_call();
-        let mut sent = Sent::new(&self.peers, call, &rpc, 0);
-        let (request, bytes) = self.aside.request(&self.peers, call, rpc);
+        let mut sent = SentAppend::new(&self.peers, call, &rpc, 0);
+        let (request, bytes) = self.append_state.request(&self.peers, call, rpc);
         sent.bytes = bytes;
         let limit = append_limit(option.soft_ttl(), bytes);
-        let answer = self.answer(self.appends, RPCTypes::AppendEntries, limit, client.append(request)).await?;
-        self.appended(&sent, &answer)
+        let answer =
+            self.await_response(self.append_lane, RPCTypes::AppendEntries, limit, client.append(request)).await?;
+        self.on_append_response(&sent, &answer)
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Result<Answers<'s>>>
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
-        match self.appends {
+        match self.append_lane {
             Lane::Liveness => Box::pin(heartbeat::answers(self, input, option)),
             _ => self.append_all(input, option),
         }
     }
 
-    async fn vote(&mut self, rpc: Ballot, option: RPCOption) -> Result<Balloted> {
+    async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse> {
         let send = |mut client: Client, frame| async move { client.vote(frame).await };
-        self.ask((RPCTypes::Vote, &option), wire::vote(&rpc), send, wire::open_voted).await
+        self.call_unary(RPCTypes::Vote, &option, wire::vote(&rpc), send, wire::open_voted).await
     }
 
-    async fn pre_vote(&mut self, rpc: Ballot, option: RPCOption) -> Result<Balloted> {
+    async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse> {
         let send = |mut client: Client, frame| async move { client.pre_vote(frame).await };
-        self.ask((RPCTypes::Vote, &option), wire::vote(&rpc), send, wire::open_voted).await
+        self.call_unary(RPCTypes::Vote, &option, wire::vote(&rpc), send, wire::open_voted).await
     }
 
     async fn full_snapshot(
@@ -338,17 +343,17 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
         option: RPCOption,
     ) -> Result<Installed, StreamingError<TypeConfig>> {
         let client = self.client(Lane::Snapshot).map_err(unreachable)?;
-        let install = Install::begin(&self.peers);
+        let install = InstallGuard::begin(&self.peers);
         self.transfer += 1;
         // openraft's limit is meant for the whole transfer, this one for the time without progress.
-        let timeout = self.timeout(RPCTypes::InstallSnapshot, option.hard_ttl().min(SILENCE));
+        let timeout = self.timeout(RPCTypes::InstallSnapshot, option.hard_ttl().min(STALL_TIMEOUT));
         let outgoing = Outgoing { vote, transfer: self.transfer, meta: snapshot.meta, timeout };
         let executor = self.executor.as_ref();
         let attempts = &self.peers.snapshots;
         let sent = outgoing.send(client, snapshot.snapshot, executor, cancel, attempts).await;
         match &sent {
             Ok(_) => self.install = Some(install),
-            Err(StreamingError::Unreachable(_)) => self.let_go(Lane::Snapshot),
+            Err(StreamingError::Unreachable(_)) => self.discard_connection(Lane::Snapshot),
             Err(_) => {}
         }
         sent
@@ -356,7 +361,7 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
 
     async fn transfer_leader(&mut self, req: Transfer, option: RPCOption) -> Result<Transferred> {
         let send = |mut client: Client, frame| async move { client.transfer_leader(frame).await };
-        self.ask((RPCTypes::TransferLeader, &option), wire::transfer(&req), send, wire::open_transferred).await
+        self.call_unary(RPCTypes::TransferLeader, &option, wire::transfer(&req), send, wire::open_transferred).await
     }
 
     /// Short delays first, since a node that restarts is back within a second; then longer ones.
@@ -370,7 +375,7 @@ impl<D: SnapshotSource> RaftNetworkV2<TypeConfig> for PeerConnection<D> {
 /// made from the heartbeat interval. With it a distant follower would never be heard, and one whose disk stalls for a moment
 /// would be sent the same entries again and again, and stall more.
 pub(super) fn append_limit(soft_ttl: Duration, bytes: u64) -> Duration {
-    soft_ttl.max(PATIENCE) + Duration::from_millis(bytes / SLOWEST_BYTES_PER_MS)
+    soft_ttl.max(MIN_RPC_TIMEOUT) + Duration::from_millis(bytes / SLOWEST_BYTES_PER_MS)
 }
 
 pub(super) fn unreachable(error: impl fmt::Display) -> RPCError<TypeConfig> {
@@ -384,8 +389,8 @@ mod tests {
     #[test]
     fn an_append_has_time_for_its_way_and_its_bytes() {
         let ttl = Duration::from_millis(75);
-        assert_eq!((append_limit(ttl, 0), append_limit(ttl, 100)), (PATIENCE, PATIENCE));
-        assert_eq!(append_limit(PATIENCE * 2, 0), PATIENCE * 2);
+        assert_eq!((append_limit(ttl, 0), append_limit(ttl, 100)), (MIN_RPC_TIMEOUT, MIN_RPC_TIMEOUT));
+        assert_eq!(append_limit(MIN_RPC_TIMEOUT * 2, 0), MIN_RPC_TIMEOUT * 2);
         assert_eq!(append_limit(ttl, 2 << 20), Duration::from_millis(1_512));
     }
 }

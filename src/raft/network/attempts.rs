@@ -1,4 +1,4 @@
-//! Keeps the log short when something is tried again and again.
+//! Limits log messages about snapshot transfers that are retried.
 //!
 //! A snapshot is sent again, twice a second, until its receiver takes it. A node that has just joined refuses the first
 //! attempts. So there is one warning, and only if the attempts fail for a while.
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::types::NodeId;
 
 /// How long attempts may fail without a warning, as they do at an ordinary start.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// The attempts under way, by node.
 #[derive(Default)]
@@ -22,35 +22,35 @@ pub(crate) struct Attempts(Mutex<BTreeMap<NodeId, Attempt>>);
 
 struct Attempt {
     since: Instant,
-    told: bool,
+    warned: bool,
 }
 
 impl Attempts {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<NodeId, Attempt>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Attempt>> {
         // Nothing panics while it is held.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// An attempt begins. Returns whether it is the first since one succeeded.
     pub(crate) fn begin(&self, node: NodeId) -> bool {
-        let mut open = self.open();
-        let is_first = !open.contains_key(&node);
-        open.entry(node).or_insert_with(|| Attempt { since: Instant::now(), told: false });
+        let mut attempts = self.lock();
+        let is_first = !attempts.contains_key(&node);
+        attempts.entry(node).or_insert_with(|| Attempt { since: Instant::now(), warned: false });
         is_first
     }
 
     /// An attempt has failed. Returns whether to warn now.
     pub(crate) fn fail(&self, node: NodeId) -> bool {
-        let mut open = self.open();
-        let Some(attempt) = open.get_mut(&node) else { return false };
-        let warns = !attempt.told && attempt.since.elapsed() >= PATIENCE;
-        attempt.told |= warns;
+        let mut attempts = self.lock();
+        let Some(attempt) = attempts.get_mut(&node) else { return false };
+        let warns = !attempt.warned && attempt.since.elapsed() >= WARN_AFTER;
+        attempt.warned |= warns;
         warns
     }
 
     /// An attempt has succeeded, or no more are wanted.
     pub(crate) fn end(&self, node: NodeId) {
-        self.open().remove(&node);
+        self.lock().remove(&node);
     }
 }
 

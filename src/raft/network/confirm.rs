@@ -20,52 +20,52 @@ use tonic::Streaming;
 
 use super::{Peers, peers::Lane};
 use crate::{
-    consensus::runtime::PATIENCE,
+    consensus::runtime::MIN_RPC_TIMEOUT,
     types::{Member, NodeId},
     wire,
 };
 
 /// The shortest time between two attempts to open a stream to a member. Its program may be too old for one.
-const REOPEN: Duration = Duration::from_secs(1);
+const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module's text.
-pub struct Follows {
+/// A pool of open streams over which a leader has its leadership confirmed.
+pub struct ConfirmStreams {
     peers: Arc<Peers>,
-    lines: Mutex<Lines>,
+    pool: Mutex<Pool>,
 }
 
 #[derive(Default)]
-struct Lines {
+struct Pool {
     /// Streams without a question under way. One whose answer did not come, or was not waited for, never returns here.
-    idle: Vec<Line>,
+    idle: Vec<MemberStream>,
     opened: BTreeMap<NodeId, Instant>,
 }
 
 /// An open stream.
-struct Line {
+struct MemberStream {
     node: NodeId,
     member: Member,
     runtime: runtime::Id,
-    questions: mpsc::Sender<FollowsRequest>,
-    answers: Streaming<FollowsResponse>,
+    requests: mpsc::Sender<FollowsRequest>,
+    responses: Streaming<FollowsResponse>,
 }
 
-impl Follows {
+impl ConfirmStreams {
     /// No streams yet.
     pub fn new(peers: Arc<Peers>) -> Arc<Self> {
-        Arc::new(Self { peers, lines: Mutex::default() })
+        Arc::new(Self { peers, pool: Mutex::default() })
     }
 
     /// Like [`Peers::follows`], which it calls while there is no stream.
     pub async fn ask(self: &Arc<Self>, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
         let peers = &self.peers;
-        if let Some(mut line) = self.take(node) {
-            let asked = FollowsRequest { term, leader: peers.identity().node(), call: peers.next_call() };
+        if let Some(mut stream) = self.take(node) {
+            let request = FollowsRequest { term, leader: peers.identity().node(), call: peers.next_call() };
             let sent = peers.followers().now();
             // A stream that has ended says nothing about the member, which may have restarted.
-            if let Some(follows) = tokio::time::timeout(timeout, line.ask(asked)).await.ok()? {
+            if let Some(follows) = tokio::time::timeout(timeout, stream.ask(request)).await.ok()? {
                 peers.followers().answered(node, sent);
-                self.lines().idle.push(line);
+                self.pool().idle.push(stream);
                 return Some(follows);
             }
         }
@@ -73,42 +73,42 @@ impl Follows {
     }
 
     /// Takes the stream to a member. If there is none, one is opened for later questions.
-    fn take(self: &Arc<Self>, node: NodeId) -> Option<Line> {
+    fn take(self: &Arc<Self>, node: NodeId) -> Option<MemberStream> {
         let members = self.peers.members();
         let runtime = Handle::current().id();
-        let mut lines = self.lines();
-        lines.idle.retain(|line| members.all.get(&line.node) == Some(&line.member));
-        if let Some(at) = lines.idle.iter().position(|line| (line.node, line.runtime) == (node, runtime)) {
-            return Some(lines.idle.swap_remove(at));
+        let mut pool = self.pool();
+        pool.idle.retain(|stream| members.all.get(&stream.node) == Some(&stream.member));
+        if let Some(at) = pool.idle.iter().position(|stream| (stream.node, stream.runtime) == (node, runtime)) {
+            return Some(pool.idle.swap_remove(at));
         }
-        if lines.opened.get(&node).is_none_or(|opened| opened.elapsed() >= REOPEN) {
-            lines.opened.insert(node, Instant::now());
+        if pool.opened.get(&node).is_none_or(|opened| opened.elapsed() >= REOPEN_INTERVAL) {
+            pool.opened.insert(node, Instant::now());
             tokio::spawn(Arc::clone(self).open(node, members.all.get(&node)?.clone()));
         }
         None
     }
 
     async fn open(self: Arc<Self>, node: NodeId, member: Member) {
-        let Ok(mut client) = self.peers.client_apart(node, &member, Lane::Liveness) else { return };
-        let (questions, mut asked) = mpsc::channel(1);
-        let opening = client.keeps_following(stream::poll_fn(move |cx| asked.poll_recv(cx)));
-        if let Ok(Ok(answers)) = tokio::time::timeout(PATIENCE, opening).await {
+        let Ok(mut client) = self.peers.dedicated_client(node, &member, Lane::Liveness) else { return };
+        let (requests, mut outgoing) = mpsc::channel(1);
+        let opening = client.keeps_following(stream::poll_fn(move |cx| outgoing.poll_recv(cx)));
+        if let Ok(Ok(responses)) = tokio::time::timeout(MIN_RPC_TIMEOUT, opening).await {
             let runtime = Handle::current().id();
-            let answers = answers.into_inner();
-            self.lines().idle.push(Line { node, member, runtime, questions, answers });
+            let responses = responses.into_inner();
+            self.pool().idle.push(MemberStream { node, member, runtime, requests, responses });
         }
     }
 
-    fn lines(&self) -> MutexGuard<'_, Lines> {
+    fn pool(&self) -> MutexGuard<'_, Pool> {
         // Nothing panics while it is held.
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Line {
+impl MemberStream {
     /// `None` if the stream has ended, or its answer is not for this question.
-    async fn ask(&mut self, asked: FollowsRequest) -> Option<bool> {
-        self.questions.try_send(asked).ok()?;
-        wire::open_follows(&asked, &self.answers.message().await.ok()??).ok()
+    async fn ask(&mut self, request: FollowsRequest) -> Option<bool> {
+        self.requests.try_send(request).ok()?;
+        wire::open_follows(&request, &self.responses.message().await.ok()??).ok()
     }
 }

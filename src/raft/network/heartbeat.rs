@@ -1,8 +1,8 @@
 //! Repeats a heartbeat while the follower waits for its disk.
 //!
-//! A follower answers a heartbeat only when it has synced the entries that came before it, and openraft sends the next heartbeat
-//! only after that answer, or after [`PATIENCE`](crate::consensus::runtime::PATIENCE). Without repetitions, followers whose disks stall for a
-//! second would hear nothing, and would elect another leader.
+//! A follower answers a heartbeat only when it has synced the entries that came before it, and openraft sends the next
+//! heartbeat only after that answer, or after [`MIN_RPC_TIMEOUT`](crate::consensus::runtime::MIN_RPC_TIMEOUT). Without
+//! repetitions, followers whose disks stall for a second would hear nothing, and would elect another leader.
 //!
 //! A heartbeat is repeated only if the follower promptly says that it still follows, for which it needs no disk. If the network
 //! is what delays the answer, this leader can commit nothing, and must not keep the followers from replacing it.
@@ -17,7 +17,7 @@ use openraft::network::RPCOption;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
-    adapter::{Aside, PeerConnection, Result, unreachable},
+    adapter::{AppendState, PeerConnection, Result, unreachable},
     peers::{Client, Lane, Peers},
     pipeline::Answers,
     snapshot::SnapshotSource,
@@ -41,7 +41,7 @@ pub(super) async fn answers<D: SnapshotSource>(
         client: connection.client(Lane::Liveness).map_err(unreachable)?,
         node: connection.node,
         peers: Arc::clone(&connection.peers),
-        aside: Arc::clone(&connection.aside),
+        append_state: Arc::clone(&connection.append_state),
         heartbeat: heartbeat.clone(),
     };
     let repeating = repeater.repeat(option.hard_ttl() * INTERVALS);
@@ -54,7 +54,7 @@ struct Repeater {
     client: Client,
     node: NodeId,
     peers: Arc<Peers>,
-    aside: Arc<Aside>,
+    append_state: Arc<AppendState>,
     heartbeat: Append,
 }
 
@@ -68,7 +68,7 @@ impl Repeater {
             if self.peers.follows(self.node, term, interval).await != Some(true) {
                 continue;
             }
-            let (request, _) = self.aside.request(&self.peers, self.peers.next_call(), self.heartbeat.clone());
+            let (request, _) = self.append_state.request(&self.peers, self.peers.next_call(), self.heartbeat.clone());
             // The first heartbeat reports what is wrong with the node or the connection.
             let _ = timeout(interval, self.client.append(request)).await;
         }

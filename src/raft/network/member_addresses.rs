@@ -30,9 +30,9 @@ use crate::{
 };
 
 /// How long the process at an address may take to say who it is.
-const QUESTION: Duration = Duration::from_secs(1);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// If nobody answered at a node's address, the calling process is let in for this long before the address is asked again.
-const UNANSWERED: Duration = Duration::from_secs(10);
+const UNVERIFIED_TTL: Duration = Duration::from_secs(10);
 
 /// A member whose address is not the one in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,15 +45,15 @@ pub struct Moved {
 
 /// Addresses and processes of members, beside what the log says.
 #[derive(Default)]
-pub(super) struct Places {
+pub(super) struct AddressBook {
     moved: Mutex<BTreeMap<NodeId, Moved>>,
-    known: Mutex<BTreeMap<NodeId, Known>>,
+    known: Mutex<BTreeMap<NodeId, KnownProcess>>,
     /// One lock for each node, held while its address is asked for its process.
-    asking: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
+    probe_locks: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 /// The process that was found to be a member.
-struct Known {
+struct KnownProcess {
     /// The member's address at that time.
     address: String,
     process: u64,
@@ -68,9 +68,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Places {
+impl AddressBook {
     /// The current address of a member. `member` is what the log says.
-    pub(super) fn now(&self, node: NodeId, member: &Member) -> Member {
+    pub(super) fn resolve(&self, node: NodeId, member: &Member) -> Member {
         let moved = lock(&self.moved);
         let moved = moved.get(&node).filter(|moved| moved.from == member.peer_address);
         moved.map_or_else(|| member.clone(), |moved| Member { directory: member.directory, ..moved.to.clone() })
@@ -80,17 +80,17 @@ impl Places {
 impl Peers {
     /// Sets current addresses of members that differ from those in the log. Replaces earlier ones of the same members.
     pub fn set_moved(&self, moved: BTreeMap<NodeId, Moved>) {
-        lock(&self.places.moved).extend(moved);
+        lock(&self.address_book.moved).extend(moved);
     }
 
     /// From now on the address in the log counts for a member.
     pub fn forget_moved(&self, node: NodeId) {
-        lock(&self.places.moved).remove(&node);
+        lock(&self.address_book.moved).remove(&node);
     }
 
     /// The members whose addresses differ from those in the log, with their current addresses.
     pub fn moved_members(&self, logged: &Members) -> BTreeMap<NodeId, Member> {
-        let now = logged.all.iter().map(|(id, member)| (*id, self.places.now(*id, member)));
+        let now = logged.all.iter().map(|(id, member)| (*id, self.address_book.resolve(*id, member)));
         now.filter(|(id, now)| logged.all.get(id) != Some(now)).collect()
     }
 
@@ -99,10 +99,10 @@ impl Peers {
     pub fn is_process_of(&self, node: NodeId, directory: u128, process: u64) -> bool {
         let members = self.members();
         let Some(member) = members.all.get(&node).filter(|member| member.directory == directory) else { return true };
-        let known = lock(&self.places.known);
+        let known = lock(&self.address_book.known);
         known.get(&node).is_some_and(|known| {
-            let holds = known.until.is_none_or(|until| Instant::now() < until);
-            holds && known.process == process && known.address == member.peer_address
+            let is_valid = known.until.is_none_or(|until| Instant::now() < until);
+            is_valid && known.process == process && known.address == member.peer_address
         })
     }
 
@@ -114,28 +114,28 @@ impl Peers {
         // In a task of its own, which goes on if the caller gives up. Otherwise a caller that gives up early would never get
         // an answer.
         let found = tokio::spawn(async move {
-            let asking = Arc::clone(lock(&peers.places.asking).entry(node).or_default());
-            let _asking = asking.lock().await;
+            let probe_lock = Arc::clone(lock(&peers.address_book.probe_locks).entry(node).or_default());
+            let _guard = probe_lock.lock().await;
             if peers.is_process_of(node, directory, process) {
                 return Ok(());
             }
-            peers.ask_for_process(node, directory, process).await
+            peers.probe_process(node, directory, process).await
         });
         // The task fails only when the runtime ends.
         found.await.unwrap_or(Ok(()))
     }
 
-    async fn ask_for_process(&self, node: NodeId, directory: u128, process: u64) -> Result<(), String> {
+    async fn probe_process(&self, node: NodeId, directory: u128, process: u64) -> Result<(), String> {
         let members = self.members();
         let Some(member) = members.all.get(&node) else { return Ok(()) };
         let address = member.peer_address.clone();
         let answered = process_at(self.net(), &address, node, directory).await;
-        let until = answered.is_none().then(|| Instant::now() + UNANSWERED);
+        let until = answered.is_none().then(|| Instant::now() + UNVERIFIED_TTL);
         let found = answered.unwrap_or(process);
-        let mut known = lock(&self.places.known);
+        let mut known = lock(&self.address_book.known);
         let before = known.get(&node).map_or(0, |known| known.refused);
         let refused = if found == process { before } else { process };
-        known.insert(node, Known { address: address.clone(), process: found, until, refused });
+        known.insert(node, KnownProcess { address: address.clone(), process: found, until, refused });
         drop(known);
         if found == process {
             return Ok(());
@@ -159,7 +159,7 @@ impl Peers {
 /// `None` if nobody answers there, or another node does.
 pub async fn process_at(net: &Arc<dyn Net>, address: &str, node: NodeId, directory: u128) -> Option<u64> {
     let channel = net::channel(net, address, &ChannelOptions::default()).ok()?;
-    let answer = tokio::time::timeout(QUESTION, PeerClient::new(channel).identify(IdentifyRequest {})).await;
+    let answer = tokio::time::timeout(IDENTIFY_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await;
     let answer = answer.ok()?.ok()?.into_inner();
     (answer.node_id == node && from_hex(&answer.directory) == Some(directory)).then_some(answer.process)
 }
@@ -196,8 +196,8 @@ mod tests {
         node.identity.run_as(7);
         let peers = peers(&node.member());
         assert!(!peers.is_process_of(2, 0xD2, 7), "nobody has asked");
-        let said = peers.find_process(2, 0xD2, 8).await.unwrap_err();
-        assert!(said.starts_with(&format!("node 2 runs at {}", node.address)), "{said}");
+        let message = peers.find_process(2, 0xD2, 8).await.unwrap_err();
+        assert!(message.starts_with(&format!("node 2 runs at {}", node.address)), "{message}");
         peers.find_process(2, 0xD2, 7).await.unwrap();
         assert!(peers.is_process_of(2, 0xD2, 7) && !peers.is_process_of(2, 0xD2, 8));
         // An older program does not say which process it is.
@@ -220,10 +220,10 @@ mod tests {
     #[test]
     fn a_member_that_moved_is_dialled_where_it_is_until_the_log_says_another_address() {
         let at = |address: &str| Member { peer_address: address.into(), client_address: "c:1".into(), directory: 0xD2 };
-        let places = Places::default();
-        lock(&places.moved).insert(2, Moved { from: "old:1".into(), to: Member { directory: 0, ..at("new:1") } });
-        assert_eq!(places.now(2, &at("old:1")), at("new:1"));
-        assert_eq!(places.now(2, &at("newer:1")), at("newer:1"));
-        assert_eq!(places.now(3, &at("old:1")), at("old:1"));
+        let address_book = AddressBook::default();
+        lock(&address_book.moved).insert(2, Moved { from: "old:1".into(), to: Member { directory: 0, ..at("new:1") } });
+        assert_eq!(address_book.resolve(2, &at("old:1")), at("new:1"));
+        assert_eq!(address_book.resolve(2, &at("newer:1")), at("newer:1"));
+        assert_eq!(address_book.resolve(3, &at("old:1")), at("old:1"));
     }
 }

@@ -18,9 +18,12 @@ mod pipeline;
 pub mod snapshot;
 
 pub use adapter::{PeerConnection, PeerNetwork};
-pub use confirm::Follows;
+pub use confirm::ConfirmStreams;
 pub use identity::Identity;
 pub use peers::{Lane, Peers};
+
+#[doc(hidden)] // Released name.
+pub use self::ConfirmStreams as Follows;
 
 #[cfg(test)]
 mod tests;

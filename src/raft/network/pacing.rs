@@ -1,7 +1,7 @@
 //! Saves appends while entries follow each other quickly.
 //!
 //! For each entry openraft sends each follower two appends: one with the entry, and one that says that it is committed. In a
-//! *burst* two things wait, for [`HOLD`] at most:
+//! *burst* two things wait, for [`MAX_DELAY`] at most:
 //!
 //! * News of a commit waits for the next entry, and travels with it.
 //! * Entries wait for more if the follower's last answer came after its entries were committed. A quorum is quicker without that
@@ -16,9 +16,9 @@ use tokio::{sync::watch, time::Instant};
 use crate::log::Log;
 
 /// The longest wait, and the longest time between two entries of a burst.
-const HOLD: Duration = Duration::from_millis(2);
+const MAX_DELAY: Duration = Duration::from_millis(2);
 /// This many quick entries in a row begin a burst.
-const BURST: u32 = 8;
+const BURST_ENTRIES: u32 = 8;
 
 /// Decides when the next append to one follower is made.
 pub(super) struct Pacing {
@@ -27,31 +27,32 @@ pub(super) struct Pacing {
     /// The last index that was sent, and when.
     sent: u64,
     sent_at: Instant,
-    /// Quick entries in a row, up to [`BURST`].
-    quick: u32,
+    /// Quick entries in a row, up to [`BURST_ENTRIES`].
+    streak: u32,
 }
 
 impl Pacing {
     pub(super) fn new(appended: watch::Receiver<u64>) -> Self {
-        Self { appended, sent: 0, sent_at: Instant::now(), quick: 0 }
+        Self { appended, sent: 0, sent_at: Instant::now(), streak: 0 }
     }
 
     /// Notes an append with entries up to `index`.
     pub(super) fn sent(&mut self, index: u64) {
         let now = Instant::now();
-        if self.quick < BURST {
-            self.quick = if now - self.sent_at <= HOLD { self.quick + 1 } else { 0 };
+        if self.streak < BURST_ENTRIES {
+            self.streak = if now - self.sent_at <= MAX_DELAY { self.streak + 1 } else { 0 };
         }
-        (self.sent, self.sent_at) = (index, now);
+        self.sent = index;
+        self.sent_at = now;
     }
 
     /// Waits until the next append is due.
     pub(super) async fn due(&mut self, is_needed: bool) {
-        if self.quick < BURST {
+        if self.streak < BURST_ENTRIES {
             return;
         }
         let sent = self.sent;
-        let until = self.sent_at + HOLD;
+        let until = self.sent_at + MAX_DELAY;
         // Entries that are there already never wait, so a follower catches up at full speed.
         let has_saved = if is_needed || *self.appended.borrow() > sent {
             tokio::time::timeout_at(until, self.appended.wait_for(|last| *last > sent)).await.is_ok()
@@ -60,7 +61,7 @@ impl Pacing {
             *self.appended.borrow() > sent + 1
         };
         if !has_saved {
-            self.quick = 0;
+            self.streak = 0;
         }
     }
 }
@@ -98,7 +99,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nothing_waits_outside_of_a_burst() {
-        for (entries, apart) in [(BURST - 1, Duration::ZERO), (100, HOLD * 2)] {
+        for (entries, apart) in [(BURST_ENTRIES - 1, Duration::ZERO), (100, MAX_DELAY * 2)] {
             let (mut pacing, _log) = after(entries, apart).await;
             assert!(pacing.due(false).now_or_never().is_some());
         }
@@ -106,10 +107,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_entries_that_no_quorum_needs_wait() {
-        let (mut pacing, log) = after(BURST, HOLD).await;
-        assert_eq!(wait(&mut pacing, &log, 2, false).await, HOLD);
+        let (mut pacing, log) = after(BURST_ENTRIES, MAX_DELAY).await;
+        assert_eq!(wait(&mut pacing, &log, 2, false).await, MAX_DELAY);
         assert_eq!(wait(&mut pacing, &log, 1, true).await, Duration::ZERO);
-        assert_eq!(wait(&mut pacing, &log, 2, false).await, HOLD);
+        assert_eq!(wait(&mut pacing, &log, 2, false).await, MAX_DELAY);
         log.send_modify(|last| *last += 1_000);
         assert!(pacing.due(false).now_or_never().is_some(), "it is catching up");
     }
@@ -117,8 +118,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_wait_that_saves_nothing_ends_the_burst() {
         for (entries, is_needed) in [(0, true), (1, false)] {
-            let (mut pacing, log) = after(BURST, HOLD).await;
-            assert_eq!(wait(&mut pacing, &log, entries, is_needed).await, HOLD);
+            let (mut pacing, log) = after(BURST_ENTRIES, MAX_DELAY).await;
+            assert_eq!(wait(&mut pacing, &log, entries, is_needed).await, MAX_DELAY);
             assert_eq!(wait(&mut pacing, &log, entries, is_needed).await, Duration::ZERO);
         }
     }

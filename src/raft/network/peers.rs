@@ -26,7 +26,7 @@ use tonic::{Code, Status, service::interceptor::InterceptedService, transport::C
 use super::{
     attempts::Attempts,
     identity::{Identity, Introduction},
-    member_addresses::Places,
+    member_addresses::AddressBook,
 };
 use crate::{
     consensus::members::Members,
@@ -34,6 +34,9 @@ use crate::{
     types::{Member, NodeId},
     wire,
 };
+
+#[doc(hidden)] // Released name.
+pub use self::status_text as said;
 
 /// A client of another node's `Peer` service that says who is calling.
 pub type Client = PeerClient<InterceptedService<Channel, Introduction>>;
@@ -61,29 +64,29 @@ pub struct Peers {
     channels: Mutex<BTreeMap<(NodeId, Lane), (String, Channel)>>,
     /// The members as of the newest membership here. openraft keeps its connections when an address changes, so the current
     /// address is looked up here before each call.
-    book: ArcSwap<Members>,
+    members: ArcSwap<Members>,
     /// Why a node last refused this one.
     refusals: Mutex<BTreeMap<NodeId, String>>,
     /// Attempts to send snapshots to members.
     pub(super) snapshots: Attempts,
     /// The number of the last call.
     calls: AtomicU64,
-    /// How many [`Install`]s there are.
+    /// How many [`InstallGuard`]s there are.
     installs: AtomicUsize,
-    pub(super) places: Places,
+    pub(super) address_book: AddressBook,
 }
 
 /// Exists from when a member is sent a snapshot until it is sent the entries that follow it.
-pub(super) struct Install(Arc<Peers>);
+pub(super) struct InstallGuard(Arc<Peers>);
 
-impl Install {
+impl InstallGuard {
     pub(super) fn begin(peers: &Arc<Peers>) -> Self {
         peers.installs.fetch_add(1, Ordering::SeqCst);
         Self(Arc::clone(peers))
     }
 }
 
-impl Drop for Install {
+impl Drop for InstallGuard {
     fn drop(&mut self) {
         self.0.installs.fetch_sub(1, Ordering::SeqCst);
     }
@@ -92,10 +95,6 @@ impl Drop for Install {
 impl Peers {
     /// No connections yet.
     pub fn new(net: Arc<dyn Net>, identity: Identity, freshness: Arc<Freshness>, space: Arc<Space>) -> Arc<Self> {
-        let channels = Mutex::default();
-        let book = ArcSwap::default();
-        let refusals = Mutex::default();
-        let (snapshots, calls, installs, places) = Default::default();
         let followers = Arc::new(Followers::new(Arc::clone(freshness.clock())));
         Arc::new(Self {
             net,
@@ -103,13 +102,13 @@ impl Peers {
             freshness,
             followers,
             space,
-            channels,
-            book,
-            refusals,
-            snapshots,
-            calls,
-            installs,
-            places,
+            channels: Mutex::default(),
+            members: ArcSwap::default(),
+            refusals: Mutex::default(),
+            snapshots: Attempts::default(),
+            calls: AtomicU64::default(),
+            installs: AtomicUsize::default(),
+            address_book: AddressBook::default(),
         })
     }
 
@@ -125,26 +124,27 @@ impl Peers {
 
     /// Takes over the members and their addresses from the log. Connections to nodes that are not members are closed.
     pub fn set_members(&self, mut members: Members) {
-        members.all.iter_mut().for_each(|(node, member)| *member = self.places.now(*node, member));
-        if **self.book.load() == members {
+        members.all.iter_mut().for_each(|(node, member)| *member = self.address_book.resolve(*node, member));
+        if **self.members.load() == members {
             return;
         }
         if !members.all.is_empty() {
             let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
             channels.retain(|(node, _), _| members.all.contains_key(node));
         }
-        self.book.store(Arc::new(members));
+        self.members.store(Arc::new(members));
     }
 
     /// The members, as they were last taken over.
     pub fn members(&self) -> Arc<Members> {
-        self.book.load_full()
+        self.members.load_full()
     }
 
     /// A node's current entry, if its address differs from the one in `before`.
     pub(super) fn moved(&self, node: NodeId, before: &Member) -> Option<Member> {
-        let book = self.book.load();
-        book.all
+        let members = self.members.load();
+        members
+            .all
             .get(&node)
             .filter(|now| now.directory == before.directory && now.peer_address != before.peer_address)
             .cloned()
@@ -179,16 +179,16 @@ impl Peers {
     ///
     /// Errors: its address is not `host:port`.
     pub fn channel(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Channel> {
-        let wanted = self.places.now(node, member).peer_address;
+        let current_address = self.address_book.resolve(node, member).peer_address;
         // A panic cannot leave a map of channels half changed.
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((address, channel)) = channels.get(&(node, lane))
-            && *address == wanted
+            && *address == current_address
         {
             return Ok(channel.clone());
         }
-        let channel = net::channel(&self.net, &wanted, &options(lane))?;
-        channels.insert((node, lane), (wanted, channel.clone()));
+        let channel = net::channel(&self.net, &current_address, &options(lane))?;
+        channels.insert((node, lane), (current_address, channel.clone()));
         Ok(channel)
     }
 
@@ -196,7 +196,7 @@ impl Peers {
     ///
     /// Both ends of an HTTP/2 connection keep a table of headers. If a damaged packet gets past TCP's checksum the tables may
     /// differ from then on, and all later calls on that connection would arrive with wrong headers, and be refused.
-    pub fn let_go(&self, node: NodeId, lane: Lane) {
+    pub fn discard_connection(&self, node: NodeId, lane: Lane) {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner).remove(&(node, lane));
     }
 
@@ -208,8 +208,8 @@ impl Peers {
     }
 
     /// Like [`Peers::client`], on a connection of its own, which runs on the current runtime.
-    pub(super) fn client_apart(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Client> {
-        let channel = net::channel(&self.net, &self.places.now(node, member).peer_address, &options(lane))?;
+    pub(super) fn dedicated_client(&self, node: NodeId, member: &Member, lane: Lane) -> io::Result<Client> {
+        let channel = net::channel(&self.net, &self.address_book.resolve(node, member).peer_address, &options(lane))?;
         Ok(self.client_over(channel, node, member))
     }
 
@@ -228,17 +228,23 @@ impl Peers {
     /// Asks the leader to propose a transaction for this node.
     ///
     /// Errors: those of the leader; `Unknown` if there is no answer, or none that can be read.
-    pub async fn write(&self, leader: NodeId, member: &Member, what: &Transaction, timeout: Duration) -> Result<()> {
+    pub async fn write(
+        &self,
+        leader: NodeId,
+        member: &Member,
+        transaction: &Transaction,
+        timeout: Duration,
+    ) -> Result<()> {
         let unanswered = |why: &dyn fmt::Display| Error::Unknown(format!("the leader, node {leader}: {why}"));
         let mut client = self.client(leader, member, Lane::Forward).map_err(|error| unanswered(&error))?;
-        let envelope = wire::write(what.clone());
+        let envelope = wire::write(transaction.clone());
         let call = self.next_call();
         let answer = tokio::time::timeout(timeout, client.write(Frame { envelope, call })).await;
         let Frame { envelope, call: answered } =
             answer.map_err(|_| unanswered(&format_args!("no answer within {timeout:?}")))??.into_inner();
-        let whole = wire::answers(call, answered).and_then(|()| wire::open_written(&envelope));
-        whole.map_err(|error| {
-            self.let_go(leader, Lane::Forward);
+        let decoded = wire::answers(call, answered).and_then(|()| wire::open_written(&envelope));
+        decoded.map_err(|error| {
+            self.discard_connection(leader, Lane::Forward);
             unanswered(&error)
         })
     }
@@ -259,13 +265,13 @@ impl Peers {
     pub async fn follows(&self, node: NodeId, term: u64, timeout: Duration) -> Option<bool> {
         let members = self.members();
         let mut client = self.client(node, members.all.get(&node)?, Lane::Liveness).ok()?;
-        let asked = FollowsRequest { term, leader: self.identity.node(), call: self.next_call() };
+        let request = FollowsRequest { term, leader: self.identity.node(), call: self.next_call() };
         let sent = self.followers.now();
-        let answer = tokio::time::timeout(timeout, client.follows(asked)).await.ok()?.ok()?;
+        let answer = tokio::time::timeout(timeout, client.follows(request)).await.ok()?.ok()?;
         self.followers.answered(node, sent);
-        let follows = wire::open_follows(&asked, answer.get_ref());
+        let follows = wire::open_follows(&request, answer.get_ref());
         if follows.is_err() {
-            self.let_go(node, Lane::Liveness);
+            self.discard_connection(node, Lane::Liveness);
         }
         follows.ok()
     }
@@ -286,20 +292,20 @@ impl Peers {
         let answer = tokio::time::timeout(timeout, client.read_index(ReadIndexRequest { call })).await;
         let answer = answer.map_err(|_| unavailable(&format_args!("no answer within {timeout:?}")))?;
         let answer = answer.map_err(|status| {
-            if is_odd(&status) {
-                self.let_go(leader, Lane::Liveness);
+            if suggests_broken_connection(&status) {
+                self.discard_connection(leader, Lane::Liveness);
             }
-            unavailable(&said(&status))
+            unavailable(&status_text(&status))
         })?;
         wire::open_read_index(call, answer.into_inner()).map_err(|error| {
-            self.let_go(leader, Lane::Liveness);
+            self.discard_connection(leader, Lane::Liveness);
             unavailable(&error)
         })
     }
 }
 
 /// Whether a status is one that does not occur on a healthy connection between peers.
-pub(super) fn is_odd(status: &Status) -> bool {
+pub(super) fn suggests_broken_connection(status: &Status) -> bool {
     !matches!(status.code(), Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded | Code::Cancelled)
 }
 
@@ -320,7 +326,7 @@ fn options(lane: Lane) -> ChannelOptions {
 }
 
 /// The text of a status, for logs and for other errors.
-pub fn said(status: &Status) -> String {
+pub fn status_text(status: &Status) -> String {
     let mut text = format!("{:?}: {}", status.code(), status.message());
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {

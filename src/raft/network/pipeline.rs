@@ -33,7 +33,7 @@ use tonic::{Code, Response, Streaming};
 
 use super::{
     Peers,
-    adapter::{Aside, PeerConnection, Result, append_limit, unreachable},
+    adapter::{AppendState, PeerConnection, Result, append_limit, unreachable},
     pacing::{self, Pacing},
 };
 use crate::{
@@ -44,59 +44,59 @@ use crate::{
 /// The most appends under way.
 const WINDOW: u32 = 4;
 /// How long a node that does not know the stream is sent one append at a time. It may be upgraded in the meantime.
-const ONE_AT_A_TIME: Duration = Duration::from_secs(60);
+const UNARY_FALLBACK: Duration = Duration::from_secs(60);
 
 /// The answers for openraft, one by one.
 pub(super) type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>>>;
 
 /// An append that was sent.
 #[derive(Clone, Copy)]
-pub(super) struct Sent {
+pub(super) struct SentAppend {
     pub(super) call: u64,
     pub(super) bytes: u64,
     pub(super) at: Instant,
     /// When it was made, on the clock of [`Followers`](crate::monitor::followers::Followers).
-    pub(super) made: Duration,
+    pub(super) created_at: Duration,
     previous: Option<LogId>,
     last: Option<LogId>,
     /// How many places of the window it takes.
-    room: u32,
+    permits: u32,
 }
 
-impl Sent {
+impl SentAppend {
     /// An append that is being made; its size is not known yet.
-    pub(super) fn new(peers: &Peers, call: u64, append: &Append, room: u32) -> Self {
+    pub(super) fn new(peers: &Peers, call: u64, append: &Append, permits: u32) -> Self {
         let previous = append.prev_log_id;
         let last = append.entries.last().map(RaftEntry::log_id).or(previous);
-        Self { call, bytes: 0, at: Instant::now(), made: peers.followers().now(), previous, last, room }
+        Self { call, bytes: 0, at: Instant::now(), created_at: peers.followers().now(), previous, last, permits }
     }
 }
 
 /// The appends of one stream.
-struct Flow {
+struct Pipeline {
     peers: Arc<Peers>,
     node: NodeId,
-    aside: Arc<Aside>,
-    room: Semaphore,
-    under_way: Mutex<UnderWay>,
+    append_state: Arc<AppendState>,
+    window: Semaphore,
+    in_flight: Mutex<InFlight>,
 }
 
 #[derive(Default)]
-struct UnderWay {
+struct InFlight {
     /// In the order in which they were made.
-    sent: VecDeque<Sent>,
+    sent: VecDeque<SentAppend>,
     /// Whether openraft has an answer that it may not have processed yet. Until it has, no append is made.
-    handed_on: bool,
+    delivered: bool,
     /// Whether the last entries that the follower acknowledged were committed without it.
-    is_spare: bool,
+    committed_without_it: bool,
     /// The task that waits to make the next append.
-    asking: Option<Waker>,
+    waker: Option<Waker>,
 }
 
-impl Flow {
-    fn under_way(&self) -> MutexGuard<'_, UnderWay> {
+impl Pipeline {
+    fn in_flight(&self) -> MutexGuard<'_, InFlight> {
         // Nothing panics while it is held.
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The next append, once the window has room for it. A learner has only one under way.
@@ -106,55 +106,58 @@ impl Flow {
         pacing: &mut Option<Pacing>,
     ) -> Option<AppendRequest> {
         if let Some(pacing) = pacing {
-            let is_needed = !self.under_way().is_spare;
+            let is_needed = !self.in_flight().committed_without_it;
             pacing.due(is_needed).await;
         }
-        let learns = self.peers.members().is_learner(self.node);
-        let takes = if learns { WINDOW } else { 1 };
-        let room = self.room.acquire_many(takes).await.ok()?;
+        let is_learner = self.peers.members().is_learner(self.node);
+        let needed_permits = if is_learner { WINDOW } else { 1 };
+        let permits = self.window.acquire_many(needed_permits).await.ok()?;
         let call = self.peers.next_call();
         let append = poll_fn(|cx| {
-            let mut under_way = self.under_way();
-            if under_way.handed_on {
-                under_way.asking = Some(cx.waker().clone());
+            let mut in_flight = self.in_flight();
+            if in_flight.delivered {
+                in_flight.waker = Some(cx.waker().clone());
                 return Poll::Pending;
             }
             let next = input.poll_next_unpin(cx);
             if let Poll::Ready(Some(append)) = &next {
-                under_way.sent.push_back(Sent::new(&self.peers, call, append, takes));
+                in_flight.sent.push_back(SentAppend::new(&self.peers, call, append, needed_permits));
             }
             next
         });
         let append = append.await?;
-        if learns && !append.entries.is_empty() {
-            self.aside.rest().await;
+        if is_learner && !append.entries.is_empty() {
+            self.append_state.wait_out_pause().await;
         }
-        if let (Some(pacing), Some(last)) = (pacing, append.entries.last()) {
+        if let Some(pacing) = pacing
+            && let Some(last) = append.entries.last()
+        {
             pacing.sent(last.log_id().index);
         }
-        room.forget();
-        let (request, bytes) = self.aside.request(&self.peers, call, append);
-        if let Some(sent) = self.under_way().sent.back_mut() {
-            (sent.bytes, sent.at) = (bytes, Instant::now());
+        permits.forget();
+        let (request, bytes) = self.append_state.request(&self.peers, call, append);
+        if let Some(sent) = self.in_flight().sent.back_mut() {
+            sent.bytes = bytes;
+            sent.at = Instant::now();
         }
         Some(request)
     }
 
-    /// openraft has processed the last answer.
-    fn go_on(&self) {
-        let mut under_way = self.under_way();
-        under_way.handed_on = false;
-        if let Some(asking) = under_way.asking.take() {
-            asking.wake();
+    /// Allows the next append, now that openraft has processed the last answer.
+    fn resume(&self) {
+        let mut in_flight = self.in_flight();
+        in_flight.delivered = false;
+        if let Some(waker) = in_flight.waker.take() {
+            waker.wake();
         }
     }
 
     /// Decides whether the answer to an append may be handed to openraft: not while another append with the same end is under
     /// way.
-    fn hand_on(&self, last: Option<LogId>) -> bool {
-        let mut under_way = self.under_way();
-        under_way.handed_on = !under_way.sent.iter().any(|later| later.last == last);
-        under_way.handed_on
+    fn try_deliver(&self, last: Option<LogId>) -> bool {
+        let mut in_flight = self.in_flight();
+        in_flight.delivered = !in_flight.sent.iter().any(|later| later.last == last);
+        in_flight.delivered
     }
 }
 
@@ -190,8 +193,8 @@ pub(super) fn answers<'s, D: 'static>(
             }
             Stage::Open(incoming) => incoming,
         };
-        let (answer, goes_on) = incoming.next_answer().await?;
-        Some((answer, goes_on.then_some(Stage::Open(incoming))))
+        let (answer, has_more) = incoming.next_answer().await?;
+        Some((answer, has_more.then_some(Stage::Open(incoming))))
     });
     answers.boxed()
 }
@@ -209,20 +212,20 @@ async fn open<D>(
     input: impl Stream<Item = Append> + Send + Unpin + 'static,
     option: RPCOption,
 ) -> Result<Incoming<'_, D>> {
-    let lane = connection.appends;
+    let lane = connection.append_lane;
     let mut client = connection.client(lane).map_err(unreachable)?;
-    let flow = Arc::new(Flow {
+    let pipeline = Arc::new(Pipeline {
         peers: connection.peers.clone(),
         node: connection.node,
-        aside: connection.aside.clone(),
-        room: Semaphore::new(WINDOW as usize),
-        under_way: Mutex::default(),
+        append_state: connection.append_state.clone(),
+        window: Semaphore::new(WINDOW as usize),
+        in_flight: Mutex::default(),
     });
     let (open, ended) = oneshot::channel();
     let pacing = connection.log.as_ref().map(|log| Pacing::new(log.appended_index()));
-    let outgoing = stream::unfold((input, pacing, flow.clone()), |(mut input, mut pacing, flow)| async move {
-        let request = flow.next(&mut input, &mut pacing).await?;
-        Some((request, (input, pacing, flow)))
+    let outgoing = stream::unfold((input, pacing, pipeline.clone()), |(mut input, mut pacing, pipeline)| async move {
+        let request = pipeline.next(&mut input, &mut pacing).await?;
+        Some((request, (input, pacing, pipeline)))
     });
     let outgoing = outgoing.take_until(ended);
     let opening = async {
@@ -232,21 +235,29 @@ async fn open<D>(
             Err(status) => Err(status),
         }
     };
-    let opened = connection.answer(lane, RPCTypes::AppendEntries, append_limit(option.soft_ttl(), 0), opening).await?;
+    let opened =
+        connection.await_response(lane, RPCTypes::AppendEntries, append_limit(option.soft_ttl(), 0), opening).await?;
     let Some(answers) = opened else {
-        connection.one_at_a_time = Some(Instant::now() + ONE_AT_A_TIME);
+        connection.unary_until = Some(Instant::now() + UNARY_FALLBACK);
         return Err(unreachable("it runs an older version, which accepts one append at a time"));
     };
-    Ok(Incoming { connection, flow, answers, heard: Instant::now(), ttl: option.soft_ttl(), _open: open })
+    Ok(Incoming {
+        connection,
+        pipeline,
+        answers,
+        last_response_at: Instant::now(),
+        ttl: option.soft_ttl(),
+        _open: open,
+    })
 }
 
 /// The answers of one stream.
 struct Incoming<'s, D> {
     connection: &'s mut PeerConnection<D>,
-    flow: Arc<Flow>,
+    pipeline: Arc<Pipeline>,
     answers: Streaming<AppendResponse>,
     /// When the last answer came.
-    heard: Instant,
+    last_response_at: Instant,
     ttl: Duration,
     /// When this is dropped nothing more is sent.
     _open: oneshot::Sender<Infallible>,
@@ -255,16 +266,16 @@ struct Incoming<'s, D> {
 impl<D> Incoming<'_, D> {
     /// The next answer, and whether others may follow.
     async fn next_answer(&mut self) -> Option<(Result<StreamAppendResult<TypeConfig>>, bool)> {
-        self.flow.go_on();
+        self.pipeline.resume();
         loop {
-            let lane = self.connection.appends;
-            let oldest = self.flow.under_way().sent.front().copied();
+            let lane = self.connection.append_lane;
+            let oldest = self.pipeline.in_flight().sent.front().copied();
             let limit = append_limit(self.ttl, oldest.map_or(0, |sent| sent.bytes));
             // The time for an append starts when the previous one is answered.
-            let begun = oldest.map_or_else(Instant::now, |sent| sent.at.max(self.heard));
+            let begun = oldest.map_or_else(Instant::now, |sent| sent.at.max(self.last_response_at));
             match tokio::time::timeout_at(begun + limit, self.answers.message()).await {
-                Ok(Ok(Some(answer))) => match self.take(&answer) {
-                    Ok(Some((result, wholly))) => return Some((Ok(result), wholly)),
+                Ok(Ok(Some(answer))) => match self.on_response(&answer) {
+                    Ok(Some((result, fully_accepted))) => return Some((Ok(result), fully_accepted)),
                     Ok(None) => {}
                     Err(error) => return Some((Err(error), false)),
                 },
@@ -284,11 +295,12 @@ impl<D> Incoming<'_, D> {
 
     /// Matches an answer with the oldest append that has none. Returns the result, and whether the append was accepted
     /// wholly; `None` if the answer is held back, because that to a later append says the same.
-    fn take(&mut self, answer: &AppendResponse) -> Result<Option<(StreamAppendResult<TypeConfig>, bool)>> {
-        let sent = self.flow.under_way().sent.pop_front().ok_or_else(|| unreachable("an answer without a request"))?;
-        self.heard = Instant::now();
-        let appended = self.connection.appended(&sent, answer)?;
-        self.flow.room.add_permits(sent.room as usize);
+    fn on_response(&mut self, answer: &AppendResponse) -> Result<Option<(StreamAppendResult<TypeConfig>, bool)>> {
+        let sent =
+            self.pipeline.in_flight().sent.pop_front().ok_or_else(|| unreachable("an answer without a request"))?;
+        self.last_response_at = Instant::now();
+        let appended = self.connection.on_append_response(&sent, answer)?;
+        self.pipeline.window.add_permits(sent.permits as usize);
         let last = match appended {
             Appended::Success => sent.last,
             // Only up to this append's own end: the follower may have later entries already.
@@ -298,11 +310,13 @@ impl<D> Incoming<'_, D> {
             }
             refused => return Ok(Some((refused.into_stream_result(sent.previous, sent.last), false))),
         };
-        if let (Some(log), Some(last)) = (&self.connection.log, last.filter(|_| sent.bytes > 0)) {
-            self.flow.under_way().is_spare = !pacing::is_needed(log, last.index);
+        if let Some(log) = &self.connection.log
+            && let Some(last) = last.filter(|_| sent.bytes > 0)
+        {
+            self.pipeline.in_flight().committed_without_it = !pacing::is_needed(log, last.index);
         }
-        let wholly = last == sent.last;
-        let handed_on = !wholly || self.flow.hand_on(last);
-        Ok(handed_on.then_some((Ok(last), wholly)))
+        let fully_accepted = last == sent.last;
+        let delivered = !fully_accepted || self.pipeline.try_deliver(last);
+        Ok(delivered.then_some((Ok(last), fully_accepted)))
     }
 }

@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use super::{
     adapter::unreachable,
     attempts::Attempts,
-    peers::{Client, said},
+    peers::{Client, status_text},
 };
 use crate::{
     types::{TypeConfig, Vote},
@@ -45,9 +45,9 @@ pub trait SnapshotReader: Send {
 }
 
 /// Chunks that are read before they can be sent.
-const AHEAD: usize = 4;
+const READ_AHEAD_CHUNKS: usize = 4;
 /// A receiver that takes nothing for so long is given up.
-pub(super) const SILENCE: Duration = Duration::from_secs(30);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// After the last byte the receiver verifies, syncs, installs and indexes the snapshot. For this it has the time of one
 /// chunk, and as long as the snapshot takes at this speed, in bytes per millisecond: that of small, compressed records on a
 /// busy disk. (A machine that is gone is noticed much sooner, by the connection's keep-alive.)
@@ -89,13 +89,13 @@ impl Outgoing {
         if attempts.begin(target) {
             tracing::info!(target, transfer, meta = %self.meta, "sending a snapshot");
         }
-        let (pieces, pulled) = read_ahead(reader, executor);
+        let (pieces, signal) = read_ahead(reader, executor);
         let (progress, progressed) = watch::channel(Progress::default());
         let (failed, failure) = mpsc::channel(1);
         let head = wire::snapshot(&SnapshotHead { vote: self.vote, transfer, meta: self.meta });
-        let stream = chunks(head, Pulled { pieces, signal: pulled }, progress, failed);
+        let stream = chunks(head, ChunkReceiver { pieces, signal }, progress, failed);
         let call = client.install_snapshot(stream);
-        let result = race(call, transfer, progressed, failure, cancel, &self.timeout).await;
+        let result = await_outcome(call, transfer, progressed, failure, cancel, &self.timeout).await;
         match &result {
             Ok(_) => {
                 attempts.end(target);
@@ -115,8 +115,9 @@ impl Outgoing {
     }
 }
 
-/// Waits for whatever comes first. Unless that is the answer, the call is dropped, which resets the stream.
-async fn race(
+/// Waits for the response, a cancellation, a read failure or a stall. In all cases but the first the call is dropped, which
+/// resets the stream.
+async fn await_outcome(
     call: impl Future<Output = Result<tonic::Response<meshstore_api::proto::v1::Frame>, tonic::Status>>,
     transfer: u64,
     mut progressed: watch::Receiver<Progress>,
@@ -127,10 +128,10 @@ async fn race(
     let mut call = std::pin::pin!(call);
     let mut cancel = std::pin::pin!(cancel);
     loop {
-        let limit = silence(timeout.timeout, *progressed.borrow_and_update());
+        let limit = stall_limit(timeout.timeout, *progressed.borrow_and_update());
         tokio::select! {
             answer = &mut call => {
-                let frame = answer.map_err(|status| unreachable(said(&status)))?.into_inner();
+                let frame = answer.map_err(|status| unreachable(status_text(&status)))?.into_inner();
                 let answer = wire::answers(transfer, frame.call).and_then(|()| wire::open_installed(&frame.envelope));
                 return answer.map_err(|error| unreachable(error).into());
             }
@@ -144,7 +145,7 @@ async fn race(
 }
 
 /// How long there may be no progress.
-fn silence(chunk: Duration, progress: Progress) -> Duration {
+fn stall_limit(chunk: Duration, progress: Progress) -> Duration {
     match progress.ended {
         false => chunk,
         true => chunk + Duration::from_millis(progress.bytes / INSTALL_BYTES_PER_MS),
@@ -156,12 +157,12 @@ fn storage_error(fault: &Fault) -> StreamingError<TypeConfig> {
 }
 
 /// The stream's end of the channel from the worker.
-struct Pulled {
+struct ChunkReceiver {
     pieces: mpsc::Receiver<Piece>,
     signal: Signal,
 }
 
-impl Pulled {
+impl ChunkReceiver {
     async fn next(&mut self) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
         let piece = self.pieces.recv().await;
         self.signal.raise();
@@ -170,7 +171,7 @@ impl Pulled {
     }
 }
 
-impl Drop for Pulled {
+impl Drop for ChunkReceiver {
     fn drop(&mut self) {
         self.pieces.close();
         self.signal.raise();
@@ -196,16 +197,16 @@ pub fn pieces(
     executor: &dyn Executor,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + 'static {
     let (pieces, signal) = read_ahead(reader, executor);
-    let state = (Bytes::new(), Some(Pulled { pieces, signal }));
-    futures_util::stream::unfold(state, |(mut rest, mut pulled)| async move {
+    let state = (Bytes::new(), Some(ChunkReceiver { pieces, signal }));
+    futures_util::stream::unfold(state, |(mut rest, mut receiver)| async move {
         while rest.is_empty() {
-            match pulled.as_mut()?.next().await {
+            match receiver.as_mut()?.next().await {
                 Ok(bytes) => rest = bytes?,
                 Err(error) => return Some((Err(error.to_string()), (rest, None))),
             }
         }
         let data = rest.split_to(rest.len().min(limits::SNAPSHOT_CHUNK_BYTES));
-        Some((Ok(data), (rest, pulled)))
+        Some((Ok(data), (rest, receiver)))
     })
 }
 
@@ -213,17 +214,17 @@ pub fn pieces(
 /// that the snapshot is complete.
 fn chunks(
     head: Bytes,
-    pulled: Pulled,
+    receiver: ChunkReceiver,
     progress: watch::Sender<Progress>,
     failed: mpsc::Sender<StreamingError<TypeConfig>>,
 ) -> impl Stream<Item = SnapshotChunk> + Send + 'static {
-    let state = (Some(head), Bytes::new(), pulled, progress, failed);
-    futures_util::stream::unfold(state, |(head, mut rest, mut pulled, progress, failed)| async move {
+    let state = (Some(head), Bytes::new(), receiver, progress, failed);
+    futures_util::stream::unfold(state, |(head, mut rest, mut receiver, progress, failed)| async move {
         if let Some(head) = head {
-            return Some((SnapshotChunk { part: Some(Part::Head(head)) }, (None, rest, pulled, progress, failed)));
+            return Some((SnapshotChunk { part: Some(Part::Head(head)) }, (None, rest, receiver, progress, failed)));
         }
         while rest.is_empty() {
-            match pulled.next().await {
+            match receiver.next().await {
                 Ok(Some(bytes)) => rest = bytes,
                 Ok(None) => {
                     progress.send_modify(|progress| progress.ended = true);
@@ -238,13 +239,13 @@ fn chunks(
         }
         let data = rest.split_to(rest.len().min(limits::SNAPSHOT_CHUNK_BYTES));
         progress.send_modify(|progress| progress.bytes += data.len() as u64);
-        Some((SnapshotChunk { part: Some(Part::Data(data)) }, (None, rest, pulled, progress, failed)))
+        Some((SnapshotChunk { part: Some(Part::Data(data)) }, (None, rest, receiver, progress, failed)))
     })
 }
 
 /// Starts a worker that reads ahead.
 fn read_ahead(reader: Box<dyn SnapshotReader>, executor: &dyn Executor) -> (mpsc::Receiver<Piece>, Signal) {
-    let (sender, pieces) = mpsc::channel(AHEAD);
+    let (sender, pieces) = mpsc::channel(READ_AHEAD_CHUNKS);
     let signal = Signal::default();
     let worker = ReadAhead { reader, sender, pending: None };
     // The worker reports its result through the channel, so its handle is not needed.

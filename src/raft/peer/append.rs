@@ -1,4 +1,4 @@
-//! Serves a leader: its appends and its questions whether it is followed, single ones and streams.
+//! Handles a leader's appends and leadership confirmations, as single calls and as streams.
 
 use std::{future::ready, sync::Arc};
 
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// What the answer to an append needs of the request.
-pub(super) struct Beside {
+pub(super) struct AppendMeta {
     echo: Option<Pulse>,
     lead: Option<Lead>,
     call: u64,
@@ -31,16 +31,16 @@ pub(super) struct Beside {
 
 impl<C: Consensus> PeerParts<C> {
     /// Decodes an append, and checks that there is room for its entries.
-    pub(super) fn open(&self, request: AppendRequest) -> Result<(Append, Beside), Status> {
-        let beside = Beside { echo: request.echo, lead: wire::lead(&request), call: request.call };
+    pub(super) fn open(&self, request: AppendRequest) -> Result<(Append, AppendMeta), Status> {
+        let meta = AppendMeta { echo: request.echo, lead: wire::lead(&request), call: request.call };
         let request = wire::open_append(request).map_err(malformed)?;
-        self.has_room(&request)?;
-        Ok((request, beside))
+        self.check_disk_space(&request)?;
+        Ok((request, meta))
     }
 
     /// A node whose disk is almost full takes no entries. It lags, and catches up when there is room, instead of being
     /// stopped by a write that fails. It still takes heartbeats, and serves stale reads with the age that its data has.
-    fn has_room(&self, request: &Append) -> Result<(), Status> {
+    fn check_disk_space(&self, request: &Append) -> Result<(), Status> {
         let Self { space, identity, .. } = self;
         let full = !request.entries.is_empty() && space.level() == Level::Full;
         if !full {
@@ -53,7 +53,7 @@ impl<C: Consensus> PeerParts<C> {
     }
 
     /// Encodes the answer to an append.
-    pub(super) fn appended(&self, answer: &Appended, Beside { echo, lead, call }: Beside) -> AppendResponse {
+    pub(super) fn appended(&self, answer: &Appended, AppendMeta { echo, lead, call }: AppendMeta) -> AppendResponse {
         // Only an append that was accepted is sure to come from the leader of this term.
         if matches!(answer, Appended::Success | Appended::PartialSuccess(_)) {
             self.freshness.heard(echo, lead);
@@ -66,9 +66,9 @@ impl<C: Consensus> PeerParts<C> {
     }
 
     /// Whether this node still follows the leader that asks.
-    pub(super) fn follows(&self, asked: &FollowsRequest) -> FollowsResponse {
-        let follows = self.standing.follows(asked.term, asked.leader);
-        FollowsResponse { follows, crc32c: wire::follows_sum(asked, follows) }
+    pub(super) fn follows(&self, request: &FollowsRequest) -> FollowsResponse {
+        let follows = self.standing.follows(request.term, request.leader);
+        FollowsResponse { follows, crc32c: wire::follows_sum(request, follows) }
     }
 
     /// The messages of a stream, until the listener is closed. The caller is checked for each: in the meantime it may have been
@@ -97,25 +97,26 @@ impl<C: Consensus> PeerParts<C> {
         self: &Arc<Self>,
         requests: Request<Streaming<AppendRequest>>,
     ) -> BoxStream<'static, Result<AppendResponse, Status>> {
-        // Carries the `Beside` of each append to its answer, and at the end the reason why there are no more.
-        let (note, noted) = mpsc::unbounded_channel();
-        let appends = self.admitted(requests).scan((note, Arc::clone(self)), move |(note, parts), request| {
-            let opened = request.and_then(|request| parts.open(request));
-            let (append, beside) = match opened {
-                Ok((append, beside)) => (Some(append), Ok(beside)),
-                Err(status) => (None, Err(status)),
-            };
-            // Fails if the answers are not wanted any more.
-            let _ = note.send(beside);
-            ready(append)
-        });
+        // Carries the `AppendMeta` of each append to its answer, and at the end the reason why there are no more.
+        let (meta_sender, meta_receiver) = mpsc::unbounded_channel();
+        let appends =
+            self.admitted(requests).scan((meta_sender, Arc::clone(self)), move |(meta_sender, parts), request| {
+                let opened = request.and_then(|request| parts.open(request));
+                let (append, meta) = match opened {
+                    Ok((append, meta)) => (Some(append), Ok(meta)),
+                    Err(status) => (None, Err(status)),
+                };
+                // Fails if the answers are not wanted any more.
+                let _ = meta_sender.send(meta);
+                ready(append)
+            });
         let answers = self.consensus.append_all(appends.boxed());
-        let answering = Some((answers, noted, Arc::clone(self)));
+        let answering = Some((answers, meta_receiver, Arc::clone(self)));
         let answers = stream::unfold(answering, |answering| async move {
-            let (mut answers, mut noted, parts) = answering?;
-            match (answers.next().await, noted.try_recv()) {
-                (Some(Ok(answer)), Ok(Ok(beside))) => {
-                    Some((Ok(parts.appended(&answer, beside)), Some((answers, noted, parts))))
+            let (mut answers, mut meta_receiver, parts) = answering?;
+            match (answers.next().await, meta_receiver.try_recv()) {
+                (Some(Ok(answer)), Ok(Ok(meta))) => {
+                    Some((Ok(parts.appended(&answer, meta)), Some((answers, meta_receiver, parts))))
                 }
                 (Some(Err(fatal)), _) => Some((Err(parts.stopped(&fatal)), None)),
                 (None, Ok(Err(status))) => Some((Err(status), None)),

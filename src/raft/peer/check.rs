@@ -21,7 +21,7 @@ use meshstore_platform::net::{Connection, Proof};
 use tonic::Status;
 use tower::{Layer, Service};
 
-use super::Standing;
+use super::NodeInfo;
 use crate::{
     network::identity::{CLUSTER, FROM, FROM_DIRECTORY, FROM_PROCESS, Identity, TO, TO_DIRECTORY, from_hex, hex},
     types::NodeId,
@@ -40,8 +40,8 @@ pub struct Caller {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Process(pub u64);
 
-/// Calls that are answered to any process with a node's data directory, even to a copy: by these a process finds its place,
-/// or a node that has lost its state gets it back.
+/// Calls that are answered to any process with a node's data directory, even to a copy: with these a process finds out whether
+/// it is the member, or a node that has lost its state gets it back.
 const FOR_EVERY_PROCESS: [&str; 5] = [
     "/meshstore.v1.Peer/Identify",
     "/meshstore.v1.Peer/Adopt",
@@ -54,12 +54,12 @@ const FOR_EVERY_PROCESS: [&str; 5] = [
 #[derive(Clone)]
 pub struct IdentityLayer {
     identity: Identity,
-    standing: Arc<dyn Standing>,
+    standing: Arc<dyn NodeInfo>,
 }
 
 impl IdentityLayer {
     /// The gate of this node. `standing` tells which directories the cluster knows.
-    pub fn new(identity: Identity, standing: Arc<dyn Standing>) -> Self {
+    pub fn new(identity: Identity, standing: Arc<dyn NodeInfo>) -> Self {
         Self { identity, standing }
     }
 
@@ -90,28 +90,30 @@ impl IdentityLayer {
     }
 
     fn check_target(&self, claim: &Claim, any_cluster: bool) -> Result<(), Status> {
-        let own = (self.identity.node(), self.identity.directory(), self.identity.cluster());
+        let own_node = self.identity.node();
+        let own_directory = self.identity.directory();
+        let own_cluster = self.identity.cluster();
         let right_directory = match claim.to_directory {
-            Some(directory) => directory == own.1,
+            Some(directory) => directory == own_directory,
             None => false,
         };
         // The handler of `Adopt` judges the cluster, which is in the request. A node that joins takes the cluster that it
         // finds.
-        let right_cluster = any_cluster || (own.2.is_some() && claim.cluster == own.2);
-        if claim.to == own.0 && right_directory && right_cluster {
+        let right_cluster = any_cluster || (own_cluster.is_some() && claim.cluster == own_cluster);
+        if claim.to == own_node && right_directory && right_cluster {
             return Ok(());
         }
-        if claim.to == own.0 && right_directory && own.2.is_none() {
+        if claim.to == own_node && right_directory && own_cluster.is_none() {
             // A node that joins learns that it is a member a moment later than the others. That is no mistake in the
             // configuration.
-            return Err(Status::unavailable(format!("this is node {}, which has not joined a cluster yet", own.0)));
+            return Err(Status::unavailable(format!("this is node {}, which has not joined a cluster yet", own_node)));
         }
         Err(Status::failed_precondition(format!(
             "this is {}; the caller, node {}, wanted {}: check the addresses in its cluster.toml, and whether \
              this data directory was replaced",
-            Named(own.0, Some(own.1), own.2),
+            NodeLabel { node: own_node, directory: Some(own_directory), cluster: own_cluster },
             claim.from.node,
-            Named(claim.to, claim.to_directory, claim.cluster),
+            NodeLabel { node: claim.to, directory: claim.to_directory, cluster: claim.cluster },
         )))
     }
 
@@ -131,7 +133,7 @@ impl IdentityLayer {
 /// Checks that a member has the data directory that the cluster knows, and that the caller was not removed from the cluster.
 ///
 /// Errors: `FAILED_PRECONDITION`.
-pub(super) fn check_member(standing: &dyn Standing, Caller { node, directory }: Caller) -> Result<(), Status> {
+pub(super) fn check_member(standing: &dyn NodeInfo, Caller { node, directory }: Caller) -> Result<(), Status> {
     match standing.directory_of(node) {
         Some(known) if known != directory => Err(Status::failed_precondition(format!(
             "node {node}'s directory here is {}, the caller has {}: its data directory was wiped or replaced; \
@@ -163,11 +165,16 @@ fn certified_node(proof: &Proof) -> Result<Option<NodeId>, Status> {
     )))
 }
 
-struct Named(NodeId, Option<u128>, Option<u128>);
+/// A node's identity, as error messages show it.
+struct NodeLabel {
+    node: NodeId,
+    directory: Option<u128>,
+    cluster: Option<u128>,
+}
 
-impl fmt::Display for Named {
+impl fmt::Display for NodeLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(node, directory, cluster) = self;
+        let Self { node, directory, cluster } = self;
         write!(f, "node {node} of ")?;
         match cluster {
             Some(cluster) => write!(f, "cluster {}", hex(*cluster))?,
@@ -296,9 +303,9 @@ mod tests {
 
     use super::*;
 
-    struct Known(BTreeMap<NodeId, u128>, BTreeMap<NodeId, u128>);
+    struct FixedMembers(BTreeMap<NodeId, u128>, BTreeMap<NodeId, u128>);
 
-    impl Standing for Known {
+    impl NodeInfo for FixedMembers {
         fn is_empty(&self) -> bool {
             false
         }
@@ -332,7 +339,7 @@ mod tests {
         path: &str,
         headers: HeaderMap,
     ) -> Result<Option<Caller>, Status> {
-        let standing = Known(BTreeMap::from([(1, 0xD1), (2, 0xD2)]), BTreeMap::from([(7, 0xD7)]));
+        let standing = FixedMembers(BTreeMap::from([(1, 0xD1), (2, 0xD2)]), BTreeMap::from([(7, 0xD7)]));
         let layer = IdentityLayer::new(Identity::new(2, 0xD2, cluster), Arc::new(standing));
         let service = layer.layer(tower::service_fn(|request: Request<Body>| async move {
             let mut response = Response::new(Body::empty());
@@ -349,14 +356,20 @@ mod tests {
         }
     }
 
-    fn says(from: (NodeId, u128), cluster: Option<u128>, to: NodeId, directory: Option<u128>) -> HeaderMap {
+    fn claim_headers(
+        from: NodeId,
+        from_directory: u128,
+        cluster: Option<u128>,
+        to: NodeId,
+        directory: Option<u128>,
+    ) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        Identity::new(from.0, from.1, cluster).introduce(to, directory).put(&mut headers);
+        Identity::new(from, from_directory, cluster).introduce(to, directory).put(&mut headers);
         headers
     }
 
     fn right() -> HeaderMap {
-        says((1, 0xD1), Some(CLUSTER_ID), 2, Some(0xD2))
+        claim_headers(1, 0xD1, Some(CLUSTER_ID), 2, Some(0xD2))
     }
 
     #[tokio::test]
@@ -364,7 +377,7 @@ mod tests {
         let caller = call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Append", right()).await.unwrap();
         assert_eq!(caller, Some(Caller { node: 1, directory: 0xD1 }));
         // A node that this one has not heard of yet.
-        let headers = says((9, 0xD9), Some(CLUSTER_ID), 2, Some(0xD2));
+        let headers = claim_headers(9, 0xD9, Some(CLUSTER_ID), 2, Some(0xD2));
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Vote", headers).await.is_ok());
     }
 
@@ -373,19 +386,19 @@ mod tests {
         let me = "this is node 2 of cluster 0000000000000000000000000000000c with directory \
               000000000000000000000000000000d2";
         let cases = [
-            (says((1, 0xD1), Some(0xE), 2, Some(0xD2)), me),
-            (says((1, 0xD1), None, 2, Some(0xD2)), "node 2 of no cluster"),
-            (says((1, 0xD1), Some(CLUSTER_ID), 3, Some(0xD2)), "wanted node 3 of cluster"),
-            (says((1, 0xD1), Some(CLUSTER_ID), 2, Some(0xD3)), "directory 000000000000000000000000000000d3"),
-            (says((1, 0xD1), Some(CLUSTER_ID), 2, None), "with any directory"),
+            (claim_headers(1, 0xD1, Some(0xE), 2, Some(0xD2)), me),
+            (claim_headers(1, 0xD1, None, 2, Some(0xD2)), "node 2 of no cluster"),
+            (claim_headers(1, 0xD1, Some(CLUSTER_ID), 3, Some(0xD2)), "wanted node 3 of cluster"),
+            (claim_headers(1, 0xD1, Some(CLUSTER_ID), 2, Some(0xD3)), "directory 000000000000000000000000000000d3"),
+            (claim_headers(1, 0xD1, Some(CLUSTER_ID), 2, None), "with any directory"),
             (
-                says((1, 0xDD), Some(CLUSTER_ID), 2, Some(0xD2)),
+                claim_headers(1, 0xDD, Some(CLUSTER_ID), 2, Some(0xD2)),
                 "node 1's directory here is 000000000000000000000000000000d1, the caller has \
              000000000000000000000000000000dd: its data directory was wiped or replaced; bring it back under a \
              new node id",
             ),
-            (says((2, 0xD2), Some(CLUSTER_ID), 2, Some(0xD2)), "called itself"),
-            (says((2, 0xDD), Some(CLUSTER_ID), 2, Some(0xD2)), "two nodes are configured with one id"),
+            (claim_headers(2, 0xD2, Some(CLUSTER_ID), 2, Some(0xD2)), "called itself"),
+            (claim_headers(2, 0xDD, Some(CLUSTER_ID), 2, Some(0xD2)), "two nodes are configured with one id"),
         ];
         for (headers, expected) in cases {
             for path in ["/meshstore.v1.Peer/Append", "/meshstore.v1.Mesh/PutState"] {
@@ -431,18 +444,18 @@ mod tests {
 
     #[tokio::test]
     async fn who_was_removed_stays_out_and_who_is_new_may_ask() {
-        let removed = says((7, 0xD7), Some(CLUSTER_ID), 2, Some(0xD2));
+        let removed = claim_headers(7, 0xD7, Some(CLUSTER_ID), 2, Some(0xD2));
         for path in ["/meshstore.v1.Peer/PreVote", "/meshstore.v1.Peer/Join", "/meshstore.v1.Mesh/PutState"] {
             let status = call(Some(CLUSTER_ID), path, removed.clone()).await.unwrap_err();
             assert!(status.message().contains("node 7 was removed from this cluster"), "{status}");
         }
         // A node of no cluster may ask to join, and nothing else; one of another may not even that.
-        let new = says((9, 0xD9), None, 2, Some(0xD2));
+        let new = claim_headers(9, 0xD9, None, 2, Some(0xD2));
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Join", new.clone()).await.is_ok());
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Append", new).await.is_err());
-        let stranger = says((9, 0xD9), Some(0xE), 2, Some(0xD2));
+        let stranger = claim_headers(9, 0xD9, Some(0xE), 2, Some(0xD2));
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Join", stranger).await.is_err());
-        let elsewhere = says((9, 0xD9), None, 2, Some(0xD3));
+        let elsewhere = claim_headers(9, 0xD9, None, 2, Some(0xD3));
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Join", elsewhere).await.is_err());
     }
 
@@ -464,10 +477,10 @@ mod tests {
     #[tokio::test]
     async fn a_node_of_no_cluster_answers_only_what_founds_one() {
         assert_eq!(call(None, "/meshstore.v1.Peer/Identify", HeaderMap::new()).await.unwrap(), None);
-        let founder = says((1, 0xD1), None, 2, Some(0xD2));
+        let founder = claim_headers(1, 0xD1, None, 2, Some(0xD2));
         assert!(call(None, "/meshstore.v1.Peer/Adopt", founder.clone()).await.is_ok());
         // An adoption is meant for the very directory that was identified.
-        let other = says((1, 0xD1), None, 2, Some(0xD3));
+        let other = claim_headers(1, 0xD1, None, 2, Some(0xD3));
         assert!(call(None, "/meshstore.v1.Peer/Adopt", other).await.is_err());
         for headers in [founder, right()] {
             let status = call(None, "/meshstore.v1.Peer/Append", headers).await.unwrap_err();
@@ -487,7 +500,7 @@ mod tests {
             let status = call(Some(CLUSTER_ID), path, of(8)).await.unwrap_err();
             assert_eq!((status.code(), status.message()), (Code::FailedPrecondition, "a copy"));
         }
-        // Whoever looks for its place may ask.
+        // Any process may call `Join`, to find out whether it is a copy.
         assert!(call(Some(CLUSTER_ID), "/meshstore.v1.Peer/Join", of(8)).await.is_ok());
     }
 }

@@ -15,7 +15,7 @@ use super::{Consensus, SnapshotReceiver};
 use crate::{
     consensus::vote_hold::VoteHold,
     types::{LogId, Runtime, StoredVote, TypeConfig, Vote, position_of},
-    wire::{Append, Appended, Ballot, Balloted, Installed, Snapshot, SnapshotMeta, Transfer, Transferred},
+    wire::{Append, Appended, Installed, Snapshot, SnapshotMeta, Transfer, Transferred, VoteRequest, VoteResponse},
 };
 
 /// openraft, and where its snapshots are received.
@@ -58,14 +58,14 @@ where
         stream::once(answers).flatten().map_ok(appended).boxed()
     }
 
-    async fn vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+    async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         if self.hold.refuses(&request) {
             return self.refused().await;
         }
         self.raft.vote(request).await.map_err(fatal)
     }
 
-    async fn pre_vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+    async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         if self.hold.refuses(&request) {
             return self.refused().await;
         }
@@ -110,9 +110,9 @@ where
     SM: RaftStateMachine<TypeConfig>,
 {
     /// The answer to a candidate that gets no vote.
-    async fn refused(&self) -> Result<Balloted, Fatal<TypeConfig>> {
+    async fn refused(&self) -> Result<VoteResponse, Fatal<TypeConfig>> {
         let answer =
-            |state: &RaftState<TypeConfig>| Balloted::new(state.vote_ref(), state.log_ids.last().copied(), false);
+            |state: &RaftState<TypeConfig>| VoteResponse::new(state.vote_ref(), state.log_ids.last().copied(), false);
         self.raft.with_raft_state(answer).await
     }
 

@@ -27,7 +27,7 @@ use meshstore_api::{
 use meshstore_platform::{Environment, Executor};
 use meshstore_store::codec::DecodeError;
 pub use node_interface::{
-    Admission, Adopt, Joined, Newcomer, ReadIndexSource, Scribe, SnapshotStock, Standing, Stocked,
+    Admission, Adopt, Joined, Newcomer, NodeInfo, ProposalSink, ReadIndexSource, SnapshotProvider, SnapshotResult,
 };
 use openraft::errors::Fatal;
 pub use receive::{SnapshotReceiver, SnapshotSink};
@@ -43,11 +43,16 @@ use crate::{
         snapshot::served,
     },
     types::{Member, NodeId, TypeConfig, Vote, position_of},
-    wire::{self, Append, Appended, Ballot, Balloted, Installed, SnapshotMeta, Transfer, Transferred},
+    wire::{self, Append, Appended, Installed, SnapshotMeta, Transfer, Transferred, VoteRequest, VoteResponse},
+};
+
+#[doc(hidden)] // Released name.
+pub use self::{
+    NodeInfo as Standing, ProposalSink as Scribe, SnapshotProvider as SnapshotStock, SnapshotResult as Stocked,
 };
 
 /// Snapshots that may be sent at once to peers that ask.
-const FETCHES: usize = 2;
+const MAX_CONCURRENT_FETCHES: usize = 2;
 
 /// Where a node listens.
 #[derive(Default)]
@@ -74,10 +79,10 @@ pub trait Consensus: Send + Sync + 'static {
         &self,
         requests: BoxStream<'static, Append>,
     ) -> BoxStream<'static, Result<Appended, Fatal<TypeConfig>>>;
-    /// Votes.
-    fn vote(&self, request: Ballot) -> impl Future<Output = Result<Balloted, Fatal<TypeConfig>>> + Send;
-    /// Says how it would vote.
-    fn pre_vote(&self, request: Ballot) -> impl Future<Output = Result<Balloted, Fatal<TypeConfig>>> + Send;
+    /// Handles a request for a vote.
+    fn vote(&self, request: VoteRequest) -> impl Future<Output = Result<VoteResponse, Fatal<TypeConfig>>> + Send;
+    /// Handles a pre-vote: says how this node would vote, without changing its state.
+    fn pre_vote(&self, request: VoteRequest) -> impl Future<Output = Result<VoteResponse, Fatal<TypeConfig>>> + Send;
     /// Takes over the lead, or lets another do so.
     fn transfer(&self, request: Transfer) -> impl Future<Output = Result<Transferred, Fatal<TypeConfig>>> + Send;
     /// Where a snapshot is received.
@@ -98,7 +103,7 @@ pub struct PeerService<C> {
     /// Has one permit, so that one snapshot is received at a time.
     receiving: Arc<Semaphore>,
     /// Attempts to receive a snapshot.
-    received: Arc<Attempts>,
+    receive_attempts: Arc<Attempts>,
     /// Permits for sending snapshots to peers that have asked for one.
     fetching: Arc<Semaphore>,
 }
@@ -110,13 +115,13 @@ pub struct PeerParts<C> {
     /// Raft.
     pub consensus: C,
     /// What the node knows of itself and of the other members.
-    pub standing: Arc<dyn Standing>,
+    pub standing: Arc<dyn NodeInfo>,
     /// The data directory, which remembers the cluster.
     pub directory: Arc<dyn Adopt>,
     /// The leader's read index.
     pub reads: Arc<dyn ReadIndexSource>,
     /// Snapshots for peers that ask.
-    pub snapshots: Arc<dyn SnapshotStock>,
+    pub snapshots: Arc<dyn SnapshotProvider>,
     /// The age of this node's data.
     pub freshness: Arc<Freshness>,
     /// The disk space of the nodes.
@@ -124,7 +129,7 @@ pub struct PeerParts<C> {
     /// Decides on new members.
     pub admission: Arc<dyn Admission>,
     /// Proposes transactions for other nodes.
-    pub scribe: Arc<dyn Scribe>,
+    pub scribe: Arc<dyn ProposalSink>,
     /// The configured addresses.
     pub addresses: Addresses,
     /// Becomes true when the listener is closed: then streams end.
@@ -135,9 +140,9 @@ impl<C: Consensus> PeerService<C> {
     /// The service of this node.
     pub fn new(environment: &Environment, parts: PeerParts<C>) -> Self {
         let receiving = Arc::new(Semaphore::new(1));
-        let fetching = Arc::new(Semaphore::new(FETCHES));
-        let received = Arc::default();
-        Self { parts: Arc::new(parts), executor: environment.executor.clone(), receiving, received, fetching }
+        let fetching = Arc::new(Semaphore::new(MAX_CONCURRENT_FETCHES));
+        let receive_attempts = Arc::default();
+        Self { parts: Arc::new(parts), executor: environment.executor.clone(), receiving, receive_attempts, fetching }
     }
 
     /// For a listener that has an [`IdentityLayer`].
@@ -150,7 +155,8 @@ impl<C: Consensus> PeerService<C> {
 impl<C: Consensus> Peer for PeerService<C> {
     async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyResponse>, Status> {
         let PeerParts { identity, standing, addresses, .. } = &*self.parts;
-        let directories = |of: BTreeMap<NodeId, u128>| of.into_iter().map(|(node, id)| (node, hex(id))).collect();
+        let directories =
+            |by_node: BTreeMap<NodeId, u128>| by_node.into_iter().map(|(node, id)| (node, hex(id))).collect();
         Ok(Response::new(IdentifyResponse {
             node_id: identity.node(),
             directory: hex(identity.directory()),
@@ -196,12 +202,12 @@ impl<C: Consensus> Peer for PeerService<C> {
                 "node {node} is not empty, and cannot join a new cluster"
             )));
         }
-        let belongs = directory.adopt(cluster).map_err(|fault| {
+        let actual = directory.adopt(cluster).map_err(|fault| {
             tracing::error!(%fault, "cannot join a cluster");
             Status::internal(format!("node {node} cannot save its cluster: {fault}"))
         })?;
-        if belongs != cluster {
-            let text = format!("node {node} already belongs to cluster {}, not {}", hex(belongs), hex(cluster));
+        if actual != cluster {
+            let text = format!("node {node} already belongs to cluster {}, not {}", hex(actual), hex(cluster));
             return Err(Status::failed_precondition(text));
         }
         tracing::info!(cluster = hex(cluster), initialiser, "joined the cluster");
@@ -209,9 +215,9 @@ impl<C: Consensus> Peer for PeerService<C> {
     }
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
-        let (append, beside) = self.parts.open(request.into_inner())?;
+        let (append, meta) = self.parts.open(request.into_inner())?;
         let answer = self.parts.consensus.append(append).await.map_err(|fatal| self.parts.stopped(&fatal))?;
-        Ok(Response::new(self.parts.appended(&answer, beside)))
+        Ok(Response::new(self.parts.appended(&answer, meta)))
     }
 
     type ReplicateStream = BoxStream<'static, Result<AppendResponse, Status>>;
@@ -245,13 +251,13 @@ impl<C: Consensus> Peer for PeerService<C> {
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Frame>, Status> {
-        let Ok(place) = self.receiving.clone().try_acquire_owned() else {
+        let Ok(permit) = self.receiving.clone().try_acquire_owned() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
         let consensus = &self.parts.consensus;
         let receiver = consensus.receiver();
         let executor = self.executor.as_ref();
-        let (head, data) = receive::receive(request, receiver, executor, place, &self.received).await?;
+        let (head, data) = receive::receive(request, receiver, executor, permit, &self.receive_attempts).await?;
         let answer = consensus.install(head.vote, head.meta, data).await.map_err(|fatal| self.parts.stopped(&fatal))?;
         Ok(Response::new(Frame { envelope: wire::installed(&answer), call: head.transfer }))
     }
@@ -268,7 +274,7 @@ impl<C: Consensus> Peer for PeerService<C> {
         &self,
         request: Request<FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        let Ok(place) = self.fetching.clone().try_acquire_owned() else {
+        let Ok(permit) = self.fetching.clone().try_acquire_owned() else {
             return Err(Status::unavailable("other nodes are fetching snapshots"));
         };
         let caller = request.extensions().get::<Caller>().map(|caller| caller.node);
@@ -279,7 +285,7 @@ impl<C: Consensus> Peer for PeerService<C> {
         let chunks = served(wire::fetched(0, &meta), reader, self.executor.as_ref());
         Ok(Response::new(Box::pin(chunks.inspect(move |_| {
             // The permit is released with the stream.
-            let _ = &place;
+            let _ = &permit;
         }))))
     }
 
@@ -301,7 +307,7 @@ impl<C: Consensus> Peer for PeerService<C> {
         request: Request<Streaming<FollowsRequest>>,
     ) -> Result<Response<Self::KeepsFollowingStream>, Status> {
         let parts = Arc::clone(&self.parts);
-        Ok(Response::new(self.parts.admitted(request).map_ok(move |asked| parts.follows(&asked)).boxed()))
+        Ok(Response::new(self.parts.admitted(request).map_ok(move |request| parts.follows(&request)).boxed()))
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {

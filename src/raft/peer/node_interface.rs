@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// What a node knows of its own state and of the others.
-pub trait Standing: Send + Sync + 'static {
+pub trait NodeInfo: Send + Sync + 'static {
     /// Whether its log, its vote and its state are all empty, as in a new directory.
     fn is_empty(&self) -> bool;
     /// The data directory of each member, as the newest membership here has it.
@@ -104,7 +104,7 @@ pub trait Admission: Send + Sync + 'static {
 }
 
 /// Proposes transactions for other nodes.
-pub trait Scribe: Send + Sync + 'static {
+pub trait ProposalSink: Send + Sync + 'static {
     /// Proposes a transaction, and waits until it is applied.
     ///
     /// Errors: `Unavailable` if this node does not lead; those of a write.
@@ -120,12 +120,12 @@ pub trait ReadIndexSource: Send + Sync + 'static {
 }
 
 /// The description of a snapshot and a reader of its bytes; or why there is none.
-pub type Stocked = Result<(SnapshotMeta, Box<dyn SnapshotReader>), String>;
+pub type SnapshotResult = Result<(SnapshotMeta, Box<dyn SnapshotReader>), String>;
 
 /// Where a peer that has lost its state gets a snapshot from.
-pub trait SnapshotStock: Send + Sync + 'static {
+pub trait SnapshotProvider: Send + Sync + 'static {
     /// The newest snapshot of this node. If it does not reach `least_index` the node makes a newer one, if it can.
     ///
     /// Errors: why there is none.
-    fn newest(&self, least_index: u64) -> BoxFuture<'_, Stocked>;
+    fn newest(&self, least_index: u64) -> BoxFuture<'_, SnapshotResult>;
 }

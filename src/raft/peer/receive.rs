@@ -27,7 +27,7 @@ use crate::{
 pub trait SnapshotReceiver: Send + Sync + 'static {
     /// A received snapshot, as the state machine installs it. If it is dropped instead, it is removed.
     type Data: Send + 'static;
-    /// One that is being received.
+    /// A snapshot that is being received.
     type Sink: SnapshotSink<Data = Self::Data>;
 
     /// Begins to receive.
@@ -36,7 +36,7 @@ pub trait SnapshotReceiver: Send + Sync + 'static {
 
 /// A snapshot that is being received. If it is dropped, it leaves nothing behind.
 pub trait SnapshotSink: Send + 'static {
-    /// See [`SnapshotReceiver::Data`].
+    /// The complete snapshot, as the state machine installs it.
     type Data;
 
     /// The next bytes. May block on files.
@@ -50,34 +50,34 @@ pub trait SnapshotSink: Send + 'static {
 }
 
 /// How many chunks may wait to be written.
-const BEHIND: usize = 4;
+const QUEUED_CHUNKS: usize = 4;
 /// The key under which attempts are counted. It is the same for all senders, since the snapshot comes from whoever leads.
-const ANYBODY: NodeId = 0;
+const ANY_SENDER: NodeId = 0;
 /// A sender that sends nothing for so long is given up.
-const SILENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Receives one snapshot. `place` is released when the snapshot is complete, or when everything of it is removed.
+/// Receives one snapshot. `permit` is released when the snapshot is complete, or when everything of it is removed.
 ///
 /// Errors: what to tell the sender. Nothing of the snapshot is left then.
 pub(super) async fn receive<R: SnapshotReceiver>(
     request: Request<Streaming<SnapshotChunk>>,
     receiver: &R,
     executor: &dyn Executor,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
     attempts: &Attempts,
 ) -> Result<(SnapshotHead, R::Data), Status> {
     let mut stream = request.into_inner();
     let head = head(&mut stream, wire::open_snapshot).await?;
-    if attempts.begin(ANYBODY) {
+    if attempts.begin(ANY_SENDER) {
         tracing::info!(transfer = head.transfer, from = %head.vote, meta = %head.meta, "receiving a snapshot");
     }
     let received = match receiver.receive() {
-        Ok(sink) => receive_data(&mut stream, &head, sink, executor, Some(place)).await,
+        Ok(sink) => receive_data(&mut stream, &head, sink, executor, Some(permit)).await,
         Err(fault) => Err(not_stored(fault)),
     };
     match &received {
-        Ok(_) => attempts.end(ANYBODY),
-        Err(status) if attempts.fail(ANYBODY) => {
+        Ok(_) => attempts.end(ANY_SENDER),
+        Err(status) if attempts.fail(ANY_SENDER) => {
             tracing::warn!(transfer = head.transfer, %status, "this node needs a snapshot, but receiving it failed; \
                                                                it will be sent again");
         }
@@ -119,22 +119,22 @@ async fn receive_data<S: SnapshotSink>(
     head: &SnapshotHead,
     sink: S,
     executor: &dyn Executor,
-    place: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 ) -> Result<S::Data, Status>
 where
     S::Data: Send + 'static,
 {
-    let (pushed, answer) = write_behind(sink, head.clone(), executor, place);
+    let (chunks, answer) = write_behind(sink, head.clone(), executor, permit);
     while let Some(part) = next(stream).await? {
         let Part::Data(data) = part else {
             return Err(Status::invalid_argument("the stream must have one head only"));
         };
-        if !pushed.push(Piece::Data(data)).await {
+        if !chunks.push(Piece::Data(data)).await {
             break;
         }
     }
     // If the worker has already failed this is not delivered, and the worker's answer says why.
-    pushed.push(Piece::End).await;
+    chunks.push(Piece::End).await;
     match answer.await {
         Ok(data) => data.map_err(not_stored),
         Err(_) => Err(Status::unavailable("this node is stopping")),
@@ -143,8 +143,10 @@ where
 
 /// The next message's part; `None` at the end of the stream. A reset stream is an error, not an end.
 async fn next(stream: &mut Streaming<SnapshotChunk>) -> Result<Option<Part>, Status> {
-    let message = tokio::time::timeout(SILENCE, stream.message()).await;
-    let Some(chunk) = message.map_err(|_| Status::deadline_exceeded(format!("nothing came for {SILENCE:?}")))?? else {
+    let message = tokio::time::timeout(STALL_TIMEOUT, stream.message()).await;
+    let Some(chunk) =
+        message.map_err(|_| Status::deadline_exceeded(format!("nothing came for {STALL_TIMEOUT:?}")))??
+    else {
         return Ok(None);
     };
     chunk.part.map(Some).ok_or_else(|| Status::invalid_argument("an empty message"))
@@ -160,12 +162,12 @@ enum Piece {
 }
 
 /// The stream's end of the channel to the worker. If it is dropped before the end, the worker gives up.
-struct Pushed {
+struct ChunkSender {
     pieces: Option<mpsc::Sender<Piece>>,
     signal: Signal,
 }
 
-impl Pushed {
+impl ChunkSender {
     /// Hands a piece to the worker, as soon as it has room; false if it has given up.
     async fn push(&self, piece: Piece) -> bool {
         let Some(pieces) = &self.pieces else { return false };
@@ -175,7 +177,7 @@ impl Pushed {
     }
 }
 
-impl Drop for Pushed {
+impl Drop for ChunkSender {
     fn drop(&mut self) {
         // First the sender, then the signal: the worker must find the channel closed when it wakes.
         self.pieces = None;
@@ -191,26 +193,26 @@ fn write_behind<S: SnapshotSink>(
     sink: S,
     head: SnapshotHead,
     executor: &dyn Executor,
-    place: Option<OwnedSemaphorePermit>,
-) -> (Pushed, oneshot::Receiver<Result<S::Data, Fault>>)
+    permit: Option<OwnedSemaphorePermit>,
+) -> (ChunkSender, oneshot::Receiver<Result<S::Data, Fault>>)
 where
     S::Data: Send + 'static,
 {
-    let (sender, pieces) = mpsc::channel(BEHIND);
+    let (sender, pieces) = mpsc::channel(QUEUED_CHUNKS);
     let (answer, answered) = oneshot::channel();
     let signal = Signal::default();
-    let worker = WriteBehind { open: Some((sink, answer)), head, pieces, _place: place };
+    let worker = WriteBehind { open: Some((sink, answer)), head, pieces, _permit: permit };
     // The worker reports its result through `answer`: a snapshot that cannot be received does not break the node.
     drop(executor.start("snapshot-writer", Box::new(worker), signal.clone()));
-    (Pushed { pieces: Some(sender), signal }, answered)
+    (ChunkSender { pieces: Some(sender), signal }, answered)
 }
 
 struct WriteBehind<S: SnapshotSink> {
-    /// Dropped before `_place`, so that no other snapshot begins while this one is still being removed.
+    /// Dropped before `_permit`, so that no other snapshot begins while this one is still being removed.
     open: Option<(S, Outcome<S>)>,
     head: SnapshotHead,
     pieces: mpsc::Receiver<Piece>,
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl<S: SnapshotSink> Worker for WriteBehind<S>

@@ -103,14 +103,14 @@ impl Consensus for Fake {
         requests.map(appended).buffered(64).boxed()
     }
 
-    async fn vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+    async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         self.note(format!("vote {request}"))?;
-        Ok(Balloted::new(request.vote, request.last_log_id, true))
+        Ok(VoteResponse::new(request.vote, request.last_log_id, true))
     }
 
-    async fn pre_vote(&self, request: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+    async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         self.note(format!("pre-vote {request}"))?;
-        Ok(Balloted::new(request.vote, None, false))
+        Ok(VoteResponse::new(request.vote, None, false))
     }
 
     async fn transfer(&self, request: Transfer) -> Result<Transferred, Fatal<TypeConfig>> {
@@ -210,13 +210,13 @@ impl Admission for FakeStanding {
     }
 }
 
-impl Scribe for FakeStanding {
+impl ProposalSink for FakeStanding {
     fn write(&self, _: Transaction) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async { Err(Error::Unavailable { reason: "not the leader".into(), leader: None }) })
     }
 }
 
-impl Standing for FakeStanding {
+impl NodeInfo for FakeStanding {
     fn is_empty(&self) -> bool {
         !self.filled.load(Ordering::SeqCst)
     }
@@ -248,8 +248,8 @@ impl ReadIndexSource for FakeStanding {
 /// Nothing to fetch.
 pub struct NoSnapshots;
 
-impl super::SnapshotStock for NoSnapshots {
-    fn newest(&self, _: u64) -> BoxFuture<'_, super::Stocked> {
+impl super::SnapshotProvider for NoSnapshots {
+    fn newest(&self, _: u64) -> BoxFuture<'_, super::SnapshotResult> {
         Box::pin(async { Err("there is no snapshot".into()) })
     }
 }

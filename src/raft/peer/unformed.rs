@@ -13,7 +13,7 @@ use openraft::errors::Fatal;
 use super::{Consensus, SnapshotReceiver, SnapshotSink};
 use crate::{
     types::{TypeConfig, Vote},
-    wire::{Append, Appended, Ballot, Balloted, Installed, SnapshotHead, SnapshotMeta, Transfer, Transferred},
+    wire::{Append, Appended, Installed, SnapshotHead, SnapshotMeta, Transfer, Transferred, VoteRequest, VoteResponse},
 };
 
 /// Stands in for Raft while there is none.
@@ -30,11 +30,11 @@ impl Consensus for Unformed {
         stream::once(ready(Err(Fatal::Stopped))).boxed()
     }
 
-    async fn vote(&self, _: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+    async fn vote(&self, _: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         Err(Fatal::Stopped)
     }
 
-    async fn pre_vote(&self, _: Ballot) -> Result<Balloted, Fatal<TypeConfig>> {
+    async fn pre_vote(&self, _: VoteRequest) -> Result<VoteResponse, Fatal<TypeConfig>> {
         Err(Fatal::Stopped)
     }
 

@@ -31,7 +31,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             // While flushing cannot keep up nothing is applied, so memory stays bounded. The wait ends, because a flush
             // depends only on the disk, not on what is applied.
             self.ready_for_writes().await;
-            let applied = self.apply_entry(&entry).map_err(|fault| self.stopped(fault))?;
+            let applied = self.apply_entry(&entry).map_err(|fault| self.report_fault(fault))?;
             if let Some(responder) = responder {
                 responder.send(applied);
             }
@@ -50,16 +50,16 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 let install = move || machine.install(received);
                 let executor = self.inner.environment.executor.as_ref();
                 let installed = executor::run_blocking(executor, "snapshot-install", install).await;
-                installed.map_err(|fault| self.stopped(fault))
+                installed.map_err(|fault| self.report_fault(fault))
             }
             // openraft offers a state machine that lost its state its own snapshot again. Ours starts from these very files.
             SnapshotData::Outgoing(_) if meta.last_log_id <= self.core().applied => Ok(()),
-            SnapshotData::Outgoing(_) => Err(self.stopped(Fault::bug("the state is behind its own files"))),
+            SnapshotData::Outgoing(_) => Err(self.report_fault(Fault::bug("the state is behind its own files"))),
         }
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        self.current_snapshot().map_err(|fault| self.stopped(fault))
+        self.current_snapshot().map_err(|fault| self.report_fault(fault))
     }
 }
 
@@ -71,14 +71,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let mut flushed = self.inner.store.flushed();
         loop {
-            if let Some(snapshot) = self.current_snapshot().map_err(|fault| self.stopped(fault))? {
+            if let Some(snapshot) = self.current_snapshot().map_err(|fault| self.report_fault(fault))? {
                 return Ok(snapshot);
             }
             if self.core().applied.is_none() {
                 // Without entries no flush would ever come. openraft asks for this only if the log was purged.
                 let reason = "the state is empty, but the log does not begin at its start: the storage was lost, or \
                               belongs to another node";
-                return Err(self.stopped(Fault::new(reason)));
+                return Err(self.report_fault(Fault::new(reason)));
             }
             self.freeze_now();
             flushed.changed().await.map_err(|_| io::Error::other("storage has stopped"))?;

@@ -20,15 +20,13 @@ use meshstore_api::{
     error::Fault,
     model::{Key, Position, features, proposal::Batch},
 };
-use meshstore_core as state;
 use meshstore_core::{Base, Commit, Meta, State, batch, session::Sessions};
 use meshstore_platform::{
     Environment,
     metrics::Histogram,
     sabotage::{self, Sabotage},
-    timeline::{Begun, Timeline},
+    timeline::{StageStart, Timeline},
 };
-use meshstore_store as storage;
 use meshstore_store::{Checkpoint, Store, codec};
 use openraft::{
     EntryPayload,
@@ -37,7 +35,7 @@ use openraft::{
 };
 use tokio::sync::watch;
 
-use self::progress::Told;
+use self::progress::ProgressPublisher;
 use crate::{
     monitor::divergence::Checks,
     network::snapshot::{SnapshotReader, SnapshotSource},
@@ -61,12 +59,12 @@ const EPOCH_REVISIONS: u64 = 1 << 32;
 /// How often it is checked whether storage takes writes again.
 const BACKED_UP_CHECK: Duration = Duration::from_millis(2);
 
-/// Is told what is applied. Its methods run within apply, so they must be quick.
+/// Observes applied entries. Its methods run within apply, so they must be quick.
 pub trait Observer: Send + Sync + 'static {
     /// The commits of one entry, in order. Called under the apply lock, before readers can see them.
     fn committed(&self, position: Position, commits: &[Commit]);
 
-    /// The same commits, handed over. Called when readers can see `revision`.
+    /// Takes ownership of the commits of one entry. Called once readers can see `revision`.
     fn applied(&self, _revision: u64, _commits: Vec<Commit>) {}
 
     /// The state comes from files (at a start, or from a snapshot), so there are no commits that led to it.
@@ -89,9 +87,9 @@ pub trait Observer: Send + Sync + 'static {
 /// The files of a snapshot, on their way out or in.
 pub enum SnapshotData {
     /// This node's own, to be streamed to another node.
-    Outgoing(storage::Snapshot),
+    Outgoing(meshstore_store::Snapshot),
     /// Received from another, verified and synced, to be installed.
-    Incoming(storage::Received),
+    Incoming(meshstore_store::Received),
 }
 
 /// The state machine. Cheap to clone; all clones are one machine.
@@ -106,7 +104,7 @@ struct Inner {
     /// Held during the whole installation of a snapshot, which holds the core's lock only at its end.
     installing: Mutex<()>,
     store: Store,
-    told: Told,
+    publisher: ProgressPublisher,
     checks: Checks,
     observer: Option<Arc<dyn Observer>>,
     /// How long entries take to be applied.
@@ -123,7 +121,7 @@ struct Core {
     membership: StoredMembership,
     frozen: Option<LogId>,
     /// Set when the node has stopped: nothing more is applied.
-    at_rest: bool,
+    stopped: bool,
 }
 
 /// Storage as the core sees it: everything written so far.
@@ -154,20 +152,22 @@ impl Machine {
         fault: Arc<dyn Fn(Fault) + Send + Sync>,
     ) -> Result<Self, Fault> {
         let core = match store.checkpoint() {
-            Some(checkpoint) => Core::at(&checkpoint)?,
+            Some(checkpoint) => Core::from_checkpoint(&checkpoint)?,
             None => Core {
                 state: State::default(),
                 applied: None,
                 membership: StoredMembership::default(),
                 frozen: None,
-                at_rest: false,
+                stopped: false,
             },
         };
-        let told = Told::new(core.progress(None));
+        let publisher = ProgressPublisher::new(core.progress(None));
         let core = Mutex::new(core);
-        let (applies, timeline) = Default::default();
+        let applies = Histogram::default();
+        let timeline = Timeline::default();
         let installing = Mutex::default();
-        let inner = Inner { environment, core, installing, store, told, checks, observer, applies, timeline, fault };
+        let inner =
+            Inner { environment, core, installing, store, publisher, checks, observer, applies, timeline, fault };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -193,18 +193,18 @@ impl Machine {
 
     /// A watch on how far the state is.
     pub fn progress(&self) -> watch::Receiver<Progress> {
-        self.inner.told.progress()
+        self.inner.publisher.progress()
     }
 
     /// A watch on the revision at which locks or their queues changed last.
     pub fn locks(&self) -> watch::Receiver<u64> {
-        self.inner.told.locks()
+        self.inner.publisher.locks()
     }
 
-    /// Calls `look` with the applied position and the state's metadata, under the apply lock: it must be quick.
-    pub fn with_state<T>(&self, look: impl FnOnce(Position, &Meta) -> T) -> T {
+    /// Calls `read` with the applied position and the state's metadata, under the apply lock: it must be quick.
+    pub fn with_state<T>(&self, read: impl FnOnce(Position, &Meta) -> T) -> T {
         let core = self.core();
-        look(core.applied.map(position_of).unwrap_or_default(), core.state.meta())
+        read(core.applied.map(position_of).unwrap_or_default(), core.state.meta())
     }
 
     /// The members as of the last applied entry. That membership is committed, so it is never rolled back.
@@ -245,9 +245,9 @@ impl Machine {
 
     /// Stops applying entries. openraft's worker may go on for a while when Raft has stopped; entries that it cannot apply
     /// then are still in the log. Waits for a snapshot that is being installed.
-    pub fn rest(&self) {
+    pub fn stop_applying(&self) {
         let _installed = self.installing();
-        self.core().at_rest = true;
+        self.core().stopped = true;
     }
 
     fn installing(&self) -> MutexGuard<'_, ()> {
@@ -258,7 +258,7 @@ impl Machine {
     fn apply_entry(&self, entry: &LogEntry) -> Result<Applied, Fault> {
         let clock = &self.inner.environment.clock;
         let began = clock.monotonic();
-        let traced = Begun::now();
+        let traced = StageStart::now();
         let index = entry.log_id().index;
         let _span = tracing::debug_span!("apply", entry = %position_of(entry.log_id())).entered();
         let applied = self.apply_to_core(entry)?;
@@ -272,14 +272,14 @@ impl Machine {
 
     fn apply_to_core(&self, entry: &LogEntry) -> Result<Applied, Fault> {
         let mut core = self.core();
-        if core.at_rest {
+        if core.stopped {
             return Err(Fault::new("the node has stopped"));
         }
         let log_id = entry.log_id();
         let mut base = Latest(&self.inner.store);
         let mut outcomes = Vec::new();
         let mut commits = Vec::new();
-        let mut known = Ok(());
+        let mut features_supported = Ok(());
         match entry.payload() {
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => {
@@ -299,8 +299,9 @@ impl Machine {
                         self.lose_a_record(&applied.commits);
                     }
                 }
-                known = check_features(&applied.commits);
-                (outcomes, commits) = (applied.outcomes, applied.commits);
+                features_supported = check_features(&applied.commits);
+                outcomes = applied.outcomes;
+                commits = applied.commits;
             }
         }
         core.applied = Some(log_id);
@@ -308,7 +309,7 @@ impl Machine {
             self.inner.checks.note(log_id.index, core.state.meta().state_hash());
         }
         let next_expiry_ms = core.state.next_expiry_ms(&base)?;
-        self.inner.told.tell(core.progress(next_expiry_ms), core.state.meta());
+        self.inner.publisher.publish(core.progress(next_expiry_ms), core.state.meta());
         if let Some(observer) = &self.inner.observer {
             observer.applied(core.state.meta().revision, commits);
         }
@@ -316,13 +317,13 @@ impl Machine {
         if self.inner.store.freeze_due() {
             self.freeze(&mut core);
         }
-        known.map(|()| Applied { outcomes })
+        features_supported.map(|()| Applied { outcomes })
     }
 
     fn lose_a_record(&self, commits: &[Commit]) {
         for commit in commits {
             for change in &commit.changes {
-                if let state::Change::Record { key, new: Some(_), .. } = change {
+                if let meshstore_core::Change::Record { key, new: Some(_), .. } = change {
                     return self.inner.store.write(commit.revision, vec![(key.as_bytes().clone(), None)]);
                 }
             }
@@ -332,7 +333,7 @@ impl Machine {
     async fn ready_for_writes(&self) {
         let is_held_up = || self.inner.observer.as_ref().is_some_and(|observer| observer.holds_up_apply());
         // Polls, because a flush has many steps and nothing signals the end of the last one.
-        while (self.inner.store.is_backed_up() || is_held_up()) && !self.core().at_rest {
+        while (self.inner.store.is_backed_up() || is_held_up()) && !self.core().stopped {
             tokio::time::sleep(BACKED_UP_CHECK).await;
         }
     }
@@ -342,8 +343,8 @@ impl Machine {
             for change in &commit.changes {
                 if let meshstore_core::Change::ScopeDropped { scope } = change {
                     self.inner.store.forget_scope(scope.prefix(), commit.revision);
-                    for home in scope.derived() {
-                        self.inner.store.forget_scope(home.prefix(), commit.revision);
+                    for derived in scope.derived() {
+                        self.inner.store.forget_scope(derived.prefix(), commit.revision);
                     }
                 }
             }
@@ -352,7 +353,7 @@ impl Machine {
 
     fn current_snapshot(&self) -> Result<Option<Snapshot>, Fault> {
         let Some(files) = self.inner.store.snapshot() else { return Ok(None) };
-        let core = Core::at(files.checkpoint())?;
+        let core = Core::from_checkpoint(files.checkpoint())?;
         let meta = SnapshotMeta { last_log_id: core.applied, last_membership: core.membership };
         Ok(Some(Snapshot { meta, snapshot: SnapshotData::Outgoing(files) }))
     }
@@ -388,13 +389,13 @@ impl Machine {
         core.membership = StoredMembership::new(Some(applied), membership);
         core.applied = Some(applied);
         self.freeze(&mut core);
-        self.inner.told.tell(core.progress(None), core.state.meta());
+        self.inner.publisher.publish(core.progress(None), core.state.meta());
         Ok(())
     }
 
-    fn install(&self, received: storage::Received) -> Result<(), Fault> {
+    fn install(&self, received: meshstore_store::Received) -> Result<(), Fault> {
         let _installing = self.installing();
-        if self.core().at_rest {
+        if self.core().stopped {
             return Err(Fault::new("the node has stopped"));
         }
         // The index is built without the core's lock. That takes minutes for large data, and tasks that wait for the core
@@ -403,14 +404,14 @@ impl Machine {
         let built = self.inner.store.build(received)?;
         let mut core = self.core();
         let (checkpoint, replaced) = self.inner.store.install(built);
-        *core = Core::at(&checkpoint)?;
+        *core = Core::from_checkpoint(&checkpoint)?;
         let base = Latest(&self.inner.store);
         let newer = base.range(features::key(features::LEVEL + 1).as_bytes(), features::end().as_deref(), 1)?;
         if let Some(reached) = newer.into_iter().find_map(|(key, _)| features::level_at(&Key::from_bytes(key)?)) {
             features::check_known(reached)?;
         }
         let next_expiry_ms = core.state.next_expiry_ms(&base)?;
-        self.inner.told.tell(core.progress(next_expiry_ms), core.state.meta());
+        self.inner.publisher.publish(core.progress(next_expiry_ms), core.state.meta());
         if let Some(observer) = &self.inner.observer {
             observer.skipped(core.state.meta());
         }
@@ -420,9 +421,9 @@ impl Machine {
     }
 
     /// Reports a fault, which stops the node. The returned error stops openraft as well.
-    fn stopped(&self, fault: Fault) -> io::Error {
+    fn report_fault(&self, fault: Fault) -> io::Error {
         let error = io::Error::other(fault.to_string());
-        if !self.core().at_rest {
+        if !self.core().stopped {
             (self.inner.fault)(fault);
         }
         error
@@ -434,14 +435,19 @@ impl Machine {
 /// Errors: it is too old.
 fn check_features(commits: &[Commit]) -> Result<(), Fault> {
     let reached = commits.iter().flat_map(|commit| &commit.changes).filter_map(|change| match change {
-        state::Change::Record { key, .. } => features::level_at(key),
+        meshstore_core::Change::Record { key, .. } => features::level_at(key),
         _ => None,
     });
     reached.max().map_or(Ok(()), features::check_known)
 }
 
-/// Applies a batch. The rest of the function are deliberate bugs, which the tests have to find.
-fn apply(state: &mut State, base: &mut Latest<'_>, mut batch: Batch, index: u64) -> Result<state::Applied, Fault> {
+/// Applies a batch. The `sabotage` branches are deliberate bugs that the tests must detect.
+fn apply(
+    state: &mut State,
+    base: &mut Latest<'_>,
+    mut batch: Batch,
+    index: u64,
+) -> Result<meshstore_core::Applied, Fault> {
     if sabotage::on(Sabotage::SessionSkipped) {
         batch.proposals.iter_mut().for_each(|proposal| proposal.call = None);
     }
@@ -454,7 +460,7 @@ fn apply(state: &mut State, base: &mut Latest<'_>, mut batch: Batch, index: u64)
 }
 
 impl Core {
-    fn at(checkpoint: &Checkpoint) -> Result<Self, Fault> {
+    fn from_checkpoint(checkpoint: &Checkpoint) -> Result<Self, Fault> {
         let unreadable = |error| Fault::new(format!("the membership of a checkpoint cannot be read: {error}"));
         let membership: StoredMembershipAt = codec::decode_payload(&checkpoint.membership).map_err(unreadable)?;
         let applied = Some(log_id_of(checkpoint.position));
@@ -463,7 +469,7 @@ impl Core {
             applied,
             membership: membership_at_from_stored(membership).map_err(unreadable)?,
             frozen: applied,
-            at_rest: false,
+            stopped: false,
         })
     }
 

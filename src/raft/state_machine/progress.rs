@@ -1,4 +1,4 @@
-//! How far the state is, and watches that tell when that changes.
+//! The progress of apply, and the watch channels that publish it.
 
 use meshstore_api::model::{Position, ScopeId, keyspace};
 use meshstore_core::Meta;
@@ -20,14 +20,14 @@ pub struct Progress {
 }
 
 /// Publishes progress to those who wait for it.
-pub(crate) struct Told {
+pub(crate) struct ProgressPublisher {
     progress: watch::Sender<Progress>,
     /// The revision at which locks and their queues changed last. A watch of its own, so that those who wait for a lock are
     /// woken only by changes of locks, however busy the store is.
     locks: watch::Sender<u64>,
 }
 
-impl Told {
+impl ProgressPublisher {
     pub(crate) fn new(progress: Progress) -> Self {
         Self { progress: watch::Sender::new(progress), locks: watch::Sender::new(0) }
     }
@@ -40,8 +40,8 @@ impl Told {
         self.locks.subscribe()
     }
 
-    /// Tells everybody how far the state is.
-    pub(crate) fn tell(&self, progress: Progress, meta: &Meta) {
+    /// Publishes new progress, and the revision of the locks if that has changed.
+    pub(crate) fn publish(&self, progress: Progress, meta: &Meta) {
         self.progress.send_replace(progress);
         let scope = meta.scopes.get(&ScopeId::new(keyspace::LOCKS, keyspace::NO_SCOPE));
         let revision = scope.map_or(0, |scope| scope.account.last_revision);

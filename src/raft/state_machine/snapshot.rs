@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meshstore_api::error::Fault;
-use meshstore_store as storage;
 use meshstore_store::{Incoming, Store};
 
 use super::SnapshotData;
@@ -25,13 +24,13 @@ impl SnapshotSource for SnapshotData {
 }
 
 /// The bytes of a snapshot's files, in pieces.
-pub struct Pieces(storage::SnapshotReader);
+pub struct Pieces(meshstore_store::SnapshotReader);
 
 impl Pieces {
     /// Reads these files.
     ///
     /// Errors: one cannot be read.
-    pub fn of(files: &storage::Snapshot) -> Result<Self, Fault> {
+    pub fn of(files: &meshstore_store::Snapshot) -> Result<Self, Fault> {
         files.reader().map(Self)
     }
 }
@@ -80,11 +79,11 @@ impl SnapshotSink for Sink {
 
     fn finish(self, head: &SnapshotHead) -> Result<SnapshotData, Fault> {
         let received = self.incoming.finish().map_err(|error| match error {
-            storage::ReceiveError::Refused(_) => Fault::new(error.to_string()),
+            meshstore_store::ReceiveError::Refused(_) => Fault::new(error.to_string()),
             // The disk is full: there may be room when the leader sends the snapshot again.
-            storage::ReceiveError::Fault(fault) if fault.is_full() => fault,
+            meshstore_store::ReceiveError::Fault(fault) if fault.is_full() => fault,
             // Stops the node, or else the leader would send the snapshot again and again to a disk that has failed.
-            storage::ReceiveError::Fault(fault) => {
+            meshstore_store::ReceiveError::Fault(fault) => {
                 (self.fault)(fault.clone());
                 fault
             }

@@ -13,17 +13,17 @@ const PREFACE_BYTES: usize = 24;
 const FRAME_HEAD_BYTES: usize = 9;
 const HEADERS: u8 = 1;
 /// How many calls may fail before one has to succeed: the damaged one, and one that meets the end of its connection.
-const LOST: usize = 2;
+const MAX_FAILED_CALLS: usize = 2;
 
 /// Connections to a node, of which the first flips one bit in its first block of headers.
-struct Damaging {
+struct CorruptingProxy {
     address: String,
     /// Bytes of that block, once it was sent.
     length: watch::Receiver<usize>,
     _connections: JoinSet<()>,
 }
 
-impl Damaging {
+impl CorruptingProxy {
     /// `at`: in which byte the bit is.
     async fn new(node: &FakeNode, at: usize) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -77,19 +77,19 @@ async fn a_connection_whose_tables_of_headers_were_damaged_is_let_go() {
     let mut at = 0;
     let mut spoiled = 0;
     loop {
-        let damaging = Damaging::new(&node, at).await;
-        let member = Member { peer_address: damaging.address.clone(), ..node.member() };
+        let proxy = CorruptingProxy::new(&node, at).await;
+        let member = Member { peer_address: proxy.address.clone(), ..node.member() };
         let peers = peers(first());
         let mut peer = PeerNetwork::<Scripted>::new(&Environment::real(), peers.clone()).new_client(2, &member).await;
         let mut failed = Vec::new();
         while let Err(error) = peer.append_entries(append_of(vec![]), option()).await {
             failed.push(error.to_string());
-            assert!(failed.len() <= LOST, "byte {at}: {failed:#?}");
+            assert!(failed.len() <= MAX_FAILED_CALLS, "byte {at}: {failed:#?}");
         }
         assert_eq!(peers.read_index(2, &member, Duration::from_secs(20)).await, Ok(42), "byte {at}");
         spoiled += usize::from(!failed.is_empty());
         at += 1;
-        if at >= *damaging.length.borrow() {
+        if at >= *proxy.length.borrow() {
             break;
         }
     }

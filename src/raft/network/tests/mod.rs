@@ -30,7 +30,7 @@ use crate::{
     types::{
         Command, LogEntry, Member, Membership, Position, StoredMembership, StoredVote, TypeConfig, Vote, log_id_of,
     },
-    wire::{Append, Appended, Ballot, Installed, Snapshot, SnapshotMeta, Transfer},
+    wire::{Append, Appended, Installed, Snapshot, SnapshotMeta, Transfer, VoteRequest},
 };
 
 /// Chunks to send, or what goes wrong.
@@ -114,7 +114,7 @@ async fn every_call_arrives_and_is_answered() {
     let mut peer = connect(&node).await;
     let append = append_of(vec![entry(3), entry(4)]);
     assert_eq!(peer.append_entries(append.clone(), option()).await.unwrap(), Appended::PartialSuccess(at(4)));
-    let ballot = Ballot { vote: vote(), last_log_id: at(4), leadership_transfer: true };
+    let ballot = VoteRequest { vote: vote(), last_log_id: at(4), leadership_transfer: true };
     let voted = peer.vote(ballot.clone(), option()).await.unwrap();
     assert!(voted.vote_granted && voted.last_log_id == at(4));
     // The default of the trait would have granted it without asking.
@@ -158,7 +158,7 @@ async fn the_read_index_comes_from_the_leader_or_not_at_all() {
     assert_eq!(peers.read_index(2, &node.member(), timeout).await, Ok(42));
 }
 
-fn unreachable_says(error: &RPCError<TypeConfig>, expected: &str) {
+fn assert_unreachable(error: &RPCError<TypeConfig>, expected: &str) {
     assert!(matches!(error, RPCError::Unreachable(_)), "{error}");
     assert!(error.to_string().contains(expected), "{error}");
 }
@@ -168,21 +168,21 @@ async fn whatever_fails_can_be_tried_again() {
     let node = FakeNode::second().await;
     node.raft.stopped.store(true, Ordering::SeqCst);
     let mut peer = connect(&node).await;
-    unreachable_says(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "node 2 has stopped");
+    assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "node 2 has stopped");
     node.raft.stopped.store(false, Ordering::SeqCst);
     peer.append_entries(append_of(vec![]), option()).await.unwrap();
 
     let replaced = Member { directory: 0xDD, ..node.member() };
     let mut peer = factory(first()).new_client(2, &replaced).await;
-    unreachable_says(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "this is node 2 of");
+    assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "this is node 2 of");
 
     node.standing.members.lock().unwrap().insert(1, 0xEE);
     let mut peer = connect(&node).await;
-    unreachable_says(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "wiped or replaced");
+    assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "wiped or replaced");
 
     let nowhere = Member { peer_address: "no address".into(), ..node.member() };
     let mut peer = factory(first()).new_client(2, &nowhere).await;
-    unreachable_says(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "no address");
+    assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "no address");
 }
 
 #[tokio::test]
@@ -191,7 +191,7 @@ async fn a_node_that_is_back_is_reached_again() {
     drop(listener);
     let member = Member { peer_address: address.clone(), client_address: String::new(), directory: 0xD2 };
     let mut peer = factory(first()).new_client(2, &member).await;
-    unreachable_says(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
+    assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
 
     let identity = Identity::new(2, 0xD2, Some(0xC));
     let listener = meshstore_platform::Net::listen(&RealNet, &address).await.unwrap();
@@ -209,14 +209,14 @@ async fn a_learner_rests_after_entries_and_whoever_votes_does_not() {
     let voter = voters([(2, node.member())]);
     let learner = Members { voters: [1].into(), ..voter.clone() };
     let changing = Members { joint: true, ..learner.clone() };
-    for (members, rests) in [(voter, false), (changing, false), (Members::default(), false), (learner, true)] {
+    for (members, is_paused) in [(voter, false), (changing, false), (Members::default(), false), (learner, true)] {
         peers.set_members(members.clone());
         peer.append_entries(append_of(vec![]), option()).await.unwrap();
-        assert!(!peer.rests(), "a heartbeat is no work: {members:?}");
+        assert!(!peer.is_paused(), "a heartbeat is no work: {members:?}");
         peer.append_entries(append_of(vec![entry(3)]), option()).await.unwrap();
-        assert_eq!(peer.rests(), rests, "{members:?}");
+        assert_eq!(peer.is_paused(), is_paused, "{members:?}");
         peer.append_entries(append_of(vec![]), option()).await.unwrap();
-        assert_eq!(peer.rests(), rests, "a heartbeat neither waits nor ends it: {members:?}");
+        assert_eq!(peer.is_paused(), is_paused, "a heartbeat neither waits nor ends it: {members:?}");
     }
 }
 
@@ -229,10 +229,10 @@ async fn a_member_that_moved_is_reached_where_it_is_now() {
     let peers = peers(first());
     let before = Member { peer_address: nobody, ..node.member() };
     let mut peer = PeerNetwork::<Scripted>::new(&Environment::real(), peers.clone()).new_client(2, &before).await;
-    unreachable_says(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
+    assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
     // Another directory is another node, wherever it is.
     peers.set_members(voters([(2, Member { directory: 0xDD, ..node.member() })]));
-    unreachable_says(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
+    assert_unreachable(&peer.append_entries(append_of(vec![]), option()).await.unwrap_err(), "refused");
     peers.set_members(voters([(2, node.member())]));
     peer.append_entries(append_of(vec![]), option()).await.unwrap();
 }
@@ -246,7 +246,7 @@ async fn a_node_that_never_answers_times_out() {
     let short = RPCOption::new(Duration::from_millis(40));
     let error = peer.append_entries(append_of(vec![]), short.clone()).await.unwrap_err();
     assert!(matches!(error, RPCError::Timeout(_)), "{error}");
-    let ballot = Ballot { vote: vote(), last_log_id: None, leadership_transfer: false };
+    let ballot = VoteRequest { vote: vote(), last_log_id: None, leadership_transfer: false };
     assert!(matches!(peer.pre_vote(ballot, short).await.unwrap_err(), RPCError::Timeout(_)));
 }
 

@@ -63,13 +63,13 @@ async fn nothing_follows_what_was_not_taken() {
     let differs = Append { prev_log_id: None, ..append_of(vec![entry(1)]) };
     let answers = peer.stream_append(stream::iter([differs.clone()]), option()).await.unwrap();
     let answers: Vec<_> = answers.collect().await;
-    unreachable_says(answers[0].as_ref().unwrap_err(), "differs where there is none");
+    assert_unreachable(answers[0].as_ref().unwrap_err(), "differs where there is none");
     assert_eq!(answers.len(), 1);
 
     // What was taken before the node stopped is answered, and then that it has stopped.
     node.raft.stopped.store(true, Ordering::SeqCst);
     let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    unreachable_says(answers[0].as_ref().unwrap_err(), "node 2 has stopped");
+    assert_unreachable(answers[0].as_ref().unwrap_err(), "node 2 has stopped");
     assert_eq!(answers.len(), 1);
     node.raft.stopped.store(false, Ordering::SeqCst);
     let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
@@ -108,7 +108,7 @@ async fn a_node_that_knows_no_streams_is_sent_one_at_a_time() {
     let older_member = Member { peer_address: address, ..node.member() };
     let mut peer = PeerNetwork::<Scripted>::new(&Environment::real(), peers.clone()).new_client(2, &older_member).await;
     let unknown: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    unreachable_says(unknown[0].as_ref().unwrap_err(), "one append at a time");
+    assert_unreachable(unknown[0].as_ref().unwrap_err(), "one append at a time");
     assert_eq!(unknown.len(), 1);
     drop(older);
     peers.set_members(voters([(2, node.member())]));
@@ -145,36 +145,40 @@ async fn nobody_is_called_before_there_is_something_to_say() {
     assert!(answers.next().now_or_never().is_none());
     drop(answers);
     let answers: Vec<_> = peer.stream_append(appends(3..5), option()).await.unwrap().collect().await;
-    unreachable_says(answers[0].as_ref().unwrap_err(), "refused");
+    assert_unreachable(answers[0].as_ref().unwrap_err(), "refused");
     assert_eq!(answers.len(), 1);
     let none = peer.stream_append(appends(3..3), option()).await.unwrap();
     assert_eq!(none.count().await, 0);
 }
 
 /// Appends that are given one by one, and a note of when they are asked for.
-struct Given {
-    given: mpsc::UnboundedReceiver<Append>,
-    /// While it is set nobody may ask.
+struct ManualInput {
+    manual_input: mpsc::UnboundedReceiver<Append>,
+    /// While this is set, the stream must not be polled.
     closed: Arc<AtomicBool>,
     asked_while_closed: Arc<AtomicBool>,
     _until: oneshot::Sender<()>,
 }
 
-impl stream::Stream for Given {
+impl stream::Stream for ManualInput {
     type Item = Append;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Append>> {
         if self.closed.load(Ordering::SeqCst) {
             self.asked_while_closed.store(true, Ordering::SeqCst);
         }
-        self.given.poll_recv(cx)
+        self.manual_input.poll_recv(cx)
     }
 }
 
-fn given() -> (mpsc::UnboundedSender<Append>, Given, oneshot::Receiver<()>) {
-    let (give, given) = mpsc::unbounded_channel();
+fn manual_input() -> (mpsc::UnboundedSender<Append>, ManualInput, oneshot::Receiver<()>) {
+    let (sender, manual_input) = mpsc::unbounded_channel();
     let (until, dropped) = oneshot::channel();
-    (give, Given { given, closed: Arc::default(), asked_while_closed: Arc::default(), _until: until }, dropped)
+    (
+        sender,
+        ManualInput { manual_input, closed: Arc::default(), asked_while_closed: Arc::default(), _until: until },
+        dropped,
+    )
 }
 
 /// openraft takes an answer for one to every earlier append with the same end, even if the follower has not seen that append.
@@ -184,12 +188,12 @@ async fn an_answer_is_kept_back_while_an_append_that_ends_alike_is_under_way() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     node.raft.released.send_replace(0);
-    let (give, input, _) = given();
+    let (sender, input, _) = manual_input();
     let mut answers = peer.stream_append(input, option()).await.unwrap();
-    give.send(append_of(vec![entry(3)])).unwrap();
+    sender.send(append_of(vec![entry(3)])).unwrap();
     // Only the commit has changed.
-    give.send(Append { prev_log_id: at(3), ..append_of(vec![]) }).unwrap();
-    give.send(append_at(4)).unwrap();
+    sender.send(Append { prev_log_id: at(3), ..append_of(vec![]) }).unwrap();
+    sender.send(append_at(4)).unwrap();
     all_taken(&node, &mut answers, 3).await;
     node.raft.released.send_replace(1);
     let early = tokio::time::timeout(Duration::from_millis(50), answers.next()).await;
@@ -204,15 +208,15 @@ async fn an_answer_is_kept_back_while_an_append_that_ends_alike_is_under_way() {
 async fn no_append_is_made_before_openraft_has_looked_at_an_answer() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
-    let (give, input, _) = given();
+    let (sender, input, _) = manual_input();
     let closed = input.closed.clone();
     let asked_while_closed = input.asked_while_closed.clone();
     let mut answers = peer.stream_append(input, option()).await.unwrap();
     for index in 3..200 {
-        give.send(append_at(index)).unwrap();
+        sender.send(append_at(index)).unwrap();
         assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(index));
         closed.store(true, Ordering::SeqCst);
-        give.send(Append { prev_log_id: at(index), ..append_of(vec![]) }).unwrap();
+        sender.send(Append { prev_log_id: at(index), ..append_of(vec![]) }).unwrap();
         tokio::task::yield_now().await;
         closed.store(false, Ordering::SeqCst);
         assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(index));
@@ -225,9 +229,9 @@ async fn what_is_sent_ends_with_the_answers() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
     node.raft.released.send_replace(0);
-    let (give, input, dropped) = given();
+    let (sender, input, dropped) = manual_input();
     for index in 3..20 {
-        give.send(append_at(index)).unwrap();
+        sender.send(append_at(index)).unwrap();
     }
     let soon = RPCOption::new(Duration::from_millis(10));
     let mut answers = peer.stream_append(input, soon).await.unwrap();
@@ -236,15 +240,15 @@ async fn what_is_sent_ends_with_the_answers() {
     assert!(dropped.await.is_err(), "nobody asks for more");
 }
 
-/// A stream of which one append is answered, and what gives it more.
+/// Opens a stream and completes one append. Returns the sender for further appends, and the answers.
 async fn begun(
     peer: &mut PeerConnection<Scripted>,
 ) -> (mpsc::UnboundedSender<Append>, crate::network::pipeline::Answers<'_>) {
-    let (give, input, _) = given();
+    let (sender, input, _) = manual_input();
     let mut answers = peer.stream_append(input, option()).await.unwrap();
-    give.send(append_at(3)).unwrap();
+    sender.send(append_at(3)).unwrap();
     assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), at(3));
-    (give, answers)
+    (sender, answers)
 }
 
 #[tokio::test]
@@ -260,10 +264,10 @@ async fn a_listener_that_closes_ends_the_stream() {
 async fn who_is_removed_meanwhile_is_refused() {
     let node = FakeNode::second().await;
     let mut peer = connect(&node).await;
-    let (give, mut answers) = begun(&mut peer).await;
+    let (sender, mut answers) = begun(&mut peer).await;
     node.standing.removed.lock().unwrap().insert(1, 0xD1);
-    give.send(append_at(4)).unwrap();
-    unreachable_says(&answers.next().await.unwrap().unwrap_err(), "its id is retired");
+    sender.send(append_at(4)).unwrap();
+    assert_unreachable(&answers.next().await.unwrap().unwrap_err(), "its id is retired");
 }
 
 #[tokio::test]

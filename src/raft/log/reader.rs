@@ -16,12 +16,12 @@ use super::{
 };
 
 /// The newest version of the log's records that this program knows.
-const KNOWN: u8 = 1;
+const MAX_VERSION: u8 = 1;
 /// Zeros are looked for in blocks of this size, in bytes.
-const BLOCK: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 
 /// One segment while it is read.
-pub(super) struct Reading {
+pub(super) struct SegmentReader {
     path: PathBuf,
     sequence: u64,
     log: u128,
@@ -31,11 +31,11 @@ pub(super) struct Reading {
 }
 
 /// What was found where a batch header may stand.
-pub(super) enum Found {
+pub(super) enum HeaderSlot {
     /// A batch or a marker (which has no records).
     Batch { records: Range<u64>, marker: bool },
     /// Nothing readable, and why.
-    Nothing(String),
+    Unreadable(String),
 }
 
 /// Refuses records that a newer program wrote.
@@ -55,32 +55,32 @@ pub(super) fn check_version(path: &Path, offset: u64, envelope: &Envelope<&[u8]>
         let what = format!("a record of kind {} is unknown to this program; use a newer meshstore", envelope.kind);
         return Err(at(&what));
     };
-    if envelope.version == 0 || envelope.version > KNOWN {
-        return Err(at(&DecodeError::Newer { kind, version: envelope.version, known: KNOWN }));
+    if envelope.version == 0 || envelope.version > MAX_VERSION {
+        return Err(at(&DecodeError::Newer { kind, version: envelope.version, known: MAX_VERSION }));
     }
     Ok(())
 }
 
-impl Reading {
-    /// The segment whose `bytes` are these.
+impl SegmentReader {
+    /// A reader over the whole content of a segment file.
     pub(super) fn new(path: PathBuf, bytes: Bytes, header: &SegmentHeader, header_end: u64) -> Self {
         Self { path, sequence: header.sequence, log: header.log, bytes, synced: header_end }
     }
 
     /// The bytes from an offset on.
-    fn from(&self, at: u64) -> &[u8] {
+    fn bytes_from(&self, at: u64) -> &[u8] {
         usize::try_from(at).ok().and_then(|at| self.bytes.get(at..)).unwrap_or_default()
     }
 
     fn slice(&self, range: Range<u64>) -> &[u8] {
         let length = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(0);
-        let bytes = self.from(range.start);
+        let bytes = self.bytes_from(range.start);
         bytes.get(..length).unwrap_or(bytes)
     }
 
     /// The record at `at`, and its length.
     pub(super) fn open(&self, at: u64) -> Result<(Envelope<&[u8]>, usize), DecodeError> {
-        codec::open_any(self.from(at))
+        codec::open_any(self.bytes_from(at))
     }
 
     /// The bytes of the record at `at`.
@@ -89,38 +89,38 @@ impl Reading {
         self.bytes.slice_ref(record)
     }
 
-    /// A fault that names the place.
+    /// A damage fault that names this file and an offset.
     pub(super) fn damaged(&self, at: u64, what: impl std::fmt::Display) -> Fault {
         Fault::damaged(&self.path, at, what)
     }
 
-    /// Reads the batch header or marker at `place`.
-    pub(super) fn header(&mut self, place: u64) -> Result<Found, Fault> {
-        if is_zero(self.slice(place..place + BATCH_BYTES)) {
-            return Ok(Found::Nothing("zeros where a batch should begin".into()));
+    /// Reads the batch header or marker at `offset`.
+    pub(super) fn header(&mut self, offset: u64) -> Result<HeaderSlot, Fault> {
+        if is_zero(self.slice(offset..offset + BATCH_BYTES)) {
+            return Ok(HeaderSlot::Unreadable("zeros where a batch should begin".into()));
         }
-        let envelope = match self.open(place) {
+        let envelope = match self.open(offset) {
             Ok((envelope, _)) => envelope,
-            Err(error) => return Ok(Found::Nothing(error.to_string())),
+            Err(error) => return Ok(HeaderSlot::Unreadable(error.to_string())),
         };
-        check_version(&self.path, place, &envelope)?;
+        check_version(&self.path, offset, &envelope)?;
         let marker = envelope.kind == Kind::LogSynced as u8;
         if !marker && envelope.kind != Kind::LogBatch as u8 {
-            return Err(self.damaged(place, "a record stands outside of a batch"));
+            return Err(self.damaged(offset, "a record stands outside of a batch"));
         }
-        let batch = Batch::decode(envelope.payload).map_err(|error| self.damaged(place, error))?;
-        let records = place + BATCH_BYTES..(place + BATCH_BYTES).saturating_add(batch.bytes);
-        if !self.is_ours(&batch, place) || records.end > self.bytes.len() as u64 {
-            return Err(self.damaged(place, "a batch header that belongs elsewhere"));
+        let batch = Batch::decode(envelope.payload).map_err(|error| self.damaged(offset, error))?;
+        let records = offset + BATCH_BYTES..(offset + BATCH_BYTES).saturating_add(batch.bytes);
+        if !self.is_ours(&batch, offset) || records.end > self.bytes.len() as u64 {
+            return Err(self.damaged(offset, "a batch header that belongs elsewhere"));
         }
         if batch.synced.segment == self.sequence {
             self.synced = self.synced.max(batch.synced.offset);
         }
-        Ok(Found::Batch { records, marker })
+        Ok(HeaderSlot::Batch { records, marker })
     }
 
-    fn is_ours(&self, batch: &Batch, place: u64) -> bool {
-        batch.log == self.log && batch.at.segment == self.sequence && batch.at.offset == place
+    fn is_ours(&self, batch: &Batch, offset: u64) -> bool {
+        batch.log == self.log && batch.at.segment == self.sequence && batch.at.offset == offset
     }
 
     /// Checks the records of a batch without taking them. The inner error is the place of the first unreadable record, and
@@ -145,8 +145,8 @@ impl Reading {
 
     /// Decides whether the unreadable bytes at `bad`, in the log's last segment, are a torn end (`Ok`) or damage. The batch
     /// or header that they belong to reaches up to `extent`.
-    pub(super) fn refuse_damage(&self, bad: u64, extent: u64, what: &str) -> Result<(), Fault> {
-        if let Some(at) = self.vouched(bad) {
+    pub(super) fn check_torn_end(&self, bad: u64, extent: u64, what: &str) -> Result<(), Fault> {
+        if let Some(at) = self.find_sync_proof(bad) {
             return Err(self.damaged(bad, format!("{what}; the record at {at} shows that this part was synced")));
         }
         // Sectors that a power cut kept from being written are still zeros.
@@ -162,16 +162,16 @@ impl Reading {
     }
 
     /// The place of a later batch header or marker which says that the bytes at `bad` were synced.
-    fn vouched(&self, bad: u64) -> Option<u64> {
+    fn find_sync_proof(&self, bad: u64) -> Option<u64> {
         let mut at = bad + 1;
-        while let Some(rest) = Some(self.from(at)).filter(|rest| !rest.is_empty()) {
-            let block = rest.get(..BLOCK).unwrap_or(rest);
+        while let Some(rest) = Some(self.bytes_from(at)).filter(|rest| !rest.is_empty()) {
+            let block = rest.get(..BLOCK_BYTES).unwrap_or(rest);
             if is_zero(block) {
                 at += block.len() as u64;
                 continue;
             }
-            let vouches = |at: &u64| self.batch_at(*at).is_some_and(|batch| batch.synced.offset > bad);
-            if let Some(found) = (at..at + block.len() as u64).find(vouches) {
+            let proves_sync = |at: &u64| self.batch_at(*at).is_some_and(|batch| batch.synced.offset > bad);
+            if let Some(found) = (at..at + block.len() as u64).find(proves_sync) {
                 return Some(found);
             }
             at += block.len() as u64;
@@ -180,7 +180,7 @@ impl Reading {
     }
 
     fn batch_at(&self, at: u64) -> Option<Batch> {
-        let bytes = self.from(at);
+        let bytes = self.bytes_from(at);
         // A cheap test first, since this is called for every offset.
         codec::sealed_len(bytes).filter(|length| *length as u64 == BATCH_BYTES)?;
         let (envelope, _) = codec::open_any(bytes).ok()?;
@@ -191,15 +191,15 @@ impl Reading {
 
     /// Prepares the segment for being written from `end` on: writes again what is not known to be synced, fills what lies
     /// behind with zeros, and syncs both.
-    pub(super) fn make_good(&self, file: &dyn File, end: u64) -> Result<(), Fault> {
+    pub(super) fn repair_end(&self, file: &dyn File, end: u64) -> Result<(), Fault> {
         let failed = |error: std::io::Error| Fault::io("cannot repair the end of", &self.path, &error);
         let mut changed = self.synced < end;
         if changed {
             file.write_all_at(self.slice(self.synced..end), self.synced).map_err(failed)?;
         }
         let mut at = end;
-        while let Some(rest) = Some(self.from(at)).filter(|rest| !rest.is_empty()) {
-            let block = rest.get(..BLOCK).unwrap_or(rest);
+        while let Some(rest) = Some(self.bytes_from(at)).filter(|rest| !rest.is_empty()) {
+            let block = rest.get(..BLOCK_BYTES).unwrap_or(rest);
             let next = at + block.len() as u64;
             if !is_zero(block) {
                 changed = true;
@@ -213,7 +213,7 @@ impl Reading {
 
 /// Whether all bytes (at most a block) are zero.
 fn is_zero(bytes: &[u8]) -> bool {
-    static ZEROS: [u8; BLOCK] = [0; BLOCK];
+    static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
     // Comparing slices is fast even in builds without optimisation.
     ZEROS.get(..bytes.len()).is_some_and(|zeros| zeros == bytes)
 }

@@ -1,0 +1,42 @@
+//! Released names and signatures that have a successor. Each forwards to it.
+
+use meshstore_api::error::Fault;
+
+use crate::{
+    consensus::{Consensus, Timing},
+    log::adapter::LogStore,
+    network::{Lane, PeerNetwork, Peers},
+    state_machine::{Machine, SnapshotData},
+    types::NodeId,
+};
+
+impl Consensus {
+    /// Forwards to [`Self::recover`].
+    #[deprecated(note = "use `recover`")]
+    pub async fn build(
+        node_id: NodeId,
+        (cluster_name, timing): (&str, Timing),
+        seed: u64,
+        log: LogStore,
+        machine: Machine,
+        network: PeerNetwork<SnapshotData>,
+    ) -> Result<Self, Fault> {
+        Self::recover(node_id, cluster_name, timing, seed, log, machine, network).await
+    }
+}
+
+impl Machine {
+    /// Forwards to [`Self::stop_applying`].
+    #[deprecated(note = "use `stop_applying`")]
+    pub fn rest(&self) {
+        self.stop_applying();
+    }
+}
+
+impl Peers {
+    /// Forwards to [`Self::discard_connection`].
+    #[deprecated(note = "use `discard_connection`")]
+    pub fn let_go(&self, node: NodeId, lane: Lane) {
+        self.discard_connection(node, lane);
+    }
+}

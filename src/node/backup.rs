@@ -18,16 +18,18 @@ use meshstore_raft::{
     state_machine::snapshot::Pieces,
     types::{NodeId, StoredMembershipAt},
 };
-use meshstore_store as storage;
 use meshstore_store::{Checkpoint, codec};
 use tokio::time::Instant;
 
 use crate::{Node, monitor::status, peers};
 
+#[doc(hidden)] // Released name.
+pub use self::BackupFile as Kept;
+
 /// What is in a backup.
 #[derive(Clone, Debug)]
 pub struct Contents {
-    /// The cluster that it is of.
+    /// The cluster from which it was taken.
     pub cluster: u128,
     /// The last log entry that is in it.
     pub position: Position,
@@ -56,7 +58,7 @@ pub struct Outgoing {
 }
 
 /// A stored backup, opened. It is read once, from the front to the end.
-pub struct Kept {
+pub struct BackupFile {
     /// Its bytes.
     pub file: Box<dyn File>,
     /// Its name in messages.
@@ -68,13 +70,13 @@ impl Contents {
     ///
     /// Errors: no backup begins like this, or a newer program made it.
     pub fn front(bytes: &[u8]) -> std::result::Result<Option<Self>, Fault> {
-        let front = storage::Backup::front(bytes);
+        let front = meshstore_store::Backup::front(bytes);
         let front = front.map_err(|error| Fault::new(format!("the received data is not a backup: {error}")))?;
-        front.map(|(cluster, checkpoint)| Self::of(cluster, &checkpoint)).transpose()
+        front.map(|(cluster, checkpoint)| Self::from_checkpoint(cluster, &checkpoint)).transpose()
     }
 
     /// The contents of a state. Errors: a newer program wrote it, or it is damaged.
-    pub(crate) fn of(cluster: u128, checkpoint: &Checkpoint) -> std::result::Result<Self, Fault> {
+    pub(crate) fn from_checkpoint(cluster: u128, checkpoint: &Checkpoint) -> std::result::Result<Self, Fault> {
         let meta = Meta::decode(&checkpoint.meta)?;
         if meta.state_hash() != checkpoint.state_hash {
             return Err(Fault::damage("the hash of the state differs from its recorded hash"));
@@ -117,25 +119,25 @@ impl Node {
                 reason: format!("node {} cannot be backed up: it {reason}", shared.node_id),
                 leader: None,
             };
-            peers::flushed_up_to(&shared.machine, index).await.map_err(unavailable)?;
+            peers::flush_up_to(&shared.machine, index).await.map_err(unavailable)?;
             let files = shared.machine.store().snapshot().ok_or_else(|| unavailable("holds nothing yet".into()))?;
             let cluster = shared.cluster().ok_or_else(|| unavailable("belongs to no cluster yet".into()))?;
-            let broken = |fault: Fault| Error::Unexpected(fault.to_string());
-            let contents = Contents::of(cluster, files.checkpoint()).map_err(broken)?;
+            let to_error = |fault: Fault| Error::Unexpected(fault.to_string());
+            let contents = Contents::from_checkpoint(cluster, files.checkpoint()).map_err(to_error)?;
             let bytes = files.bytes();
-            let reader = Pieces::of(&files).map_err(broken)?;
+            let reader = Pieces::of(&files).map_err(to_error)?;
             let pieces = snapshot::pieces(Box::new(reader), shared.environment.executor.as_ref());
             Ok(Outgoing { contents, bytes, pieces: pieces.boxed() })
         })
     }
 }
 
-impl Kept {
+impl BackupFile {
     /// Reads all of it, and returns its contents, pairs and bytes.
     ///
     /// Errors: it is no backup, or damaged, with file and offset.
     pub fn inspect(self) -> std::result::Result<(Contents, u64, u64), Fault> {
-        let found = storage::Backup::inspect(self.file, &self.path, &Accounts)?;
-        Ok((Contents::of(found.cluster, &found.checkpoint)?, found.pairs, found.bytes))
+        let found = meshstore_store::Backup::inspect(self.file, &self.path, &Accounts)?;
+        Ok((Contents::from_checkpoint(found.cluster, &found.checkpoint)?, found.pairs, found.bytes))
     }
 }

@@ -8,6 +8,7 @@
 //! over.
 
 pub mod backup;
+mod compat;
 pub mod identity;
 mod jobs;
 mod lifecycle;
@@ -31,7 +32,7 @@ use arc_swap::ArcSwapOption;
 pub use jobs::leader::Decide;
 pub use lifecycle::fault::Faults;
 pub use lifecycle::start::{Parts, Running, start};
-pub use members::{Asked, Listed, ListedMember, NewAddresses, RemovedMember};
+pub use members::{ChangeContext, ListedMember, MemberList, NewAddresses, RemovedMember};
 use meshstore_api::{
     error::{Error, Result},
     limits,
@@ -50,14 +51,13 @@ use meshstore_raft::{
     network::Peers,
     state_machine::Machine,
 };
-use meshstore_store as storage;
 use meshstore_store::StoreStatus;
 pub use monitor::health::{Leader, Vitals};
 pub use monitor::metrics::{Counts, Measures};
 pub use monitor::status::{MemberStatus, Status};
 pub use read::pages::PagedViews;
 use tokio::{sync, task::JoinHandle, time::Instant};
-pub use watch::{Group, Hub, Look, Piece, WatchCounts, Watcher, is_of_another};
+pub use watch::{Group, Hub, NextChanges, Piece, WatchCounts, Watcher, is_from_earlier_epoch};
 pub use write::proposer::check_encoded;
 pub use write::request::{Permit, Request};
 
@@ -66,14 +66,19 @@ use self::{
     read::read_index::ReadIndex,
     write::{
         log_clock::LogClock,
-        proposer::{Answered, Proposer},
+        proposer::{Proposer, Receipt},
     },
 };
 
+#[doc(hidden)] // Released name.
+pub use self::{
+    ChangeContext as Asked, MemberList as Listed, NextChanges as Look, is_from_earlier_epoch as is_of_another,
+};
+
 /// The principal of a node's own proposals.
-const OWN: &str = "node";
+const NODE_PRINCIPAL: &str = "node";
 /// The deadline of a node's own proposals.
-const OWN_DEADLINE: Duration = Duration::from_secs(5);
+const INTERNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running node. Cheap to clone; all clones are one node.
 #[derive(Clone)]
@@ -82,11 +87,11 @@ pub struct Node {
 }
 
 /// Where the log is in a data directory.
-const LOG: &str = "mesh_consensus_log";
+const LOG_DIR: &str = "mesh_consensus_log";
 /// Where base, runs and index are in a data directory.
-const STORAGE: &str = "storage";
+const STORAGE_DIR: &str = "storage";
 /// The file that reserves disk space in a data directory.
-const RESERVE: &str = "reserve";
+const RESERVE_FILE: &str = "reserve";
 
 /// What the parts of a node share.
 struct Shared {
@@ -98,22 +103,22 @@ struct Shared {
     log: Log,
     proposer: Mutex<Option<Proposer>>,
     read_index: ReadIndex,
-    pages: PagedViews<storage::View>,
+    pages: PagedViews<meshstore_store::View>,
     cache: Cache,
     watches: Arc<Hub>,
     network: Arc<Peers>,
     log_clock: Arc<LogClock>,
     measures: Arc<Measures>,
     faults: Faults,
-    places: monitor::disk_space::Places,
+    disk_layout: monitor::disk_space::DiskLayout,
     divergence: monitor::divergence::Divergence,
     membership: members::Membership,
-    ids: write::ids::Ids,
+    ids: write::ids::IdGenerator,
     /// On the leader: why writes are refused because of the other nodes' disks.
-    refusing: ArcSwapOption<String>,
+    write_refusal: ArcSwapOption<String>,
     elections: Elections,
-    /// What a doctor is told of the configuration.
-    configured: monitor::doctor::Configured,
+    /// The settings that are reported to `meshstore doctor`.
+    configured: monitor::doctor::DoctorConfig,
     /// Whether this process has started on an empty directory.
     began_empty: bool,
     stopping: AtomicBool,
@@ -131,20 +136,20 @@ impl Shared {
     }
 
     async fn propose(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_answered(&proposal, None, deadline).await.map(|answered| answered.outcome)
+        self.propose_for_receipt(&proposal, None, deadline).await.map(|receipt| receipt.outcome)
     }
 
-    async fn propose_answered(&self, proposal: &Proposal, term: Option<u64>, deadline: Instant) -> Result<Answered> {
-        self.check_room(proposal)?;
+    async fn propose_for_receipt(&self, proposal: &Proposal, term: Option<u64>, deadline: Instant) -> Result<Receipt> {
+        self.check_disk_space(proposal)?;
         self.propose_unchecked(proposal, term, deadline).await
     }
 
     /// Proposes even if the disks are short of space.
-    async fn propose_anyway(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.propose_unchecked(&proposal, None, deadline).await.map(|answered| answered.outcome)
+    async fn propose_without_space_check(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
+        self.propose_unchecked(&proposal, None, deadline).await.map(|receipt| receipt.outcome)
     }
 
-    async fn propose_unchecked(&self, proposal: &Proposal, term: Option<u64>, deadline: Instant) -> Result<Answered> {
+    async fn propose_unchecked(&self, proposal: &Proposal, term: Option<u64>, deadline: Instant) -> Result<Receipt> {
         self.check_state()?;
         let budget = deadline.saturating_duration_since(Instant::now());
         let proposer = self.proposer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
@@ -158,13 +163,13 @@ impl Shared {
 
     /// Proposes for the node itself.
     async fn propose_own(&self, action: Action) -> Result<Outcome> {
-        let guards = self.permitted_now(Guards::default());
-        let proposal = Proposal { principal: OWN.into(), call: None, guards, action };
-        self.propose(proposal, Instant::now() + OWN_DEADLINE).await
+        let guards = self.with_security_guard(Guards::default());
+        let proposal = Proposal { principal: NODE_PRINCIPAL.into(), call: None, guards, action };
+        self.propose(proposal, Instant::now() + INTERNAL_TIMEOUT).await
     }
 
     /// Adds the guard that the permissions stay as they are until the proposal is applied.
-    fn permitted_now(&self, guards: Guards) -> Guards {
+    fn with_security_guard(&self, guards: Guards) -> Guards {
         Guards { security_revision: self.security_revision(), ..guards }
     }
 
@@ -258,10 +263,10 @@ impl Node {
 
     /// As [`Node::propose`]. If a term is given and this node leads in another, the transaction is refused with `Unavailable`.
     pub async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
-        self.propose_answered(request, term, deadline).await.map(|answered| answered.outcome)
+        self.propose_for_receipt(request, term, deadline).await.map(|receipt| receipt.outcome)
     }
 
-    async fn propose_answered(&self, request: Request, term: Option<u64>, deadline: Instant) -> Result<Answered> {
+    async fn propose_for_receipt(&self, request: Request, term: Option<u64>, deadline: Instant) -> Result<Receipt> {
         let shared = &self.shared;
         let Request { principal, attempt, guards, transaction, permit } = request;
         check_size(&transaction)?;
@@ -271,10 +276,10 @@ impl Node {
         loop {
             let permitted = permit.as_ref().map_or_else(|| Ok(shared.security_revision()), |permit| permit.check())?;
             proposal.guards.security_revision = permitted;
-            let answered = shared.propose_answered(&proposal, term, deadline).await?;
+            let receipt = shared.propose_for_receipt(&proposal, term, deadline).await?;
             // Nothing was applied, perhaps because the permissions have changed. Then they are checked again.
-            if answered.outcome != Outcome::Raced || shared.security_revision() == permitted {
-                return Ok(answered);
+            if receipt.outcome != Outcome::Raced || shared.security_revision() == permitted {
+                return Ok(receipt);
             }
         }
     }
@@ -299,7 +304,7 @@ impl Node {
         reason: String,
         deadline: Instant,
     ) -> Result<Outcome> {
-        let guards = self.shared.permitted_now(Guards::default());
+        let guards = self.shared.with_security_guard(Guards::default());
         let call = Some(self.call(attempt));
         let proposal = Proposal { principal, call, guards, action: Action::Refuse { reason } };
         self.shared.propose(proposal, deadline).await
@@ -339,7 +344,8 @@ impl Node {
     /// As [`Node::id_parts`], for ids that have to sort in the order in which they are made: each is greater than those
     /// before.
     pub fn next_id_parts(&self) -> (u64, u128) {
-        self.shared.ids.next(self.id_parts())
+        let (wall_ms, random) = self.id_parts();
+        self.shared.ids.next(wall_ms, random)
     }
 
     /// Milliseconds since 1970.
@@ -374,10 +380,10 @@ pub fn check_size(transaction: &Transaction) -> Result<()> {
         ("then", transaction.then.len(), limits::LAYER_OPERATIONS),
         ("otherwise", transaction.otherwise.len(), limits::LAYER_OPERATIONS),
     ];
-    match counts.into_iter().find(|(_, count, most)| count > most) {
+    match counts.into_iter().find(|(_, count, max)| count > max) {
         None => Ok(()),
-        Some((field, count, most)) => {
-            Err(Error::invalid(field, format!("{count} items"), format!("at most {most} items")))
+        Some((field, count, max)) => {
+            Err(Error::invalid(field, format!("{count} items"), format!("at most {max} items")))
         }
     }
 }

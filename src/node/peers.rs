@@ -14,8 +14,8 @@ use meshstore_raft::{
     monitor::{freshness::Freshness, space::Space},
     network::Peers,
     peer::{
-        Addresses, Admission, Caller, Group, IdentityLayer, Joined, Newcomer, PeerParts, PeerService, Process,
-        ReadIndexSource, Scribe, SnapshotStock, Standing, Stocked, Unformed,
+        Addresses, Admission, Caller, Group, IdentityLayer, Joined, Newcomer, NodeInfo, PeerParts, PeerService,
+        Process, ProposalSink, ReadIndexSource, SnapshotProvider, SnapshotResult, Unformed,
     },
     state_machine::{Machine, snapshot::Receiver},
     types::{Member, NodeId},
@@ -29,7 +29,7 @@ use crate::{Node, Shared, identity::Directory, lifecycle::fault::Faults, read::r
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// How long a flush may take while a peer waits for it.
-const FLUSH: Duration = Duration::from_secs(30);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running peer listener.
 pub(crate) struct PeerListener {
@@ -42,7 +42,8 @@ impl PeerListener {
     pub(crate) async fn start(
         environment: &Environment,
         address: &str,
-        (gate, routes): (IdentityLayer, Routes),
+        gate: IdentityLayer,
+        routes: Routes,
         stop: watch::Sender<bool>,
         faults: Faults,
     ) -> Result<Self, Fault> {
@@ -79,9 +80,9 @@ impl PeerListener {
 }
 
 /// What a new directory knows of a cluster: nothing.
-struct NewStanding;
+struct EmptyNodeInfo;
 
-impl Standing for NewStanding {
+impl NodeInfo for EmptyNodeInfo {
     fn is_empty(&self) -> bool {
         true
     }
@@ -92,9 +93,9 @@ impl Standing for NewStanding {
 }
 
 /// What a node tells its peers of itself and of the members.
-struct NodeStanding(Arc<Shared>);
+struct RunningNodeInfo(Arc<Shared>);
 
-impl Standing for NodeStanding {
+impl NodeInfo for RunningNodeInfo {
     fn is_empty(&self) -> bool {
         let Shared { log, machine, .. } = &*self.0;
         log.last().is_none() && log.vote().is_none() && machine.progress().borrow().position.index == 0
@@ -167,18 +168,18 @@ pub(crate) fn unformed(
     closed: watch::Receiver<bool>,
 ) -> (IdentityLayer, Routes) {
     let identity = directory.identity();
-    let standing: Arc<dyn Standing> = Arc::new(NewStanding);
+    let standing: Arc<dyn NodeInfo> = Arc::new(EmptyNodeInfo);
     let parts = PeerParts {
         identity: identity.clone(),
         consensus: Unformed,
         standing: Arc::clone(&standing),
         directory: Arc::clone(directory) as _,
-        reads: Arc::new(NoReads),
-        snapshots: Arc::new(NoReads),
+        reads: Arc::new(NoCluster),
+        snapshots: Arc::new(NoCluster),
         freshness: Arc::clone(freshness),
         space: Arc::new(Space::new(Arc::clone(&environment.clock), directory.path())),
-        admission: Arc::new(NoReads),
-        scribe: Arc::new(NoReads),
+        admission: Arc::new(NoCluster),
+        scribe: Arc::new(NoCluster),
         addresses,
         closed,
     };
@@ -186,31 +187,32 @@ pub(crate) fn unformed(
     (IdentityLayer::new(identity, standing), Routes::new(service))
 }
 
-struct NoReads;
+/// Refuses every peer call that needs a cluster, while this node belongs to none.
+struct NoCluster;
 
-impl ReadIndexSource for NoReads {
+impl ReadIndexSource for NoCluster {
     fn read_index(&self) -> BoxFuture<'_, Answer<u64, Error>> {
         let reason = "this node belongs to no cluster yet".into();
         Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
     }
 }
 
-impl Admission for NoReads {
+impl Admission for NoCluster {
     fn join(&self, _: Newcomer) -> BoxFuture<'_, Answer<Joined>> {
         let reason = "this node belongs to no cluster yet".into();
         Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
     }
 }
 
-impl Scribe for NoReads {
+impl ProposalSink for NoCluster {
     fn write(&self, _: Transaction) -> BoxFuture<'_, Answer<()>> {
         let reason = "this node belongs to no cluster yet".into();
         Box::pin(async move { Err(Error::Unavailable { reason, leader: None }) })
     }
 }
 
-impl SnapshotStock for NoReads {
-    fn newest(&self, _: u64) -> BoxFuture<'_, Stocked> {
+impl SnapshotProvider for NoCluster {
+    fn newest(&self, _: u64) -> BoxFuture<'_, SnapshotResult> {
         Box::pin(async { Err("this node belongs to no cluster yet".into()) })
     }
 }
@@ -218,18 +220,18 @@ impl SnapshotStock for NoReads {
 /// The newest files here, as a snapshot for a peer.
 struct OwnSnapshots(Machine);
 
-impl SnapshotStock for OwnSnapshots {
-    fn newest(&self, least_index: u64) -> BoxFuture<'_, Stocked> {
+impl SnapshotProvider for OwnSnapshots {
+    fn newest(&self, least_index: u64) -> BoxFuture<'_, SnapshotResult> {
         Box::pin(async move {
-            flushed_up_to(&self.0, least_index).await?;
+            flush_up_to(&self.0, least_index).await?;
             self.0.own_snapshot().map_err(|fault| fault.to_string())
         })
     }
 }
 
-/// Waits until the files reach up to an index, and flushes if necessary. Errors: what this node does instead, to complete a
-/// sentence.
-pub(crate) async fn flushed_up_to(machine: &Machine, index: u64) -> std::result::Result<(), String> {
+/// Waits until the files reach up to an index, and flushes if necessary. Errors: the reason as a predicate, such as "is
+/// stopping".
+pub(crate) async fn flush_up_to(machine: &Machine, index: u64) -> std::result::Result<(), String> {
     let mut flushed = machine.store().flushed();
     let reaches = |position: &Option<Position>| position.is_some_and(|position| position.index >= index);
     if !reaches(&flushed.borrow()) {
@@ -238,7 +240,7 @@ pub(crate) async fn flushed_up_to(machine: &Machine, index: u64) -> std::result:
             return Err(format!("has applied {applied} only"));
         }
         machine.freeze_now();
-        let flushed = tokio::time::timeout(FLUSH, flushed.wait_for(reaches)).await;
+        let flushed = tokio::time::timeout(FLUSH_TIMEOUT, flushed.wait_for(reaches)).await;
         flushed.map_err(|_| "is still flushing")?.map_err(|_| "is stopping")?;
     }
     Ok(())
@@ -255,7 +257,7 @@ pub(crate) fn formed(
     let shared = &node.shared;
     let peers = &node.shared.network;
     let identity = shared.directory.identity();
-    let standing: Arc<dyn Standing> = Arc::new(NodeStanding(Arc::clone(shared)));
+    let standing: Arc<dyn NodeInfo> = Arc::new(RunningNodeInfo(Arc::clone(shared)));
     let faults = shared.faults.clone();
     let receiver = Receiver::new(shared.machine.store().clone(), Arc::new(move |fault| faults.report(fault)));
     let parts = PeerParts {
@@ -277,13 +279,13 @@ pub(crate) fn formed(
     (IdentityLayer::new(identity, standing), calls.add_service(service))
 }
 
-/// How a follower asks the leader.
-pub(crate) struct AskOverPeers {
+/// Requests read indexes from the leader over the peer network.
+pub(crate) struct PeerReadIndexClient {
     pub(crate) peers: Arc<Peers>,
     pub(crate) limit: Duration,
 }
 
-impl crate::read::read_index::AskLeader for AskOverPeers {
+impl crate::read::read_index::ReadIndexClient for PeerReadIndexClient {
     fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Answer<u64>> {
         let peers = Arc::clone(&self.peers);
         let limit = self.limit;

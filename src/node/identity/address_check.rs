@@ -41,7 +41,7 @@ use meshstore_raft::{
 };
 use tokio::time::Instant;
 
-use super::{Address, PAUSE, Waiting};
+use super::{Address, PAUSE, WaitLogger};
 use crate::{
     Node, identity,
     members::{self, SILENCE_MS},
@@ -49,14 +49,14 @@ use crate::{
 
 /// If nobody answers at the recorded address for this long, the node has moved. An original that is started at the same time
 /// as its copy needs a while before it answers.
-const LEFT: Duration = Duration::from_secs(3);
-/// How often a node at its recorded address checks whether it hears a leader. A timer, since nothing tells it.
-const LOOK: Duration = Duration::from_secs(1);
+const MOVED_AFTER: Duration = Duration::from_secs(3);
+/// How often a node at its recorded address checks whether it hears a leader. Polled, because silence causes no event.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader may take to record an address.
-const DECISION: Duration = Duration::from_secs(15);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Where this node runs, and where it may find the others.
-struct Place {
+struct AddressCheck {
     own: Address,
     /// The nodes of `cluster.toml`.
     configured: BTreeMap<NodeId, Address>,
@@ -65,13 +65,13 @@ struct Place {
 }
 
 /// What the members say of this node's address.
-enum Told {
-    /// They reach this process.
+enum JoinReply {
+    /// The members reach this process at the node's recorded address.
     Reached,
-    /// Another process runs there with its data directory.
+    /// Another process runs at this address with the same data directory.
     CopyOf(String),
-    /// Nothing yet, and why.
-    Later(String),
+    /// No member gave a decisive answer; holds the reasons.
+    Retry(String),
 }
 
 /// Lets a node stand for election: at once if it runs at its recorded address, otherwise as soon as that is settled. Raft
@@ -83,31 +83,31 @@ pub(crate) async fn begin(node: &Node, config: &Config, configured: BTreeMap<Nod
     let own = Address { peer: config.node.peer.to_string(), client: config.node.client.to_string() };
     let recorded = shared.consensus.recovered_members().await?;
     let settled = recorded.all.get(&shared.node_id).is_none_or(|recorded| recorded.peer_address == own.peer);
-    let place = Place { own, configured, all_moved: config.moved };
-    if place.all_moved {
-        shared.network.set_moved(place.moved(&recorded.all));
+    let check = AddressCheck { own, configured, all_moved: config.moved };
+    if check.all_moved {
+        shared.network.set_moved(check.moved(&recorded.all));
     }
     // From now on, callers are compared with these members.
     shared.network.set_members(recorded);
     shared.consensus.set_stands_for_election(settled && shared.consensus.hold().is_over());
-    let keeping = tokio::spawn(place.keep(node.clone(), settled));
-    shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(keeping);
+    let task = tokio::spawn(check.run(node.clone(), settled));
+    shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(task);
     Ok(())
 }
 
-impl Place {
-    async fn keep(self, node: Node, mut settled: bool) {
-        let mut waiting = Waiting::default();
+impl AddressCheck {
+    async fn run(self, node: Node, mut settled: bool) {
+        let mut waiting = WaitLogger::default();
         let began = Instant::now();
         let consensus = &node.shared.consensus;
         if !consensus.hold().is_over() {
-            // Who may not vote for others yet may not vote for itself either.
+            // While the vote hold lasts, the node may not vote for itself either.
             consensus.hold().ended().await;
             consensus.set_stands_for_election(settled);
         }
         loop {
-            let looked = if settled {
-                tokio::time::sleep(LOOK).await;
+            let result = if settled {
+                tokio::time::sleep(POLL_INTERVAL).await;
                 if node.age_ms() <= SILENCE_MS {
                     continue;
                 }
@@ -115,7 +115,7 @@ impl Place {
             } else {
                 self.settle(&node, began, &mut waiting).await
             };
-            match looked {
+            match result {
                 Ok(true) if !settled => {
                     settled = true;
                     node.shared.consensus.set_stands_for_election(true);
@@ -128,8 +128,8 @@ impl Place {
         }
     }
 
-    /// Whether the node may count at this address. Errors: it is a copy.
-    async fn settle(&self, node: &Node, began: Instant, waiting: &mut Waiting) -> Result<bool, Fault> {
+    /// Whether the node may take part in elections from this address. Errors: its data directory is a copy.
+    async fn settle(&self, node: &Node, began: Instant, waiting: &mut WaitLogger) -> Result<bool, Fault> {
         let shared = &node.shared;
         let members = shared.consensus.members();
         let Some(recorded) = members.all.get(&shared.node_id) else { return Ok(true) };
@@ -142,27 +142,27 @@ impl Place {
         let net = &shared.environment.net;
         match process_at(net, &recorded.peer_address, shared.node_id, identity.directory()).await {
             Some(process) if process == identity.process() => return Ok(true),
-            Some(_) => return Err(copy(node, &recorded.peer_address)),
+            Some(_) => return Err(copy_fault(node, &recorded.peer_address)),
             None => {}
         }
         let alone = members.voters.len() == 1 && members.voters.contains(&shared.node_id);
         if alone || self.all_moved {
-            self.take_place(node, recorded);
+            self.use_new_address(node, recorded);
             return Ok(true);
         }
-        if began.elapsed() < LEFT {
+        if began.elapsed() < MOVED_AFTER {
             return Ok(false);
         }
         let problem = match self.ask_members(node, &members).await {
-            Told::Reached => return Ok(true),
-            Told::CopyOf(address) => return Err(copy(node, &address)),
-            Told::Later(problem) => problem,
+            JoinReply::Reached => return Ok(true),
+            JoinReply::CopyOf(address) => return Err(copy_fault(node, &address)),
+            JoinReply::Retry(problem) => problem,
         };
         if members.voters.len().is_multiple_of(2) {
-            self.take_place(node, recorded);
+            self.use_new_address(node, recorded);
             shared.consensus.set_stands_for_election(true);
         }
-        waiting.on(format_args!(
+        waiting.log(format_args!(
             "the members to record that node {} has moved to {} from {}; {problem}. If there is a leader, run: {}. If \
              so many nodes have moved that there is no leader, start each once with --moved",
             shared.node_id,
@@ -173,57 +173,57 @@ impl Place {
         Ok(false)
     }
 
-    /// Whether this process still is the node, if it hears of no leader. Errors: another process is.
+    /// Asks the members whether another process has taken over this node's identity. Errors: one has.
     async fn check_replaced(&self, node: &Node) -> Result<bool, Fault> {
         let members = node.shared.consensus.members();
         if !members.all.contains_key(&node.shared.node_id) {
             return Ok(true);
         }
         match self.ask_members(node, &members).await {
-            Told::CopyOf(address) => Err(copy(node, &address)),
-            Told::Reached | Told::Later(_) => Ok(true),
+            JoinReply::CopyOf(address) => Err(copy_fault(node, &address)),
+            JoinReply::Reached | JoinReply::Retry(_) => Ok(true),
         }
     }
 
     /// Uses this node's new address from now on. If it comes to lead, it has the address recorded.
-    fn take_place(&self, node: &Node, recorded: &Member) {
-        let moved = Moved { from: recorded.peer_address.clone(), to: member(&self.own, recorded) };
+    fn use_new_address(&self, node: &Node, recorded: &Member) {
+        let moved = Moved { from: recorded.peer_address.clone(), to: member_at(&self.own, recorded) };
         node.shared.network.set_moved(BTreeMap::from([(node.shared.node_id, moved)]));
     }
 
     /// The members that have another address in `cluster.toml` than in the log.
     fn moved(&self, recorded: &BTreeMap<NodeId, Member>) -> BTreeMap<NodeId, Moved> {
         let moved = recorded.iter().filter_map(|(id, before)| {
-            let to = member(self.configured.get(id)?, before);
+            let to = member_at(self.configured.get(id)?, before);
             (to.peer_address != before.peer_address).then(|| (*id, Moved { from: before.peer_address.clone(), to }))
         });
         moved.collect()
     }
 
     /// Tells the members where this node is, and follows their answers to the leader.
-    async fn ask_members(&self, node: &Node, members: &Members) -> Told {
+    async fn ask_members(&self, node: &Node, members: &Members) -> JoinReply {
         let own = node.shared.node_id;
         let recorded = members.all.iter().map(|(id, member)| (*id, member.peer_address.clone()));
         let configured = self.configured.iter().map(|(id, address)| (*id, address.peer.clone()));
         let others = configured.chain(recorded).filter(|(id, _)| *id != own);
-        let mut open: Vec<String> = others.map(|(_, address)| address).collect();
-        let mut asked = BTreeSet::new();
+        let mut to_visit: Vec<String> = others.map(|(_, address)| address).collect();
+        let mut visited = BTreeSet::new();
         let mut problems = Vec::new();
-        while let Some(address) = open.pop() {
-            if !asked.insert(address.clone()) {
+        while let Some(address) = to_visit.pop() {
+            if !visited.insert(address.clone()) {
                 continue;
             }
-            match self.ask(node, &address).await {
-                Ok(JoinResponse { runs_at, .. }) if !runs_at.is_empty() => return Told::CopyOf(runs_at),
-                Ok(JoinResponse { cluster, .. }) if !cluster.is_empty() => return Told::Reached,
-                Ok(JoinResponse { leader_peer_address, .. }) => open.push(leader_peer_address),
+            match self.request_join(node, &address).await {
+                Ok(JoinResponse { runs_at, .. }) if !runs_at.is_empty() => return JoinReply::CopyOf(runs_at),
+                Ok(JoinResponse { cluster, .. }) if !cluster.is_empty() => return JoinReply::Reached,
+                Ok(JoinResponse { leader_peer_address, .. }) => to_visit.push(leader_peer_address),
                 Err(problem) => problems.push(format!("{address}: {problem}")),
             }
         }
-        Told::Later(problems.join("; "))
+        JoinReply::Retry(problems.join("; "))
     }
 
-    async fn ask(&self, node: &Node, address: &str) -> Result<JoinResponse, String> {
+    async fn request_join(&self, node: &Node, address: &str) -> Result<JoinResponse, String> {
         let identity = node.shared.directory.identity();
         let net = &node.shared.environment.net;
         let channel = net::channel(net, address, &ChannelOptions::default()).map_err(|error| error.to_string())?;
@@ -239,7 +239,7 @@ impl Place {
             client_address: self.own.client.clone(),
             learner: false,
         };
-        match tokio::time::timeout(DECISION, client.join(request)).await {
+        match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_) => Err("does not answer".into()),
@@ -247,12 +247,12 @@ impl Place {
     }
 }
 
-fn member(address: &Address, before: &Member) -> Member {
+fn member_at(address: &Address, before: &Member) -> Member {
     Member { peer_address: address.peer.clone(), client_address: address.client.clone(), directory: before.directory }
 }
 
 /// The fault of a process that runs with a copy of a node's data directory.
-fn copy(node: &Node, address: &str) -> Fault {
+fn copy_fault(node: &Node, address: &str) -> Fault {
     let directory = node.shared.directory.path().display();
     let id = node.shared.node_id;
     Fault::new(format!(

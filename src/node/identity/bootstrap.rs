@@ -31,7 +31,7 @@ use meshstore_platform::net::{self, ChannelOptions, Net};
 use meshstore_raft::{
     network::{
         identity::{Identity, from_hex, hex},
-        peers::{Client, said},
+        peers::{Client, status_text},
     },
     types::{Member, NodeId},
 };
@@ -66,13 +66,12 @@ pub enum Formed {
     },
 }
 
-/// The pause between two rounds of questions to nodes that do not answer as they should. A timer, since only asking tells
-/// that another machine has started.
+/// The pause before peers are polled again, while a node waits for them to start or to answer as expected.
 pub const PAUSE: Duration = Duration::from_millis(500);
-/// How long one question may take.
-const QUESTION: Duration = Duration::from_secs(2);
+/// Time limit of one `Identify` or `Adopt` call.
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// What is waited for is logged when it changes, and again after this time.
-const REMIND: Duration = Duration::from_secs(10);
+const REPEAT_LOG_AFTER: Duration = Duration::from_secs(10);
 
 /// Forms the cluster, joins it, or finds that this node belongs to one. The node's `Peer` service must be served meanwhile,
 /// since the others ask this node, too. Waits for the other nodes as long as it takes. May be dropped at any moment, and
@@ -108,12 +107,12 @@ pub async fn form_cluster(
     if let Some(cluster) = joined.filter(|_| !directory.founder()) {
         return Ok(Formed::Adopted { cluster });
     }
-    let forming =
-        Forming { directory, identity, node, nodes, clients: clients(net, nodes)?, waiting: Waiting::default() };
+    let bootstrap =
+        Bootstrap { directory, identity, node, nodes, clients: clients(net, nodes)?, waiting: WaitLogger::default() };
     if joined.is_some() || nodes.keys().next() == Some(&node) {
-        forming.found(joined).await
+        bootstrap.found(joined).await
     } else {
-        forming.join().await
+        bootstrap.join().await
     }
 }
 
@@ -124,50 +123,57 @@ pub fn lost_log(directory: &Directory) -> Fault {
         "{} has lost its log, and with it what node {node} has voted for and acknowledged; with this id it could undo \
          decisions of the cluster; {}",
         directory.path().display(),
-        start_anew(node)
+        new_node_advice(node)
     ))
 }
 
-struct Forming<'a> {
+struct Bootstrap<'a> {
     directory: &'a Directory,
     identity: Identity,
     node: NodeId,
     nodes: &'a BTreeMap<NodeId, Address>,
     clients: BTreeMap<NodeId, Channel>,
-    waiting: Waiting,
+    waiting: WaitLogger,
 }
 
 /// A node's answer to `Identify`.
-struct Answer {
+struct PeerIdentity {
     directory: u128,
     cluster: Option<u128>,
     empty: bool,
     /// The directory that its membership names for this node.
-    of_us: Option<u128>,
+    our_directory: Option<u128>,
 }
 
-impl Forming<'_> {
-    /// `begun`: the cluster that this node has begun to found before.
-    async fn found(mut self, begun: Option<u128>) -> Result<Formed, Fault> {
+impl Bootstrap<'_> {
+    /// Founds the cluster. `pending_cluster` is the id that an interrupted attempt has already stored, if any.
+    async fn found(mut self, pending_cluster: Option<u128>) -> Result<Formed, Fault> {
         let mut answers = loop {
-            let (answers, silent) = self.round().await?;
+            let (answers, unreachable) = self.round().await?;
             for (node, answer) in &answers {
-                self.check_unborn(*node, answer)?;
+                self.check_can_found(*node, answer)?;
             }
-            if silent.is_empty() {
+            if unreachable.is_empty() {
                 break answers;
             }
-            self.waiting
-                .on(format_args!("all nodes to answer, which is needed to form the cluster; {}", silent.join("; ")));
+            self.waiting.log(format_args!(
+                "all nodes to answer, which is needed to form the cluster; {}",
+                unreachable.join("; ")
+            ));
             tokio::time::sleep(PAUSE).await;
         };
-        let cluster = begun.unwrap_or_else(|| self.directory.environment.clock.random());
+        let cluster = pending_cluster.unwrap_or_else(|| self.directory.environment.clock.random());
         // After a crash from here on the same id is used, so no node can have joined a cluster that is forgotten.
         self.directory.found(cluster)?;
         for (node, answer) in &answers {
             self.adopt(*node, answer.directory, cluster).await?;
         }
-        let own = Answer { directory: self.identity.directory(), cluster: Some(cluster), empty: true, of_us: None };
+        let own = PeerIdentity {
+            directory: self.identity.directory(),
+            cluster: Some(cluster),
+            empty: true,
+            our_directory: None,
+        };
         answers.insert(self.node, own);
         let members = self.nodes.iter().filter_map(|(node, address)| {
             let directory = answers.get(node)?.directory;
@@ -189,17 +195,17 @@ impl Forming<'_> {
                 biased;
                 cluster = &mut joined => return Ok(Formed::Adopted { cluster }),
                 round = self.round() => {
-                    let (answers, silent) = round?;
+                    let (answers, unreachable) = round?;
                     let mut others = None;
                     for (node, answer) in &answers {
                         self.check_known(*node, answer)?;
                         others = others.or(answer.cluster.filter(|_| !answer.empty));
                     }
                     match others {
-                        Some(cluster) => self.waiting.on(format_args!(
+                        Some(cluster) => self.waiting.log(format_args!(
                             "cluster {}, which exists already and does not know this node, to add it", hex(cluster)
                         )),
-                        None => self.waiting.on(format_args!("node {founder} to form the cluster; {}", silent.join("; "))),
+                        None => self.waiting.log(format_args!("node {founder} to form the cluster; {}", unreachable.join("; "))),
                     }
                 }
             }
@@ -213,97 +219,97 @@ impl Forming<'_> {
     }
 
     /// Asks all other nodes who they are. Returns their answers, and what is wrong with the rest.
-    async fn round(&mut self) -> Result<(BTreeMap<NodeId, Answer>, Vec<String>), Fault> {
+    async fn round(&mut self) -> Result<(BTreeMap<NodeId, PeerIdentity>, Vec<String>), Fault> {
         let mut answers = BTreeMap::new();
-        let mut silent = Vec::new();
+        let mut unreachable = Vec::new();
         for (node, answer) in identify_all(&self.clients).await {
             match answer {
                 Ok(answer) => {
-                    if let Some(answer) = self.understand(node, answer)? {
+                    if let Some(answer) = self.parse_response(node, answer)? {
                         answers.insert(node, answer);
                     }
                 }
                 // This node need not reach its own address. It is asked only to find a second process with this id.
                 Err(_) if node == self.node => {}
-                Err(problem) => silent.push(format!("{} {problem}", self.named(node))),
+                Err(problem) => unreachable.push(format!("{} {problem}", self.describe(node))),
             }
         }
-        Ok((answers, silent))
+        Ok((answers, unreachable))
     }
 
     /// Checks that an answer comes from the right node. `None`: it comes from this node itself.
-    fn understand(&self, node: NodeId, answer: IdentifyResponse) -> Result<Option<Answer>, Fault> {
-        let named = self.named(node);
+    fn parse_response(&self, node: NodeId, answer: IdentifyResponse) -> Result<Option<PeerIdentity>, Fault> {
+        let peer_name = self.describe(node);
         if answer.node_id != node {
             return Err(Fault::new(format!(
-                "{named} says that it is node {}: correct the addresses in cluster.toml, or that node's id",
+                "{peer_name} says that it is node {}: correct the addresses in cluster.toml, or that node's id",
                 answer.node_id
             )));
         }
-        let malformed = || Fault::new(format!("{named} answers with a malformed id; is it a meshstore node?"));
+        let malformed = || Fault::new(format!("{peer_name} answers with a malformed id; is it a meshstore node?"));
         let directory = from_hex(&answer.directory).ok_or_else(malformed)?;
         if node == self.node {
             return match directory == self.identity.directory() {
                 true => Ok(None),
                 false => Err(Fault::new(format!(
-                    "{named} is already running with directory {}, but this process has {}: two nodes are configured with one id",
+                    "{peer_name} is already running with directory {}, but this process has {}: two nodes are configured with one id",
                     hex(directory),
                     hex(self.identity.directory())
                 ))),
             };
         }
         if directory == self.identity.directory() {
-            let text = format!("{named} has a copy of this node's data directory; each node needs its own");
+            let text = format!("{peer_name} has a copy of this node's data directory; each node needs its own");
             return Err(Fault::new(text));
         }
         let cluster = match answer.cluster.as_str() {
             "" => None,
             cluster => Some(from_hex(cluster).ok_or_else(malformed)?),
         };
-        let of_us = match answer.members.get(&self.node) {
+        let our_directory = match answer.members.get(&self.node) {
             Some(directory) => Some(from_hex(directory).ok_or_else(malformed)?),
             None => None,
         };
-        Ok(Some(Answer { directory, cluster, empty: answer.empty, of_us }))
+        Ok(Some(PeerIdentity { directory, cluster, empty: answer.empty, our_directory }))
     }
 
     /// Checks that this node may wait for the cluster of a node with this answer.
-    fn check_known(&self, node: NodeId, answer: &Answer) -> Result<(), Fault> {
+    fn check_known(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
         let own = self.identity.directory();
-        match answer.of_us {
-            Some(known) if known != own => Err(replaced(self.node, known, own)),
+        match answer.our_directory {
+            Some(known) if known != own => Err(replaced_fault(self.node, known, own)),
             Some(_) => Err(Fault::new(format!(
                 "{} knows this node and its data directory, but the log there is empty: it was lost, or an old copy \
                  was put back; {}",
-                self.named(node),
-                start_anew(self.node)
+                self.describe(node),
+                new_node_advice(self.node)
             ))),
             None => Ok(()),
         }
     }
 
     /// Checks that this node may found a cluster with a node of this answer.
-    fn check_unborn(&self, node: NodeId, answer: &Answer) -> Result<(), Fault> {
+    fn check_can_found(&self, node: NodeId, answer: &PeerIdentity) -> Result<(), Fault> {
         self.check_known(node, answer)?;
-        let named = self.named(node);
+        let peer_name = self.describe(node);
         match (answer.cluster, answer.empty) {
             (None, true) => Ok(()),
             // An earlier attempt of this node had got that far.
             (Some(cluster), true) if Some(cluster) == self.identity.cluster() => Ok(()),
             (Some(cluster), true) => Err(Fault::new(format!(
-                "{named} has joined cluster {}, which has no data yet, and cannot join another; if you do not want \
+                "{peer_name} has joined cluster {}, which has no data yet, and cannot join another; if you do not want \
                  that cluster, remove the data directories of the nodes that joined it and start again",
                 hex(cluster)
             ))),
             (Some(cluster), false) => Err(Fault::new(format!(
-                "{named} belongs to cluster {}, which has data; node {}, the lowest in cluster.toml, is empty and will \
+                "{peer_name} belongs to cluster {}, which has data; node {}, the lowest in cluster.toml, is empty and will \
                  not form a second one: if its data were lost {}; if it is new, give it an id that is not the lowest",
                 hex(cluster),
                 self.node,
-                start_anew(self.node)
+                new_node_advice(self.node)
             ))),
             (None, false) => Err(Fault::new(format!(
-                "{named} has data but belongs to no cluster: its data directory is damaged; replace it with an empty one"
+                "{peer_name} has data but belongs to no cluster: its data directory is damaged; replace it with an empty one"
             ))),
         }
     }
@@ -315,21 +321,21 @@ impl Forming<'_> {
             let introduction = self.identity.introduce(node, Some(directory));
             let mut client: Client = PeerClient::with_interceptor(channel.clone(), introduction);
             let request = AdoptRequest { cluster: hex(cluster), initialiser: self.node };
-            let problem = match tokio::time::timeout(QUESTION, client.adopt(request)).await {
+            let problem = match tokio::time::timeout(RPC_TIMEOUT, client.adopt(request)).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
-                    let text = format!("{} refuses to join the cluster: {}", self.named(node), status.message());
+                    let text = format!("{} refuses to join the cluster: {}", self.describe(node), status.message());
                     return Err(Fault::new(text));
                 }
-                Ok(Err(status)) => format!("answers {}", said(&status)),
+                Ok(Err(status)) => format!("answers {}", status_text(&status)),
                 Err(_) => "does not answer".into(),
             };
-            self.waiting.on(format_args!("{} to join the cluster; it {problem}", self.named(node)));
+            self.waiting.log(format_args!("{} to join the cluster; it {problem}", self.describe(node)));
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    fn named(&self, node: NodeId) -> String {
+    fn describe(&self, node: NodeId) -> String {
         let address = self.nodes.get(&node).map_or("", |address| &address.peer);
         format!("node {node} at {address}")
     }
@@ -345,15 +351,15 @@ pub(super) async fn identify_all(
 
 /// Asks a node who it is. Returns its answer, or what is wrong with it.
 pub async fn identify(channel: Channel) -> Result<IdentifyResponse, String> {
-    match tokio::time::timeout(QUESTION, PeerClient::new(channel).identify(IdentifyRequest {})).await {
+    match tokio::time::timeout(RPC_TIMEOUT, PeerClient::new(channel).identify(IdentifyRequest {})).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(unidentified(&status)),
+        Ok(Err(status)) => Err(describe_failure(&status)),
         Err(_) => Err("does not answer".into()),
     }
 }
 
 /// What a failed `Identify` says about the address that was called.
-fn unidentified(status: &Status) -> String {
+fn describe_failure(status: &Status) -> String {
     let advice = "use the node's peer address, which `meshstore member list` shows (by default port 7501 of node 1)";
     match error_from_status(status) {
         error if error == at_http_address() => format!("is a node's HTTP address: {advice}"),
@@ -364,7 +370,7 @@ fn unidentified(status: &Status) -> String {
         _ if status.code() == Code::Unimplemented => {
             format!("is a node's client address, or no meshstore node: {advice}")
         }
-        _ => format!("answers {}", said(status)),
+        _ => format!("answers {}", status_text(status)),
     }
 }
 
@@ -386,22 +392,22 @@ pub fn check_membership(directory: &Directory, answer: &IdentifyResponse) -> Res
     let node = directory.identity().node();
     let own = directory.identity().directory();
     match answer.members.get(&node).and_then(|known| from_hex(known)) {
-        Some(known) if known != own => Err(replaced(node, known, own)),
+        Some(known) if known != own => Err(replaced_fault(node, known, own)),
         _ => Ok(()),
     }
 }
 
 /// The fault of a directory if the cluster knows another one under this id.
-fn replaced(node: NodeId, known: u128, own: u128) -> Fault {
+fn replaced_fault(node: NodeId, known: u128, own: u128) -> Fault {
     Fault::new(format!(
         "node {node}'s data directory was wiped or replaced (the cluster knows directory {}, this one is {}): {}",
         hex(known),
         hex(own),
-        start_anew(node)
+        new_node_advice(node)
     ))
 }
 
-fn start_anew(node: NodeId) -> String {
+fn new_node_advice(node: NodeId) -> String {
     format!(
         "start it as a new node, with an empty data directory and an id that the cluster has never had; add the new \
          node to the cluster, and remove node {node} from it"
@@ -410,15 +416,15 @@ fn start_anew(node: NodeId) -> String {
 
 /// Logs what is waited for, when that changes and from time to time.
 #[derive(Default)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitLogger {
     last: Option<(String, Instant)>,
 }
 
-impl Waiting {
-    pub(crate) fn on(&mut self, what: fmt::Arguments<'_>) {
+impl WaitLogger {
+    pub(crate) fn log(&mut self, what: fmt::Arguments<'_>) {
         let what = what.to_string();
         let now = Instant::now();
-        let again = self.last.as_ref().is_none_or(|(said, at)| *said != what || now - *at >= REMIND);
+        let again = self.last.as_ref().is_none_or(|(logged, at)| *logged != what || now - *at >= REPEAT_LOG_AFTER);
         if again {
             tracing::info!("waiting for {what}");
             self.last = Some((what, now));
@@ -555,13 +561,13 @@ mod tests {
         let mut sites = Sites::new([1, 2, 3]).await;
         let mut hosts = vec![sites.start(1), sites.start(2)];
         // Node 3's machine is up, its process is not: it is seen to be asked twice, and does not answer.
-        let mut silent = sites.listeners.remove(&3).unwrap();
+        let mut unreachable = sites.listeners.remove(&3).unwrap();
         {
             let first = hosts[0].form();
             let second = hosts[1].form();
             let asked = async {
                 for _ in 0..2 {
-                    drop(silent.accept().await.unwrap());
+                    drop(unreachable.accept().await.unwrap());
                 }
             };
             tokio::select! {
@@ -572,7 +578,7 @@ mod tests {
         }
         assert!(hosts.iter().all(|host| host.cluster().is_none()));
         // The futures were dropped, as in a crash. The next ones go on.
-        sites.listeners.insert(3, silent);
+        sites.listeners.insert(3, unreachable);
         hosts.push(sites.start(3));
         form_all(&hosts).await;
     }
@@ -710,7 +716,7 @@ mod tests {
         // A node that has joined, and got no entries yet, does the same.
         let host = sites.start_with(2, |directory| directory.set_cluster(0xC).unwrap());
         assert_eq!(host.form().await.unwrap(), Formed::Adopted { cluster: 0xC });
-        // Data of nobody knows what.
+        // A directory with data but without a cluster id is refused.
         let host = Sites::new([1]).await.start(1);
         host.standing.filled.store(true, Ordering::SeqCst);
         assert!(host.refusal().await.contains("belongs to no cluster"));

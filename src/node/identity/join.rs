@@ -18,17 +18,17 @@ use meshstore_api::{
 use meshstore_platform::net::{self, ChannelOptions, Net};
 use meshstore_raft::network::{
     identity::{from_hex, hex},
-    peers::{Client, said},
+    peers::{Client, status_text},
 };
 use tonic::transport::Channel;
 
 use super::{
     Directory,
-    bootstrap::{Address, Formed, PAUSE, Waiting, check_membership, identify, lost_log},
+    bootstrap::{Address, Formed, PAUSE, WaitLogger, check_membership, identify, lost_log},
 };
 
-/// How long a leader may take: it asks this node, and writes twice.
-const DECISION: Duration = Duration::from_secs(15);
+/// Time limit of a join request. The leader calls this node back and commits two entries before it answers.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a node needs to join.
 pub struct Joining<'a> {
@@ -54,10 +54,10 @@ pub async fn join_cluster(joining: Joining<'_>) -> Result<Formed, Fault> {
     }
     let identity = joining.directory.identity();
     if let Some(cluster) = identity.cluster() {
-        joining.check_place().await?;
+        joining.check_same_cluster().await?;
         return Ok(Formed::Adopted { cluster });
     }
-    let mut waiting = Waiting::default();
+    let mut waiting = WaitLogger::default();
     loop {
         let round = joining.round(&mut waiting);
         // A member may have added this node in the meantime.
@@ -75,39 +75,39 @@ pub async fn join_cluster(joining: Joining<'_>) -> Result<Formed, Fault> {
     }
 }
 
-/// The answer of a node that was asked.
-enum Told {
+/// A member's reply to a join request: the cluster id, the leader's address, or a reason to retry.
+enum JoinReply {
     Cluster(u128),
     AskAt(String),
-    Later(String),
+    Retry(String),
 }
 
 impl Joining<'_> {
     /// Asks each member, and whoever they refer to, once. Returns the cluster that this node now belongs to.
-    async fn round(&self, waiting: &mut Waiting) -> Result<Option<u128>, Fault> {
+    async fn round(&self, waiting: &mut WaitLogger) -> Result<Option<u128>, Fault> {
         let mut problems = Vec::new();
         let mut asked = BTreeSet::new();
-        let mut open: Vec<String> = self.members.iter().rev().cloned().collect();
-        while let Some(address) = open.pop() {
+        let mut to_visit: Vec<String> = self.members.iter().rev().cloned().collect();
+        while let Some(address) = to_visit.pop() {
             if !asked.insert(address.clone()) {
                 continue;
             }
-            match self.ask(&address).await? {
-                Told::Cluster(cluster) => return Ok(Some(cluster)),
-                Told::AskAt(leader) => open.push(leader),
-                Told::Later(why) => problems.push(format!("{address} {why}")),
+            match self.request_join(&address).await? {
+                JoinReply::Cluster(cluster) => return Ok(Some(cluster)),
+                JoinReply::AskAt(leader) => to_visit.push(leader),
+                JoinReply::Retry(why) => problems.push(format!("{address} {why}")),
             }
         }
         self.directory.check()?;
-        waiting.on(format_args!("a member to let this node in; {}", problems.join("; ")));
+        waiting.log(format_args!("a member to let this node in; {}", problems.join("; ")));
         tokio::time::sleep(PAUSE).await;
         Ok(None)
     }
 
-    async fn ask(&self, address: &str) -> Result<Told, Fault> {
+    async fn request_join(&self, address: &str) -> Result<JoinReply, Fault> {
         let (answer, channel) = match self.identify(address).await {
             Ok(answered) => answered,
-            Err(problem) => return Ok(Told::Later(problem)),
+            Err(problem) => return Ok(JoinReply::Retry(problem)),
         };
         let identity = self.directory.identity();
         check_membership(self.directory, &answer)?;
@@ -119,7 +119,7 @@ impl Joining<'_> {
             )));
         }
         let Some(directory) = from_hex(&answer.directory).filter(|_| !answer.cluster.is_empty()) else {
-            return Ok(Told::Later("belongs to no cluster yet".into()));
+            return Ok(JoinReply::Retry("belongs to no cluster yet".into()));
         };
         let introduction = identity.introduce(answer.node_id, Some(directory));
         let mut client: Client = PeerClient::with_interceptor(channel, introduction);
@@ -130,8 +130,8 @@ impl Joining<'_> {
             client_address: self.own.client.clone(),
             learner: self.learner,
         };
-        match tokio::time::timeout(DECISION, client.join(request)).await {
-            Ok(Ok(answer)) => Ok(understand(answer.into_inner())),
+        match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
+            Ok(Ok(answer)) => Ok(parse_response(answer.into_inner())),
             Ok(Err(status)) => match error_from_status(&status) {
                 Error::Refused(why) => Err(Fault::new(format!("the cluster refuses this node: {why}"))),
                 error @ (Error::InvalidArgument { .. } | Error::PermissionDenied(_)) => {
@@ -141,9 +141,9 @@ impl Joining<'_> {
                 _ if status.code() == tonic::Code::FailedPrecondition => {
                     Err(Fault::new(format!("the cluster refuses this node: {}", status.message())))
                 }
-                _ => Ok(Told::Later(format!("answers {}", said(&status)))),
+                _ => Ok(JoinReply::Retry(format!("answers {}", status_text(&status)))),
             },
-            Err(_) => Ok(Told::Later("does not answer".into())),
+            Err(_) => Ok(JoinReply::Retry("does not answer".into())),
         }
     }
 
@@ -155,7 +155,7 @@ impl Joining<'_> {
     /// If the directory belongs to a cluster: checks that those members that answer belong to the same one.
     ///
     /// Errors: one belongs to another.
-    pub async fn check_place(&self) -> Result<(), Fault> {
+    pub async fn check_same_cluster(&self) -> Result<(), Fault> {
         let Some(own) = self.directory.identity().cluster() else { return Ok(()) };
         if !self.members.is_empty() {
             tracing::info!(cluster = hex(own), "--join has no effect: this node already belongs to a cluster");
@@ -177,11 +177,11 @@ impl Joining<'_> {
     }
 }
 
-fn understand(answer: JoinResponse) -> Told {
+fn parse_response(answer: JoinResponse) -> JoinReply {
     match (from_hex(&answer.cluster), answer.leader_peer_address) {
-        (Some(cluster), _) => Told::Cluster(cluster),
-        (None, leader) if !leader.is_empty() => Told::AskAt(leader),
-        (None, _) => Told::Later("knows no leader".into()),
+        (Some(cluster), _) => JoinReply::Cluster(cluster),
+        (None, leader) if !leader.is_empty() => JoinReply::AskAt(leader),
+        (None, _) => JoinReply::Retry("knows no leader".into()),
     }
 }
 
@@ -229,9 +229,9 @@ mod tests {
         }
 
         async fn refusal(&self, member: &FakeNode) -> String {
-            let said = self.join(&[member]).await.unwrap_err().to_string();
-            assert_eq!(self.directory.identity().cluster(), None, "{said}");
-            said
+            let message = self.join(&[member]).await.unwrap_err().to_string();
+            assert_eq!(self.directory.identity().cluster(), None, "{message}");
+            message
         }
 
         fn id(&self) -> u128 {
@@ -280,20 +280,23 @@ mod tests {
     #[tokio::test]
     async fn what_the_cluster_refuses_is_said() {
         let refused = member(2, Some(CLUSTER), vec![Err(Error::Refused("id 9 belongs to another".into()))]).await;
-        let said = New::node(9).refusal(&refused).await;
-        assert_eq!(said, "the cluster refuses this node: id 9 belongs to another");
+        let message = New::node(9).refusal(&refused).await;
+        assert_eq!(message, "the cluster refuses this node: id 9 belongs to another");
         let twin = member(9, Some(CLUSTER), vec![]).await;
-        let said = New::node(9).refusal(&twin).await;
-        assert!(said.contains("has this node's id"), "{said}");
+        let message = New::node(9).refusal(&twin).await;
+        assert!(message.contains("has this node's id"), "{message}");
         let knows = member(2, Some(CLUSTER), vec![]).await;
         knows.standing.members.lock().unwrap().insert(9, 0xDD);
-        let said = New::node(9).refusal(&knows).await;
-        assert!(said.starts_with("node 9's data directory was wiped or replaced"), "{said}");
+        let message = New::node(9).refusal(&knows).await;
+        assert!(message.starts_with("node 9's data directory was wiped or replaced"), "{message}");
         let new = New::node(9);
         let removed = member(2, Some(CLUSTER), vec![]).await;
         removed.standing.removed.lock().unwrap().insert(9, new.id());
-        let said = new.refusal(&removed).await;
-        assert_eq!(said, "the cluster refuses this node: node 9 was removed from this cluster, and its id is retired");
+        let message = new.refusal(&removed).await;
+        assert_eq!(
+            message,
+            "the cluster refuses this node: node 9 was removed from this cluster, and its id is retired"
+        );
         assert!(removed.standing.newcomers.lock().unwrap().is_empty());
     }
 
@@ -302,14 +305,14 @@ mod tests {
         let new = New::node(9);
         new.directory.set_cluster(0xE).unwrap();
         let other = member(2, Some(CLUSTER), vec![]).await;
-        let said = new.join(&[&other]).await.unwrap_err().to_string();
-        assert!(said.contains("given by --join, to cluster 0000000000000000000000000000000c"), "{said}");
+        let message = new.join(&[&other]).await.unwrap_err().to_string();
+        assert!(message.contains("given by --join, to cluster 0000000000000000000000000000000c"), "{message}");
         let right = member(2, Some(0xE), vec![]).await;
         assert_eq!(new.join(&[&right]).await.unwrap(), Formed::Adopted { cluster: 0xE });
         // Nobody answers: nothing changes.
         assert_eq!(new.join(&[]).await.unwrap(), Formed::Adopted { cluster: 0xE });
         new.directory.set_started().unwrap();
-        let said = new.join(&[&right]).await.unwrap_err().to_string();
-        assert!(said.contains("has lost its log"), "{said}");
+        let message = new.join(&[&right]).await.unwrap_err().to_string();
+        assert!(message.contains("has lost its log"), "{message}");
     }
 }

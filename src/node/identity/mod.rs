@@ -17,7 +17,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-pub(super) use bootstrap::Waiting;
+pub(super) use bootstrap::WaitLogger;
 pub use bootstrap::{Address, Formed, PAUSE, check_membership, form_cluster, identify, lost_log};
 pub use join::{Joining, join_cluster};
 use meshstore_api::error::Fault;
@@ -32,19 +32,22 @@ use meshstore_raft::{
 };
 use meshstore_store::codec::{self, DecodeError, Kind};
 pub use recognise::recognise;
-pub use replace_data::Held;
+pub use replace_data::LockedDirectory;
 use serde::{Deserialize, Serialize};
 
-use crate::RESERVE;
+use crate::RESERVE_FILE;
+
+#[doc(hidden)] // Released name.
+pub use self::LockedDirectory as Held;
 
 /// The layout of data directories that this program writes, and the newest that it reads.
 const FORMAT: u32 = 1;
-const FILE: &str = "IDENTITY";
-const NEW_FILE: &str = "IDENTITY.tmp";
-const LOCK: &str = "LOCK";
+const IDENTITY_FILE: &str = "IDENTITY";
+const IDENTITY_TMP_FILE: &str = "IDENTITY.tmp";
+const LOCK_FILE: &str = "LOCK";
 /// What a directory may hold and still count as empty: a crash may have come before the identity was complete, a node that
 /// was set aside leaves its reserve, and the root of a file system has a `lost+found`.
-const HARMLESS: [&str; 4] = [LOCK, NEW_FILE, RESERVE, "lost+found"];
+const IGNORED_NAMES: [&str; 4] = [LOCK_FILE, IDENTITY_TMP_FILE, RESERVE_FILE, "lost+found"];
 /// An identity is about 60 bytes; anything much longer is not one.
 const FILE_BYTES_MAX: u64 = 4096;
 
@@ -66,12 +69,12 @@ pub struct Directory {
     environment: Environment,
     path: PathBuf,
     identity: Identity,
-    stored: Mutex<Written>,
+    stored: Mutex<DiskState>,
     lock: Mutex<Option<Box<dyn File>>>,
 }
 
 /// The identity as it is on disk, or why that is unknown.
-struct Written {
+struct DiskState {
     stored: StoredIdentity,
     failed: Option<Fault>,
 }
@@ -108,16 +111,16 @@ impl Directory {
             )));
         }
         let identity = Identity::new(node, stored.directory, stored.cluster);
-        let stored = Mutex::new(Written { stored, failed: None });
+        let stored = Mutex::new(DiskState { stored, failed: None });
         Ok(Self { environment: environment.clone(), path: path.into(), identity, stored, lock: Mutex::new(Some(lock)) })
     }
 
-    /// Lets other processes open it, while this value may still be looked at. Nothing is written here any more.
+    /// Releases the directory's lock. Afterwards this value may be read, but nothing may be written through it.
     pub fn unlock(&self) {
         drop(self.lock.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 
-    /// Where it is.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -132,11 +135,11 @@ impl Directory {
     /// Errors: it belongs to another, or cannot be written.
     pub fn set_cluster(&self, cluster: u128) -> Result<(), Fault> {
         match self.adopt(cluster)? {
-            belongs if belongs == cluster => Ok(()),
-            belongs => Err(Fault::new(format!(
+            actual if actual == cluster => Ok(()),
+            actual => Err(Fault::new(format!(
                 "{} belongs to cluster {}, not {}",
                 self.path.display(),
-                hex(belongs),
+                hex(actual),
                 hex(cluster)
             ))),
         }
@@ -149,7 +152,8 @@ impl Directory {
     fn found(&self, cluster: u128) -> Result<(), Fault> {
         let stored = self.change(|stored| {
             if stored.cluster.is_none() {
-                (stored.cluster, stored.founder) = (Some(cluster), true);
+                stored.cluster = Some(cluster);
+                stored.founder = true;
             }
         })?;
         if stored.cluster == Some(cluster) && stored.founder {
@@ -166,7 +170,7 @@ impl Directory {
 
     /// Whether this node founded its cluster.
     fn founder(&self) -> bool {
-        self.written().stored.founder
+        self.disk_state().stored.founder
     }
 
     /// Notes, durably, that the log has held something: from now on an empty log is a lost one.
@@ -178,34 +182,34 @@ impl Directory {
 
     /// Whether the log has ever held anything.
     pub fn started(&self) -> bool {
-        self.written().stored.started
+        self.disk_state().stored.started
     }
 
     /// Errors: the fault that kept the identity from being written, if there was one.
     pub fn check(&self) -> Result<(), Fault> {
-        self.written().failed.clone().map_or(Ok(()), Err)
+        self.disk_state().failed.clone().map_or(Ok(()), Err)
     }
 
     /// Changes the identity, on disk first.
     fn change(&self, change: impl FnOnce(&mut StoredIdentity)) -> Result<StoredIdentity, Fault> {
-        let mut written = self.written();
+        let mut disk_state = self.disk_state();
         // After a failed sync nobody knows what is on disk, and a later one that succeeds proves nothing.
-        if let Some(fault) = &written.failed {
+        if let Some(fault) = &disk_state.failed {
             return Err(fault.clone());
         }
-        let mut stored = written.stored.clone();
+        let mut stored = disk_state.stored.clone();
         change(&mut stored);
-        if stored != written.stored {
+        if stored != disk_state.stored {
             if let Err(fault) = write(self.environment.disk.as_ref(), &self.path, &stored) {
-                written.failed = Some(fault.clone());
+                disk_state.failed = Some(fault.clone());
                 return Err(fault);
             }
-            written.stored = stored.clone();
+            disk_state.stored = stored.clone();
         }
         Ok(stored)
     }
 
-    fn written(&self) -> std::sync::MutexGuard<'_, Written> {
+    fn disk_state(&self) -> std::sync::MutexGuard<'_, DiskState> {
         // A panic cannot leave this half changed: it is replaced whole or not at all.
         self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -216,41 +220,42 @@ impl Adopt for Directory {
         let stored = self.change(|stored| {
             stored.cluster.get_or_insert(cluster);
         })?;
-        let belongs = stored.cluster.unwrap_or(cluster);
-        self.identity.join(belongs);
-        Ok(belongs)
+        let actual = stored.cluster.unwrap_or(cluster);
+        self.identity.join(actual);
+        Ok(actual)
     }
 }
 
 /// Checks that a directory without an identity holds only what counts as empty, and `also`.
 fn refuse_foreign(disk: &dyn Disk, path: &Path, also: Option<&str>) -> Result<(), Fault> {
     let names = disk.list(path).map_err(|error| Fault::io("cannot list the data directory", path, &error))?;
-    if names.iter().any(|name| name == FILE || name == replace_data::MADE) {
+    if names.iter().any(|name| name == IDENTITY_FILE || name == replace_data::NEW_EPOCH_DIR) {
         return Ok(());
     }
     // Such a directory is made just before a new epoch takes effect, and is left empty by a crash.
-    let left = |name: &str| {
-        name.starts_with(replace_data::BEFORE) && disk.list(&path.join(name)).is_ok_and(|names| names.is_empty())
+    let is_leftover = |name: &str| {
+        name.starts_with(replace_data::OLD_EPOCH_PREFIX)
+            && disk.list(&path.join(name)).is_ok_and(|names| names.is_empty())
     };
-    let harmless = |name: &String| {
-        HARMLESS.contains(&name.as_str())
-            || name.starts_with(replace_data::ASIDE)
+    let is_ignored = |name: &String| {
+        IGNORED_NAMES.contains(&name.as_str())
+            || name.starts_with(replace_data::SET_ASIDE_PREFIX)
             || also == Some(name.as_str())
-            || left(name)
+            || is_leftover(name)
     };
-    let foreign: Vec<_> = names.iter().filter(|name| !harmless(name)).collect();
+    let foreign: Vec<_> = names.iter().filter(|name| !is_ignored(name)).collect();
     let Some(first) = foreign.first() else { return Ok(()) };
     Err(Fault::new(format!(
-        "{} is not empty ({} names, one is {first:?}) and has no {FILE} file, so it is not a data directory of \
-         meshstore, or has lost its {FILE} file: give the node an empty directory (and, if it was a member of a \
-         cluster, a new node id), or restore the {FILE} file",
+        "{} is not empty ({} names, one is {first:?}) and has no {IDENTITY_FILE} file, so it is not a data directory of \
+         meshstore, or has lost its {IDENTITY_FILE} file: give the node an empty directory (and, if it was a member of a \
+         cluster, a new node id), or restore the {IDENTITY_FILE} file",
         path.display(),
         foreign.len(),
     )))
 }
 
 fn lock(disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, Fault> {
-    let lock_path = path.join(LOCK);
+    let lock_path = path.join(LOCK_FILE);
     let failed = |error: io::Error| Fault::io("cannot lock", &lock_path, &error);
     let lock = disk.open(&lock_path, OpenMode::Create).map_err(failed)?;
     if lock.try_lock().map_err(failed)? {
@@ -260,7 +265,7 @@ fn lock(disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, Fault> {
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> Result<Option<StoredIdentity>, Fault> {
-    let file_path = path.join(FILE);
+    let file_path = path.join(IDENTITY_FILE);
     let failed = |error: io::Error| Fault::io("cannot read", &file_path, &error);
     if !disk.exists(&file_path).map_err(failed)? {
         return Ok(None);
@@ -297,8 +302,8 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<StoredIdentity, Fault> {
 
 /// Replaces the identity wholly or not at all.
 fn write(disk: &dyn Disk, path: &Path, stored: &StoredIdentity) -> Result<(), Fault> {
-    let new = path.join(NEW_FILE);
-    let file = path.join(FILE);
+    let new = path.join(IDENTITY_TMP_FILE);
+    let file = path.join(IDENTITY_FILE);
     let failed = |error: io::Error| Fault::io("cannot write", &new, &error);
     {
         let handle = disk.open(&new, OpenMode::Create).map_err(failed)?;

@@ -13,19 +13,19 @@ use meshstore_platform::{Disk, Environment, disk::File};
 use meshstore_raft::types::NodeId;
 
 use super::{FORMAT, StoredIdentity, lock, read, refuse_foreign, write};
-use crate::{LOG, STORAGE};
+use crate::{LOG_DIR, STORAGE_DIR};
 
 /// The parts of a data directory. The identity is replaced last.
-const PARTS: [&str; 3] = [LOG, STORAGE, super::FILE];
-const MAKING: &str = "new-epoch.tmp";
-pub(super) const MADE: &str = "new-epoch";
+const PARTS: [&str; 3] = [LOG_DIR, STORAGE_DIR, super::IDENTITY_FILE];
+const STAGING_DIR: &str = "new-epoch.tmp";
+pub(super) const NEW_EPOCH_DIR: &str = "new-epoch";
 /// Prefix of the directories to which the parts of the previous epoch are moved.
-pub(super) const BEFORE: &str = "old-epoch-";
+pub(super) const OLD_EPOCH_PREFIX: &str = "old-epoch-";
 /// Prefix of the directories to which `meshstore recover node` moves what it sets aside.
-pub(super) const ASIDE: &str = "set-aside-";
+pub(super) const SET_ASIDE_PREFIX: &str = "set-aside-";
 
 /// The data directory of a node that does not run, locked so that none can start.
-pub struct Held {
+pub struct LockedDirectory {
     path: PathBuf,
     stored: Option<StoredIdentity>,
     /// Why the identity cannot be read.
@@ -33,7 +33,7 @@ pub struct Held {
     _lock: Box<dyn File>,
 }
 
-impl Held {
+impl LockedDirectory {
     /// Locks an existing data directory.
     ///
     /// Errors: it is none, or in use, or an interrupted recovery of it cannot be completed.
@@ -41,7 +41,9 @@ impl Held {
         let disk = environment.disk.as_ref();
         let failed = |error| Fault::io("cannot look into", path, &error);
         let names = disk.list(path).map_err(failed)?;
-        if !PARTS.iter().any(|part| names.iter().any(|name| name == part)) && !names.iter().any(|name| name == MADE) {
+        if !PARTS.iter().any(|part| names.iter().any(|name| name == part))
+            && !names.iter().any(|name| name == NEW_EPOCH_DIR)
+        {
             return Err(Fault::new(format!("{} is not a data directory of meshstore", path.display())));
         }
         let lock = lock(disk, path)?;
@@ -62,7 +64,7 @@ impl Held {
         let failed = |error| Fault::io("cannot look into", path, &error);
         disk.create_dir_all(path).map_err(|error| Fault::io("cannot create", path, &error))?;
         let names = disk.list(path).map_err(failed)?;
-        if PARTS.iter().chain([&MADE]).any(|part| names.iter().any(|name| name == part)) {
+        if PARTS.iter().chain([&NEW_EPOCH_DIR]).any(|part| names.iter().any(|name| name == part)) {
             if set_aside {
                 return Self::hold(environment, path);
             }
@@ -73,11 +75,11 @@ impl Held {
             )));
         }
         // An interrupted restore may have left its files. They are removed when this one begins.
-        refuse_foreign(disk, path, Some(MAKING))?;
+        refuse_foreign(disk, path, Some(STAGING_DIR))?;
         Ok(Self { path: path.to_owned(), stored: None, damage: None, _lock: lock(disk, path)? })
     }
 
-    /// Where it is.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -89,56 +91,59 @@ impl Held {
 
     /// Creates the empty directory in which a new epoch is made.
     pub fn begin(&self, disk: &dyn Disk) -> Result<PathBuf, Fault> {
-        let making = self.path.join(MAKING);
+        let staging = self.path.join(STAGING_DIR);
         self.abandon(disk)?;
-        disk.create_dir_all(&making).map_err(|error| Fault::io("making", &making, &error))?;
-        Ok(making)
+        disk.create_dir_all(&staging).map_err(|error| Fault::io("making", &staging, &error))?;
+        Ok(staging)
     }
 
     /// Removes a new epoch that was not completed.
     pub fn abandon(&self, disk: &dyn Disk) -> Result<(), Fault> {
-        let making = self.path.join(MAKING);
-        let removed = || if disk.exists(&making)? { disk.remove_dir_all(&making) } else { Ok(()) };
-        removed().map_err(|error| Fault::io("removing", &making, &error))
+        let staging = self.path.join(STAGING_DIR);
+        let removed = || if disk.exists(&staging)? { disk.remove_dir_all(&staging) } else { Ok(()) };
+        removed().map_err(|error| Fault::io("removing", &staging, &error))
     }
 
     /// Switches to the new epoch. It belongs to a node with a new directory id, in a new cluster. Returns where the old parts
     /// are, if there were any.
-    pub fn commit(
+    pub fn commit_epoch(
         self,
         disk: &dyn Disk,
         node: NodeId,
-        (directory, cluster): (u128, u128),
+        directory: u128,
+        cluster: u128,
     ) -> Result<Option<PathBuf>, Fault> {
-        let making = self.path.join(MAKING);
+        let staging = self.path.join(STAGING_DIR);
         let stored =
             StoredIdentity { format: FORMAT, directory, node, cluster: Some(cluster), founder: false, started: true };
-        write(disk, &making, &stored)?;
+        write(disk, &staging, &stored)?;
         let failed = |error| Fault::io("cannot look into", &self.path, &error);
-        let before = free_name(&self.path, BEFORE, &disk.list(&self.path).map_err(failed)?)?;
-        disk.create_dir_all(&before).map_err(|error| Fault::io("making", &before, &error))?;
+        let old_epoch = free_name(&self.path, OLD_EPOCH_PREFIX, &disk.list(&self.path).map_err(failed)?)?;
+        disk.create_dir_all(&old_epoch).map_err(|error| Fault::io("making", &old_epoch, &error))?;
         disk.sync_dir(&self.path).map_err(|error| Fault::io("syncing", &self.path, &error))?;
-        let made = self.path.join(MADE);
-        disk.rename(&making, &made).map_err(|error| Fault::io("putting in place", &making, &error))?;
+        let new_epoch = self.path.join(NEW_EPOCH_DIR);
+        disk.rename(&staging, &new_epoch).map_err(|error| Fault::io("putting in place", &staging, &error))?;
         disk.sync_dir(&self.path).map_err(|error| Fault::io("syncing", &self.path, &error))?;
-        let before = roll_forward(disk, &self.path)?.ok_or_else(|| Fault::bug("the new epoch is gone"))?;
-        if disk.list(&before).map_err(failed)?.is_empty() {
-            disk.remove_dir_all(&before).map_err(|error| Fault::io("removing", &before, &error))?;
+        let old_epoch = roll_forward(disk, &self.path)?.ok_or_else(|| Fault::bug("the new epoch is gone"))?;
+        if disk.list(&old_epoch).map_err(failed)?.is_empty() {
+            disk.remove_dir_all(&old_epoch).map_err(|error| Fault::io("removing", &old_epoch, &error))?;
             return Ok(None);
         }
-        Ok(Some(before))
+        Ok(Some(old_epoch))
     }
 
     /// Sets everything aside that a node had here, so that the directory can be another node's. Returns where that is now.
     pub fn set_aside(self, disk: &dyn Disk) -> Result<PathBuf, Fault> {
         let failed = |error| Fault::io("setting aside what is in", &self.path, &error);
         let names = disk.list(&self.path).map_err(failed)?;
-        let aside = free_name(&self.path, ASIDE, &names)?;
+        let aside = free_name(&self.path, SET_ASIDE_PREFIX, &names)?;
         disk.create_dir_all(&aside).map_err(failed)?;
         // The identity first: without it the rest belongs to nobody, and no node starts on it.
-        let moved = names.iter().filter(|name| !super::HARMLESS.contains(&name.as_str()) && !name.starts_with(ASIDE));
+        let moved = names
+            .iter()
+            .filter(|name| !super::IGNORED_NAMES.contains(&name.as_str()) && !name.starts_with(SET_ASIDE_PREFIX));
         let mut moved: Vec<&String> = moved.collect();
-        moved.sort_by_key(|name| *name != super::FILE);
+        moved.sort_by_key(|name| *name != super::IDENTITY_FILE);
         for name in moved {
             disk.rename(&self.path.join(name), &aside.join(name)).map_err(failed)?;
             disk.sync_dir(&self.path).map_err(failed)?;
@@ -158,40 +163,41 @@ fn free_name(path: &Path, prefix: &str, names: &[String]) -> Result<PathBuf, Fau
 
 /// Completes the switch to a new epoch, if one was begun. Returns where the old parts are then.
 pub(super) fn roll_forward(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>, Fault> {
-    let made = path.join(MADE);
+    let new_epoch = path.join(NEW_EPOCH_DIR);
     let failed = |error| Fault::io("switching to the new epoch in", path, &error);
-    if !disk.exists(&made).map_err(failed)? {
+    if !disk.exists(&new_epoch).map_err(failed)? {
         return Ok(None);
     }
     let names = disk.list(path).map_err(failed)?;
-    let numbers = names.iter().filter_map(|name| name.strip_prefix(BEFORE)?.parse::<u32>().ok());
+    let numbers = names.iter().filter_map(|name| name.strip_prefix(OLD_EPOCH_PREFIX)?.parse::<u32>().ok());
     // It was made just before the point of no return.
     let newest = numbers.max().ok_or_else(|| Fault::bug("a new epoch without a place for the old"))?;
-    let before = path.join(format!("{BEFORE}{newest}"));
+    let old_epoch = path.join(format!("{OLD_EPOCH_PREFIX}{newest}"));
     // A copy, so that the directory is never without an identity. A damaged identity is moved as it is, below.
-    if let Some(old) = read(disk, path).ok().flatten().filter(|_| disk.exists(&made.join(super::FILE)).unwrap_or(true))
+    if let Some(old) =
+        read(disk, path).ok().flatten().filter(|_| disk.exists(&new_epoch.join(super::IDENTITY_FILE)).unwrap_or(true))
     {
-        write(disk, &before, &old)?;
+        write(disk, &old_epoch, &old)?;
     }
     let switch = || {
         for part in PARTS {
-            let new = made.join(part);
-            let place = path.join(part);
-            let old = before.join(part);
+            let new = new_epoch.join(part);
+            let current = path.join(part);
+            let old = old_epoch.join(part);
             if !disk.exists(&new)? {
                 continue;
             }
-            if disk.exists(&place)? && !disk.exists(&old)? {
-                disk.rename(&place, &old)?;
-                disk.sync_dir(&before)?;
+            if disk.exists(&current)? && !disk.exists(&old)? {
+                disk.rename(&current, &old)?;
+                disk.sync_dir(&old_epoch)?;
             }
-            disk.rename(&new, &place)?;
+            disk.rename(&new, &current)?;
             disk.sync_dir(path)?;
         }
-        disk.remove_dir_all(&made)?;
+        disk.remove_dir_all(&new_epoch)?;
         disk.sync_dir(path)
     };
     switch().map_err(failed)?;
-    tracing::info!(path = %path.display(), before = %before.display(), "switched to the new epoch");
-    Ok(Some(before))
+    tracing::info!(path = %path.display(), before = %old_epoch.display(), "switched to the new epoch");
+    Ok(Some(old_epoch))
 }

@@ -117,17 +117,17 @@ fn an_identity_has_exactly_these_bytes() {
     let path = home.path().join("deep/data");
     drop(open(&path, 3).unwrap());
     let payload = [1, 0xD1, 3, 0, 0, 0];
-    let bytes = fs::read(path.join(FILE)).unwrap();
+    let bytes = fs::read(path.join(IDENTITY_FILE)).unwrap();
     assert_eq!(bytes, codec::seal(Kind::Identity, 1, 0, &payload));
     open(&path, 3).unwrap().set_cluster(5).unwrap();
-    let joined = fs::read(path.join(FILE)).unwrap();
+    let joined = fs::read(path.join(IDENTITY_FILE)).unwrap();
     assert_eq!(joined, codec::seal(Kind::Identity, 1, 0, &[1, 0xD1, 3, 1, 5, 0, 0]));
     let directory = open(&path, 3).unwrap();
     directory.set_started().unwrap();
     assert!(directory.started());
-    let started = fs::read(path.join(FILE)).unwrap();
+    let started = fs::read(path.join(IDENTITY_FILE)).unwrap();
     assert_eq!(started, codec::seal(Kind::Identity, 1, 0, &[1, 0xD1, 3, 1, 5, 0, 1]));
-    assert!(!path.join(NEW_FILE).exists());
+    assert!(!path.join(IDENTITY_TMP_FILE).exists());
 }
 
 #[test]
@@ -192,15 +192,15 @@ fn what_is_not_ours_is_left_alone() {
 #[test]
 fn a_crash_while_it_is_made_leaves_an_empty_one() {
     let home = tempfile::tempdir().unwrap();
-    fs::write(home.path().join(LOCK), "").unwrap();
-    fs::write(home.path().join(NEW_FILE), "half an ident").unwrap();
+    fs::write(home.path().join(LOCK_FILE), "").unwrap();
+    fs::write(home.path().join(IDENTITY_TMP_FILE), "half an ident").unwrap();
     fs::create_dir(home.path().join("lost+found")).unwrap();
     // What an interrupted restore leaves, just before it takes effect.
     let before = home.path().join("old-epoch-1");
     fs::create_dir(&before).unwrap();
-    Held::hold_for_new(&Environment::real(), home.path(), false).unwrap();
+    LockedDirectory::hold_for_new(&Environment::real(), home.path(), false).unwrap();
     fs::write(before.join("IDENTITY"), "somebody's").unwrap();
-    assert!(Held::hold_for_new(&Environment::real(), home.path(), false).is_err());
+    assert!(LockedDirectory::hold_for_new(&Environment::real(), home.path(), false).is_err());
     fs::remove_dir_all(before).unwrap();
     open(home.path(), 1).unwrap();
 }
@@ -209,7 +209,7 @@ fn a_crash_while_it_is_made_leaves_an_empty_one() {
 fn damage_names_file_and_offset() {
     let home = tempfile::tempdir().unwrap();
     drop(open(home.path(), 1).unwrap());
-    let path = home.path().join(FILE);
+    let path = home.path().join(IDENTITY_FILE);
     let bytes = fs::read(&path).unwrap();
     let at = |offset: usize| format!("{} is damaged at offset {offset}", path.display());
     for flipped in 0..bytes.len() {
@@ -231,7 +231,7 @@ fn damage_names_file_and_offset() {
 #[test]
 fn a_newer_format_is_refused_by_name() {
     let home = tempfile::tempdir().unwrap();
-    let path = home.path().join(FILE);
+    let path = home.path().join(IDENTITY_FILE);
     let newer =
         [codec::seal(Kind::Identity, 2, 0, b"whatever"), codec::seal(Kind::Identity, 1, 0, &[2, 0xD1, 1, 0, 0, 0])];
     for bytes in newer {

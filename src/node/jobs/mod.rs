@@ -19,16 +19,16 @@ use crate::{
 const FREEZE_CHECK: Duration = Duration::from_secs(1);
 /// How long a leader waits at most before it checks again whether a record is due.
 const EXPIRY_CHECK: Duration = Duration::from_secs(1);
-/// How long it waits after a refused proposal.
+/// The pause after a tick for expiry was refused.
 const EXPIRY_RETRY: Duration = Duration::from_millis(100);
 /// How much longer than usual the log may get for a member that is behind, in bytes. The size of the files that the member
 /// may be sent is added to it.
-const AWAITED_BYTES: u64 = 1 << 30;
-/// How often it is checked whether that member still is behind.
-const AWAITED_CHECK: Duration = Duration::from_millis(200);
+const LAGGING_MEMBER_BYTES: u64 = 1 << 30;
+/// How often a purge that waits for a lagging member is reconsidered.
+const LAGGING_MEMBER_CHECK: Duration = Duration::from_millis(200);
 
 /// Notes in the directory that something was applied: from then on an empty log means that the log was lost.
-pub(crate) async fn remember_start(shared: Arc<Shared>) {
+pub(crate) async fn mark_started(shared: Arc<Shared>) {
     let mut progress = shared.machine.progress();
     if progress.wait_for(|progress| progress.position.index > 0).await.is_ok()
         && let Err(fault) = shared.directory.set_started()
@@ -67,12 +67,12 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
             shared.log.set_purge_floor(position);
             let written = shared.log.statistics().bytes;
             let files = shared.machine.store().status();
-            let most = AWAITED_BYTES + files.base_bytes + files.run_bytes;
+            let max_extra_bytes = LAGGING_MEMBER_BYTES + files.base_bytes + files.run_bytes;
             let is_behind = shared.network.installs() || shared.consensus.holds_up(position.index, answers_within);
-            waiting = is_behind.then(|| waiting.unwrap_or(written)).filter(|before| written < before + most);
+            waiting = is_behind.then(|| waiting.unwrap_or(written)).filter(|before| written < before + max_extra_bytes);
             if waiting.is_none() {
                 shared.consensus.snapshot_advanced().await;
-                if let Some(index) = shared.log.excess(shared.places.keep_bytes) {
+                if let Some(index) = shared.log.excess(shared.disk_layout.keep_bytes) {
                     shared.consensus.purge(index, answers_within).await;
                 }
             }
@@ -84,14 +84,14 @@ pub(crate) async fn advance_snapshot(shared: Arc<Shared>) {
                 }
                 shared.measures.flushed(shared.environment.clock.monotonic());
             }
-            () = tokio::time::sleep(AWAITED_CHECK), if waiting.is_some() => {}
+            () = tokio::time::sleep(LAGGING_MEMBER_CHECK), if waiting.is_some() => {}
         }
     }
 }
 
 /// Starts the log clock when this node has become the leader and has applied its first own entry. Keeps it running while a
 /// quorum answers.
-pub(crate) async fn keep_clock(shared: Arc<Shared>) {
+pub(crate) async fn run_log_clock(shared: Arc<Shared>) {
     let mut progress = shared.machine.progress();
     loop {
         let leadership = shared.consensus.leadership();
@@ -101,8 +101,8 @@ pub(crate) async fn keep_clock(shared: Arc<Shared>) {
             let now = shared.environment.clock.monotonic();
             let age = shared.consensus.quorum_age_ms();
             shared.log_clock.start(term, &progress.borrow_and_update(), now);
-            if let Some(heard) = age.and_then(|age| now.checked_sub(Duration::from_millis(age))) {
-                shared.log_clock.hear(term, heard);
+            if let Some(acked_at) = age.and_then(|age| now.checked_sub(Duration::from_millis(age))) {
+                shared.log_clock.record_quorum_ack(term, acked_at);
             }
             true
         } else {
@@ -110,7 +110,7 @@ pub(crate) async fn keep_clock(shared: Arc<Shared>) {
             false
         };
         let stopped = if leads {
-            tokio::time::sleep(shared.log_clock.rhythm()).await;
+            tokio::time::sleep(shared.log_clock.tick_interval()).await;
             progress.has_changed().is_err()
         } else {
             // It may learn that it leads only after it has applied its first entry.
@@ -161,7 +161,7 @@ pub(crate) async fn recognise(shared: Arc<Shared>, nodes: BTreeMap<NodeId, Addre
 }
 
 /// Logs who leads, when that changes.
-pub(crate) async fn watch_lead(shared: Arc<Shared>) {
+pub(crate) async fn log_leader_changes(shared: Arc<Shared>) {
     let mut watch = shared.consensus.watch();
     let mut before = Leadership::Unknown;
     loop {

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_comes_too_late_breaks_nothing() {
+    fn only_the_first_real_fault_is_kept() {
         let faults = Faults::default();
         faults.report(Fault::closed("storage"));
         assert!(faults.first().is_none());

@@ -9,7 +9,6 @@ use meshstore_platform::{
     config::{self, Config},
 };
 use meshstore_raft::log::{self, Log};
-use meshstore_store as storage;
 use meshstore_store::{EngineKind, NamedWorker, Store};
 
 use super::{
@@ -18,7 +17,7 @@ use super::{
     start::{addresses, supervise},
 };
 use crate::{
-    LOG, STORAGE,
+    LOG_DIR, STORAGE_DIR,
     identity::{Directory, Formed},
     monitor::divergence,
 };
@@ -28,14 +27,14 @@ use crate::{
 /// Errors: it is damaged, or cannot be written.
 pub(crate) fn open_log(environment: &Environment, config: &Config, faults: &Faults) -> Result<Log, Fault> {
     let options = log::Options { segment_bytes: config.cluster.raft.segment_bytes, ..log::Options::default() };
-    let directory = config.data_dir.join(LOG);
-    let (log, writer, signal) = Log::open(environment, &directory, options).map_err(cannot_come_back)?;
+    let directory = config.data_dir.join(LOG_DIR);
+    let (log, writer, signal) = Log::open(environment, &directory, options).map_err(with_rejoin_advice)?;
     supervise(environment, faults, ("log-writer", writer, signal));
     Ok(log)
 }
 
 /// Adds advice to a fault, if it is damage in the log or the identity. These are never repaired: the node might vote twice.
-pub(crate) fn cannot_come_back(fault: Fault) -> Fault {
+pub(crate) fn with_rejoin_advice(fault: Fault) -> Fault {
     if !fault.is_damage() {
         return fault;
     }
@@ -53,14 +52,14 @@ pub(crate) async fn open_or_repair(
     formed: &Formed,
     log: &Log,
 ) -> Result<(Store, Vec<NamedWorker>), Fault> {
-    let storage = config.data_dir.join(STORAGE);
+    let storage = config.data_dir.join(STORAGE_DIR);
     let opened = match divergence::marked(environment.disk.as_ref(), &storage)? {
         Some(fault) => Err(fault),
         None => open_store(environment, config, formed, log),
     };
     let fault = match opened {
         Ok((store, workers)) if !repair::is_behind(log, store.checkpoint().as_ref()) => {
-            level(log, &store)?;
+            align_log(log, &store)?;
             return Ok((store, workers));
         }
         Ok(_) => repair::lost(log, &storage),
@@ -68,17 +67,17 @@ pub(crate) async fn open_or_repair(
         Err(fault) => return Err(fault),
     };
     let (Formed::Initialise { cluster, .. } | Formed::Adopted { cluster }) = formed;
-    let nodes = repair::with_members(addresses(config), &environment.disk, (log, &storage))?;
+    let nodes = repair::with_members(addresses(config), &environment.disk, log, &storage)?;
     let repair = Repair { environment, directory, log, nodes, storage, cluster: *cluster };
     repair.run(fault).await?;
     let (store, workers) = open_store(environment, config, formed, log)?;
-    level(log, &store)?;
+    align_log(log, &store)?;
     Ok((store, workers))
 }
 
 /// Tells the log how far storage reaches. This comes before Raft is recovered, which may have to purge entries that an
 /// installed snapshot has replaced.
-fn level(log: &Log, store: &Store) -> Result<(), Fault> {
+fn align_log(log: &Log, store: &Store) -> Result<(), Fault> {
     if let Some(checkpoint) = store.checkpoint() {
         repair::reconcile(log, &checkpoint)?;
         log.set_purge_floor(checkpoint.position);
@@ -94,13 +93,13 @@ fn open_store(
 ) -> Result<(Store, Vec<NamedWorker>), Fault> {
     let (Formed::Initialise { cluster, .. } | Formed::Adopted { cluster }) = formed;
     let settings = &config.cluster.storage;
-    let options = storage::Options {
+    let options = meshstore_store::Options {
         engine: engine(settings.engine),
         cache_bytes: settings.cache_bytes,
         flush_bytes: usize::try_from(settings.flush_bytes).unwrap_or(usize::MAX),
         flush_after: settings.flush_after,
         floor_bytes: settings.reserve_bytes / 2,
-        ..storage::Options::new(config.data_dir.join(STORAGE), *cluster)
+        ..meshstore_store::Options::new(config.data_dir.join(STORAGE_DIR), *cluster)
     };
     Store::open(environment, options, Arc::new(Accounts), log.durable_index())
 }

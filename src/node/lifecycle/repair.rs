@@ -38,7 +38,7 @@ use meshstore_raft::{
     log::{Log, offline},
     network::{
         identity::{from_hex, hex},
-        peers::{Client, said},
+        peers::{Client, status_text},
     },
     peer::receive::{self, SnapshotSink},
     types::{Member, NodeId, StoredMembershipAt},
@@ -50,9 +50,9 @@ use tonic::transport::Channel;
 use crate::identity::{Address, Directory, PAUSE, check_membership, identify};
 
 /// How long a peer may take to begin with a snapshot: it may have to flush first.
-const BEGIN: Duration = Duration::from_secs(60);
+const SNAPSHOT_START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a repair works with.
+/// A repair of the storage from a peer's snapshot.
 pub(crate) struct Repair<'a> {
     pub(crate) environment: &'a Environment,
     pub(crate) directory: &'a Arc<Directory>,
@@ -71,7 +71,8 @@ pub(crate) struct Repair<'a> {
 pub(crate) fn with_members(
     configured: BTreeMap<NodeId, Address>,
     disk: &Arc<dyn Disk>,
-    (log, storage): (&Log, &Path),
+    log: &Log,
+    storage: &Path,
 ) -> Result<Vec<(NodeId, Address)>, Fault> {
     // Something in the storage is damaged, but perhaps not its manifest, which also has the members.
     let stored = Archive::open(disk, storage).ok().flatten();
@@ -114,32 +115,35 @@ impl Repair<'_> {
         let own = self.directory.identity().node();
         let others: Vec<&(NodeId, Address)> = self.nodes.iter().filter(|(id, _)| *id != own).collect();
         if others.is_empty() {
-            return Err(fault.with_advice(alone()));
+            return Err(fault.with_advice(manual_repair_advice()));
         }
         let least = self.log.purged().unwrap_or_default();
         tracing::error!(%fault, %least, "the storage is damaged but the log is intact: fetching a snapshot from a \
                                          peer before Raft starts");
-        let mut told = String::new();
+        let mut last_logged = String::new();
         loop {
             let mut problems = Vec::new();
-            let mut hopeless = 0;
+            let mut permanent_failures = 0;
             for (node, address) in others.iter().copied() {
                 match self.fetch(*node, address, least).await? {
                     Ok(prepared) => return self.put_in_place(*node, prepared).await,
-                    Err(Problem::Nothing(why)) => {
-                        hopeless += 1;
+                    Err(FetchError::Permanent(why)) => {
+                        permanent_failures += 1;
                         problems.push(format!("node {node} at {} {why}", address.peer));
                     }
-                    Err(Problem::NotNow(why)) => problems.push(format!("node {node} at {} {why}", address.peer)),
+                    Err(FetchError::Temporary(why)) => problems.push(format!("node {node} at {} {why}", address.peer)),
                 }
             }
             let problems = problems.join("; ");
-            if hopeless == others.len() {
-                return Err(fault.with_advice(format_args!("no peer can provide the data ({problems}); {}", alone())));
+            if permanent_failures == others.len() {
+                return Err(fault.with_advice(format_args!(
+                    "no peer can provide the data ({problems}); {}",
+                    manual_repair_advice()
+                )));
             }
-            if problems != told {
+            if problems != last_logged {
                 tracing::warn!("waiting for a peer with a snapshot that reaches {least}: {problems}");
-                told = problems;
+                last_logged = problems;
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -163,10 +167,11 @@ impl Repair<'_> {
         node: NodeId,
         address: &Address,
         least: Position,
-    ) -> Result<Result<Prepared, Problem>, Fault> {
-        let named = |error: std::io::Error| Fault::new(format!("node {node} at {}: {error}", address.peer));
-        let channel = net::channel(&self.environment.net, &address.peer, &ChannelOptions::default()).map_err(named)?;
-        let directory = match self.recognise(node, channel.clone()).await? {
+    ) -> Result<Result<Prepared, FetchError>, Fault> {
+        let to_fault = |error: std::io::Error| Fault::new(format!("node {node} at {}: {error}", address.peer));
+        let channel =
+            net::channel(&self.environment.net, &address.peer, &ChannelOptions::default()).map_err(to_fault)?;
+        let directory = match self.peer_directory(node, channel.clone()).await? {
             Ok(directory) => directory,
             Err(problem) => return Ok(Err(problem)),
         };
@@ -174,10 +179,10 @@ impl Repair<'_> {
         let client: Client = PeerClient::with_interceptor(channel, introduction);
         let mut client = client.max_decoding_message_size(limits::PEER_DECODE_BYTES);
         let request = FetchSnapshotRequest { least_index: least.index };
-        let stream = match tokio::time::timeout(BEGIN, client.fetch_snapshot(request)).await {
+        let stream = match tokio::time::timeout(SNAPSHOT_START_TIMEOUT, client.fetch_snapshot(request)).await {
             Ok(Ok(stream)) => stream.into_inner(),
-            Ok(Err(status)) => return Ok(Err(Problem::NotNow(format!("answers {}", said(&status))))),
-            Err(_) => return Ok(Err(Problem::NotNow("does not begin to send its snapshot".into()))),
+            Ok(Err(status)) => return Ok(Err(FetchError::Temporary(format!("answers {}", status_text(&status))))),
+            Err(_) => return Ok(Err(FetchError::Temporary("does not begin to send its snapshot".into()))),
         };
         let replacement = Replacement::begin(self.environment, &self.storage, self.cluster, Arc::new(Accounts))?;
         let failed = Arc::<std::sync::Mutex<Option<Fault>>>::default();
@@ -186,40 +191,43 @@ impl Repair<'_> {
         if let Some(fault) = failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take() {
             return Err(fault);
         }
-        Ok(received
-            .map_err(|status| Problem::NotNow(format!("sent no snapshot that can be used: {}", status.message()))))
+        Ok(received.map_err(|status| {
+            FetchError::Temporary(format!("sent no snapshot that can be used: {}", status.message()))
+        }))
     }
 
     /// The data directory of a peer, if it belongs to this cluster.
-    async fn recognise(&self, node: NodeId, channel: Channel) -> Result<Result<u128, Problem>, Fault> {
+    async fn peer_directory(&self, node: NodeId, channel: Channel) -> Result<Result<u128, FetchError>, Fault> {
         let answer = match identify(channel).await {
             Ok(answer) => answer,
-            Err(problem) => return Ok(Err(Problem::NotNow(problem))),
+            Err(problem) => return Ok(Err(FetchError::Temporary(problem))),
         };
         check_membership(self.directory, &answer)?;
         let cluster = from_hex(&answer.cluster);
         let directory = from_hex(&answer.directory).filter(|_| answer.node_id == node);
         Ok(match (cluster, directory) {
             (Some(cluster), Some(_)) if cluster != self.cluster => {
-                Err(Problem::Nothing(format!("belongs to cluster {}, not to {}", hex(cluster), hex(self.cluster))))
+                Err(FetchError::Permanent(format!("belongs to cluster {}, not to {}", hex(cluster), hex(self.cluster))))
             }
-            (_, Some(_)) if answer.empty => Err(Problem::Nothing("is empty itself".into())),
+            (_, Some(_)) if answer.empty => Err(FetchError::Permanent("is empty itself".into())),
             (Some(_), Some(directory)) => Ok(directory),
-            (None, Some(_)) => Err(Problem::Nothing("belongs to no cluster".into())),
-            (_, None) => Err(Problem::Nothing(format!("does not run there: node {} answers instead", answer.node_id))),
+            (None, Some(_)) => Err(FetchError::Permanent("belongs to no cluster".into())),
+            (_, None) => {
+                Err(FetchError::Permanent(format!("does not run there: node {} answers instead", answer.node_id)))
+            }
         })
     }
 }
 
 /// Why a peer did not help.
-enum Problem {
+enum FetchError {
     /// It may help later.
-    NotNow(String),
+    Temporary(String),
     /// It has nothing that could help.
-    Nothing(String),
+    Permanent(String),
 }
 
-fn alone() -> &'static str {
+fn manual_repair_advice() -> &'static str {
     "restore the named file from a copy, or bring the node back as a new one (`meshstore recover node --help`); if it \
      was the only node with the data, what the damaged files held is lost"
 }
@@ -228,12 +236,12 @@ fn alone() -> &'static str {
 struct Sink {
     replacement: Replacement,
     least: Position,
-    /// Set if this disk has failed, and not what was sent.
+    /// Set if the local disk failed, as opposed to the snapshot being invalid.
     failed: Arc<std::sync::Mutex<Option<Fault>>>,
 }
 
 impl Sink {
-    fn note(failed: &std::sync::Mutex<Option<Fault>>, fault: Fault) -> Fault {
+    fn record_fault(failed: &std::sync::Mutex<Option<Fault>>, fault: Fault) -> Fault {
         *failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(fault.clone());
         fault
     }
@@ -243,13 +251,13 @@ impl SnapshotSink for Sink {
     type Data = Prepared;
 
     fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
-        self.replacement.push(bytes).map_err(|fault| Self::note(&self.failed, fault))
+        self.replacement.push(bytes).map_err(|fault| Self::record_fault(&self.failed, fault))
     }
 
     fn finish(self, _: &SnapshotHead) -> Result<Prepared, Fault> {
         let prepared = self.replacement.finish().map_err(|error| match error {
             ReceiveError::Refused(why) => Fault::new(why),
-            ReceiveError::Fault(fault) => Self::note(&self.failed, fault),
+            ReceiveError::Fault(fault) => Self::record_fault(&self.failed, fault),
         })?;
         let position = prepared.checkpoint().position;
         if position.index < self.least.index {

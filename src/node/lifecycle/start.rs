@@ -27,17 +27,16 @@ use meshstore_raft::{
     state_machine::{Machine, Observer},
     types::NodeId,
 };
-use meshstore_store as storage;
 use meshstore_store::NamedWorker;
 use tokio::{sync::watch, task::JoinHandle};
 use tonic::service::Routes;
 
 use super::{
     fault::Faults,
-    open::{cannot_come_back, open_log, open_or_repair},
+    open::{open_log, open_or_repair, with_rejoin_advice},
 };
 use crate::{
-    LOG, Node, RESERVE, STORAGE, Shared,
+    LOG_DIR, Node, RESERVE_FILE, STORAGE_DIR, Shared,
     identity::{self, Directory, Formed, Joining, address_check, form_cluster, join_cluster},
     jobs, members,
     monitor::{
@@ -45,9 +44,9 @@ use crate::{
         elections::{self, Elections},
         metrics::Measures,
     },
-    peers::{self, AskOverPeers, PeerListener},
+    peers::{self, PeerListener, PeerReadIndexClient},
     read::{
-        confirm::Confirm,
+        confirm::QuorumCheck,
         lease::{self, LeaseReads},
         pages::PagedViews,
         read_index::{ReadIndex, Rounds},
@@ -57,13 +56,13 @@ use crate::{
 };
 
 /// How long a node that stops waits for what is in flight.
-const FINISH: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a node is started with, beside its configuration.
 pub struct Parts {
-    /// Files, time, chance, network.
+    /// Disk, clock, randomness, threads and network.
     pub environment: Environment,
-    /// Is told what transactions change.
+    /// Receives the changes of applied transactions.
     pub observer: Option<Arc<dyn Observer>>,
     /// Where faults are reported.
     pub faults: Faults,
@@ -71,7 +70,7 @@ pub struct Parts {
     pub calls: Box<dyn FnOnce(&Node) -> Routes + Send>,
 }
 
-/// A started node, with what must be told when it stops.
+/// A started node, with the tasks that [`Running::stop`] shuts down.
 pub struct Running {
     /// The node.
     pub node: Node,
@@ -86,9 +85,9 @@ pub struct Running {
 pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     let (Parts { environment, observer, faults, calls }, reserve) = with_reserve(parts, &config);
     let directory = Directory::open(&environment, &config.data_dir, config.node.id);
-    let directory = Arc::new(directory.map_err(cannot_come_back)?);
+    let directory = Arc::new(directory.map_err(with_rejoin_advice)?);
     let log = open_log(&environment, &config, &faults)?;
-    let places = places(&config, &log, reserve);
+    let disk_layout = disk_layout(&config, &log, reserve);
     let freshness = Arc::new(Freshness::new(Arc::clone(&environment.clock)));
     directory.identity().run_as(freshness.process());
     let formed = form(&environment, &config, &directory, &log, &freshness, &faults).await?;
@@ -103,11 +102,12 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     let observer: Arc<dyn Observer> = Arc::<Hub>::clone(&watches);
     let machine = Machine::open(environment.clone(), store, checks, Some(observer), report)?;
     machine.with_state(|_, meta| watches.skipped(meta));
-    let room = Arc::new(Space::new(Arc::clone(&environment.clock), &config.data_dir));
-    let network = Peers::new(Arc::clone(&environment.net), directory.identity(), Arc::clone(&freshness), room);
-    let replay = Consensus::build(
+    let space = Arc::new(Space::new(Arc::clone(&environment.clock), &config.data_dir));
+    let network = Peers::new(Arc::clone(&environment.net), directory.identity(), Arc::clone(&freshness), space);
+    let replay = Consensus::recover(
         config.node.id,
-        (&config.cluster.name, timing(&config.cluster.raft)),
+        &config.cluster.name,
+        timing(&config.cluster.raft),
         random_seed(&environment),
         LogStore::new(log.clone()),
         machine.clone(),
@@ -115,14 +115,14 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
     );
     // The replay may wait for a worker of the store that has ended with a fault.
     let consensus = faults.unless_reported(replay).await?;
-    let asked = consensus.clone();
+    let raft = consensus.clone();
     let progress = machine.progress();
-    freshness.set_lead(move || asked.lead(|| progress.borrow().position));
+    freshness.set_lead(move || raft.lead(|| progress.borrow().position));
 
     let log_clock = Arc::new(LogClock::new(config.cluster.raft.election_max));
     let measures = Measures::begin(&environment);
     let clock = Arc::clone(&environment.clock);
-    let (proposer, packer) = Proposer::new(consensus.clone(), clock, (Arc::clone(&log_clock), Arc::clone(&measures)));
+    let (proposer, packer) = Proposer::new(consensus.clone(), clock, Arc::clone(&log_clock), Arc::clone(&measures));
     let shared = Arc::new(Shared {
         node_id: config.node.id,
         directory,
@@ -138,13 +138,13 @@ pub async fn start(parts: Parts, config: Config) -> Result<Running, Fault> {
         log_clock,
         measures,
         faults,
-        places,
+        disk_layout,
         divergence: Default::default(),
         membership: Default::default(),
         ids: Default::default(),
-        refusing: Default::default(),
+        write_refusal: Default::default(),
         elections: Elections { min: config.cluster.raft.election_min, max: config.cluster.raft.election_max },
-        configured: doctor::Configured::of(&config),
+        configured: doctor::DoctorConfig::new(&config),
         began_empty,
         stopping: false.into(),
         tasks: Mutex::default(),
@@ -176,31 +176,31 @@ async fn run_raft(node: &Node, config: &Config, formed: Formed) -> Result<(), Fa
 /// Opens the peer listener of a running node.
 async fn listen(node: &Node, calls: Routes, config: &Config) -> Result<PeerListener, Fault> {
     let (stop, closed) = watch::channel(false);
-    let served = peers::formed(node, calls, own_addresses(config), closed);
+    let (gate, routes) = peers::formed(node, calls, own_addresses(config), closed);
     let environment = &node.shared.environment;
     let faults = node.shared.faults.clone();
-    PeerListener::start(environment, &config.node.peer.to_string(), served, stop, faults).await
+    PeerListener::start(environment, &config.node.peer.to_string(), gate, routes, stop, faults).await
 }
 
 /// Gives the node's disk a reserve, which its writes may use when the disk is full.
 fn with_reserve(parts: Parts, config: &Config) -> (Parts, Arc<Reserve>) {
-    let file = config.data_dir.join(RESERVE);
+    let file = config.data_dir.join(RESERVE_FILE);
     let bytes = config.cluster.storage.reserve_bytes;
     let reserve = Arc::new(Reserve::new(parts.environment.disk, file, bytes));
     let environment = Environment { disk: Arc::<Reserve>::clone(&reserve), ..parts.environment };
     (Parts { environment, ..parts }, reserve)
 }
 
-/// The places in which space is measured. Fills up the reserve first, before anything else needs that space.
-fn places(config: &Config, log: &Log, held: Arc<Reserve>) -> disk_space::Places {
-    disk_space::refill(&held);
-    disk_space::Places {
-        held,
-        storage: config.data_dir.join(STORAGE),
-        log: config.data_dir.join(LOG),
+/// The directories and sizes by which disk space is measured. Fills up the reserve first, before anything else needs that space.
+fn disk_layout(config: &Config, log: &Log, reserve: Arc<Reserve>) -> disk_space::DiskLayout {
+    disk_space::refill(&reserve);
+    disk_space::DiskLayout {
+        reserve,
+        storage: config.data_dir.join(STORAGE_DIR),
+        log: config.data_dir.join(LOG_DIR),
         segment_bytes: log.segment_bytes(),
         keep_bytes: config.cluster.raft.keep_bytes,
-        reserve: config.cluster.storage.reserve_bytes,
+        reserve_bytes: config.cluster.storage.reserve_bytes,
     }
 }
 
@@ -227,7 +227,8 @@ fn timing(raft: &config::Raft) -> Timing {
 }
 
 /// Starts a worker whose fault, or unexpected end, stops the node.
-pub(crate) fn supervise(environment: &Environment, faults: &Faults, (name, worker, signal): NamedWorker) {
+pub(crate) fn supervise(environment: &Environment, faults: &Faults, named: NamedWorker) {
+    let (name, worker, signal) = named;
     let running = environment.executor.start(name, worker, signal);
     tokio::spawn(jobs::watch_worker(name, running, faults.clone()));
 }
@@ -243,7 +244,7 @@ async fn form(
     faults: &Faults,
 ) -> Result<Formed, Fault> {
     let empty = log.last().is_none() && log.purged().is_none() && log.vote().is_none();
-    if empty && storage::holds_data(environment, &config.data_dir.join(STORAGE))? {
+    if empty && meshstore_store::holds_data(environment, &config.data_dir.join(STORAGE_DIR))? {
         return Err(identity::lost_log(directory));
     }
     let nodes = addresses(config);
@@ -252,13 +253,13 @@ async fn form(
     let members = join_addresses(config);
     let joining = Joining { directory, net: &environment.net, members, own, learner: config.learner };
     if !empty {
-        joining.check_place().await?;
+        joining.check_same_cluster().await?;
         return form_cluster(directory, &environment.net, &nodes, empty).await;
     }
     let (stop, closed) = watch::channel(false);
-    let served = peers::unformed(environment, directory, freshness, own_addresses(config), closed);
+    let (gate, routes) = peers::unformed(environment, directory, freshness, own_addresses(config), closed);
     let address = config.node.peer.to_string();
-    let listener = PeerListener::start(environment, &address, served, stop, faults.clone()).await?;
+    let listener = PeerListener::start(environment, &address, gate, routes, stop, faults.clone()).await?;
     let formed = if config.join.is_empty() {
         form_cluster(directory, &environment.net, &nodes, empty).await
     } else {
@@ -290,11 +291,11 @@ pub(crate) fn addresses(config: &Config) -> BTreeMap<NodeId, identity::Address> 
 fn start_jobs(node: &Node, config: &Config) {
     let shared = &node.shared;
     let limit = config.cluster.raft.election_max * 2;
-    let ask = Arc::new(AskOverPeers { peers: Arc::clone(&shared.network), limit });
+    let ask = Arc::new(PeerReadIndexClient { peers: Arc::clone(&shared.network), limit });
     let consensus = shared.consensus.clone();
     let measures = Arc::clone(&shared.measures);
     let lease = LeaseReads::new(shared.machine.progress());
-    let confirm = Confirm::new(Arc::clone(&shared.network), shared.log.clone(), shared.machine.progress());
+    let confirm = QuorumCheck::new(Arc::clone(&shared.network), shared.log.clone(), shared.machine.progress());
     let rounds = Rounds { consensus, ask, confirm, lease: Arc::clone(&lease), limit, measures };
     let mut tasks = shared.tasks.lock().unwrap_or_else(PoisonError::into_inner);
     if config.cluster.raft.lease_reads {
@@ -302,25 +303,25 @@ fn start_jobs(node: &Node, config: &Config) {
     }
     tasks.push(tokio::spawn(shared.read_index.clone().run(rounds)));
     tasks.push(tokio::spawn(Arc::clone(&shared.watches).run()));
-    tasks.push(tokio::spawn(jobs::remember_start(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::mark_started(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::freeze(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::advance_snapshot(Arc::clone(shared))));
-    tasks.push(tokio::spawn(jobs::keep_clock(Arc::clone(shared))));
+    tasks.push(tokio::spawn(jobs::run_log_clock(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::expire(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::recognise(Arc::clone(shared), addresses(config))));
-    let storage = config.data_dir.join(STORAGE);
+    let storage = config.data_dir.join(STORAGE_DIR);
     tasks.push(tokio::spawn(divergence::compare(Arc::clone(shared))));
-    tasks.push(tokio::spawn(divergence::leave(Arc::clone(shared), storage)));
-    tasks.push(tokio::spawn(jobs::watch_lead(Arc::clone(shared))));
+    tasks.push(tokio::spawn(divergence::rebuild_if_diverged(Arc::clone(shared), storage)));
+    tasks.push(tokio::spawn(jobs::log_leader_changes(Arc::clone(shared))));
     tasks.push(tokio::spawn(jobs::watch_raft(Arc::clone(shared))));
     tasks.push(tokio::spawn(elections::watch_distance(Arc::clone(shared))));
-    tasks.push(tokio::spawn(disk_space::keep_room(Arc::clone(shared))));
+    tasks.push(tokio::spawn(disk_space::enforce_on_leader(Arc::clone(shared))));
     let nodes = addresses(config).into_iter().filter(|(id, _)| *id != shared.node_id).map(|(_, address)| address.peer);
-    let places = nodes.chain(join_addresses(config)).collect();
-    tasks.push(tokio::spawn(members::follow(node.clone())));
-    tasks.push(tokio::spawn(members::keep(node.clone())));
-    tasks.push(tokio::spawn(members::hear(node.clone())));
-    tasks.push(tokio::spawn(members::notice_removal(node.clone(), places)));
+    let peer_addresses = nodes.chain(join_addresses(config)).collect();
+    tasks.push(tokio::spawn(members::track_members(node.clone())));
+    tasks.push(tokio::spawn(members::run_reconciler(node.clone())));
+    tasks.push(tokio::spawn(members::poll_feature_levels(node.clone())));
+    tasks.push(tokio::spawn(members::notice_removal(node.clone(), peer_addresses)));
 }
 
 impl Running {
@@ -339,7 +340,7 @@ impl Running {
         shared.stopping.store(true, Ordering::Release);
         // The packer ends when all proposers are dropped and nothing is in flight.
         drop(shared.proposer.lock().unwrap_or_else(PoisonError::into_inner).take());
-        if tokio::time::timeout(FINISH, self.packer).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, self.packer).await.is_err() {
             tracing::warn!("some writes were still in flight when the node stopped");
         }
         let tasks = std::mem::take(&mut *shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
@@ -357,7 +358,7 @@ impl Running {
         shared.pages.clear();
         shared.consensus.shutdown().await;
         floor.abort();
-        shared.machine.rest();
+        shared.machine.stop_applying();
         shared.machine.store().close().await;
         shared.log.close().await?;
         // Explicitly, since somebody may still have a handle on this node. Its calls are refused.

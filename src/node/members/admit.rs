@@ -17,7 +17,7 @@ use meshstore_raft::{
     consensus::Leadership,
     network::{
         identity::{from_hex, hex},
-        peers::{Client, said},
+        peers::{Client, status_text},
     },
     peer::{Admission, Joined, Newcomer},
     types::Member,
@@ -26,14 +26,14 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use super::{
-    Node, OWN_DEADLINE, Record, Wish,
-    change::{address, goes_on},
+    INTERNAL_TIMEOUT, Node, Record, Target,
+    change::{address, as_unknown_outcome},
     check_answer,
-    rules::{self, Admitted},
+    rules::{self, AdmissionState},
 };
 
 /// A request to let a node in.
-pub(super) struct Entry {
+pub(super) struct AdmitRequest {
     pub(super) newcomer: Newcomer,
     /// The request's number; 0 if it has none.
     pub(super) request: u128,
@@ -51,17 +51,17 @@ impl Admission for Node {
             if let Leadership::Other { member, .. } = self.leadership() {
                 return Ok(Joined::AskAt(member.peer_address));
             }
-            let newcomer = checked(newcomer)?;
+            let newcomer = validate(newcomer)?;
             let by = format!("node {}", newcomer.node);
             let node = self.clone();
             // In a task of its own, since whoever asked may be gone before it is done.
-            let entering = tokio::spawn(async move {
-                let _changing = node.begin_change(Instant::now() + OWN_DEADLINE).await?;
+            let task = tokio::spawn(async move {
+                let _guard = node.lock_membership(Instant::now() + INTERNAL_TIMEOUT).await?;
                 node.check_leads()?;
-                node.enter(Entry { newcomer, request: 0, by, invite: None }).await
+                node.admit(AdmitRequest { newcomer, request: 0, by, invite: None }).await
             });
             let stopped = |_| Error::Unknown("the node stopped before it answered".into());
-            entering.await.map_err(stopped)??;
+            task.await.map_err(stopped)??;
             self.shared.cluster().map(Joined::Cluster).ok_or_else(no_cluster)
         })
     }
@@ -69,36 +69,36 @@ impl Admission for Node {
 
 impl Node {
     /// Makes a node a member, or completes that. The caller holds the lock for changes of the membership.
-    pub(super) async fn enter(&self, entry: Entry) -> Result<Admitted> {
-        let Entry { newcomer, request, by, invite } = entry;
+    pub(super) async fn admit(&self, admission: AdmitRequest) -> Result<AdmissionState> {
+        let AdmitRequest { newcomer, request, by, invite } = admission;
         let cluster = self.shared.cluster().ok_or_else(no_cluster)?;
         let members = self.shared.consensus.members();
         let records = self.records()?;
         let admitted = rules::admit(&newcomer, &members, &records)?;
         let Newcomer { node, member, learner, .. } = newcomer;
-        if admitted == Admitted::Member {
+        if admitted == AdmissionState::Member {
             return Ok(admitted);
         }
-        if admitted == Admitted::New {
+        if admitted == AdmissionState::New {
             if invite.is_none() {
-                self.check_reached(node, &member).await?;
+                self.check_reachable(node, &member).await?;
             }
-            let wish = if learner { Wish::Learner } else { Wish::Voter };
-            let record = Record { cluster, member: member.clone(), wish, request, by: by.clone() };
+            let target = if learner { Target::Learner } else { Target::Voter };
+            let record = Record { cluster, member: member.clone(), target, request, by: by.clone() };
             self.write_record(node, records.get(&node), record).await?;
             tracing::info!(node, by, address = member.peer_address, learner, "adding a node");
         }
         if let Some(channel) = invite {
-            self.adopt((node, &member), channel, cluster).await.map_err(goes_on)?;
+            self.adopt(node, &member, channel, cluster).await.map_err(as_unknown_outcome)?;
         }
-        self.shared.consensus.add_learner(node, member).await.map_err(goes_on)?;
+        self.shared.consensus.add_learner(node, member).await.map_err(as_unknown_outcome)?;
         Ok(admitted)
     }
 
     /// Checks that the address that a node gives for itself leads to that very node, and that it knows all features in use.
     ///
     /// Errors: `Refused` if not; `Unavailable` if nobody answers there now: the node is let in once somebody does.
-    async fn check_reached(&self, node: u64, member: &Member) -> Result<()> {
+    async fn check_reachable(&self, node: u64, member: &Member) -> Result<()> {
         let address = &member.peer_address;
         let unreached = |problem: String| {
             format!(
@@ -106,9 +106,9 @@ impl Node {
                  the other nodes can reach"
             )
         };
-        let asked = self.ask_at(address).await;
-        let silent = |problem| Error::Unavailable { reason: unreached(problem), leader: None };
-        let (answer, _) = asked.map_err(silent)?;
+        let response = self.identify_at(address).await;
+        let unavailable = |problem| Error::Unavailable { reason: unreached(problem), leader: None };
+        let (answer, _) = response.map_err(unavailable)?;
         check_answer(&answer, node, member.directory).map_err(|problem| Error::Refused(unreached(problem)))?;
         self.check_features(node, &answer)
     }
@@ -117,31 +117,36 @@ impl Node {
     pub(super) async fn invite(&self, node: u64, member: &Member) -> Result<()> {
         let cluster = self.shared.cluster().ok_or_else(no_cluster)?;
         let channel = net::channel(&self.shared.environment.net, &member.peer_address, &ChannelOptions::default());
-        let channel = channel.map_err(|error| silent(node, &error.to_string()))?;
-        self.adopt((node, member), channel, cluster).await
+        let channel = channel.map_err(|error| unavailable(node, &error.to_string()))?;
+        self.adopt(node, member, channel, cluster).await
     }
 
-    async fn adopt(&self, (node, member): (u64, &Member), channel: Channel, cluster: u128) -> Result<()> {
+    async fn adopt(&self, node: u64, member: &Member, channel: Channel, cluster: u128) -> Result<()> {
         let introduction = self.shared.directory.identity().introduce(node, Some(member.directory));
         let mut client: Client = PeerClient::with_interceptor(channel, introduction);
         let request = AdoptRequest { cluster: hex(cluster), initialiser: self.id() };
-        match tokio::time::timeout(super::QUESTION, client.adopt(request)).await {
+        match tokio::time::timeout(super::RPC_TIMEOUT, client.adopt(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
                 Err(Error::Refused(format!("node {node} cannot be added: {}", status.message())))
             }
             Ok(Err(status)) => match error_from_status(&status) {
-                Error::Unavailable { .. } | Error::Unknown(_) => Err(silent(node, &said(&status))),
+                Error::Unavailable { .. } | Error::Unknown(_) => Err(unavailable(node, &status_text(&status))),
                 other => Err(other),
             },
-            Err(_) => Err(silent(node, "it does not answer")),
+            Err(_) => Err(unavailable(node, "it does not answer")),
         }
     }
 
     /// The node that waits at an address to become node `node`. Errors: `Refused`, with what is there instead.
-    pub(super) async fn who_waits(&self, node: u64, peer_address: &str, learner: bool) -> Result<(Newcomer, Channel)> {
+    pub(super) async fn identify_newcomer(
+        &self,
+        node: u64,
+        peer_address: &str,
+        learner: bool,
+    ) -> Result<(Newcomer, Channel)> {
         let refused = |text: String| Error::Refused(format!("node {node} cannot be added: {text}"));
-        let (answer, channel) = self.ask_at(peer_address).await.map_err(|problem| {
+        let (answer, channel) = self.identify_at(peer_address).await.map_err(|problem| {
             refused(format!(
                 "the node at {peer_address} {problem}; start the node there first, with an empty directory"
             ))
@@ -166,7 +171,7 @@ impl Node {
 }
 
 /// Checks a newcomer's addresses. Errors: `InvalidArgument`.
-fn checked(newcomer: Newcomer) -> Result<Newcomer> {
+fn validate(newcomer: Newcomer) -> Result<Newcomer> {
     let Newcomer { node, member, learner, process } = newcomer;
     let member = Member {
         peer_address: address("peer_address", &member.peer_address)?,
@@ -176,7 +181,7 @@ fn checked(newcomer: Newcomer) -> Result<Newcomer> {
     Ok(Newcomer { node, member, learner, process })
 }
 
-fn silent(node: u64, why: &str) -> Error {
+fn unavailable(node: u64, why: &str) -> Error {
     let reason = format!("node {node} could not be told that it was added: {why}");
     Error::Unavailable { reason, leader: None }
 }

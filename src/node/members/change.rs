@@ -14,21 +14,21 @@ use meshstore_raft::{
 use tokio::time::Instant;
 
 use super::{
-    Node, Wish,
-    admit::Entry,
-    record::{Found, Record},
-    rules::{self, Admitted, Step},
+    Node, Target,
+    admit::AdmitRequest,
+    record::{Record, VersionedRecord},
+    rules::{self, AdmissionState, Step},
 };
 use crate::Permit;
 
-/// Who asks for a change, until when.
+/// The caller, request number and deadline of a membership change.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct ChangeContext {
     /// The principal.
     pub by: String,
     /// The request's number, which is the same when the request is repeated; 0 if it has none.
     pub request: u128,
-    /// Until when an answer is of use.
+    /// When the caller stops waiting for the response.
     pub deadline: Instant,
     /// The permission that it needs; `None` if it needs none.
     pub permit: Option<Arc<dyn Permit>>,
@@ -53,20 +53,26 @@ impl Node {
     ///
     /// Errors, here and of the methods below: `InvalidArgument`; `NotFound` if there is no such member; `Refused` with the
     /// reason; `Unavailable` (nothing was changed); `Unknown`, `DeadlineExceeded` (the change may be made, now or later).
-    pub async fn add_member(&self, asked: Asked, id: NodeId, peer_address: &str, learner: bool) -> Result<()> {
+    pub async fn add_member(
+        &self,
+        context: ChangeContext,
+        id: NodeId,
+        peer_address: &str,
+        learner: bool,
+    ) -> Result<()> {
         let peer_address = address("peer_address", peer_address)?;
-        self.change(asked, move |node, asked| async move {
-            if let Some(done) = node.earlier(id, &asked, |wish| wish != Wish::Removed)? {
+        self.change(context, move |node, context| async move {
+            if let Some(done) = node.replayed_result(id, &context, |target| target != Target::Removed)? {
                 return done;
             }
             if node.shared.consensus.members().all.contains_key(&id) {
                 return Err(Error::Refused(format!("node {id} is a member already")));
             }
-            let (newcomer, channel) = node.who_waits(id, &peer_address, learner).await?;
-            let entry = Entry { newcomer, request: asked.request, by: asked.by, invite: Some(channel) };
-            match node.enter(entry).await? {
-                Admitted::Member => Err(Error::Refused(format!("node {id} is a member already"))),
-                Admitted::New | Admitted::Begun => Ok(()),
+            let (newcomer, channel) = node.identify_newcomer(id, &peer_address, learner).await?;
+            let admission = AdmitRequest { newcomer, request: context.request, by: context.by, invite: Some(channel) };
+            match node.admit(admission).await? {
+                AdmissionState::Member => Err(Error::Refused(format!("node {id} is a member already"))),
+                AdmissionState::New | AdmissionState::Begun => Ok(()),
             }
         })
         .await
@@ -75,18 +81,18 @@ impl Node {
     /// The id of the node at an address. Errors: `InvalidArgument`; `Refused` if none answers there.
     pub async fn id_at(&self, peer_address: &str) -> Result<NodeId> {
         let peer_address = address("peer_address", peer_address)?;
-        let how = "start the new node first, with `meshstore serve --node ID --peer ADDRESS ...`";
-        let silent = |why| Error::Refused(format!("no node waits at {peer_address} ({why}); {how}"));
-        Ok(self.ask_at(&peer_address).await.map_err(silent)?.0.node_id)
+        let advice = "start the new node first, with `meshstore serve --node ID --peer ADDRESS ...`";
+        let silent = |why| Error::Refused(format!("no node waits at {peer_address} ({why}); {advice}"));
+        Ok(self.identify_at(&peer_address).await.map_err(silent)?.0.node_id)
     }
 
     /// Removes a member for good.
-    pub async fn remove_member(&self, asked: Asked, id: NodeId) -> Result<()> {
-        self.change(asked, move |node, asked| async move {
-            if let Some(done) = node.earlier(id, &asked, |wish| wish == Wish::Removed)? {
+    pub async fn remove_member(&self, context: ChangeContext, id: NodeId) -> Result<()> {
+        self.change(context, move |node, context| async move {
+            if let Some(done) = node.replayed_result(id, &context, |target| target == Target::Removed)? {
                 return done;
             }
-            let members = node.settled()?;
+            let members = node.stable_members()?;
             let records = node.records()?;
             let found = records.get(&id);
             rules::check_removal(id, &members, found.map(|found| &found.record))?;
@@ -95,38 +101,38 @@ impl Node {
                 return Err(node.hand_over_to_be_removed(&members).await);
             }
             let known = members.all.get(&id).or(found.map(|found| &found.record.member));
-            let member = known.cloned().ok_or_else(|| rules::unknown(id))?;
-            node.wish(id, member, found, Wish::Removed, asked).await?;
+            let member = known.cloned().ok_or_else(|| rules::not_found(id))?;
+            node.set_target(id, member, found, Target::Removed, context).await?;
             tracing::info!(node = id, "removing a member");
-            node.take(&members, &Step::Remove(id)).await.map_err(goes_on)
+            node.execute_step(&members, &Step::Remove(id)).await.map_err(as_unknown_outcome)
         })
         .await
     }
 
     /// Makes a learner that has caught up a voter. Does nothing if it votes already.
-    pub async fn promote_member(&self, asked: Asked, id: NodeId) -> Result<()> {
-        self.change(asked, move |node, asked| async move {
-            let members = node.settled()?;
+    pub async fn promote_member(&self, context: ChangeContext, id: NodeId) -> Result<()> {
+        self.change(context, move |node, context| async move {
+            let members = node.stable_members()?;
             let records = node.records()?;
-            let member = members.all.get(&id).cloned().ok_or_else(|| rules::unknown(id))?;
+            let member = members.all.get(&id).cloned().ok_or_else(|| rules::not_found(id))?;
             if members.voters.contains(&id) {
                 return Ok(());
             }
             let found = records.get(&id);
-            if found.is_some_and(|found| found.record.wish == Wish::Removed) {
+            if found.is_some_and(|found| found.record.target == Target::Removed) {
                 return Err(Error::Refused(format!("node {id} is being removed")));
             }
             let (matched, last) = node.matched();
             rules::check_caught_up(id, matched.get(&id).copied(), last)?;
             node.check_quorum(&members, &Step::Promote(id)).await?;
-            node.wish(id, member, found, Wish::Voter, asked).await?;
-            node.take(&members, &Step::Promote(id)).await.map_err(goes_on)
+            node.set_target(id, member, found, Target::Voter, context).await?;
+            node.execute_step(&members, &Step::Promote(id)).await.map_err(as_unknown_outcome)
         })
         .await
     }
 
     /// Changes the addresses of a member. It must already be reached at a new peer address.
-    pub async fn update_member(&self, asked: Asked, id: NodeId, to: NewAddresses) -> Result<()> {
+    pub async fn update_member(&self, context: ChangeContext, id: NodeId, to: NewAddresses) -> Result<()> {
         if to == NewAddresses::default() {
             return Err(Error::invalid(
                 "peer_address",
@@ -136,10 +142,10 @@ impl Node {
         }
         let peer = to.peer.map(|text| address("peer_address", &text)).transpose()?;
         let client = to.client.map(|text| address("client_address", &text)).transpose()?;
-        self.change(asked, move |node, asked| async move {
-            let members = node.settled()?;
+        self.change(context, move |node, context| async move {
+            let members = node.stable_members()?;
             let records = node.records()?;
-            let before = members.all.get(&id).cloned().ok_or_else(|| rules::unknown(id))?;
+            let before = members.all.get(&id).cloned().ok_or_else(|| rules::not_found(id))?;
             let member = Member {
                 peer_address: peer.unwrap_or_else(|| before.peer_address.clone()),
                 client_address: client.unwrap_or_else(|| before.client_address.clone()),
@@ -150,10 +156,10 @@ impl Node {
             }
             rules::check_addresses(id, &member, &members, &records)?;
             if member.peer_address != before.peer_address {
-                node.check_there(id, &member).await?;
-                node.check_left(id, &before, &member).await?;
+                node.check_new_address(id, &member).await?;
+                node.check_old_address_vacated(id, &before, &member).await?;
             }
-            tracing::info!(node = id, by = asked.by, ?before, now = ?member, "changing the address of a member");
+            tracing::info!(node = id, by = context.by, ?before, now = ?member, "changing the address of a member");
             node.replace_address(id, &members, member).await
         })
         .await
@@ -161,18 +167,18 @@ impl Node {
 
     /// Hands the lead to another voter; 0: the one with the most complete log, of those that answer. Does nothing if that
     /// node leads already.
-    pub async fn transfer_leadership(&self, asked: Asked, id: NodeId) -> Result<()> {
-        self.change(asked, move |node, _| async move {
-            let members = node.settled()?;
+    pub async fn transfer_leadership(&self, context: ChangeContext, id: NodeId) -> Result<()> {
+        self.change(context, move |node, _| async move {
+            let members = node.stable_members()?;
             if id == node.id() {
                 return Ok(());
             }
             if id != 0 && !members.voters.contains(&id) {
                 let learner =
                     || Error::Refused(format!("node {id} is a learner: it cannot become leader before it is a voter"));
-                return Err(if members.all.contains_key(&id) { learner() } else { rules::unknown(id) });
+                return Err(if members.all.contains_key(&id) { learner() } else { rules::not_found(id) });
             }
-            let answering = node.answering(&members, None).await;
+            let answering = node.reachable_voters(&members, None).await;
             if id != 0 && !answering.contains(&id) {
                 return Err(Error::Refused(format!("node {id} does not answer, so it cannot become leader")));
             }
@@ -186,36 +192,40 @@ impl Node {
             };
             tracing::info!(to, "handing over the lead, as requested");
             node.shared.consensus.hand_over(to).await;
-            // Whoever asked is told who leads.
+            // Wait for the new leader, so that the response can name it.
             node.shared.consensus.leader_known().await;
-            let has_it = match node.leadership() {
+            let current_leader = match node.leadership() {
                 Leadership::Other { id: other, .. } if id == 0 || other == id => return Ok(()),
                 Leadership::Other { id: other, .. } => format!("node {other} is leader"),
                 Leadership::Me { .. } => format!("node {own} is still leader"),
                 Leadership::Unknown => "an election may be under way".into(),
             };
-            let reason = format!("node {to} did not become leader in time; {has_it}");
+            let reason = format!("node {to} did not become leader in time; {current_leader}");
             Err(Error::Unavailable { reason, leader: None })
         })
         .await
     }
 
     /// Makes a change, and completes it even if the caller gives up before.
-    async fn change<F>(&self, asked: Asked, work: impl FnOnce(Self, Asked) -> F + Send + 'static) -> Result<()>
+    async fn change<F>(
+        &self,
+        context: ChangeContext,
+        work: impl FnOnce(Self, ChangeContext) -> F + Send + 'static,
+    ) -> Result<()>
     where
         F: Future<Output = Result<()>> + Send,
     {
         let node = self.clone();
-        let deadline = asked.deadline;
+        let deadline = context.deadline;
         self.check_leads()?;
-        let changing = self.begin_change(deadline).await?;
+        let guard = self.lock_membership(deadline).await?;
         // In the meantime it may have lost the lead, and the caller the permission.
         self.check_leads()?;
-        asked.permit.as_ref().map_or(Ok(()), |permit| permit.check().map(drop))?;
+        context.permit.as_ref().map_or(Ok(()), |permit| permit.check().map(drop))?;
         let budget = deadline.saturating_duration_since(Instant::now());
         let done = tokio::spawn(async move {
-            let _changing = changing;
-            work(node, asked).await
+            let _guard = guard;
+            work(node, context).await
         });
         match tokio::time::timeout_at(deadline, done).await {
             Ok(Ok(done)) => done,
@@ -229,19 +239,25 @@ impl Node {
     }
 
     /// The earlier answer, if the same request was made before and is done, or is being completed; `None` if it is new.
-    fn earlier(&self, id: NodeId, asked: &Asked, wanted: impl FnOnce(Wish) -> bool) -> Result<Option<Result<()>>> {
+    fn replayed_result(
+        &self,
+        id: NodeId,
+        context: &ChangeContext,
+        is_target: impl FnOnce(Target) -> bool,
+    ) -> Result<Option<Result<()>>> {
         let records = self.records()?;
-        let Some(found) = records.get(&id).filter(|found| asked.request != 0 && found.record.request == asked.request)
+        let Some(found) =
+            records.get(&id).filter(|found| context.request != 0 && found.record.request == context.request)
         else {
             return Ok(None);
         };
         let member = self.shared.consensus.members().all.contains_key(&id);
-        let done = wanted(found.record.wish) && member == (found.record.wish != Wish::Removed);
+        let done = is_target(found.record.target) && member == (found.record.target != Target::Removed);
         Ok(done.then_some(Ok(())))
     }
 
     /// The members. Errors: `Unavailable` while a change of them is half done.
-    pub(super) fn settled(&self) -> Result<Members> {
+    pub(super) fn stable_members(&self) -> Result<Members> {
         let members = self.shared.consensus.members();
         if !members.joint {
             return Ok(members);
@@ -250,13 +266,20 @@ impl Node {
         Err(Error::Unavailable { reason, leader: None })
     }
 
-    /// Writes what is wanted of a member, unless the record says that already.
-    async fn wish(&self, id: NodeId, member: Member, found: Option<&Found>, wish: Wish, asked: Asked) -> Result<()> {
-        if found.is_some_and(|found| found.record.wish == wish) {
+    /// Writes a member's target state, unless its record already has it.
+    async fn set_target(
+        &self,
+        id: NodeId,
+        member: Member,
+        found: Option<&VersionedRecord>,
+        target: Target,
+        context: ChangeContext,
+    ) -> Result<()> {
+        if found.is_some_and(|found| found.record.target == target) {
             return Ok(());
         }
         let cluster = self.shared.cluster().unwrap_or_default();
-        let record = Record { cluster, member, wish, request: asked.request, by: asked.by };
+        let record = Record { cluster, member, target, request: context.request, by: context.by };
         self.write_record(id, found, record).await.map(drop)
     }
 
@@ -267,12 +290,12 @@ impl Node {
             Step::Promote(node) => (format!("making node {node} a voter"), *node),
             _ => return Ok(()),
         };
-        let answering = self.answering(members, Some(node)).await;
+        let answering = self.reachable_voters(members, Some(node)).await;
         rules::check_quorum(&change, &rules::voters_after(members, step), &answering)
     }
 
     /// Makes a change of the membership.
-    pub(super) async fn take(&self, members: &Members, step: &Step) -> Result<()> {
+    pub(super) async fn execute_step(&self, members: &Members, step: &Step) -> Result<()> {
         let consensus = &self.shared.consensus;
         match step {
             Step::Settle => consensus.settle().await,
@@ -287,7 +310,7 @@ impl Node {
     /// Hands the lead of this node to another voter, which then removes this one. Returns what the caller is told.
     pub(super) async fn hand_over_to_be_removed(&self, members: &Members) -> Error {
         let own = self.id();
-        let answering = self.answering(members, None).await;
+        let answering = self.reachable_voters(members, None).await;
         let to = self.shared.consensus.voter_to_lead(|id| id != own && answering.contains(&id)).await;
         if let Some(to) = to {
             tracing::info!(to, "handing over the lead before being removed");
@@ -311,8 +334,8 @@ impl Node {
     }
 }
 
-/// The error of a change whose record is written: it is not lost, since whoever leads completes it.
-pub(super) fn goes_on(error: Error) -> Error {
+/// Turns `Unavailable` into `Unknown`, for a change whose record is already written: any leader will complete it.
+pub(super) fn as_unknown_outcome(error: Error) -> Error {
     match error {
         Error::Unavailable { reason, .. } => {
             Error::Unknown(format!("{reason}; the request is recorded, and the leader will complete it"))

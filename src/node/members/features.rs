@@ -7,8 +7,9 @@
 //! need no guard for it. A program that knows less can neither join nor start on such data, and one that lags behind stops
 //! when its log or a snapshot tells it of the level.
 //!
-//! While a member is down its last answer counts ([`hear`]). Every node asks the others early, so that the first use of a
-//! feature needs only a majority, as any write. If that member comes back with an older program, it does not start.
+//! While a member is down, its last answer counts ([`poll_feature_levels`]). Every node asks the others early, so that the
+//! first use of a feature needs only a majority, as any write. If that member comes back with an older program, it does not
+//! start.
 //!
 //! *Why a level is raised only when it is first needed*, not as soon as possible: a cluster that uses nothing new can go back
 //! to its old program. The level that sessions would raise unasked waits for the operator, unless the cluster is new
@@ -35,16 +36,16 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Node, Wish, record};
-use crate::OWN;
+use super::{Node, Target, record};
+use crate::NODE_PRINCIPAL;
 
-/// How often members are asked that have not yet said that they know everything that this program does. A timer, since nobody
-/// tells that one is back, or upgraded.
-const HEAR: Duration = Duration::from_secs(1);
+/// How often members are polled that have not yet reported this program's feature level. Restarts and upgrades cause no event.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The record of a level that was reached. Frozen (kind `FeatureLevel`, version 1).
 #[derive(Serialize, Deserialize)]
-struct Reached {
+#[serde(rename = "Reached")]
+struct LevelRecord {
     /// The version of the program of the leader that wrote this.
     by_version: String,
 }
@@ -57,13 +58,13 @@ fn level_of(view: &View) -> Result<u32> {
         .ok_or_else(|| view.fault(Fault::damage(format!("{last} is not the key of a feature level"))))
 }
 
-/// The level that a member knows, by its answer.
-fn known(answer: &IdentifyResponse) -> u32 {
+/// The highest feature level that a member supports.
+fn supported_level(answer: &IdentifyResponse) -> u32 {
     answer.feature_level.max(1)
 }
 
 /// Which members keep a level from being reached, by their answers; `None`: nobody does. Errors: some did not answer.
-fn behind<'a>(
+fn outdated_members<'a>(
     level: u32,
     answers: impl Iterator<Item = (&'a NodeId, &'a Result<IdentifyResponse, String>)>,
 ) -> Result<Option<String>, String> {
@@ -71,8 +72,8 @@ fn behind<'a>(
     let mut silent = Vec::new();
     for (id, answer) in answers {
         match answer {
-            Ok(answer) if known(answer) < level => {
-                older.push(format!("node {id} runs meshstore {} (level {})", answer.version, known(answer)));
+            Ok(answer) if supported_level(answer) < level => {
+                older.push(format!("node {id} runs meshstore {} (level {})", answer.version, supported_level(answer)));
             }
             Ok(_) => {}
             Err(problem) => silent.push(format!("node {id} {problem}")),
@@ -96,31 +97,31 @@ fn unreadable(error: Error) -> Fault {
 
 /// Asks the other members for their levels, and remembers the answers, until all of them know everything that this program
 /// does.
-pub(crate) async fn hear(node: Node) {
-    let mut awaited = false;
+pub(crate) async fn poll_feature_levels(node: Node) {
+    let mut was_waiting = false;
     loop {
         let mut others = node.shared.consensus.members().all;
-        others.retain(|id, member| *id != node.id() && !node.has_said(member, features::LEVEL));
-        if awaited && others.is_empty() {
+        others.retain(|id, member| *id != node.id() && !node.has_reported_level(member, features::LEVEL));
+        if was_waiting && others.is_empty() {
             tracing::info!(level = features::LEVEL, "every member supports the features of this program");
         }
-        awaited = !others.is_empty();
-        node.ask_members(&others).await;
-        tokio::time::sleep(HEAR).await;
+        was_waiting = !others.is_empty();
+        node.identify_members(&others).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 impl Node {
     /// Whether a member has said that it knows a level.
-    fn has_said(&self, member: &Member, level: u32) -> bool {
-        let said = self.shared.membership.said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.get(&member.directory).is_some_and(|known| *known >= level)
+    fn has_reported_level(&self, member: &Member, level: u32) -> bool {
+        let reported_levels = self.shared.membership.reported_levels.lock().unwrap_or_else(PoisonError::into_inner);
+        reported_levels.get(&member.directory).is_some_and(|known| *known >= level)
     }
 
-    /// Remembers a member's answer for [`Node::has_said`].
-    pub(super) fn remember(&self, member: &Member, answer: &IdentifyResponse) {
-        let mut said = self.shared.membership.said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.insert(member.directory, known(answer));
+    /// Remembers a member's answer for [`Node::has_reported_level`].
+    pub(super) fn record_reported_level(&self, member: &Member, answer: &IdentifyResponse) {
+        let mut reported_levels = self.shared.membership.reported_levels.lock().unwrap_or_else(PoisonError::into_inner);
+        reported_levels.insert(member.directory, supported_level(answer));
     }
 
     /// The level that the cluster has reached, as far as that is applied here.
@@ -136,45 +137,46 @@ impl Node {
 
     /// Whether a level is reached, so that every member can read what needs it.
     pub fn has_reached(&self, level: u32) -> bool {
-        let seen = &self.shared.membership.level;
-        if seen.load(Ordering::Relaxed) < level
+        let cached_level = &self.shared.membership.level;
+        if cached_level.load(Ordering::Relaxed) < level
             && let Ok(reached) = self.feature_level()
         {
-            seen.fetch_max(reached, Ordering::Relaxed);
+            cached_level.fetch_max(reached, Ordering::Relaxed);
         }
-        seen.load(Ordering::Relaxed) >= level
+        cached_level.load(Ordering::Relaxed) >= level
     }
 
     /// Makes sure that a level is reached, before anything is proposed that needs it.
     ///
     /// Errors: `Refused` with the members that do not know it; `Unavailable` while that is not known of all of them.
     pub async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        let seen = &self.shared.membership.level;
-        if seen.load(Ordering::Relaxed) >= level {
+        let cached_level = &self.shared.membership.level;
+        if cached_level.load(Ordering::Relaxed) >= level {
             return Ok(());
         }
         let reached = self.feature_level()?;
-        seen.fetch_max(reached, Ordering::Relaxed);
+        cached_level.fetch_max(reached, Ordering::Relaxed);
         if reached >= level {
             return Ok(());
         }
         self.check_leads()?;
-        let _changing = self.begin_change(deadline).await?;
+        let _guard = self.lock_membership(deadline).await?;
         self.check_leads()?;
         let view = self.view(None, None)?;
         if level_of(&view)? >= level {
             return Ok(());
         }
         // Including the nodes that are about to become members.
-        let wanted = self.records()?.into_iter().filter(|(_, found)| found.record.wish != Wish::Removed);
+        let wanted = self.records()?.into_iter().filter(|(_, found)| found.record.target != Target::Removed);
         let mut others: BTreeMap<_, _> = wanted.map(|(id, found)| (id, found.record.member)).collect();
-        others.extend(self.settled()?.all);
+        others.extend(self.stable_members()?.all);
         others.remove(&self.id());
-        let mut answers = self.ask_members(&others).await;
-        let has_said = |id: &NodeId| others.get(id).is_some_and(|member| self.has_said(member, level));
-        answers.retain(|id, answer| answer.is_ok() || !has_said(id));
-        match behind(level, answers.iter()) {
-            Ok(None) => self.reach(level, view.revision()).await,
+        let mut answers = self.identify_members(&others).await;
+        let has_reported_level =
+            |id: &NodeId| others.get(id).is_some_and(|member| self.has_reported_level(member, level));
+        answers.retain(|id, answer| answer.is_ok() || !has_reported_level(id));
+        match outdated_members(level, answers.iter()) {
+            Ok(None) => self.record_level(level, view.revision()).await,
             Ok(Some(older)) => Err(Error::Refused(format!(
                 "{} cannot be used until every member supports feature level {level}: {older}; upgrade it, or remove it",
                 brought(level)
@@ -202,7 +204,7 @@ impl Node {
     /// Raises the level if every member has said that it knows it. For features that can wait.
     pub async fn reach_if_known(&self, level: u32, deadline: Instant) {
         let others = self.shared.consensus.members().all;
-        let known = || others.iter().all(|(id, member)| *id == self.id() || self.has_said(member, level));
+        let known = || others.iter().all(|(id, member)| *id == self.id() || self.has_reported_level(member, level));
         if self.has_reached(level) || !known() {
             return;
         }
@@ -212,16 +214,16 @@ impl Node {
     }
 
     /// Records that a level is reached, unless the records of the members have changed since a revision.
-    async fn reach(&self, level: u32, since: u64) -> Result<()> {
+    async fn record_level(&self, level: u32, since: u64) -> Result<()> {
         let unchanged = Compare::Scope {
             scope: record::SCOPE,
             field: ScopeField::LastRevision,
             relation: Relation::LessOrEqual,
             to: since,
         };
-        let reached = Reached { by_version: env!("CARGO_PKG_VERSION").into() };
+        let reached = LevelRecord { by_version: env!("CARGO_PKG_VERSION").into() };
         let value = codec::encode(Kind::FeatureLevel, &reached);
-        if self.put_if(unchanged, features::key(level), value, OWN.into()).await?.is_none() {
+        if self.put_if(unchanged, features::key(level), value, NODE_PRINCIPAL.into()).await?.is_none() {
             let reason = "the members of the cluster have just changed".into();
             return Err(Error::Unavailable { reason, leader: None });
         }
@@ -232,13 +234,13 @@ impl Node {
     /// Checks that a new node can read what the cluster may have written. Errors: `Refused`.
     pub(super) fn check_features(&self, node: NodeId, answer: &IdentifyResponse) -> Result<()> {
         let level = self.feature_level()?;
-        if known(answer) >= level {
+        if supported_level(answer) >= level {
             return Ok(());
         }
         Err(Error::Refused(format!(
             "node {node} runs meshstore {} (feature level {}), and the cluster has reached level {level}: upgrade it",
             answer.version,
-            known(answer)
+            supported_level(answer)
         )))
     }
 }
@@ -254,19 +256,19 @@ mod tests {
     #[test]
     fn who_knows_less_is_named() {
         let silent = || Err::<IdentifyResponse, _>("does not answer".to_owned());
-        let told = |answers: &[(NodeId, Result<IdentifyResponse, String>)]| {
-            behind(2, answers.iter().map(|(id, answer)| (id, answer)))
+        let outdated = |answers: &[(NodeId, Result<IdentifyResponse, String>)]| {
+            outdated_members(2, answers.iter().map(|(id, answer)| (id, answer)))
         };
-        assert_eq!(told(&[]), Ok(None));
-        assert_eq!(told(&[(2, answer("0.2.0", 2)), (3, answer("0.3.0", 3))]), Ok(None));
+        assert_eq!(outdated(&[]), Ok(None));
+        assert_eq!(outdated(&[(2, answer("0.2.0", 2)), (3, answer("0.3.0", 3))]), Ok(None));
         let older = "node 2 runs meshstore 0.1.0 (level 1), node 4 runs meshstore  (level 1)".to_owned();
-        assert_eq!(told(&[(2, answer("0.1.0", 1)), (3, silent()), (4, answer("", 0))]), Ok(Some(older)));
-        assert_eq!(told(&[(2, silent()), (3, answer("0.2.0", 2))]), Err("node 2 does not answer".into()));
+        assert_eq!(outdated(&[(2, answer("0.1.0", 1)), (3, silent()), (4, answer("", 0))]), Ok(Some(older)));
+        assert_eq!(outdated(&[(2, silent()), (3, answer("0.2.0", 2))]), Err("node 2 does not answer".into()));
     }
 
     #[test]
     fn a_record_has_exactly_these_bytes() {
-        let sealed = codec::encode(Kind::FeatureLevel, &Reached { by_version: "0.1".into() });
+        let sealed = codec::encode(Kind::FeatureLevel, &LevelRecord { by_version: "0.1".into() });
         assert_eq!(sealed[..9], [0x4D, 0x53, 41, 1, 0, 4, 0, 0, 0]);
         assert_eq!(sealed[13..], [3, b'0', b'.', b'1']);
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use meshstore_api::error::Result;
 use meshstore_raft::types::NodeId;
 
-use super::{Node, Wish};
+use super::{Node, Target};
 use crate::MemberStatus;
 
 /// Who belongs to the cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Listed {
+pub struct MemberList {
     /// The members, and nodes that are about to become some, by id.
     pub members: Vec<ListedMember>,
     /// Nodes that were removed, by id.
@@ -26,7 +26,7 @@ pub struct Listed {
 /// A member.
 #[derive(Clone, Debug)]
 pub struct ListedMember {
-    /// What the status says of it.
+    /// Its addresses, role and replication progress.
     pub status: MemberStatus,
     /// Whether it is a learner that becomes a voter as soon as it has caught up.
     pub to_be_voter: bool,
@@ -61,22 +61,22 @@ impl Node {
             return known;
         }
         known.retain(|id, _| members.remove(id).is_some() || *id == self.id());
-        for (id, answer) in self.ask_members(&members).await {
+        for (id, answer) in self.identify_members(&members).await {
             known.extend(answer.ok().map(|answer| (id, Some(answer.console_url).filter(|url| !url.is_empty()))));
         }
         known
     }
 
     /// The members. Errors: `Unavailable` if this node does not lead.
-    pub async fn list_members(&self) -> Result<Listed> {
+    pub async fn list_members(&self) -> Result<MemberList> {
         self.check_leads()?;
         let status = self.status(false);
         let records = self.records()?;
         let mut all = self.shared.consensus.members().all;
-        let wish = |id: &NodeId| records.get(id).map(|found| found.record.wish);
+        let target = |id: &NodeId| records.get(id).map(|found| found.record.target);
         let mut listed: Vec<MemberStatus> = status.members.clone();
         for (id, found) in
-            records.iter().filter(|(id, found)| found.record.wish != Wish::Removed && !all.contains_key(id))
+            records.iter().filter(|(id, found)| found.record.target != Target::Removed && !all.contains_key(id))
         {
             let member = &found.record.member;
             let client_address = member.client_address.clone();
@@ -85,7 +85,7 @@ impl Node {
         }
         listed.sort_by_key(|member| member.node_id);
         all.remove(&self.id());
-        let mut answers = self.ask_members(&all).await;
+        let mut answers = self.identify_members(&all).await;
         let members = listed.into_iter().map(|member| {
             let id = member.node_id;
             let version = match answers.remove(&id) {
@@ -95,8 +95,8 @@ impl Node {
             };
             let matched = if id == self.id() { Some(status.last_log_index) } else { member.matched_index };
             ListedMember {
-                to_be_voter: !member.voter && wish(&id) == Some(Wish::Voter),
-                to_be_removed: wish(&id) == Some(Wish::Removed),
+                to_be_voter: !member.voter && target(&id) == Some(Target::Voter),
+                to_be_removed: target(&id) == Some(Target::Removed),
                 to_be_added: id != self.id() && !all.contains_key(&id),
                 lag: matched.map(|matched| status.last_log_index.saturating_sub(matched)),
                 version,
@@ -105,13 +105,13 @@ impl Node {
         });
         let members = members.collect::<Vec<_>>();
         let gone = |id: &NodeId| members.iter().all(|member| member.status.node_id != *id);
-        let removed = records.iter().filter(|(id, found)| found.record.wish == Wish::Removed && gone(id));
+        let removed = records.iter().filter(|(id, found)| found.record.target == Target::Removed && gone(id));
         let removed = removed.map(|(id, found)| RemovedMember {
             node_id: *id,
             removed_at_ms: found.at_ms,
             removed_by: found.record.by.clone(),
         });
-        Ok(Listed {
+        Ok(MemberList {
             removed: removed.collect(),
             leader_id: self.id(),
             term: status.term,

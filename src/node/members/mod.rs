@@ -1,6 +1,6 @@
 //! Who belongs to the cluster, and how that changes.
 //!
-//! The Raft membership says who votes and where everybody is. Beside it the state has a record of what is wanted of each node
+//! The Raft membership says who votes and where everybody is. Beside it the state has a record of each node's target state
 //! ([`record`]). It is written first. So an id is never used twice, and whoever leads can finish what another leader has
 //! begun ([`reconcile`]). [`rules`] says what may be changed, as pure functions; [`change`] does what operators ask, [`admit`]
 //! lets new nodes in, [`moved`] records where nodes are that were started elsewhere, [`list`] lists the members, [`features`]
@@ -30,10 +30,10 @@ use std::{
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-pub use change::{Asked, NewAddresses};
-pub(super) use features::{check_known_features, hear};
+pub use change::{ChangeContext, NewAddresses};
+pub(super) use features::{check_known_features, poll_feature_levels};
 use futures_util::future::join_all;
-pub use list::{Listed, ListedMember, RemovedMember};
+pub use list::{ListedMember, MemberList, RemovedMember};
 use meshstore_api::{
     error::{Error, Result},
     model::{
@@ -53,32 +53,32 @@ use meshstore_raft::{
     types::{Member, NodeId},
 };
 pub(super) use moved::update_command;
-pub(super) use reconcile::keep;
+pub(super) use reconcile::run_reconciler;
 pub(super) use removal::{SILENCE_MS, notice_removal};
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
     time::Instant,
 };
 
-use self::record::{Found, Record, Records, Wish};
-use crate::{Node, OWN_DEADLINE, identity};
+use self::record::{Record, Records, Target, VersionedRecord};
+use crate::{INTERNAL_TIMEOUT, Node, identity};
 
 /// The shortest time between two updates of the members, however often the state changes.
-const FOLLOW: Duration = Duration::from_millis(50);
-/// How long a member may take to say who it is.
-const QUESTION: Duration = Duration::from_secs(1);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(50);
+/// Time limit of an `Identify` or `Adopt` call to a member.
+const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a node keeps in memory about the membership.
 #[derive(Default)]
 pub(crate) struct Membership {
-    /// Held while this node, as the leader, changes it.
-    changing: Arc<Mutex<()>>,
+    /// Serialises membership changes on the leader.
+    change_lock: Arc<Mutex<()>>,
     /// The directories of the nodes that were removed, as far as that is committed.
     removed: ArcSwap<BTreeMap<NodeId, u128>>,
     /// A feature level that is known to be reached; there may be a higher one. Levels never sink.
     level: AtomicU32,
     /// The feature level that each node named when it last answered, by data directory.
-    said: std::sync::Mutex<BTreeMap<u128, u32>>,
+    reported_levels: std::sync::Mutex<BTreeMap<u128, u32>>,
 }
 
 impl Membership {
@@ -104,16 +104,16 @@ impl Node {
     }
 
     /// Waits for the lock that allows changing the membership. Errors: `Unavailable` if it is not free before the deadline.
-    async fn begin_change(&self, deadline: Instant) -> Result<OwnedMutexGuard<()>> {
-        let changing = Arc::clone(&self.shared.membership.changing).lock_owned();
+    async fn lock_membership(&self, deadline: Instant) -> Result<OwnedMutexGuard<()>> {
+        let change_lock = Arc::clone(&self.shared.membership.change_lock).lock_owned();
         let busy = "another change of the membership is under way";
-        let begun = tokio::time::timeout_at(deadline, changing).await;
-        begun.map_err(|_| Error::Unavailable { reason: busy.into(), leader: None })
+        let locked = tokio::time::timeout_at(deadline, change_lock).await;
+        locked.map_err(|_| Error::Unavailable { reason: busy.into(), leader: None })
     }
 
-    /// Takes that lock if it is free.
-    fn try_change(&self) -> Option<OwnedMutexGuard<()>> {
-        Arc::clone(&self.shared.membership.changing).try_lock_owned().ok()
+    /// Takes the lock for membership changes if it is free.
+    fn try_lock_membership(&self) -> Option<OwnedMutexGuard<()>> {
+        Arc::clone(&self.shared.membership.change_lock).try_lock_owned().ok()
     }
 
     /// The records of this cluster's nodes, in the newest state here.
@@ -126,7 +126,7 @@ impl Node {
 
     /// Writes a node's record, if it has not changed since `before`. Does so even if the disks are short of space: removing a
     /// node may be what helps.
-    async fn write_record(&self, node: NodeId, before: Option<&Found>, record: Record) -> Result<u64> {
+    async fn write_record(&self, node: NodeId, before: Option<&VersionedRecord>, record: Record) -> Result<u64> {
         let key = record::key(node);
         let revision = self.record_revision(node, before)?;
         let unchanged = Compare::written_at(key.clone(), revision);
@@ -137,12 +137,12 @@ impl Node {
 
     /// Writes a record about the cluster itself if the guard holds; `None` if it does not. Does so even if the disks are
     /// short of space.
-    async fn put_if(&self, holds: Compare, key: Key, value: Bytes, by: String) -> Result<Option<u64>> {
-        let guards = self.shared.permitted_now(Guards { compares: vec![holds], ..Guards::default() });
+    async fn put_if(&self, guard: Compare, key: Key, value: Bytes, by: String) -> Result<Option<u64>> {
+        let guards = self.shared.with_security_guard(Guards { compares: vec![guard], ..Guards::default() });
         let put = Operation::Put { key, put: Put::value(value) };
         let action = Action::Transact(Transaction::blind(vec![put]));
         let proposal = Proposal { principal: by, call: None, guards, action };
-        match self.shared.propose_anyway(proposal, Instant::now() + OWN_DEADLINE).await? {
+        match self.shared.propose_without_space_check(proposal, Instant::now() + INTERNAL_TIMEOUT).await? {
             Outcome::Applied { revision, .. } => Ok(Some(revision)),
             Outcome::Raced => Ok(None),
             other => Err(Error::Unexpected(format!("{other:?}"))),
@@ -150,7 +150,7 @@ impl Node {
     }
 
     /// The revision of a node's record. This may be one of an earlier cluster, which is overwritten.
-    fn record_revision(&self, node: NodeId, found: Option<&Found>) -> Result<u64> {
+    fn record_revision(&self, node: NodeId, found: Option<&VersionedRecord>) -> Result<u64> {
         match found {
             Some(found) => Ok(found.revision),
             None => Ok(self.view(None, None)?.record(&record::key(node))?.map_or(0, |record| record.mod_revision)),
@@ -158,22 +158,22 @@ impl Node {
     }
 
     /// Asks members who they are. For each: its answer if it is the right node, or what is wrong.
-    async fn ask_members(
+    async fn identify_members(
         &self,
         members: &BTreeMap<NodeId, Member>,
     ) -> BTreeMap<NodeId, Result<IdentifyResponse, String>> {
-        let questions = members.iter().map(|(id, member)| async { (*id, self.ask_member(*id, member).await) });
+        let questions = members.iter().map(|(id, member)| async { (*id, self.identify_member(*id, member).await) });
         join_all(questions).await.into_iter().collect()
     }
 
-    pub(crate) async fn ask_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
+    pub(crate) async fn identify_member(&self, id: NodeId, member: &Member) -> Result<IdentifyResponse, String> {
         let channel = self.shared.network.channel(id, member, Lane::Liveness).map_err(|error| error.to_string())?;
-        let answer = tokio::time::timeout(QUESTION, identity::identify(channel)).await;
+        let answer = tokio::time::timeout(RPC_TIMEOUT, identity::identify(channel)).await;
         let answer = answer.map_err(|_| "does not answer")??;
         check_answer(&answer, id, member.directory)?;
         match from_hex(&answer.cluster) {
             cluster if cluster == self.shared.cluster() => {
-                self.remember(member, &answer);
+                self.record_reported_level(member, &answer);
                 Ok(answer)
             }
             Some(cluster) => Err(format!("belongs to cluster {}", hex(cluster))),
@@ -182,7 +182,7 @@ impl Node {
     }
 
     /// Asks whoever is at an address who it is. Errors: what is wrong.
-    pub(crate) async fn ask_at(
+    pub(crate) async fn identify_at(
         &self,
         peer_address: &str,
     ) -> Result<(IdentifyResponse, tonic::transport::Channel), String> {
@@ -192,11 +192,11 @@ impl Node {
     }
 
     /// The voters that answer now, and this node. `also` is asked even if it does not vote.
-    async fn answering(&self, members: &Members, also: Option<NodeId>) -> BTreeSet<NodeId> {
+    async fn reachable_voters(&self, members: &Members, also: Option<NodeId>) -> BTreeSet<NodeId> {
         let own = self.id();
         let asked = |id: &NodeId| *id != own && (members.voters.contains(id) || also == Some(*id));
         let asked = members.all.iter().filter(|(id, _)| asked(id)).map(|(id, member)| (*id, member.clone())).collect();
-        let answers = self.ask_members(&asked).await;
+        let answers = self.identify_members(&asked).await;
         answers.into_iter().filter(|(_, answer)| answer.is_ok()).map(|(id, _)| id).chain([own]).collect()
     }
 }
@@ -213,7 +213,7 @@ fn check_answer(answer: &IdentifyResponse, id: NodeId, directory: u128) -> Resul
 }
 
 /// Keeps up to date who is a member, where each is, and who was removed.
-pub(crate) async fn follow(node: Node) {
+pub(crate) async fn track_members(node: Node) {
     let shared = &node.shared;
     let mut progress = shared.machine.progress();
     let mut watch = shared.consensus.watch();
@@ -229,7 +229,7 @@ pub(crate) async fn follow(node: Node) {
         {
             match node.records() {
                 Ok(records) => {
-                    shared.membership.removed.store(Arc::new(gone(&records, members)));
+                    shared.membership.removed.store(Arc::new(removed_nodes(&records, members)));
                     seen = now;
                 }
                 Err(error) => tracing::debug!(%error, "the list of removed nodes cannot be read"),
@@ -239,12 +239,12 @@ pub(crate) async fn follow(node: Node) {
             changed = progress.changed() => if changed.is_err() { return },
             changed = shared.consensus.changed(&mut watch) => if changed.is_err() { return },
         }
-        tokio::time::sleep(FOLLOW).await;
+        tokio::time::sleep(MIN_UPDATE_INTERVAL).await;
     }
 }
 
 /// The nodes whose removal is complete.
-fn gone(records: &Records, members: &BTreeSet<NodeId>) -> BTreeMap<NodeId, u128> {
-    let removed = records.iter().filter(|(id, found)| found.record.wish == Wish::Removed && !members.contains(id));
+fn removed_nodes(records: &Records, members: &BTreeSet<NodeId>) -> BTreeMap<NodeId, u128> {
+    let removed = records.iter().filter(|(id, found)| found.record.target == Target::Removed && !members.contains(id));
     removed.map(|(id, found)| (*id, found.record.member.directory)).collect()
 }

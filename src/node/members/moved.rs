@@ -21,7 +21,7 @@ use meshstore_raft::{
 };
 use tokio::time::Instant;
 
-use super::{Node, OWN_DEADLINE, change::address, check_answer, rules};
+use super::{INTERNAL_TIMEOUT, Node, change::address, check_answer, rules};
 
 impl Node {
     /// The answer to a member that says where it is. `None` if it is no member, or does not tell the number of its process.
@@ -65,20 +65,20 @@ impl Node {
 
     /// Records the new address of a member that has left its old one.
     async fn record_move(&self, node: NodeId, moved: Member) -> Result<()> {
-        let _changing = self.begin_change(Instant::now() + OWN_DEADLINE).await?;
+        let _guard = self.lock_membership(Instant::now() + INTERNAL_TIMEOUT).await?;
         self.check_leads()?;
-        let members = self.settled()?;
+        let members = self.stable_members()?;
         let records = self.records()?;
-        let before = members.all.get(&node).cloned().ok_or_else(|| rules::unknown(node))?;
+        let before = members.all.get(&node).cloned().ok_or_else(|| rules::not_found(node))?;
         if before == moved {
             return Ok(());
         }
         rules::check_addresses(node, &moved, &members, &records)?;
-        self.check_there(node, &moved).await?;
+        self.check_new_address(node, &moved).await?;
         // Another copy may have been recorded meanwhile.
-        self.check_left(node, &before, &moved).await?;
-        let others = self.others_answering(node, &members).await;
-        let needed = needed(&members);
+        self.check_old_address_vacated(node, &before, &moved).await?;
+        let others = self.count_other_reachable_voters(node, &members).await;
+        let needed = required_witnesses(&members);
         let votes = members.voters.contains(&node);
         if votes && others < needed {
             let reason = format!(
@@ -95,12 +95,12 @@ impl Node {
     /// Records another address of a member. If the others can decide that without the node, it is dialled there only after
     /// the commit.
     pub(super) async fn replace_address(&self, node: NodeId, members: &Members, now: Member) -> Result<()> {
-        let before = members.all.get(&node).cloned().ok_or_else(|| rules::unknown(node))?;
+        let before = members.all.get(&node).cloned().ok_or_else(|| rules::not_found(node))?;
         let network = &self.shared.network;
         let waits = before.peer_address != now.peer_address
             && members.voters.contains(&node)
             && members.voters.len() % 2 == 1
-            && self.others_answering(node, members).await >= needed(members);
+            && self.count_other_reachable_voters(node, members).await >= required_witnesses(members);
         if waits {
             let stays = Moved { from: now.peer_address.clone(), to: before };
             network.set_moved(BTreeMap::from([(node, stays)]));
@@ -113,22 +113,22 @@ impl Node {
         replaced
     }
 
-    /// How many voters answer, without this node.
-    async fn others_answering(&self, node: NodeId, members: &Members) -> usize {
-        let answering = self.answering(members, None).await;
+    /// How many voters other than `node` are reachable.
+    async fn count_other_reachable_voters(&self, node: NodeId, members: &Members) -> usize {
+        let answering = self.reachable_voters(members, None).await;
         answering.iter().filter(|id| **id != node && members.voters.contains(id)).count()
     }
 
     /// Checks that a member is at an address, with everything that it has acknowledged. Errors: `Refused`, with what is there
     /// instead.
-    pub(super) async fn check_there(&self, node: NodeId, member: &Member) -> Result<()> {
+    pub(super) async fn check_new_address(&self, node: NodeId, member: &Member) -> Result<()> {
         let address = &member.peer_address;
-        let answer = self.ask_at(address).await.map(|(answer, _)| answer);
+        let answer = self.identify_at(address).await.map(|(answer, _)| answer);
         let checked = answer.and_then(|answer| check_answer(&answer, node, member.directory).map(|()| answer));
         let answer = checked.map_err(|problem| {
             Error::Refused(format!("node {node} cannot be reached at {address}: it {problem}; nothing was changed"))
         })?;
-        // Raft would end the leader if a log has less than what was acknowledged.
+        // openraft stops the leader if a follower's log is shorter than what that follower has acknowledged.
         let acknowledged = self.matched().0.get(&node).copied().unwrap_or_default();
         if answer.process == 0 || answer.last_log_index >= acknowledged {
             return Ok(());
@@ -142,7 +142,7 @@ impl Node {
     }
 
     /// Checks that no other process is left at a member's old address. Errors: `Refused`.
-    pub(super) async fn check_left(&self, node: NodeId, before: &Member, now: &Member) -> Result<()> {
+    pub(super) async fn check_old_address_vacated(&self, node: NodeId, before: &Member, now: &Member) -> Result<()> {
         let net = &self.shared.environment.net;
         let at = |member: &Member| {
             let address = member.peer_address.clone();
@@ -174,7 +174,7 @@ impl Node {
 }
 
 /// How many voters must know of a move, so that every majority without the node that moves includes one of them.
-fn needed(members: &Members) -> usize {
+fn required_witnesses(members: &Members) -> usize {
     members.voters.len().div_ceil(2)
 }
 

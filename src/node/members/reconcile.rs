@@ -9,21 +9,21 @@ use super::{
     rules::{self, Step},
 };
 
-/// How often the leader checks. A timer, since nobody tells it that a learner has caught up, or a voter is back.
-const LOOK: Duration = Duration::from_millis(300);
+/// How often the leader looks for unfinished changes. No event says that a learner has caught up or a voter is back.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Makes the membership what the records want, one change after the other, as long as this node runs and whenever it leads.
 /// Nothing is kept in memory, so a new leader goes on.
-pub(crate) async fn keep(node: Node) {
+pub(crate) async fn run_reconciler(node: Node) {
     let mut refused = String::new();
     loop {
-        tokio::time::sleep(LOOK).await;
-        let done = step(&node).await;
-        let told = done.err().map(|error| error.to_string()).unwrap_or_default();
-        if !told.is_empty() && told != refused {
-            tracing::info!("a requested change of the membership is not complete yet: {told}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let result = step(&node).await;
+        let message = result.err().map(|error| error.to_string()).unwrap_or_default();
+        if !message.is_empty() && message != refused {
+            tracing::info!("a requested change of the membership is not complete yet: {message}");
         }
-        refused = told;
+        refused = message;
     }
 }
 
@@ -33,7 +33,7 @@ async fn step(node: &Node) -> Result<()> {
         return Ok(());
     }
     // Somebody else changes the membership now; this looks again afterwards.
-    let Some(_changing) = node.try_change() else { return Ok(()) };
+    let Some(_guard) = node.try_lock_membership() else { return Ok(()) };
     node.record_moved().await?;
     let members = node.shared.consensus.members();
     let records = node.records()?;
@@ -55,7 +55,7 @@ async fn step(node: &Node) -> Result<()> {
         if step == Step::Remove(node.id()) {
             return Err(node.hand_over_to_be_removed(&members).await);
         }
-        node.take(&members, &step).await?;
+        node.execute_step(&members, &step).await?;
         tracing::info!(?step, "changed the membership");
         return Ok(());
     }

@@ -1,8 +1,8 @@
-//! What is wanted of a node: a record in the state for each id that was ever added or removed.
+//! The target state of a node: a record in the state for each id that was ever added or removed.
 //!
 //! It is written by an ordinary transaction, before Raft's membership is changed. So whoever leads completes a change that
 //! has begun ([`super::reconcile`]), and an id is known to be used even when no node has it any more. A node that founded the
-//! cluster has no record until something else is wanted of it; until then Raft's membership shows that its id is used.
+//! cluster has no record until its target changes; until then Raft's membership shows that its id is used.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +18,12 @@ use serde::{Deserialize, Serialize};
 /// The scope of the records.
 pub(super) const SCOPE: ScopeId = ScopeId::new(keyspace::MEMBERS, keyspace::NO_SCOPE);
 /// How many records are read at once.
-const CHUNK: usize = 1_000;
+const PAGE_RECORDS: usize = 1_000;
 
-/// What is wanted of a node. Frozen: new variants go at the end.
+/// The target state of a node. Frozen: new variants go at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Wish {
+#[serde(rename = "Wish")]
+pub(super) enum Target {
     /// It gets the log and does not vote.
     Learner,
     /// It votes, as soon as it has caught up.
@@ -31,24 +32,25 @@ pub(super) enum Wish {
     Removed,
 }
 
-/// What is wanted of a node. Frozen (kind `MemberRecord`, version 1).
+/// The target state of a node. Frozen (kind `MemberRecord`, version 1).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     /// The cluster in which this was decided. A recovery makes another cluster, in which this record is ignored.
     pub(super) cluster: u128,
     /// The directory that has the id, and its addresses when it was added.
     pub(super) member: Member,
-    /// What is to become of it.
-    pub(super) wish: Wish,
+    /// The role that the node is to have.
+    #[serde(rename = "wish")]
+    pub(super) target: Target,
     /// The request that asked for it; 0 if it had no number.
     pub(super) request: u128,
-    /// Who asked for it.
+    /// The principal of that request.
     pub(super) by: String,
 }
 
-/// A record with what the state says of it.
+/// A record with the revision and time of its last write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct VersionedRecord {
     pub(super) record: Record,
     /// The revision of its last write, by which a change of it is guarded.
     pub(super) revision: u64,
@@ -57,7 +59,7 @@ pub(super) struct Found {
 }
 
 /// The records of the nodes of a cluster.
-pub(super) type Records = BTreeMap<NodeId, Found>;
+pub(super) type Records = BTreeMap<NodeId, VersionedRecord>;
 
 /// The key of a node's record.
 pub(super) fn key(node: NodeId) -> Key {
@@ -74,7 +76,7 @@ pub(super) fn read_all(view: &View) -> Result<Records> {
     let mut records = Records::new();
     let mut start = Vec::new();
     loop {
-        let chunk = view.records(SCOPE, &start, None, CHUNK)?;
+        let chunk = view.records(SCOPE, &start, None, PAGE_RECORDS)?;
         let count = chunk.len();
         for (key, found) in chunk {
             let user_bytes = key.user_bytes();
@@ -82,12 +84,11 @@ pub(super) fn read_all(view: &View) -> Result<Records> {
                 |what: &str| view.fault(Fault::damage(format!("the record {key} of a member is broken: {what}")));
             let id = <[u8; 8]>::try_from(user_bytes.as_ref()).map_err(|_| broken("its key is not a node id"))?;
             let record = codec::decode(Kind::MemberRecord, &found.value).map_err(|error| broken(&error.to_string()))?;
-            let revision = found.mod_revision;
-            let at_ms = found.updated_at_ms;
-            records.insert(NodeId::from_be_bytes(id), Found { record, revision, at_ms });
+            let versioned = VersionedRecord { record, revision: found.mod_revision, at_ms: found.updated_at_ms };
+            records.insert(NodeId::from_be_bytes(id), versioned);
             start = successor(&user_bytes);
         }
-        if count < CHUNK {
+        if count < PAGE_RECORDS {
             return Ok(records);
         }
     }
@@ -100,8 +101,8 @@ mod tests {
     #[test]
     fn a_record_has_exactly_these_bytes() {
         let member = Member { peer_address: "a:1".into(), client_address: "b:2".into(), directory: 300 };
-        for (wish, number) in [(Wish::Learner, 0), (Wish::Voter, 1), (Wish::Removed, 2)] {
-            let record = Record { cluster: 7, member: member.clone(), wish, request: 9, by: "me".into() };
+        for (target, number) in [(Target::Learner, 0), (Target::Voter, 1), (Target::Removed, 2)] {
+            let record = Record { cluster: 7, member: member.clone(), target, request: 9, by: "me".into() };
             let sealed = value(&record);
             let payload = [7, 3, b'a', b':', b'1', 3, b'b', b':', b'2', 251, 44, 1, number, 9, 2, b'm', b'e'];
             assert_eq!(sealed[..9], [0x4D, 0x53, 40, 1, 0, 17, 0, 0, 0]);

@@ -13,46 +13,46 @@ use meshstore_raft::{
 use super::rules;
 use crate::{Node, Shared, identity};
 
-/// How often a node that hears of no leader asks whether it was removed. A timer, since nobody tells it.
-const NOTICE: Duration = Duration::from_secs(1);
+/// How often a node that hears of no leader asks whether it was removed. A removed node is not notified.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node hears of no leader, or as the leader of no quorum, before it asks, in milliseconds.
 pub(crate) const SILENCE_MS: u64 = 2_000;
-/// Stops this node if it was removed. `places`: more addresses at which nodes may be found, beside those of the members.
-pub(crate) async fn notice_removal(node: Node, places: Vec<String>) {
+/// Stops this node if it was removed. `addresses`: more addresses at which nodes may be found, beside those of the members.
+pub(crate) async fn notice_removal(node: Node, addresses: Vec<String>) {
     loop {
         // This includes leaders: if one was cut off while it was removed, nobody answers it, so nobody deposes it either.
         if node.age_ms() > SILENCE_MS
-            && let Some(by) = told_of_removal(&node.shared, &places).await
+            && let Some(by) = find_removal_witness(&node.shared, &addresses).await
         {
-            return node.shared.faults.report(retired(&node.shared, by));
+            return node.shared.faults.report(removal_fault(&node.shared, by));
         }
-        tokio::time::sleep(NOTICE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The node that says that this one was removed, if one does.
-async fn told_of_removal(shared: &Shared, places: &[String]) -> Option<NodeId> {
+async fn find_removal_witness(shared: &Shared, addresses: &[String]) -> Option<NodeId> {
     let identity = shared.directory.identity();
     let members = shared.network.members();
     let others = members.all.iter().filter(|(id, _)| **id != identity.node()).map(|(_, member)| &member.peer_address);
-    let places: BTreeSet<&String> = others.chain(places).collect();
-    let questions = places.into_iter().map(|place| async {
-        let channel = net::channel(&shared.environment.net, place, &ChannelOptions::default()).ok()?;
+    let addresses: BTreeSet<&String> = others.chain(addresses).collect();
+    let calls = addresses.into_iter().map(|address| async {
+        let channel = net::channel(&shared.environment.net, address, &ChannelOptions::default()).ok()?;
         let answer = identity::identify(channel).await.ok()?;
         let ours = from_hex(&answer.cluster) == identity.cluster();
-        let of_this = answer.removed.get(&identity.node()).and_then(|directory| from_hex(directory));
-        (ours && of_this == Some(identity.directory())).then_some(answer.node_id)
+        let removed_directory = answer.removed.get(&identity.node()).and_then(|directory| from_hex(directory));
+        (ours && removed_directory == Some(identity.directory())).then_some(answer.node_id)
     });
-    join_all(questions).await.into_iter().flatten().next()
+    join_all(calls).await.into_iter().flatten().next()
 }
 
-fn retired(shared: &Shared, by: NodeId) -> Fault {
+fn removal_fault(shared: &Shared, by: NodeId) -> Fault {
     let node = shared.node_id;
     Fault::removed(format!(
         "node {node} was removed from cluster {} (says node {by}), and its id is retired: the cluster no longer uses \
          {}; to use this machine again, {}",
         shared.cluster().map(hex).unwrap_or_default(),
         shared.directory.path().display(),
-        rules::choose_another()
+        rules::new_node_advice()
     ))
 }

@@ -13,11 +13,11 @@ use meshstore_raft::{
     types::{Member, NodeId},
 };
 
-use super::record::{Record, Records, Wish};
+use super::record::{Record, Records, Target};
 
 /// A learner that lacks at most this many entries has caught up: it gets them before the change that makes it a voter is
 /// committed.
-pub(super) const CAUGHT_UP: u64 = 1_000;
+pub(super) const MAX_PROMOTION_LAG: u64 = 1_000;
 
 /// Checks that those voters that answer now are a quorum after a change. Errors: `Refused`.
 pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, answering: &BTreeSet<NodeId>) -> Result<()> {
@@ -38,11 +38,11 @@ pub(super) fn check_quorum(change: &str, after: &BTreeSet<NodeId>, answering: &B
 /// Checks that a node may be removed. Errors: `NotFound`, `Refused`.
 pub(super) fn check_removal(node: NodeId, members: &Members, record: Option<&Record>) -> Result<()> {
     let member = members.all.contains_key(&node);
-    match record.map(|record| record.wish) {
-        Some(Wish::Removed) if !member => {
+    match record.map(|record| record.target) {
+        Some(Target::Removed) if !member => {
             return Err(Error::Refused(format!("node {node} was removed already; its id is retired")));
         }
-        None if !member => return Err(unknown(node)),
+        None if !member => return Err(not_found(node)),
         _ => {}
     }
     if members.voters.contains(&node) && members.voters.len() == 1 {
@@ -55,7 +55,7 @@ pub(super) fn check_removal(node: NodeId, members: &Members, record: Option<&Rec
 
 /// What there is to do for a node that is to become a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admitted {
+pub(super) enum AdmissionState {
     /// It is to be added.
     New,
     /// Its addition was begun, and has to be completed.
@@ -65,15 +65,15 @@ pub(super) enum Admitted {
 }
 
 /// Whether a node may become a member. Errors: `Refused` if its id was used, or somebody else has its address.
-pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -> Result<Admitted> {
+pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -> Result<AdmissionState> {
     let Newcomer { node, member, .. } = newcomer;
     if *node == 0 {
         return Err(Error::invalid("node_id", "0", "must be at least 1"));
     }
     let present = members.all.get(node);
     let record = records.get(node).map(|found| &found.record);
-    if let Some(Record { wish: Wish::Removed, .. }) = record {
-        return Err(Error::Refused(format!("node {node} was removed, and its id is retired: {}", choose_another())));
+    if let Some(Record { target: Target::Removed, .. }) = record {
+        return Err(Error::Refused(format!("node {node} was removed, and its id is retired: {}", new_node_advice())));
     }
     let known = present.or(record.map(|record| &record.member));
     if let Some(known) = known.filter(|known| known.directory != member.directory) {
@@ -82,7 +82,7 @@ pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -
              {node}",
             hex(known.directory),
             hex(member.directory),
-            choose_another()
+            new_node_advice()
         )));
     }
     check_addresses(*node, member, members, records)?;
@@ -91,15 +91,15 @@ pub(super) fn admit(newcomer: &Newcomer, members: &Members, records: &Records) -
             "node {node} is a member already, at {} (clients: {}); change its address with `meshstore member update {node}`",
             present.peer_address, present.client_address
         ))),
-        (Some(_), _) => Ok(Admitted::Member),
-        (None, Some(record)) if record.member == *member => Ok(Admitted::Begun),
-        (None, _) => Ok(Admitted::New),
+        (Some(_), _) => Ok(AdmissionState::Member),
+        (None, Some(record)) if record.member == *member => Ok(AdmissionState::Begun),
+        (None, _) => Ok(AdmissionState::New),
     }
 }
 
 /// Checks that no other node has one of these addresses. Errors: `Refused`.
 pub(super) fn check_addresses(node: NodeId, wanted: &Member, members: &Members, records: &Records) -> Result<()> {
-    let pending = records.iter().filter(|(_, found)| found.record.wish != Wish::Removed);
+    let pending = records.iter().filter(|(_, found)| found.record.target != Target::Removed);
     let pending = pending.map(|(id, found)| (id, &found.record.member)).filter(|(id, _)| !members.all.contains_key(id));
     for (other, member) in members.all.iter().chain(pending).filter(|(other, _)| **other != node) {
         let taken = [&member.peer_address, &member.client_address];
@@ -115,9 +115,9 @@ pub(super) fn check_addresses(node: NodeId, wanted: &Member, members: &Members, 
 /// Checks that a learner has caught up, so that it may vote. Errors: `Refused`.
 pub(super) fn check_caught_up(node: NodeId, matched: Option<u64>, last: u64) -> Result<()> {
     match matched.map(|matched| last.saturating_sub(matched)) {
-        Some(lag) if lag <= CAUGHT_UP => Ok(()),
+        Some(lag) if lag <= MAX_PROMOTION_LAG => Ok(()),
         Some(lag) => Err(Error::Refused(format!(
-            "node {node} is {lag} entries behind, and would delay writes as a voter; at most {CAUGHT_UP} are allowed: \
+            "node {node} is {lag} entries behind, and would delay writes as a voter; at most {MAX_PROMOTION_LAG} are allowed: \
              wait until it has caught up"
         ))),
         None => Err(Error::Refused(format!("node {node} has not answered yet: it must catch up before it can vote"))),
@@ -148,17 +148,17 @@ pub(super) fn next_steps(
     if members.joint {
         return vec![Step::Settle];
     }
-    let step = |(node, found): (&NodeId, &super::record::Found)| {
+    let step = |(node, found): (&NodeId, &super::record::VersionedRecord)| {
         let node = *node;
         let record = &found.record;
         let member = members.all.get(&node);
         let voter = members.voters.contains(&node);
-        match record.wish {
-            Wish::Learner | Wish::Voter if member.is_none() => Some(Step::Add(node, record.member.clone())),
-            Wish::Voter if !voter => {
+        match record.target {
+            Target::Learner | Target::Voter if member.is_none() => Some(Step::Add(node, record.member.clone())),
+            Target::Voter if !voter => {
                 check_caught_up(node, matched.get(&node).copied(), last).is_ok().then_some(Step::Promote(node))
             }
-            Wish::Removed if member.is_some() && members.voters.iter().any(|id| *id != node) => {
+            Target::Removed if member.is_some() && members.voters.iter().any(|id| *id != node) => {
                 Some(Step::Remove(node))
             }
             _ => None,
@@ -179,11 +179,11 @@ pub(super) fn voters_after(members: &Members, step: &Step) -> BTreeSet<NodeId> {
 }
 
 /// The error for a member that does not exist.
-pub(super) fn unknown(node: NodeId) -> Error {
+pub(super) fn not_found(node: NodeId) -> Error {
     Error::NotFound { kind: kind::MEMBER, name: format!("node {node}") }
 }
 
-pub(super) fn choose_another() -> &'static str {
+pub(super) fn new_node_advice() -> &'static str {
     "start it as a new node, with an empty data directory and an id that the cluster has never had"
 }
 
@@ -194,7 +194,7 @@ fn list<'a>(ids: impl Iterator<Item = &'a NodeId>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::members::record::Found;
+    use crate::members::record::VersionedRecord;
 
     fn member(node: NodeId) -> Member {
         Member { peer_address: format!("p{node}:1"), client_address: format!("c{node}:1"), directory: u128::from(node) }
@@ -205,10 +205,10 @@ mod tests {
         Members { voters: voters.iter().copied().collect(), all, joint: false }
     }
 
-    fn records(wishes: &[(NodeId, Wish)]) -> Records {
-        let found = |(node, wish): &(NodeId, Wish)| {
-            let record = Record { cluster: 1, member: member(*node), wish: *wish, request: 0, by: String::new() };
-            (*node, Found { record, revision: 1, at_ms: 1 })
+    fn records(wishes: &[(NodeId, Target)]) -> Records {
+        let found = |(node, target): &(NodeId, Target)| {
+            let record = Record { cluster: 1, member: member(*node), target: *target, request: 0, by: String::new() };
+            (*node, VersionedRecord { record, revision: 1, at_ms: 1 })
         };
         wishes.iter().map(found).collect()
     }
@@ -232,17 +232,17 @@ mod tests {
 
     #[test]
     fn the_last_voter_strangers_and_those_that_are_gone_are_not_removed() {
-        let told = |node, members: &Members, wish: Option<Wish>| {
-            let record = wish.and_then(|wish| records(&[(node, wish)]).remove(&node));
+        let check = |node, members: &Members, target: Option<Target>| {
+            let record = target.and_then(|target| records(&[(node, target)]).remove(&node));
             check_removal(node, members, record.map(|found| found.record).as_ref())
         };
         let one = members(&[1], &[2]);
-        assert!(told(1, &one, None).unwrap_err().to_string().contains("the last voter"));
-        assert_eq!(told(2, &one, Some(Wish::Learner)), Ok(()));
-        assert_eq!(told(3, &one, None), Err(unknown(3)));
-        assert_eq!(told(3, &one, Some(Wish::Voter)), Ok(()), "one whose addition has begun");
-        assert!(told(3, &one, Some(Wish::Removed)).unwrap_err().to_string().contains("removed already"));
-        assert_eq!(told(2, &members(&[1, 2], &[]), Some(Wish::Removed)), Ok(()), "one whose removal has begun");
+        assert!(check(1, &one, None).unwrap_err().to_string().contains("the last voter"));
+        assert_eq!(check(2, &one, Some(Target::Learner)), Ok(()));
+        assert_eq!(check(3, &one, None), Err(not_found(3)));
+        assert_eq!(check(3, &one, Some(Target::Voter)), Ok(()), "one whose addition has begun");
+        assert!(check(3, &one, Some(Target::Removed)).unwrap_err().to_string().contains("removed already"));
+        assert_eq!(check(2, &members(&[1, 2], &[]), Some(Target::Removed)), Ok(()), "one whose removal has begun");
     }
 
     #[test]
@@ -254,14 +254,14 @@ mod tests {
             process: 0,
         };
         let three = members(&[1, 2, 3], &[]);
-        assert_eq!(admit(&newcomer(4, 4), &three, &records(&[])), Ok(Admitted::New));
-        assert_eq!(admit(&newcomer(4, 4), &three, &records(&[(4, Wish::Voter)])), Ok(Admitted::Begun));
-        assert_eq!(admit(&newcomer(3, 3), &three, &records(&[])), Ok(Admitted::Member));
+        assert_eq!(admit(&newcomer(4, 4), &three, &records(&[])), Ok(AdmissionState::New));
+        assert_eq!(admit(&newcomer(4, 4), &three, &records(&[(4, Target::Voter)])), Ok(AdmissionState::Begun));
+        assert_eq!(admit(&newcomer(3, 3), &three, &records(&[])), Ok(AdmissionState::Member));
         for (newcomer, records, text) in [
             (newcomer(3, 9), records(&[]), "belongs to another data directory"),
-            (newcomer(4, 9), records(&[(4, Wish::Voter)]), "belongs to another data directory"),
-            (newcomer(4, 4), records(&[(4, Wish::Removed)]), "its id is retired"),
-            (newcomer(4, 9), records(&[(4, Wish::Removed)]), "its id is retired"),
+            (newcomer(4, 9), records(&[(4, Target::Voter)]), "belongs to another data directory"),
+            (newcomer(4, 4), records(&[(4, Target::Removed)]), "its id is retired"),
+            (newcomer(4, 9), records(&[(4, Target::Removed)]), "its id is retired"),
             (newcomer(0, 9), records(&[]), "at least 1"),
         ] {
             let refused = admit(&newcomer, &three, &records).unwrap_err().to_string();
@@ -272,7 +272,7 @@ mod tests {
         assert!(admit(&elsewhere, &three, &records(&[])).unwrap_err().to_string().contains("member update 3"));
         elsewhere.member.peer_address = "c2:1".into();
         assert!(admit(&elsewhere, &three, &records(&[])).unwrap_err().to_string().contains("the address of node 2"));
-        let pending = records(&[(5, Wish::Voter)]);
+        let pending = records(&[(5, Target::Voter)]);
         let mut fourth = newcomer(4, 4);
         fourth.member.client_address = "c5:1".into();
         assert!(admit(&fourth, &three, &pending).unwrap_err().to_string().contains("the address of node 5"));
@@ -281,22 +281,25 @@ mod tests {
     #[test]
     fn what_was_begun_is_finished_in_order() {
         let matched = |lag: u64| BTreeMap::from([(4, 10_000 - lag)]);
-        let next = |members: &Members, wishes: &[(NodeId, Wish)], lag| {
+        let next = |members: &Members, wishes: &[(NodeId, Target)], lag| {
             next_steps(members, &records(wishes), &matched(lag), 10_000)
         };
         let three = members(&[1, 2, 3], &[]);
         let learning = members(&[1, 2, 3], &[4]);
         assert_eq!(next(&three, &[], 0), []);
-        assert_eq!(next(&Members { joint: true, ..three.clone() }, &[(4, Wish::Voter)], 0), [Step::Settle]);
-        assert_eq!(next(&three, &[(4, Wish::Voter)], 0), [Step::Add(4, member(4))]);
-        assert_eq!(next(&learning, &[(4, Wish::Voter)], CAUGHT_UP + 1), []);
-        assert_eq!(next(&learning, &[(4, Wish::Voter)], CAUGHT_UP), [Step::Promote(4)]);
-        assert_eq!(next(&learning, &[(4, Wish::Learner)], 0), []);
-        assert_eq!(next(&members(&[1, 2, 3, 4], &[]), &[(4, Wish::Learner)], 0), [], "a voter stays one");
-        assert_eq!(next(&learning, &[(4, Wish::Removed)], 0), [Step::Remove(4)]);
-        assert_eq!(next(&learning, &[(2, Wish::Removed), (4, Wish::Voter)], 0), [Step::Remove(2), Step::Promote(4)]);
-        assert_eq!(next(&three, &[(4, Wish::Removed)], 0), []);
-        assert_eq!(next(&members(&[2], &[]), &[(2, Wish::Removed)], 0), [], "never the last voter");
+        assert_eq!(next(&Members { joint: true, ..three.clone() }, &[(4, Target::Voter)], 0), [Step::Settle]);
+        assert_eq!(next(&three, &[(4, Target::Voter)], 0), [Step::Add(4, member(4))]);
+        assert_eq!(next(&learning, &[(4, Target::Voter)], MAX_PROMOTION_LAG + 1), []);
+        assert_eq!(next(&learning, &[(4, Target::Voter)], MAX_PROMOTION_LAG), [Step::Promote(4)]);
+        assert_eq!(next(&learning, &[(4, Target::Learner)], 0), []);
+        assert_eq!(next(&members(&[1, 2, 3, 4], &[]), &[(4, Target::Learner)], 0), [], "a voter stays one");
+        assert_eq!(next(&learning, &[(4, Target::Removed)], 0), [Step::Remove(4)]);
+        assert_eq!(
+            next(&learning, &[(2, Target::Removed), (4, Target::Voter)], 0),
+            [Step::Remove(2), Step::Promote(4)]
+        );
+        assert_eq!(next(&three, &[(4, Target::Removed)], 0), []);
+        assert_eq!(next(&members(&[2], &[]), &[(2, Target::Removed)], 0), [], "never the last voter");
         assert_eq!(voters_after(&learning, &Step::Promote(4)), ids(&[1, 2, 3, 4]));
         assert_eq!(voters_after(&learning, &Step::Remove(3)), ids(&[1, 2]));
     }

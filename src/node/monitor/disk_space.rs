@@ -30,46 +30,46 @@ use meshstore_api::{
 use meshstore_platform::{Disk, Step, Worker, disk::reserve::Reserve};
 use meshstore_raft::{
     consensus::{Leadership, RaftStatus},
-    monitor::space::{Level, Room},
+    monitor::space::{DiskUsage, Level},
     types::NodeId,
 };
 
 use crate::Shared;
 
-/// How often free space is measured. A timer, since a file system tells nobody that it has filled.
-const EVERY: Duration = Duration::from_secs(1);
+/// How often free space is measured. File systems send no notice when they fill up.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a leader looks at the reports of the others.
-const JUDGE: Duration = Duration::from_millis(500);
+const ENFORCE_INTERVAL: Duration = Duration::from_millis(500);
 /// When a caller should try again, in milliseconds: somebody has to free space on a full disk.
 const RETRY_AFTER_MS: u64 = 60_000;
 
-/// What a measurement needs to know of the node.
+/// The directories of a node, and the sizes from which its need for disk space is computed.
 #[derive(Clone)]
-pub(crate) struct Places {
+pub(crate) struct DiskLayout {
     /// The node's disk, with its reserve.
-    pub(crate) held: Arc<Reserve>,
+    pub(crate) reserve: Arc<Reserve>,
     /// Where base, runs and index are.
     pub(crate) storage: PathBuf,
     /// Where the log is.
     pub(crate) log: PathBuf,
     /// Size of a segment of the log, in bytes.
     pub(crate) segment_bytes: u64,
-    /// How long the log may be for the sake of entries that are flushed, in bytes.
+    /// How many bytes of log are retained although their entries are flushed.
     pub(crate) keep_bytes: u64,
-    /// How much has to stay free besides, in bytes.
-    pub(crate) reserve: u64,
+    /// The configured size of the reserve.
+    pub(crate) reserve_bytes: u64,
 }
 
-impl Places {
+impl DiskLayout {
     /// Measures free and needed bytes, on the file system with the least to spare. `data` is what a compaction would write.
     fn measure(&self, disk: &dyn Disk, data: u64) -> std::io::Result<(u64, u64)> {
         let free = |path: &Path| disk.available_bytes(path);
-        let log = self.segment_bytes.saturating_mul(2).saturating_add(self.reserve);
+        let log = self.segment_bytes.saturating_mul(2).saturating_add(self.reserve_bytes);
         if disk.same_file_system(&self.storage, &self.log)? {
             return Ok((free(&self.storage)?, log.saturating_add(data)));
         }
-        let both = [(free(&self.storage)?, data.saturating_add(self.reserve)), (free(&self.log)?, log)];
-        let [storage, log] = both;
+        let storage = (free(&self.storage)?, data.saturating_add(self.reserve_bytes));
+        let log = (free(&self.log)?, log);
         let spare = |(free, needed): (u64, u64)| i128::from(free) - i128::from(needed);
         Ok(if spare(log) < spare(storage) { log } else { storage })
     }
@@ -77,8 +77,8 @@ impl Places {
     /// The level of a disk that was at level `before`. Each level ends a little above where it began, or else it would come
     /// and go with every segment of the log.
     fn level(&self, before: Level, free: u64, needed: u64) -> Level {
-        let full = self.reserve / 2;
-        let full = if before == Level::Full { full.saturating_add(self.reserve / 4) } else { full };
+        let full = self.reserve_bytes / 2;
+        let full = if before == Level::Full { full.saturating_add(self.reserve_bytes / 4) } else { full };
         let short = if before >= Level::Short { needed.saturating_add(self.segment_bytes) } else { needed };
         match free {
             free if free < full => Level::Full,
@@ -98,21 +98,21 @@ pub(crate) fn refill(reserve: &Reserve) {
 
 /// Measures this node's disk.
 pub(crate) fn measure(shared: &Shared) {
-    refill(&shared.places.held);
+    refill(&shared.disk_layout.reserve);
     let store = shared.machine.store();
     let status = store.status();
     let data = status.base_bytes.saturating_add(status.run_bytes).saturating_sub(status.compacting_bytes);
     let space = shared.network.space();
-    let places = &shared.places;
+    let layout = &shared.disk_layout;
     let before = space.level();
-    let (free, needed) = match places.measure(&*shared.environment.disk, data) {
+    let (free, needed) = match layout.measure(&*shared.environment.disk, data) {
         Ok(measured) => measured,
         // The last measurement stays. A disk that is broken is noticed by whoever writes.
         Err(error) => {
             return tracing::debug!(path = %space.path().display(), %error, "free space cannot be measured");
         }
     };
-    let room = Room { free, needed, level: places.level(before, free, needed) };
+    let room = DiskUsage { free, needed, level: layout.level(before, free, needed) };
     space.measured(room);
     store.set_short_of_space(room.level >= Level::Short);
     if room.level == before {
@@ -126,7 +126,7 @@ pub(crate) fn measure(shared: &Shared) {
     }
 }
 
-/// Measures again and again, for as long as the node lives.
+/// The worker that measures disk space periodically until the node stops.
 pub(crate) struct Gauge(pub(crate) Weak<Shared>);
 
 impl Worker for Gauge {
@@ -135,43 +135,43 @@ impl Worker for Gauge {
             Some(shared) => measure(&shared),
             None => return Ok(Step::Done),
         }
-        Ok(Step::WaitFor(EVERY))
+        Ok(Step::WaitFor(MEASURE_INTERVAL))
     }
 }
 
 /// On the leader: decides whether there is room for writes, and hands the lead to a voter with room if this node has none.
-pub(crate) async fn keep_room(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(JUDGE);
+pub(crate) async fn enforce_on_leader(shared: Arc<Shared>) {
+    let mut ticks = tokio::time::interval(ENFORCE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut known = BTreeMap::new();
     loop {
         ticks.tick().await;
         let Ok(status) = shared.consensus.status() else { return };
         if !matches!(shared.consensus.leadership(), Leadership::Me { .. }) {
-            shared.refusing.store(None);
+            shared.write_refusal.store(None);
             known.clear();
             continue;
         }
         let space = shared.network.space();
         let own = shared.node_id;
         let others = space.others();
-        tell_changes(&mut known, &others);
-        let refusal = too_few(&status, own, space.level(), &others);
-        let before = shared.refusing.load_full();
+        log_level_changes(&mut known, &others);
+        let refusal = quorum_refusal(&status, own, space.level(), &others);
+        let before = shared.write_refusal.load_full();
         match (&before, &refusal) {
             (None, Some(reason)) => tracing::warn!(reason, "writes that grow the data are refused"),
             (Some(_), None) => tracing::info!("all writes are accepted again"),
             _ => {}
         }
-        shared.refusing.store(refusal.map(Arc::new));
-        if let Some(to) = roomier(&status, own, space.level(), &others) {
+        shared.write_refusal.store(refusal.map(Arc::new));
+        if let Some(to) = transfer_target(&status, own, space.level(), &others) {
             tracing::info!(to, "short of disk space: handing over the lead");
             shared.consensus.hand_over(to).await;
         }
     }
 }
 
-fn tell_changes(known: &mut BTreeMap<NodeId, Level>, others: &BTreeMap<NodeId, Room>) {
+fn log_level_changes(known: &mut BTreeMap<NodeId, Level>, others: &BTreeMap<NodeId, DiskUsage>) {
     for (node, room) in others {
         let before = known.insert(*node, room.level).unwrap_or_default();
         match room.level {
@@ -184,24 +184,34 @@ fn tell_changes(known: &mut BTreeMap<NodeId, Level>, others: &BTreeMap<NodeId, R
 
 /// Why writes that grow the data are refused because of the other nodes: the voters that are known to have room are no
 /// quorum, and at least one is short of space (not just down).
-fn too_few(status: &RaftStatus, own: NodeId, level: Level, others: &BTreeMap<NodeId, Room>) -> Option<String> {
+fn quorum_refusal(
+    status: &RaftStatus,
+    own: NodeId,
+    level: Level,
+    others: &BTreeMap<NodeId, DiskUsage>,
+) -> Option<String> {
     let voters: Vec<NodeId> = status.members.iter().filter(|(.., voter)| *voter).map(|(id, ..)| *id).collect();
     let short: Vec<_> = others.iter().filter(|(id, room)| voters.contains(id) && room.level >= Level::Short).collect();
-    let mut roomy = others.iter().filter(|(id, room)| voters.contains(id) && room.level == Level::Ample).count();
-    roomy += usize::from(voters.contains(&own) && level == Level::Ample);
-    if short.is_empty() || roomy > voters.len() / 2 {
+    let mut with_space = others.iter().filter(|(id, room)| voters.contains(id) && room.level == Level::Ample).count();
+    with_space += usize::from(voters.contains(&own) && level == Level::Ample);
+    if short.is_empty() || with_space > voters.len() / 2 {
         return None;
     }
     let named: Vec<String> = short.iter().map(|(id, room)| format!("node {id} ({room})")).collect();
     Some(format!(
-        "only {roomy} of {} voters are known to have room on their disks; short of space: {}",
+        "only {with_space} of {} voters are known to have room on their disks; short of space: {}",
         voters.len(),
         named.join(", ")
     ))
 }
 
 /// The node to which a leader that is short hands over: of the voters with room the one with the most complete log.
-fn roomier(status: &RaftStatus, own: NodeId, level: Level, others: &BTreeMap<NodeId, Room>) -> Option<NodeId> {
+fn transfer_target(
+    status: &RaftStatus,
+    own: NodeId,
+    level: Level,
+    others: &BTreeMap<NodeId, DiskUsage>,
+) -> Option<NodeId> {
     if level == Level::Ample {
         return None;
     }
@@ -221,23 +231,23 @@ impl Shared {
                 let path = space.path().display();
                 Some(format!("node {} is short of disk space ({path}: {room})", self.node_id))
             }
-            None => self.refusing.load().as_deref().cloned(),
+            None => self.write_refusal.load().as_deref().cloned(),
         }
     }
 
     /// Whether there is room for a proposal. Errors: `ResourceExhausted`, with who is short of what.
-    pub(crate) fn check_room(&self, proposal: &Proposal) -> Result<()> {
+    pub(crate) fn check_disk_space(&self, proposal: &Proposal) -> Result<()> {
         let full = self.network.space().level() == Level::Full;
-        let costs = match &proposal.action {
+        let needs_space = match &proposal.action {
             Action::Transact(transaction) => full || (transaction.grows() && !only_renews(proposal)),
             Action::OpenSession { .. } => full,
-            // Small, and what they end frees space.
+            // The other actions are small, and free space by ending sessions or expiring records.
             _ => false,
         };
-        let Some(reason) = costs.then(|| self.writes_refused()).flatten() else { return Ok(()) };
-        let taken =
+        let Some(reason) = needs_space.then(|| self.writes_refused()).flatten() else { return Ok(()) };
+        let consequence =
             if full { "no writes are accepted" } else { "deletes are accepted, but no writes that grow the data" };
-        Err(Error::ResourceExhausted { reason: format!("{reason}: {taken}"), retry_after_ms: RETRY_AFTER_MS })
+        Err(Error::ResourceExhausted { reason: format!("{reason}: {consequence}"), retry_after_ms: RETRY_AFTER_MS })
     }
 }
 
@@ -293,25 +303,25 @@ mod tests {
         assert!(!renews(vec![put(lease), put(keyspace::STATE)], vec![there(lease, 3), there(keyspace::STATE, 3)]));
     }
 
-    fn places() -> Places {
+    fn layout() -> DiskLayout {
         let storage = "storage".into();
         let log = "log".into();
-        let held = Reserve::new(Arc::new(RealDisk), "reserve".into(), 256 * MIB);
-        Places {
-            held: Arc::new(held),
+        let reserve = Reserve::new(Arc::new(RealDisk), "reserve".into(), 256 * MIB);
+        DiskLayout {
+            reserve: Arc::new(reserve),
             storage,
             log,
             segment_bytes: 64 * MIB,
             keep_bytes: 128 * MIB,
-            reserve: 256 * MIB,
+            reserve_bytes: 256 * MIB,
         }
     }
 
     #[test]
     fn each_level_ends_a_little_above_where_it_began() {
-        let places = places();
+        let layout = layout();
         let needed = 1_000 * MIB;
-        let level = |before, free: u64| places.level(before, free * MIB, needed);
+        let level = |before, free: u64| layout.level(before, free * MIB, needed);
         assert_eq!(level(Level::Ample, 1_000), Level::Ample);
         assert_eq!(level(Level::Ample, 999), Level::Short);
         assert_eq!(level(Level::Short, 1_063), Level::Short);
@@ -328,36 +338,38 @@ mod tests {
         RaftStatus { members, matched: BTreeMap::from([(2, 10), (3, 12)]), ..RaftStatus::default() }
     }
 
-    fn others(levels: &[(NodeId, Level)]) -> BTreeMap<NodeId, Room> {
-        levels.iter().map(|(id, level)| (*id, Room { free: 5 * MIB, needed: 9 * MIB, level: *level })).collect()
+    fn others(levels: &[(NodeId, Level)]) -> BTreeMap<NodeId, DiskUsage> {
+        levels.iter().map(|(id, level)| (*id, DiskUsage { free: 5 * MIB, needed: 9 * MIB, level: *level })).collect()
     }
 
     #[test]
     fn writes_stop_when_no_quorum_has_room() {
         use Level::{Ample, Short};
-        let asked = |levels: &[_]| too_few(&status(3), 1, Ample, &others(levels));
-        assert_eq!(asked(&[(2, Ample), (3, Ample)]), None);
-        assert_eq!(asked(&[(2, Short), (3, Ample)]), None, "one small disk stops nobody's writes");
-        assert_eq!(asked(&[(2, Ample)]), None);
-        assert_eq!(asked(&[]), None, "that others are down is for Raft to say");
-        let said = asked(&[(2, Short), (3, Short)]).unwrap();
-        assert!(said.ends_with("short of space: node 2 (5 MiB free, 9 MiB needed), node 3 (5 MiB free, 9 MiB needed)"));
-        assert!(asked(&[(2, Short)]).is_some(), "with node 3 down each write would need the room of node 2");
-        assert_eq!(too_few(&status(1), 1, Short, &others(&[])), None, "the own disk is asked elsewhere");
-        assert_eq!(asked(&[(2, Ample), (3, Ample), (9, Short)]), None, "not a voter");
+        let refusal = |levels: &[_]| quorum_refusal(&status(3), 1, Ample, &others(levels));
+        assert_eq!(refusal(&[(2, Ample), (3, Ample)]), None);
+        assert_eq!(refusal(&[(2, Short), (3, Ample)]), None, "one small disk stops nobody's writes");
+        assert_eq!(refusal(&[(2, Ample)]), None);
+        assert_eq!(refusal(&[]), None, "that others are down is for Raft to say");
+        let reason = refusal(&[(2, Short), (3, Short)]).unwrap();
+        assert!(
+            reason.ends_with("short of space: node 2 (5 MiB free, 9 MiB needed), node 3 (5 MiB free, 9 MiB needed)")
+        );
+        assert!(refusal(&[(2, Short)]).is_some(), "with node 3 down each write would need the room of node 2");
+        assert_eq!(quorum_refusal(&status(1), 1, Short, &others(&[])), None, "the own disk is asked elsewhere");
+        assert_eq!(refusal(&[(2, Ample), (3, Ample), (9, Short)]), None, "not a voter");
     }
 
     #[test]
     fn the_lead_goes_to_the_furthest_voter_with_room() {
         use Level::{Ample, Full, Short};
-        let to = |own, levels: &[_]| roomier(&status(3), 1, own, &others(levels));
+        let to = |own, levels: &[_]| transfer_target(&status(3), 1, own, &others(levels));
         assert_eq!(to(Ample, &[(2, Ample), (3, Ample)]), None);
         assert_eq!(to(Short, &[(2, Ample), (3, Ample)]), Some(3));
         assert_eq!(to(Full, &[(2, Ample), (3, Short)]), Some(2));
         assert_eq!(to(Short, &[(2, Short), (9, Ample)]), None);
         assert_eq!(to(Short, &[]), None, "who is not heard of may not be there");
         let far = RaftStatus { last_log_index: 1_000_000, ..status(3) };
-        let to = roomier(&far, 1, Short, &others(&[(2, Ample), (3, Ample)]));
+        let to = transfer_target(&far, 1, Short, &others(&[(2, Ample), (3, Ample)]));
         assert_eq!(to, None, "nobody could take writes until they have all that");
     }
 }

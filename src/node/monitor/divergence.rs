@@ -1,9 +1,9 @@
-//! What a node does when replicas differ ([`meshstore_raft::checks`] finds that).
+//! What a node does when replicas differ ([`meshstore_raft::monitor::divergence`] finds that).
 //!
-//! The leader asks the voters for the hash of their state at each index that is due, and writes the majority's into the log.
-//! A node with another hash stops serving at once, hands over if it leads, marks its storage, and restarts. The mark counts
-//! as damage, so the storage is fetched from a peer before Raft starts ([`crate::lifecycle::repair`]). If no majority agrees the leader
-//! raises an alarm, and nobody rebuilds: there is nothing to rebuild from.
+//! The leader asks the voters for the hash of their state at each index that is due, and writes the majority's into the log. A
+//! node with another hash stops serving at once, hands over if it leads, marks its storage, and restarts. The mark counts as
+//! damage, so the storage is fetched from a peer before Raft starts ([`crate::lifecycle::repair`]). If no majority agrees, the
+//! leader raises an alarm, and nobody rebuilds: there is nothing to rebuild from.
 
 use std::{
     collections::BTreeMap,
@@ -28,12 +28,12 @@ use meshstore_raft::{
     types::{Member, NodeId},
 };
 
-use crate::{OWN_DEADLINE, Shared};
+use crate::{INTERNAL_TIMEOUT, Shared};
 
-/// How long to wait before voters that have not applied the index yet are asked again. A timer, since they tell nobody.
-const PAUSE: Duration = Duration::from_millis(500);
-/// How long one question may take.
-const QUESTION: Duration = Duration::from_secs(2);
+/// How often voters are polled that have not applied the index yet.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time limit of a request for a state hash.
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The file that marks the storage of a replica that has diverged. It says why.
 pub(crate) const MARK: &str = "DIVERGED";
 
@@ -43,14 +43,14 @@ pub(crate) struct Divergence {
     /// On the leader: that the replicas differ, and no majority agrees.
     alarm: Mutex<Option<String>>,
     /// On the leader: the nodes that agreed with the majority the last time.
-    right: Mutex<Vec<NodeId>>,
+    agreeing: Mutex<Vec<NodeId>>,
 }
 
 /// The fault of a storage that is marked; `None` if it is not.
 pub(crate) fn marked(disk: &dyn Disk, storage: &Path) -> std::result::Result<Option<Fault>, Fault> {
     let path = storage.join(MARK);
-    let there = disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?;
-    Ok(there.then(|| {
+    let exists = disk.exists(&path).map_err(|error| Fault::io("looking for", &path, &error))?;
+    Ok(exists.then(|| {
         Fault::damage(format!("the state in {} differs from that of the majority of the replicas", storage.display()))
     }))
 }
@@ -77,7 +77,7 @@ pub(crate) async fn compare(shared: Arc<Shared>) {
                 done = index;
                 continue;
             }
-            // Whoever leads at that index does it.
+            // The comparison at this index is the leader's job.
             (Some(index), _) => done = index,
             (None, _) => {}
         }
@@ -97,13 +97,13 @@ async fn compare_at(shared: &Shared, index: u64) {
         for (id, member) in voters.iter().filter(|(id, _)| !answers.contains_key(id)).collect::<Vec<_>>() {
             let answer = match *id == shared.node_id {
                 true => Some(own),
-                false => shared.network.state_hash(*id, member, index, QUESTION).await,
+                false => shared.network.state_hash(*id, member, index, RPC_TIMEOUT).await,
             };
             answers.extend(answer.map(|hash| (*id, hash)));
         }
         match judge(voters.len(), answers.values().copied()) {
-            Verdict::Agreed(hash) => return shared.agree(Check { index, hash }, &answers).await,
-            Verdict::Split => return shared.split(index, &answers),
+            Verdict::Agreed(hash) => return shared.publish_agreed_hash(Check { index, hash }, &answers).await,
+            Verdict::Split => return shared.report_split(index, &answers),
             Verdict::Open => {}
         }
         let overtaken = |applied| shared.machine.checks().last_due(applied).is_some_and(|due| due > index);
@@ -111,20 +111,20 @@ async fn compare_at(shared: &Shared, index: u64) {
         if !leads || overtaken(shared.machine.progress().borrow().position.index) {
             return;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// If this node has diverged: ends it, so that it is rebuilt.
-pub(crate) async fn leave(shared: Arc<Shared>, storage: PathBuf) {
+/// Waits until this node is found to have diverged, then marks its storage and restarts it, so that it is rebuilt.
+pub(crate) async fn rebuild_if_diverged(shared: Arc<Shared>, storage: PathBuf) {
     let mut diverged = shared.machine.checks().diverged();
     let Ok(found) = diverged.wait_for(Option::is_some).await.map(|found| *found) else { return };
     let Some(found) = found else { return };
-    let why = told(shared.node_id, &found);
+    let why = describe(shared.node_id, &found);
     tracing::error!("{why}");
     if matches!(shared.consensus.leadership(), Leadership::Me { .. }) {
-        let right = shared.divergence.right.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(to) = right.into_iter().find(|id| *id != shared.node_id) {
+        let agreeing = shared.divergence.agreeing.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(to) = agreeing.into_iter().find(|id| *id != shared.node_id) {
             tracing::info!(to, "handing over the lead");
             shared.consensus.hand_over(to).await;
         }
@@ -140,7 +140,7 @@ pub(crate) async fn leave(shared: Arc<Shared>, storage: PathBuf) {
     }
 }
 
-fn told(node: NodeId, Diverged { index, own, agreed }: &Diverged) -> String {
+fn describe(node: NodeId, Diverged { index, own, agreed }: &Diverged) -> String {
     let own = hex(*own);
     let agreed = hex(*agreed);
     format!(
@@ -149,28 +149,29 @@ fn told(node: NodeId, Diverged { index, own, agreed }: &Diverged) -> String {
 }
 
 impl Shared {
-    async fn agree(&self, check: Check, answers: &BTreeMap<NodeId, u128>) {
-        let right: Vec<NodeId> = answers.iter().filter(|(_, hash)| **hash == check.hash).map(|(id, _)| *id).collect();
-        *self.divergence.right.lock().unwrap_or_else(PoisonError::into_inner) = right;
-        self.raise(None);
+    async fn publish_agreed_hash(&self, check: Check, answers: &BTreeMap<NodeId, u128>) {
+        let agreeing: Vec<NodeId> =
+            answers.iter().filter(|(_, hash)| **hash == check.hash).map(|(id, _)| *id).collect();
+        *self.divergence.agreeing.lock().unwrap_or_else(PoisonError::into_inner) = agreeing;
+        self.set_alarm(None);
         let put = Operation::Put { key: Checks::key(), put: Put::value(Checks::value(&check)) };
         let agreed = self.propose_own(Action::Transact(Transaction::blind(vec![put]))).await;
         if let Err(error) = agreed.map(|_: Outcome| ()) {
             // Not tried again: the next index will show the same.
-            tracing::debug!(%error, index = check.index, "the agreed hash could not be written within {OWN_DEADLINE:?}");
+            tracing::debug!(%error, index = check.index, "the agreed hash could not be written within {INTERNAL_TIMEOUT:?}");
         }
     }
 
-    fn split(&self, index: u64, answers: &BTreeMap<NodeId, u128>) {
-        let told: Vec<String> = answers.iter().map(|(id, hash)| format!("node {id} has {}", hex(*hash))).collect();
-        self.raise(Some(format!(
+    fn report_split(&self, index: u64, answers: &BTreeMap<NodeId, u128>) {
+        let hashes: Vec<String> = answers.iter().map(|(id, hash)| format!("node {id} has {}", hex(*hash))).collect();
+        self.set_alarm(Some(format!(
             "the replicas differ at log index {index}, and no majority agrees ({}), so no node is rebuilt; compare \
              them with `meshstore recover plan` and restore the data from the right one",
-            told.join(", ")
+            hashes.join(", ")
         )));
     }
 
-    fn raise(&self, alarm: Option<String>) {
+    fn set_alarm(&self, alarm: Option<String>) {
         let mut before = self.divergence.alarm.lock().unwrap_or_else(PoisonError::into_inner);
         match (&*before, &alarm) {
             (_, Some(text)) if before.as_ref() != Some(text) => tracing::error!("{text}"),
@@ -183,7 +184,7 @@ impl Shared {
     /// What is wrong with this node's state, or, on the leader, with that of the cluster.
     pub(crate) fn divergence(&self) -> Option<String> {
         match &*self.machine.checks().diverged().borrow() {
-            Some(found) => Some(told(self.node_id, found)),
+            Some(found) => Some(describe(self.node_id, found)),
             None => self.divergence.alarm.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         }
     }
@@ -192,7 +193,7 @@ impl Shared {
     pub(crate) fn check_state(&self) -> Result<()> {
         match &*self.machine.checks().diverged().borrow() {
             None => Ok(()),
-            Some(found) => Err(Error::Unavailable { reason: told(self.node_id, found), leader: None }),
+            Some(found) => Err(Error::Unavailable { reason: describe(self.node_id, found), leader: None }),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a node can tell a doctor about itself and its machine. It only measures; `meshstore doctor` judges.
+//! A node's report about itself and its machine. The node only measures; `meshstore doctor` evaluates the report.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,15 +19,15 @@ use crate::Node;
 /// Each member is asked this often. The quickest answer counts, since the first may wait for a connection.
 const ROUNDS: usize = 3;
 
-/// The parts of the configuration that a doctor asks about.
-pub(crate) struct Configured {
+/// The parts of the configuration that `meshstore doctor` checks.
+pub(crate) struct DoctorConfig {
     settings: BTreeMap<String, String>,
     /// The addresses for which the certificate of this node must be valid.
     tls_addresses: Vec<Address>,
 }
 
-impl Configured {
-    pub(crate) fn of(config: &Config) -> Self {
+impl DoctorConfig {
+    pub(crate) fn new(config: &Config) -> Self {
         Self { settings: settings(&config.cluster), tls_addresses: config.tls_addresses() }
     }
 }
@@ -66,13 +66,13 @@ impl Node {
         let mut quickest = Duration::MAX;
         for _ in 0..ROUNDS {
             let began = Instant::now();
-            match self.ask_member(node_id, &member).await {
+            match self.identify_member(node_id, &member).await {
                 Ok(_) => quickest = quickest.min(began.elapsed()),
                 Err(problem) => return RoundTrip { node_id, problem, ..RoundTrip::default() },
             }
         }
         // Certificates and host names are checked only when a connection opens, and the one above may be months old.
-        let reconnect_problem = self.ask_at(&member.peer_address).await.err().unwrap_or_default();
+        let reconnect_problem = self.identify_at(&member.peer_address).await.err().unwrap_or_default();
         RoundTrip { node_id, microseconds: microseconds(quickest), problem: String::new(), reconnect_problem }
     }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use crate::Shared;
 
 /// How often it is checked whether the other nodes are too far away.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `election_min_ms` and `election_max_ms`. A follower asks for votes when it has heard nothing for `max` plus a random time
 /// between the two.
@@ -19,7 +19,7 @@ pub struct Elections {
 
 impl Elections {
     /// How long after a quorum has followed a leader no other can be elected.
-    pub(crate) fn reign(self) -> Duration {
+    pub(crate) fn lease_duration(self) -> Duration {
         self.max + self.min
     }
 
@@ -49,19 +49,19 @@ impl Shared {
 
 /// Logs a warning when the other nodes become too far away.
 pub(crate) async fn watch_distance(shared: Arc<Shared>) {
-    let mut looks = tokio::time::interval(LOOK);
-    let mut seen = false;
-    let mut said = false;
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
+    let mut was_too_far = false;
+    let mut warned = false;
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let too_far = shared.too_far();
         // Only if seen twice, since the first answers wait for a connection to be opened.
-        if let Some(reason) = too_far.as_ref().filter(|_| seen && !said) {
+        if let Some(reason) = too_far.as_ref().filter(|_| was_too_far && !warned) {
             tracing::warn!("elections may fail: {reason}");
-            said = true;
+            warned = true;
         }
-        seen = too_far.is_some();
-        said &= seen;
+        was_too_far = too_far.is_some();
+        warned &= was_too_far;
     }
 }
 
@@ -74,9 +74,9 @@ mod tests {
         let ms = Duration::from_millis;
         let shipped = Elections { min: ms(300), max: ms(500) };
         assert_eq!(shipped.too_short_for(ms(250)), None);
-        let said = shipped.too_short_for(ms(420)).unwrap();
-        assert!(said.contains("after 420 ms, which is longer than election_min_ms = 300"), "{said}");
-        assert!(said.contains("set election_min_ms = 650 and election_max_ms = 1100 in cluster.toml"), "{said}");
+        let advice = shipped.too_short_for(ms(420)).unwrap();
+        assert!(advice.contains("after 420 ms, which is longer than election_min_ms = 300"), "{advice}");
+        assert!(advice.contains("set election_min_ms = 650 and election_max_ms = 1100 in cluster.toml"), "{advice}");
         assert_eq!(Elections { min: ms(650), max: ms(1_100) }.too_short_for(ms(420)), None);
     }
 }

@@ -16,9 +16,9 @@ use crate::Node;
 /// may never come to an end.
 const READY_ELECTIONS: u32 = 10;
 /// How long apply may stand still or be far behind, and how long one write and sync of the log may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STALL_LIMIT: Duration = Duration::from_secs(5);
 /// How many committed entries may wait to be applied. A busy node applies as many in a second or two.
-const BEHIND: u64 = 20_000;
+const MAX_APPLY_LAG: u64 = 20_000;
 
 /// What was measured of a node at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Vitals {
     pub behind: u64,
     /// How long there has been something to apply while nothing was applied.
     pub stuck: Duration,
-    /// How long too many of them have been waiting.
+    /// How long the backlog of committed entries has been above its limit.
     pub lagging: Duration,
     /// How long the log has been writing and syncing, if it is.
     pub syncing: Option<Duration>,
@@ -49,9 +49,9 @@ pub struct Vitals {
 /// Who leads, as far as a node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leader {
-    /// It leads.
+    /// This node.
     Me,
-    /// Another does.
+    /// The node with this id.
     Other(u64),
     /// There is no leader, or the node does not know it.
     Unknown,
@@ -70,26 +70,26 @@ impl Vitals {
         if self.leader == Leader::Unknown {
             return Err(with_distance("no leader is known: an election is under way, or no quorum is reached".into()));
         }
-        if let Some(syncing) = self.syncing.filter(|syncing| *syncing >= PATIENCE) {
+        if let Some(syncing) = self.syncing.filter(|syncing| *syncing >= STALL_LIMIT) {
             let seconds = syncing.as_secs();
             return Err(format!("the disk does not respond: a write to the log has not finished for {seconds} s"));
         }
         let behind = self.behind;
-        if self.stuck >= PATIENCE {
+        if self.stuck >= STALL_LIMIT {
             let seconds = self.stuck.as_secs();
             return Err(format!(
                 "applying the log is stuck: nothing was applied for {seconds} s, and {behind} committed entries are waiting"
             ));
         }
-        if self.lagging >= PATIENCE {
+        if self.lagging >= STALL_LIMIT {
             let seconds = self.lagging.as_secs();
             return Err(format!(
                 "applying the log is behind: {behind} committed entries are waiting, and it has been more than \
-                 {BEHIND} for {seconds} s"
+                 {MAX_APPLY_LAG} for {seconds} s"
             ));
         }
         let silence = match self.leader {
-            Leader::Me => elections.reign(),
+            Leader::Me => elections.lease_duration(),
             _ => elections.max * READY_ELECTIONS,
         };
         match (self.leader, self.age_ms) {
@@ -105,8 +105,7 @@ impl Vitals {
         }
     }
 
-    /// What a ready node refuses, or soon will. It stays ready: it answers reads and deletes, which a load balancer that took
-    /// it out would take away, too.
+    /// Problems that leave the node ready. It still serves reads and deletes, so a load balancer should not take it out.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let refused = self.writes_refused.as_ref().map(|why| format!("writes that grow the data are refused: {why}"));
         let disk = self.disk.as_ref().map(|disk| format!("the disk of this node is {disk}"));
@@ -115,30 +114,30 @@ impl Vitals {
     }
 }
 
-/// How apply has moved, as seen each time that somebody asked.
+/// Tracks the progress of apply, sampled at each health check.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Pace {
-    /// The applied index when somebody last asked.
+pub(crate) struct ApplyTracker {
+    /// The applied index at the last sample.
     applied: Option<u64>,
     /// When apply was last seen to have moved, or to have nothing to do.
-    moved: Duration,
+    progressed_at: Duration,
     /// When it was last seen not to be far behind.
-    near: Duration,
+    caught_up_at: Duration,
 }
 
-impl Pace {
+impl ApplyTracker {
     /// Notes what is seen now. Returns how long apply has stood still, and how long it has been far behind.
-    fn see(&mut self, now: Duration, applied: u64, committed: u64) -> (Duration, Duration) {
+    fn observe(&mut self, now: Duration, applied: u64, committed: u64) -> (Duration, Duration) {
         let behind = committed.saturating_sub(applied);
         // An installed snapshot may set it back to where it was, which is a move as well.
         if behind == 0 || self.applied != Some(applied) {
-            self.moved = now;
+            self.progressed_at = now;
         }
-        if behind <= BEHIND || self.applied.is_none() {
-            self.near = now;
+        if behind <= MAX_APPLY_LAG || self.applied.is_none() {
+            self.caught_up_at = now;
         }
         self.applied = Some(applied);
-        (now.saturating_sub(self.moved), now.saturating_sub(self.near))
+        (now.saturating_sub(self.progressed_at), now.saturating_sub(self.caught_up_at))
     }
 }
 
@@ -155,8 +154,12 @@ impl Node {
         let now = shared.environment.clock.monotonic();
         let committed = shared.consensus.status().map_or(0, |status| status.committed_index);
         let applied = shared.machine.progress().borrow().position.index;
-        let (stuck, lagging) =
-            shared.measures.pace.lock().unwrap_or_else(PoisonError::into_inner).see(now, applied, committed);
+        let (stuck, lagging) = shared
+            .measures
+            .apply_tracker
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .observe(now, applied, committed);
         let leader = match self.leadership() {
             Leadership::Me { .. } => Leader::Me,
             Leadership::Other { id, .. } => Leader::Other(id),
@@ -188,7 +191,7 @@ impl Node {
 mod tests {
     use super::*;
 
-    fn well() -> Vitals {
+    fn healthy() -> Vitals {
         Vitals {
             diverged: false,
             leader: Leader::Me,
@@ -206,66 +209,69 @@ mod tests {
     #[test]
     fn a_node_is_ready_while_it_makes_progress_and_says_what_stands_still() {
         let s = Duration::from_secs;
-        let follower = |age_ms| Vitals { leader: Leader::Other(2), age_ms, ..well() };
+        let follower = |age_ms| Vitals { leader: Leader::Other(2), age_ms, ..healthy() };
         let cases = [
-            ("", well()),
+            ("", healthy()),
             ("", follower(4_000)),
-            ("", Vitals { age_ms: 700, ..well() }),
-            ("", Vitals { behind: 1_000_000, stuck: s(4), lagging: s(4), ..well() }),
-            ("", Vitals { syncing: Some(s(4)), ..well() }),
-            ("", Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..well() }),
-            ("differs from the majority", Vitals { diverged: true, ..well() }),
-            ("no leader is known", Vitals { leader: Leader::Unknown, ..well() }),
-            ("no quorum answers it", Vitals { age_ms: 701, ..well() }),
+            ("", Vitals { age_ms: 700, ..healthy() }),
+            ("", Vitals { behind: 1_000_000, stuck: s(4), lagging: s(4), ..healthy() }),
+            ("", Vitals { syncing: Some(s(4)), ..healthy() }),
+            ("", Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..healthy() }),
+            ("differs from the majority", Vitals { diverged: true, ..healthy() }),
+            ("no leader is known", Vitals { leader: Leader::Unknown, ..healthy() }),
+            ("no quorum answers it", Vitals { age_ms: 701, ..healthy() }),
             (
                 "no quorum answers it in time; too far",
-                Vitals { age_ms: 701, too_far: Some("too far".into()), ..well() },
+                Vitals { age_ms: 701, too_far: Some("too far".into()), ..healthy() },
             ),
             (
                 "no quorum is reached; too far",
-                Vitals { leader: Leader::Unknown, too_far: Some("too far".into()), ..well() },
+                Vitals { leader: Leader::Unknown, too_far: Some("too far".into()), ..healthy() },
             ),
-            ("", Vitals { too_far: Some("too far".into()), ..well() }),
-            ("no quorum answers it", Vitals { age_ms: u64::MAX, ..well() }),
+            ("", Vitals { too_far: Some("too far".into()), ..healthy() }),
+            ("no quorum answers it", Vitals { age_ms: u64::MAX, ..healthy() }),
             ("the last known leader, is 4001 ms old", follower(4_001)),
             ("node 2, the last known leader, has sent nothing yet", follower(u64::MAX)),
             (
                 "the disk does not respond: a write to the log has not finished for 6 s",
-                Vitals { syncing: Some(s(6)), ..well() },
+                Vitals { syncing: Some(s(6)), ..healthy() },
             ),
             (
                 "nothing was applied for 5 s, and 3 committed entries are waiting",
-                Vitals { behind: 3, stuck: s(5), ..well() },
+                Vitals { behind: 3, stuck: s(5), ..healthy() },
             ),
-            ("applying the log is behind: 30000 committed entries", Vitals { behind: 30_000, lagging: s(9), ..well() }),
+            (
+                "applying the log is behind: 30000 committed entries",
+                Vitals { behind: 30_000, lagging: s(9), ..healthy() },
+            ),
         ];
         for (reason, vitals) in cases {
             let elections = Elections { min: Duration::from_millis(300), max: Duration::from_millis(400) };
-            let said = vitals.check(elections).err().unwrap_or_default();
-            assert!(said.contains(reason) && said.is_empty() == reason.is_empty(), "{said:?} of {vitals:?}");
+            let message = vitals.check(elections).err().unwrap_or_default();
+            assert!(message.contains(reason) && message.is_empty() == reason.is_empty(), "{message:?} of {vitals:?}");
         }
     }
 
     #[test]
     fn what_a_ready_node_refuses_is_said() {
-        assert_eq!(well().warnings().count(), 0);
-        let full = Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..well() };
-        let said: Vec<String> = full.warnings().collect();
-        assert_eq!(said, ["writes that grow the data are refused: no room", "the disk of this node is full"]);
+        assert_eq!(healthy().warnings().count(), 0);
+        let full = Vitals { writes_refused: Some("no room".into()), disk: Some("full".into()), ..healthy() };
+        let message: Vec<String> = full.warnings().collect();
+        assert_eq!(message, ["writes that grow the data are refused: no room", "the disk of this node is full"]);
     }
 
     #[test]
     fn apply_stands_still_from_when_it_was_first_seen_to() {
         let s = Duration::from_secs;
-        let mut pace = Pace::default();
-        assert_eq!(pace.see(s(100), 10, 10), (s(0), s(0)), "nothing is to be done, however long");
-        assert_eq!(pace.see(s(200), 10, 10), (s(0), s(0)));
-        assert_eq!(pace.see(s(201), 10, 11), (s(1), s(0)));
-        assert_eq!(pace.see(s(205), 10, 500), (s(5), s(0)));
-        assert_eq!(pace.see(s(206), 11, 500), (s(0), s(0)), "it moves");
-        let far = BEHIND + 100;
-        assert_eq!(pace.see(s(208), 20, far), (s(0), s(2)), "it moves, but too slowly");
-        assert_eq!(pace.see(s(214), 21, far), (s(0), s(8)));
-        assert_eq!(pace.see(s(215), 200, far), (s(0), s(0)));
+        let mut apply_tracker = ApplyTracker::default();
+        assert_eq!(apply_tracker.observe(s(100), 10, 10), (s(0), s(0)), "nothing is to be done, however long");
+        assert_eq!(apply_tracker.observe(s(200), 10, 10), (s(0), s(0)));
+        assert_eq!(apply_tracker.observe(s(201), 10, 11), (s(1), s(0)));
+        assert_eq!(apply_tracker.observe(s(205), 10, 500), (s(5), s(0)));
+        assert_eq!(apply_tracker.observe(s(206), 11, 500), (s(0), s(0)), "it moves");
+        let far = MAX_APPLY_LAG + 100;
+        assert_eq!(apply_tracker.observe(s(208), 20, far), (s(0), s(2)), "it moves, but too slowly");
+        assert_eq!(apply_tracker.observe(s(214), 21, far), (s(0), s(8)));
+        assert_eq!(apply_tracker.observe(s(215), 200, far), (s(0), s(0)));
     }
 }

@@ -11,10 +11,10 @@ use std::{
 use meshstore_api::model::ReadMode;
 use meshstore_platform::{Environment, metrics::Histogram};
 
-use super::health::Pace;
+use super::health::ApplyTracker;
 use crate::Node;
 
-/// What a node measures.
+/// The histograms and counters of a node.
 #[derive(Default)]
 pub struct Measures {
     /// From when a proposal was queued here until it was applied here and its caller was told.
@@ -29,7 +29,7 @@ pub struct Measures {
     reads: [AtomicU64; 3],
     /// When storage finished its last flush, in milliseconds of the monotonic clock.
     flushed_ms: AtomicU64,
-    pub(crate) pace: Mutex<Pace>,
+    pub(crate) apply_tracker: Mutex<ApplyTracker>,
 }
 
 /// The counters at one moment.
@@ -54,7 +54,7 @@ pub struct Counts {
 }
 
 impl Measures {
-    /// Nothing measured yet.
+    /// Empty metrics. The time since the last flush counts from now.
     pub(crate) fn begin(environment: &Environment) -> Arc<Self> {
         let measures = Arc::<Self>::default();
         measures.flushed(environment.clock.monotonic());
@@ -77,7 +77,7 @@ impl Measures {
 }
 
 impl Node {
-    /// How long things took.
+    /// The latency histograms of commits and read index rounds.
     pub fn measures(&self) -> &Measures {
         &self.shared.measures
     }
@@ -92,7 +92,7 @@ impl Node {
         self.shared.machine.applies()
     }
 
-    /// What was counted, and how much waits.
+    /// The current counters, and the length of the proposal queue.
     pub fn counts(&self) -> Counts {
         let Measures { entries, proposals, reads, flushed_ms, .. } = &*self.shared.measures;
         let [linearizable, at_least, stale] = reads.each_ref().map(|counter| counter.load(Relaxed));

@@ -7,7 +7,7 @@ use opentelemetry::{
     trace::{SpanBuilder, Status, TraceContextExt},
 };
 
-use crate::{Shared, write::proposer::Answered};
+use crate::{Shared, write::proposer::Receipt};
 
 /// Starts a span if the running call is traced. It ends when it is dropped.
 pub(crate) fn start(name: &'static str) -> Option<Context> {
@@ -17,9 +17,9 @@ pub(crate) fn start(name: &'static str) -> Option<Context> {
 
 impl Shared {
     /// Adds to the span of a proposal what has happened to its log entry here.
-    pub(crate) fn trace_proposal(&self, proposal: &Context, answer: &Result<Answered>) {
+    pub(crate) fn trace_proposal(&self, proposal: &Context, answer: &Result<Receipt>) {
         let position = match answer {
-            Ok(answered) => answered.placed.position,
+            Ok(receipt) => receipt.placed.position,
             Err(error) => return proposal.span().set_status(Status::error(kind(error))),
         };
         proposal.span().set_attribute(KeyValue::new("meshstore.entry", position.to_string()));

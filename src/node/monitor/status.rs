@@ -2,7 +2,7 @@
 
 use meshstore_api::model::keyspace;
 use meshstore_core::Meta;
-use meshstore_raft::{consensus::RaftStatus, monitor::space::Room};
+use meshstore_raft::{consensus::RaftStatus, monitor::space::DiskUsage};
 
 use crate::Node;
 
@@ -40,7 +40,7 @@ pub struct Status {
     /// The members.
     pub members: Vec<MemberStatus>,
     /// The room on this node's disk.
-    pub disk: Option<Room>,
+    pub disk: Option<DiskUsage>,
     /// On the leader: why writes that grow the data are refused.
     pub writes_refused: Option<String>,
     /// Whether this node leads, and no quorum has answered it for the longest election timeout.
@@ -71,7 +71,7 @@ pub struct MemberStatus {
     /// On the leader: the last log index known to be on its disk.
     pub matched_index: Option<u64>,
     /// On the leader: the space on its disk, if it was reported lately.
-    pub disk: Option<Room>,
+    pub disk: Option<DiskUsage>,
 }
 
 /// Number, records and bytes of the keyspaces that hold records.
@@ -98,12 +98,16 @@ impl Node {
         let progress = *shared.machine.progress().borrow();
         let flushed = *shared.machine.store().flushed().borrow();
         // Read together, so that revision, index and hash belong to the same state.
-        let (position, revision, log_time_ms, sessions, state_hash, keyspaces) =
-            shared.machine.with_state(|position, meta| {
-                let hash = with_hash.then(|| meta.state_hash());
-                (position, meta.revision, meta.log_time_ms, meta.sessions.len() as u64, hash, keyspaces(meta))
-            });
-        let longest = shared.elections.reign().as_millis();
+        let applied = shared.machine.with_state(|position, meta| Status {
+            applied_index: position.index,
+            revision: meta.revision,
+            log_time_ms: meta.log_time_ms,
+            sessions: meta.sessions.len() as u64,
+            state_hash: with_hash.then(|| meta.state_hash()),
+            keyspaces: keyspaces(meta),
+            ..Status::default()
+        });
+        let longest = shared.elections.lease_duration().as_millis();
         let space = shared.network.space();
         let leads = raft.role == "leader";
         let disk = space.own();
@@ -125,13 +129,8 @@ impl Node {
             term: raft.term,
             last_log_index: raft.last_log_index,
             committed_index: raft.committed_index.max(progress.position.index),
-            applied_index: position.index,
             flushed_index: flushed.map_or(0, |position| position.index),
             purged_index: raft.purged_index,
-            revision,
-            log_time_ms,
-            sessions,
-            state_hash,
             members: members.collect(),
             disk,
             writes_refused: shared.writes_refused(),
@@ -139,7 +138,7 @@ impl Node {
             divergence: shared.divergence(),
             feature_level: self.feature_level().ok(),
             verifying_percent: Some(shared.machine.store().status().verified_percent).filter(|percent| *percent < 100),
-            keyspaces,
+            ..applied
         }
     }
 }

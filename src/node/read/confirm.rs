@@ -15,29 +15,29 @@ use futures_util::future::join_all;
 use meshstore_raft::{
     consensus::Consensus,
     log::Log,
-    network::{Follows, Peers},
+    network::{ConfirmStreams, Peers},
     state_machine::Progress,
 };
 use tokio::{sync::watch, time::Instant};
 
 /// How long followers may take beyond twice the time in which they usually answer.
-const LATE: Duration = Duration::from_millis(50);
-/// How long openraft alone is asked after a follower has not answered.
-const REST: Duration = Duration::from_secs(1);
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(50);
+/// How long reads fall back to openraft's heartbeat round after a follower has failed to confirm.
+const BACKOFF: Duration = Duration::from_secs(1);
 
 /// Confirms that this node leads.
-pub(crate) struct Confirm {
+pub(crate) struct QuorumCheck {
     peers: Arc<Peers>,
-    follows: Arc<Follows>,
+    follows: Arc<ConfirmStreams>,
     log: Log,
     progress: watch::Receiver<Progress>,
     /// No follower is asked before this moment.
-    rests_until: Mutex<Option<Instant>>,
+    backoff_until: Mutex<Option<Instant>>,
 }
 
-impl Confirm {
+impl QuorumCheck {
     pub(crate) fn new(peers: Arc<Peers>, log: Log, progress: watch::Receiver<Progress>) -> Self {
-        Self { follows: Follows::new(Arc::clone(&peers)), peers, log, progress, rests_until: Mutex::default() }
+        Self { follows: ConfirmStreams::new(Arc::clone(&peers)), peers, log, progress, backoff_until: Mutex::default() }
     }
 
     /// The leader's commit index, once a quorum has confirmed that it still leads; `None` if openraft must find it.
@@ -46,21 +46,21 @@ impl Confirm {
         let votes_for_itself =
             self.log.vote().is_some_and(|vote| (vote.term, vote.node) == (term, self.peers.identity().node()));
         // With an entry of its own term, everything is applied that earlier leaders have committed.
-        if applied.term < term || !votes_for_itself || self.rests() {
+        if applied.term < term || !votes_for_itself || self.is_backing_off() {
             return None;
         }
         let committed = consensus.commit_index(applied.index);
         let nearest = consensus.nearest_quorum()?;
-        let time = consensus.quorum_distance().unwrap_or_default() * 2 + LATE;
+        let time = consensus.quorum_distance().unwrap_or_default() * 2 + TIMEOUT_MARGIN;
         let answers = join_all(nearest.into_iter().map(|node| self.follows.ask(node, term, time))).await;
         let confirmed = answers.into_iter().all(|follows| follows == Some(true));
         if !confirmed {
-            *self.rests_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + REST);
+            *self.backoff_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + BACKOFF);
         }
         confirmed.then_some(committed)
     }
 
-    fn rests(&self) -> bool {
-        self.rests_until.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|until| Instant::now() < until)
+    fn is_backing_off(&self) -> bool {
+        self.backoff_until.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|until| Instant::now() < until)
     }
 }

@@ -12,10 +12,10 @@ use meshstore_api::model::features;
 use meshstore_raft::{consensus::Consensus, state_machine::Progress};
 use tokio::{sync::watch, time::Instant};
 
-use crate::{Node, OWN_DEADLINE};
+use crate::{INTERNAL_TIMEOUT, Node};
 
-/// How often it is checked whether every member votes as such reads need it. A timer, since nobody tells that one was upgraded.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the feature level is polled until it allows lease reads.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether reads may be answered under the lease.
 pub(crate) struct LeaseReads {
@@ -24,7 +24,7 @@ pub(crate) struct LeaseReads {
 }
 
 impl LeaseReads {
-    /// Not allowed yet.
+    /// Lease reads start disabled; [`allow`] enables them.
     pub(crate) fn new(progress: watch::Receiver<Progress>) -> Arc<Self> {
         Arc::new(Self { allowed: AtomicBool::new(false), progress })
     }
@@ -36,13 +36,13 @@ impl LeaseReads {
     }
 }
 
-/// Allows reads under the lease as soon as every member votes as they need it.
+/// Enables lease reads once the feature level guarantees that every member withholds its vote during a lease.
 pub(crate) async fn allow(node: Node, reads: Arc<LeaseReads>) {
     while !node.has_reached(features::LEASE_READS) {
         if node.leads().is_some() {
-            node.reach_if_known(features::LEASE_READS, Instant::now() + OWN_DEADLINE).await;
+            node.reach_if_known(features::LEASE_READS, Instant::now() + INTERNAL_TIMEOUT).await;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     reads.allowed.store(true, Ordering::Release);
 }

@@ -24,11 +24,10 @@ use meshstore_core::{
 };
 use meshstore_platform::sabotage::{self, Sabotage};
 use meshstore_raft::state_machine::Progress;
-use meshstore_store as storage;
 use meshstore_store::ViewError;
 use tokio::{sync::watch, time::Instant};
 
-use crate::{Node, OWN_DEADLINE, lifecycle::fault::Faults, monitor::spans, stopping};
+use crate::{INTERNAL_TIMEOUT, Node, lifecycle::fault::Faults, monitor::spans, stopping};
 
 /// A node that waits until it can be read tries again after this time, if nothing wakes it earlier.
 const READ_RETRY: Duration = Duration::from_millis(50);
@@ -54,12 +53,14 @@ impl Node {
             ReadMode::Linearizable => {
                 let _span = spans::start("wait for the read index");
                 let index = tokio::time::timeout_at(deadline, shared.read_index.get()).await;
-                let index = index.map_err(|_| read_deadline(budget))??;
-                applied(&mut progress, |progress| progress.position.index >= index, (deadline, budget)).await?;
+                let index = index.map_err(|_| read_index_timeout(budget))??;
+                wait_until_applied(&mut progress, |progress| progress.position.index >= index, deadline, budget)
+                    .await?;
                 0
             }
-            ReadMode::AtLeast(least) => {
-                applied(&mut progress, |progress| progress.revision >= least, (deadline, budget)).await?;
+            ReadMode::AtLeast(min_revision) => {
+                wait_until_applied(&mut progress, |progress| progress.revision >= min_revision, deadline, budget)
+                    .await?;
                 self.age_ms()
             }
             ReadMode::Stale(max_age) => {
@@ -72,9 +73,9 @@ impl Node {
             }
         };
         if let Some(revision) = revision {
-            applied(&mut progress, |progress| progress.revision >= revision, (deadline, budget)).await?;
+            wait_until_applied(&mut progress, |progress| progress.revision >= revision, deadline, budget).await?;
         }
-        let view = self.view(revision, Some((deadline, budget)))?;
+        let view = self.view(revision, Some(Deadline { at: deadline, budget }))?;
         // That the state is wrong may have become known while this read waited.
         shared.check_state()?;
         let stamp = ReadStamp { revision: view.revision(), age_ms };
@@ -84,26 +85,26 @@ impl Node {
     /// Keeps the revision of a view readable for a minute, for the next page of a list.
     pub fn keep_for_pages(&self, view: &View) {
         // An error is ignored here, since the next page reports it.
-        if let Ok(kept) = self.shared.machine.store().view(view.revision()) {
-            self.shared.pages.keep(view.revision(), kept);
+        if let Ok(pinned) = self.shared.machine.store().view(view.revision()) {
+            self.shared.pages.keep(view.revision(), pinned);
         }
     }
 
     /// The revision of the newest state here, and what it counts for each of these scopes; `None` for one that does not
     /// exist.
-    pub fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+    pub fn accounts(&self, ids: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
         self.shared.machine.with_state(|_, meta| {
             let account = |scope| meta.scopes.get(scope).map(|scope| scope.account);
-            (meta.revision, wanted.iter().map(account).collect())
+            (meta.revision, ids.iter().map(account).collect())
         })
     }
 
     /// The highest number that was given to a scope, and these scopes in the newest state here; `None` for one that does not
     /// exist.
-    pub fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
-        self.shared.machine.with_state(|_, meta| {
-            (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
-        })
+    pub fn scopes(&self, ids: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
+        self.shared
+            .machine
+            .with_state(|_, meta| (meta.last_scope, ids.iter().map(|scope| meta.scopes.get(scope).copied()).collect()))
     }
 
     /// How old the data here may be, in milliseconds; `u64::MAX` if this node has not heard from a leader.
@@ -114,7 +115,7 @@ impl Node {
         }
         let Some(lead) = freshness.lead() else { return u64::MAX };
         let applied = self.applied_index();
-        // Asked in any case, since that also clears away the moments that are covered.
+        // Called even if the result is unused: it also drops the samples that `applied` covers.
         let age_ms = freshness.age_ms(applied);
         if applied >= lead.applied_index { lead.quorum_age_ms } else { age_ms }
     }
@@ -130,7 +131,8 @@ impl Node {
         if applied_index < committed {
             let budget = deadline.saturating_duration_since(Instant::now());
             let mut progress = self.shared.machine.progress();
-            applied(&mut progress, |progress| progress.position.index >= committed, (deadline, budget)).await?;
+            wait_until_applied(&mut progress, |progress| progress.position.index >= committed, deadline, budget)
+                .await?;
         }
         Ok(term)
     }
@@ -142,8 +144,8 @@ impl Node {
     /// Waits until a linearizable read succeeds here, as long as that takes. Errors: `Unavailable` when the node stops.
     pub async fn can_be_read(&self) -> Result<()> {
         let mut watch = self.shared.consensus.watch();
-        // Not decided by the log: it may say that this node was elected, but before a restart.
-        while self.read(ReadMode::Linearizable, None, Instant::now() + OWN_DEADLINE).await.is_err() {
+        // Only a real read proves it: the stored vote may show an election that was won before a restart.
+        while self.read(ReadMode::Linearizable, None, Instant::now() + INTERNAL_TIMEOUT).await.is_err() {
             self.shared.check_running()?;
             let changed = tokio::time::timeout(READ_RETRY, self.shared.consensus.changed(&mut watch)).await;
             changed.unwrap_or(Ok(())).map_err(|_| stopping())?;
@@ -151,11 +153,11 @@ impl Node {
         Ok(())
     }
 
-    pub(crate) fn view(&self, named: Option<u64>, until: Option<(Instant, Duration)>) -> Result<View> {
+    pub(crate) fn view(&self, requested: Option<u64>, until: Option<Deadline>) -> Result<View> {
         let store = self.shared.machine.store();
         let mut attempts = 0;
         loop {
-            let revision = named.unwrap_or_else(|| self.shared.machine.progress().borrow().revision);
+            let revision = requested.unwrap_or_else(|| self.shared.machine.progress().borrow().revision);
             match store.view(revision) {
                 Ok(view) => {
                     let faults = self.shared.faults.clone();
@@ -164,8 +166,8 @@ impl Node {
                     return Ok(View::new(revision, Box::new(source)));
                 }
                 // The newest revision moved on, and a merge began, in between.
-                Err(ViewError::TooOld { .. }) if named.is_none() && attempts < VIEW_ATTEMPTS => attempts += 1,
-                Err(error) => return Err(answer(error, &self.shared.faults)),
+                Err(ViewError::TooOld { .. }) if requested.is_none() && attempts < VIEW_ATTEMPTS => attempts += 1,
+                Err(error) => return Err(view_error(error, &self.shared.faults)),
             }
         }
     }
@@ -173,17 +175,17 @@ impl Node {
     /// A view of the newest state here, which may be behind. For decisions that are guarded when they are proposed.
     ///
     /// Errors: `Unavailable` if the node is stopping, or its state is known to be wrong.
-    pub fn view_at_hand(&self) -> Result<View> {
+    pub fn local_view(&self) -> Result<View> {
         self.shared.check_running()?;
         self.shared.check_state()?;
         self.view(None, None)
     }
 
-    /// As [`Node::view_at_hand`], but reads from it fail with `DeadlineExceeded` after the deadline.
-    pub fn view_at_hand_until(&self, deadline: Instant) -> Result<View> {
+    /// As [`Node::local_view`], but reads from it fail with `DeadlineExceeded` after the deadline.
+    pub fn local_view_until(&self, deadline: Instant) -> Result<View> {
         self.shared.check_running()?;
         self.shared.check_state()?;
-        self.view(None, Some((deadline, deadline.saturating_duration_since(Instant::now()))))
+        self.view(None, Some(Deadline { at: deadline, budget: deadline.saturating_duration_since(Instant::now()) }))
     }
 }
 
@@ -191,7 +193,7 @@ pub(crate) fn unavailable(reason: &str) -> Error {
     Error::Unavailable { reason: reason.into(), leader: None }
 }
 
-fn read_deadline(budget: Duration) -> Error {
+fn read_index_timeout(budget: Duration) -> Error {
     Error::DeadlineExceeded {
         deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
         waiting_for: "a quorum to confirm the leader".into(),
@@ -200,10 +202,11 @@ fn read_deadline(budget: Duration) -> Error {
 }
 
 /// Waits until enough of the log is applied here.
-async fn applied(
+async fn wait_until_applied(
     progress: &mut watch::Receiver<Progress>,
     enough: impl Fn(&Progress) -> bool,
-    (deadline, budget): (Instant, Duration),
+    deadline: Instant,
+    budget: Duration,
 ) -> Result<Progress> {
     match tokio::time::timeout_at(deadline, progress.wait_for(|progress| enough(progress))).await {
         Ok(Ok(reached)) => Ok(*reached),
@@ -216,34 +219,42 @@ async fn applied(
     }
 }
 
+/// The deadline of a call.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    at: Instant,
+    /// The time that the call was given, for the error message.
+    budget: Duration,
+}
+
 /// A storage view as a source for the views of the state.
 pub(crate) struct NodeView {
-    pub(crate) view: storage::View,
+    pub(crate) view: meshstore_store::View,
     pub(crate) faults: Faults,
     /// The running node, which has the cache. Weak, since the node keeps views, too.
     pub(crate) node: Weak<crate::Shared>,
-    /// The deadline of the call, after which reads fail, and how much time the call had.
-    pub(crate) until: Option<(Instant, Duration)>,
+    /// Reads fail after this deadline.
+    pub(crate) until: Option<Deadline>,
 }
 
 impl NodeView {
-    fn answer<T>(&self, read: std::result::Result<T, ViewError>) -> Result<T> {
+    fn finish_read<T>(&self, read: std::result::Result<T, ViewError>) -> Result<T> {
         self.check()?;
-        read.map_err(|error| answer(error, &self.faults))
+        read.map_err(|error| view_error(error, &self.faults))
     }
 }
 
 impl Source for NodeView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.answer(self.view.get(key))
+        self.finish_read(self.view.get(key))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.answer(self.view.range(start, end, limit))
+        self.finish_read(self.view.range(start, end, limit))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.answer(self.view.range_back(start, end, limit))
+        self.finish_read(self.view.range_back(start, end, limit))
     }
 
     fn fault(&self, fault: Fault) -> Error {
@@ -252,7 +263,7 @@ impl Source for NodeView {
     }
 
     fn check(&self) -> Result<()> {
-        if let Some((_, budget)) = self.until.filter(|(deadline, _)| Instant::now() >= *deadline) {
+        if let Some(Deadline { budget, .. }) = self.until.filter(|deadline| Instant::now() >= deadline.at) {
             return Err(Error::DeadlineExceeded {
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
                 waiting_for: "the search to finish; narrow the query, or allow more time".into(),
@@ -269,10 +280,10 @@ impl Source for NodeView {
     }
 }
 
-/// A source without data. Layers use it that get their records elsewhere, and may have to report that one is broken.
-pub(crate) struct Blind(pub(crate) Faults);
+/// A source without data, through which a layer can report damage in a record that it got elsewhere.
+pub(crate) struct EmptySource(pub(crate) Faults);
 
-impl Source for Blind {
+impl Source for EmptySource {
     fn get(&self, _: &[u8]) -> Result<Option<Bytes>> {
         Ok(None)
     }
@@ -288,7 +299,7 @@ impl Source for Blind {
 }
 
 /// The error for the reader. A fault is also reported to the node.
-pub(crate) fn answer(error: ViewError, faults: &Faults) -> Error {
+pub(crate) fn view_error(error: ViewError, faults: &Faults) -> Error {
     match error {
         ViewError::TooOld { revision, oldest } => Error::ViewTooOld { revision, oldest },
         ViewError::Fault(fault) => {
@@ -316,7 +327,7 @@ mod tests {
         let (store, _workers) = Store::open(&Environment::real(), options, Arc::new(Accounts), durable).unwrap();
         store.write(1, vec![(Bytes::from_static(b"key"), Some(Bytes::from_static(b"value")))]);
         let budget = Duration::from_secs(2);
-        let until = Some((Instant::now() + budget, budget));
+        let until = Some(Deadline { at: Instant::now() + budget, budget });
         let source = NodeView { view: store.view(1).unwrap(), faults: Faults::default(), node: Weak::new(), until };
         assert!(source.get(b"key").unwrap().is_some());
         assert_eq!(source.range(b"a", None, 10).unwrap().len(), 1);

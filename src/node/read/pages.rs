@@ -13,9 +13,9 @@ use std::{
 use tokio::time::Instant;
 
 /// How long a revision is kept after its last page: long enough for a person who reads it.
-const KEPT: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 /// Most revisions that are kept.
-const REVISIONS: usize = 64;
+const MAX_REVISIONS: usize = 64;
 
 /// The views that are kept for pages, by revision.
 pub struct PagedViews<V>(Mutex<BTreeMap<u64, (Instant, V)>>);
@@ -29,11 +29,11 @@ impl<V> Default for PagedViews<V> {
 impl<V> PagedViews<V> {
     /// Keeps a view of a revision.
     pub fn keep(&self, revision: u64, view: V) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.insert(revision, (Instant::now() + KEPT, view));
-        if kept.len() > REVISIONS {
-            let first_to_go = kept.iter().min_by_key(|(_, (until, _))| *until).map(|(revision, _)| *revision);
-            first_to_go.and_then(|revision| kept.remove(&revision));
+        let mut views = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        views.insert(revision, (Instant::now() + RETENTION, view));
+        if views.len() > MAX_REVISIONS {
+            let oldest = views.iter().min_by_key(|(_, (until, _))| *until).map(|(revision, _)| *revision);
+            oldest.and_then(|revision| views.remove(&revision));
         }
     }
 
@@ -57,7 +57,6 @@ mod tests {
     use meshstore_api::model::Position;
     use meshstore_core::{Meta, integrity::Accounts};
     use meshstore_platform::Environment;
-    use meshstore_store as storage;
     use meshstore_store::{Checkpoint, EngineKind, Store};
     use tokio::sync::watch;
 
@@ -66,7 +65,7 @@ mod tests {
     /// A store whose runs are on disk, in a directory that lives as long as it.
     fn open(home: &std::path::Path) -> Store {
         let environment = Environment::real();
-        let options = storage::Options { engine: EngineKind::Memory, ..storage::Options::new(home, 1) };
+        let options = meshstore_store::Options { engine: EngineKind::Memory, ..meshstore_store::Options::new(home, 1) };
         let durable = watch::Sender::new(u64::MAX).subscribe();
         let (store, workers) = Store::open(&environment, options, Arc::new(Accounts), durable).unwrap();
         for (name, worker, signal) in workers {
@@ -104,13 +103,13 @@ mod tests {
         keep(page.revision());
         drop(page);
         merge(&store, 2).await;
-        tokio::time::advance(KEPT / 2).await;
+        tokio::time::advance(RETENTION / 2).await;
         pages.expire();
         let next = store.view(1).unwrap();
         assert_eq!(next.get(b"key").unwrap().unwrap(), "1");
         keep(1);
         drop(next);
-        tokio::time::advance(KEPT - Duration::from_millis(1)).await;
+        tokio::time::advance(RETENTION - Duration::from_millis(1)).await;
         pages.expire();
         assert!(store.view(1).is_ok(), "the second page began the time anew");
         tokio::time::advance(Duration::from_millis(1)).await;
@@ -124,7 +123,7 @@ mod tests {
         let store = open(home.path());
         let pages = PagedViews::default();
         let keep = |revision| pages.keep(revision, store.view(revision).unwrap());
-        let last = REVISIONS as u64 + 1;
+        let last = MAX_REVISIONS as u64 + 1;
         for revision in 1..=last {
             store.write(revision, vec![(Bytes::from_static(b"key"), Some(revision.to_string().into()))]);
             keep(revision);

@@ -13,10 +13,10 @@ use meshstore_api::{
 use meshstore_store::ViewError;
 use tokio::time::Instant;
 
-use crate::{Node, Request, read, write::proposer::Answered};
+use crate::{Node, Request, read, write::proposer::Receipt};
 
 /// How many entries are read at once in a search.
-const STRIDE: u64 = 256;
+const SEARCH_BATCH: u64 = 256;
 
 impl Node {
     /// A part of this node's Raft log: up to `limit` committed entries of the indexes that are asked for, fewer if they get
@@ -26,8 +26,8 @@ impl Node {
     pub async fn read_log(&self, indexes: Indexes, limit: usize) -> Result<RaftPart> {
         let log = self.shared.log.clone();
         let committed_index = self.shared.machine.progress().borrow().position.index;
-        let behind = indexes.end().min(committed_index).saturating_add(1);
-        let end = behind.min(indexes.first.saturating_add(limit as u64));
+        let committed_end = indexes.end().min(committed_index).saturating_add(1);
+        let end = committed_end.min(indexes.first.saturating_add(limit as u64));
         let first = indexes.first;
         let reading = self.run_blocking("log-reader", move || {
             let entries = if first < end { log.entries(first..end, limits::PAGE_BYTES)? } else { Vec::new() };
@@ -35,15 +35,14 @@ impl Node {
             // Read afterwards, since entries that were purged in the meantime are missing at the front.
             Ok((log.first_index(), entries))
         });
-        let answered: Result<_, Fault> = reading.await?;
+        let result: Result<_, Fault> = reading.await?;
         let (first_index, entries) =
-            answered.map_err(|fault| read::answer(ViewError::Fault(fault), &self.shared.faults))?;
+            result.map_err(|fault| read::view_error(ViewError::Fault(fault), &self.shared.faults))?;
         if entries.is_empty() && indexes.first == indexes.last && indexes.last != 0 {
-            let kind = kind::LOG_ENTRY;
             let index = indexes.first;
             let name =
                 format!("index {index} in the Raft log, of which this node has {first_index} to {committed_index}");
-            return Err(Error::NotFound { kind, name });
+            return Err(Error::NotFound { kind: kind::LOG_ENTRY, name });
         }
         Ok(RaftPart { first_index, committed_index, entries })
     }
@@ -53,7 +52,7 @@ impl Node {
     /// Errors: those of [`Node::propose`]; `NotFound` if it was made by an earlier attempt and has been purged since.
     pub async fn propose_placed(&self, request: Request, deadline: Instant) -> Result<(Outcome, Placed)> {
         let earlier = request.attempt.filter(|attempt| attempt.attempt > 1).map(Call::from);
-        let Answered { outcome, placed } = self.propose_answered(request, None, deadline).await?;
+        let Receipt { outcome, placed } = self.propose_for_receipt(request, None, deadline).await?;
         match earlier {
             // Only the log knows which attempt was executed: the first one that is in it.
             Some(call) => Ok((outcome, self.find(call, placed.position.index).await?)),
@@ -65,8 +64,8 @@ impl Node {
     async fn find(&self, call: Call, last_index: u64) -> Result<Placed> {
         let mut first = self.shared.log.first_index();
         while first <= last_index {
-            let stride = Indexes { first, last: (first + STRIDE).min(last_index) };
-            let part = self.read_log(stride, usize::try_from(STRIDE).unwrap_or(usize::MAX)).await?;
+            let indexes = Indexes { first, last: (first + SEARCH_BATCH).min(last_index) };
+            let part = self.read_log(indexes, usize::try_from(SEARCH_BATCH).unwrap_or(usize::MAX)).await?;
             for entry in &part.entries {
                 let RaftPayload::Batch(batch) = &entry.payload else { continue };
                 let same = |proposal: &Proposal| {

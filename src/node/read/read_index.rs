@@ -27,14 +27,14 @@ use tokio::{
     time::Instant,
 };
 
-use super::{confirm::Confirm, lease::LeaseReads, unavailable};
+use super::{confirm::QuorumCheck, lease::LeaseReads, unavailable};
 use crate::monitor::metrics::Measures;
 
 /// How long a round waits for more reads at most.
-const GATHERING: Duration = Duration::from_millis(1);
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(1);
 
 /// How a follower asks the leader for a read index.
-pub(crate) trait AskLeader: Send + Sync + 'static {
+pub(crate) trait ReadIndexClient: Send + Sync + 'static {
     /// The leader's answer to a ReadIndex call.
     fn read_index(&self, leader: NodeId, member: Member) -> BoxFuture<'static, Result<u64>>;
 }
@@ -42,7 +42,7 @@ pub(crate) trait AskLeader: Send + Sync + 'static {
 /// Collects reads that wait for a read index. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct ReadIndex {
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<Queue>>,
     wake: Arc<Notify>,
     /// Set when the node runs.
     rounds: Arc<OnceLock<Rounds>>,
@@ -50,21 +50,21 @@ pub(crate) struct ReadIndex {
 
 /// The reads that wait for the next round.
 #[derive(Default)]
-struct Waiting {
+struct Queue {
     reads: Vec<oneshot::Sender<Result<u64>>>,
     /// When so many reads wait, the next round begins at once.
-    wanted: usize,
+    batch_target: usize,
     /// Whether a round is under way.
     under_way: bool,
     /// Whether the node has stopped, so that there are no more rounds.
     closed: bool,
 }
 
-/// Makes rounds.
+/// What is needed to run a read index round, as leader or as follower.
 pub(crate) struct Rounds {
     pub(crate) consensus: Consensus,
-    pub(crate) ask: Arc<dyn AskLeader>,
-    pub(crate) confirm: Confirm,
+    pub(crate) ask: Arc<dyn ReadIndexClient>,
+    pub(crate) confirm: QuorumCheck,
     pub(crate) lease: Arc<LeaseReads>,
     /// How long a round may take.
     pub(crate) limit: Duration,
@@ -72,9 +72,9 @@ pub(crate) struct Rounds {
 }
 
 /// A round that is under way, until this is dropped.
-struct UnderWay<'r>(&'r ReadIndex);
+struct RoundGuard<'r>(&'r ReadIndex);
 
-impl Drop for UnderWay<'_> {
+impl Drop for RoundGuard<'_> {
     fn drop(&mut self) {
         let mut waiting = self.0.waiting();
         waiting.under_way = false;
@@ -93,7 +93,7 @@ impl ReadIndex {
             }
             if let Some(_under_way) = self.begin_alone() {
                 // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
-                return rounds.make().boxed().await;
+                return rounds.run_round().boxed().await;
             }
         }
         let (sender, answer) = oneshot::channel();
@@ -103,7 +103,7 @@ impl ReadIndex {
                 return Err(unavailable("the node is stopping"));
             }
             waiting.reads.push(sender);
-            waiting.reads.len() >= waiting.wanted
+            waiting.reads.len() >= waiting.batch_target
         };
         if enough {
             self.wake.notify_one();
@@ -112,37 +112,38 @@ impl ReadIndex {
     }
 
     /// Begins a round for a single read, if nobody else waits or is expected, and no round is under way.
-    fn begin_alone(&self) -> Option<UnderWay<'_>> {
+    fn begin_alone(&self) -> Option<RoundGuard<'_>> {
         let mut waiting = self.waiting();
-        if waiting.closed || waiting.under_way || !waiting.reads.is_empty() || waiting.wanted > 1 {
+        if waiting.closed || waiting.under_way || !waiting.reads.is_empty() || waiting.batch_target > 1 {
             return None;
         }
         waiting.under_way = true;
-        Some(UnderWay(self))
+        Some(RoundGuard(self))
     }
 
     /// Fails the reads that wait, and all that come later: the node stops.
     pub(crate) fn close(&self) {
         let mut waiting = self.waiting();
-        (waiting.closed, waiting.reads) = (true, Vec::new());
+        waiting.closed = true;
+        waiting.reads = Vec::new();
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn waiting(&self) -> MutexGuard<'_, Queue> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits for reads, and until no round is under way. Returns the reads that the next round serves, and begins it. If the last
     /// round served several reads (`last`), this waits a moment until three of four expected ones are there. Expected are as
     /// many as that round served, and those that have come since.
-    async fn gather(&self, last: usize) -> (Vec<oneshot::Sender<Result<u64>>>, UnderWay<'_>) {
+    async fn gather(&self, last: usize) -> (Vec<oneshot::Sender<Result<u64>>>, RoundGuard<'_>) {
         if last > 1 {
-            let until = Instant::now() + GATHERING;
-            let wanted = {
+            let until = Instant::now() + MAX_BATCH_DELAY;
+            let batch_target = {
                 let mut waiting = self.waiting();
-                waiting.wanted = (last + waiting.reads.len()) * 3 / 4;
-                waiting.wanted
+                waiting.batch_target = (last + waiting.reads.len()) * 3 / 4;
+                waiting.batch_target
             };
-            while self.waiting().reads.len() < wanted {
+            while self.waiting().reads.len() < batch_target {
                 if tokio::time::timeout_at(until, self.wake.notified()).await.is_err() {
                     break;
                 }
@@ -151,10 +152,10 @@ impl ReadIndex {
         loop {
             {
                 let mut waiting = self.waiting();
-                waiting.wanted = 0;
+                waiting.batch_target = 0;
                 if !waiting.reads.is_empty() && !waiting.under_way {
                     waiting.under_way = true;
-                    return (std::mem::take(&mut waiting.reads), UnderWay(self));
+                    return (std::mem::take(&mut waiting.reads), RoundGuard(self));
                 }
             }
             self.wake.notified().await;
@@ -168,7 +169,7 @@ impl ReadIndex {
         loop {
             let (reads, under_way) = self.gather(last).await;
             last = reads.len();
-            let index = rounds.make().await;
+            let index = rounds.run_round().await;
             drop(under_way);
             for read in reads {
                 // Fails if the caller has given up.
@@ -179,7 +180,7 @@ impl ReadIndex {
 }
 
 impl Rounds {
-    async fn make(&self) -> Result<u64> {
+    async fn run_round(&self) -> Result<u64> {
         let began = Instant::now();
         let round = tokio::time::timeout(self.limit, self.index()).await;
         self.measures.read_index.note(began.elapsed());
@@ -225,9 +226,9 @@ mod tests {
         });
         assert_eq!((waiting.len(), began.elapsed()), (12, Duration::ZERO), "the twelfth of sixteen ends the wait");
         come(1).await;
-        assert_eq!((reads.gather(10).await.0.len(), began.elapsed()), (1, GATHERING));
+        assert_eq!((reads.gather(10).await.0.len(), began.elapsed()), (1, MAX_BATCH_DELAY));
         let ((waiting, _), ()) = tokio::join!(reads.gather(10), async {
-            tokio::time::sleep(2 * GATHERING).await;
+            tokio::time::sleep(2 * MAX_BATCH_DELAY).await;
             come(1).await;
         });
         assert_eq!(waiting.len(), 1, "nobody came in time, and who comes later is served at once");

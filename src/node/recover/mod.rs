@@ -1,14 +1,17 @@
 //! Work on the data directories of nodes that do not run: when a quorum is lost for good, when everything is, or when a node
 //! has to come back as a new one.
 //!
-//! [`survey`] compares what survived, and changes nothing. [`apply`] makes the first node of a new cluster from a survivor,
-//! [`restore`] from a backup, and [`rehearse`] finds out whether a backup can be restored. To put a directory aside there is
-//! [`Held::set_aside`](crate::identity::Held::set_aside).
+//! [`survey()`] compares what survived, and changes nothing. [`apply`] makes the first node of a new cluster from a survivor,
+//! [`restore()`] from a backup, and [`rehearse()`] finds out whether a backup can be restored. To put a directory aside there is
+//! [`LockedDirectory::set_aside`](crate::identity::LockedDirectory::set_aside).
 
 mod rehearse;
 mod restore;
 mod survey;
 
 pub use rehearse::rehearse;
-pub use restore::{Made, NewEpoch, Restored, apply, restore};
+pub use restore::{NewCluster, NewEpoch, Restored, apply, restore};
 pub use survey::{Survey, Survivor, survey};
+
+#[doc(hidden)] // Released name.
+pub use self::NewCluster as Made;

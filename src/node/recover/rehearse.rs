@@ -6,23 +6,26 @@ use std::path::Path;
 use meshstore_api::{error::Fault, model::key::successor};
 use meshstore_core::integrity::Accounts;
 use meshstore_platform::Environment;
-use meshstore_store as storage;
 use meshstore_store::{Store, integrity::Auditor};
 
-use super::restore::{Opened, copy, open};
+use super::restore::{OfflineStore, copy, open};
 use crate::{
-    STORAGE,
-    backup::{Contents, Kept},
+    STORAGE_DIR,
+    backup::{BackupFile, Contents},
 };
 
 /// How many pairs are read at once.
-const PAIRS: usize = 1_000;
+const PAGE_PAIRS: usize = 1_000;
 
 /// Restores a backup into a directory that is created for it and removed afterwards. Needs as much space as a node with this
 /// data. Returns the contents of the backup, and the number of its pairs.
 ///
 /// Errors: why it could not be restored.
-pub async fn rehearse(environment: &Environment, backup: Kept, directory: &Path) -> Result<(Contents, u64), Fault> {
+pub async fn rehearse(
+    environment: &Environment,
+    backup: BackupFile,
+    directory: &Path,
+) -> Result<(Contents, u64), Fault> {
     let disk = &*environment.disk;
     let failed = |error| Fault::io("using", directory, &error);
     if disk.exists(directory).map_err(failed)? {
@@ -32,17 +35,17 @@ pub async fn rehearse(environment: &Environment, backup: Kept, directory: &Path)
         )));
     }
     disk.create_dir_all(directory).map_err(failed)?;
-    let tried = restore(environment, backup, &directory.join(STORAGE)).await;
+    let restored = restore(environment, backup, &directory.join(STORAGE_DIR)).await;
     let removed = disk.remove_dir_all(directory).map_err(failed);
-    let found = tried?;
+    let found = restored?;
     removed.map(|()| found)
 }
 
-async fn restore(environment: &Environment, backup: Kept, storage: &Path) -> Result<(Contents, u64), Fault> {
-    let (cluster, checkpoint, pairs) = storage::Backup::open(backup.file, &backup.path)?;
-    let contents = Contents::of(cluster, &checkpoint)?;
-    copy(environment, (storage, cluster), &checkpoint, pairs)?;
-    let Opened { store, faults, .. } = open(environment, storage::Options::new(storage, cluster))?;
+async fn restore(environment: &Environment, backup: BackupFile, storage: &Path) -> Result<(Contents, u64), Fault> {
+    let (cluster, checkpoint, pairs) = meshstore_store::Backup::open(backup.file, &backup.path)?;
+    let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
+    copy(environment, storage, cluster, &checkpoint, pairs)?;
+    let OfflineStore { store, faults, .. } = open(environment, meshstore_store::Options::new(storage, cluster))?;
     let read = read(&store, contents.revision, &checkpoint.meta);
     store.close().await;
     faults.first().map_or(Ok(()), Err)?;
@@ -51,13 +54,13 @@ async fn restore(environment: &Environment, backup: Kept, storage: &Path) -> Res
 
 /// Reads everything by the index, and checks it against the accounts. Returns the number of pairs.
 fn read(store: &Store, revision: u64, meta: &[u8]) -> Result<u64, Fault> {
-    let gone = |error: storage::ViewError| Fault::new(error.to_string());
-    let view = store.view(revision).map_err(gone)?;
+    let to_fault = |error: meshstore_store::ViewError| Fault::new(error.to_string());
+    let view = store.view(revision).map_err(to_fault)?;
     let audit = Accounts.begin(meta)?;
     let mut pairs = 0;
     let mut next = Vec::new();
     loop {
-        let found = view.range(&next, None, PAIRS).map_err(gone)?;
+        let found = view.range(&next, None, PAGE_PAIRS).map_err(to_fault)?;
         let Some((last, _)) = found.last() else { break };
         next = successor(last);
         for (key, value) in &found {

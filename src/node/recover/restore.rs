@@ -9,7 +9,7 @@
 //! nobody is left to ask. Or it comes from a backup ([`restore`]), which has no log.
 //!
 //! The new files are made beside the existing ones, which stay as they are, and one rename switches to them
-//! ([`Held`](crate::identity::Held)).
+//! ([`LockedDirectory`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,15 +27,14 @@ use meshstore_raft::{
     state_machine::Machine,
     types::{Member, NodeId, StoredMembers},
 };
-use meshstore_store as storage;
 use meshstore_store::{Archive, Checkpoint, Pair, ReceiveError, Replacement, Store};
 use tokio::sync::watch;
 
-use super::survey::{Survivor, look};
+use super::survey::{Survivor, examine};
 use crate::{
-    Faults, LOG, STORAGE,
-    backup::{Contents, Kept},
-    identity::Held,
+    Faults, LOG_DIR, STORAGE_DIR,
+    backup::{BackupFile, Contents},
+    identity::LockedDirectory,
     lifecycle::{open::engine, start::supervise},
     members,
     read::NodeView,
@@ -51,7 +50,7 @@ pub struct NewEpoch {
     /// The last entry of the old log that it includes.
     pub last: Position,
     /// The new node.
-    pub made: Made,
+    pub made: NewCluster,
 }
 
 /// The result of [`restore`].
@@ -60,12 +59,12 @@ pub struct Restored {
     /// What was in the backup.
     pub contents: Contents,
     /// The new node.
-    pub made: Made,
+    pub made: NewCluster,
 }
 
 /// The first node of a new cluster.
 #[derive(Clone, Debug)]
-pub struct Made {
+pub struct NewCluster {
     /// The cluster.
     pub cluster: u128,
     /// Its first revision.
@@ -79,19 +78,19 @@ pub struct Made {
 /// Errors: the directory is in use, damaged, or of another cluster or node; then nothing is changed. After an interruption,
 /// too, either the old files are in use, or the new ones.
 pub async fn apply(environment: &Environment, config: &Config, confirm: u128) -> Result<NewEpoch, Fault> {
-    let held = Held::hold(environment, &config.data_dir)?;
-    let survivor = look(environment, &held);
+    let locked = LockedDirectory::hold(environment, &config.data_dir)?;
+    let survivor = examine(environment, &locked);
     let (old_cluster, last) = check(&survivor, config, confirm)?;
-    let new = Making::begin(environment, config, &held)?;
+    let builder = EpochBuilder::begin(environment, config, &locked)?;
     let made = async {
-        let old_log = offline::look(environment, &held.path().join(LOG))?;
-        if let Some(archive) = Archive::open(&environment.disk, &held.path().join(STORAGE))? {
-            new.copy(archive.checkpoint(), archive.pairs(&Accounts)?)?;
+        let old_log = offline::open_read_only(environment, &locked.path().join(LOG_DIR))?;
+        if let Some(archive) = Archive::open(&environment.disk, &locked.path().join(STORAGE_DIR))? {
+            builder.copy(archive.checkpoint(), archive.pairs(&Accounts)?)?;
         }
-        new.start(Some(&old_log), last).await
+        builder.start(Some(&old_log), last).await
     };
     let made = made.await;
-    Ok(NewEpoch { node: survivor.node, old_cluster, last, made: new.put_in_place(held, made)? })
+    Ok(NewEpoch { node: survivor.node, old_cluster, last, made: builder.put_in_place(locked, made)? })
 }
 
 /// Makes the first node of a new cluster from a backup, in the data directory of `config`. With `set_aside`, files that are
@@ -102,19 +101,19 @@ pub async fn apply(environment: &Environment, config: &Config, confirm: u128) ->
 pub async fn restore(
     environment: &Environment,
     config: &Config,
-    backup: Kept,
+    backup: BackupFile,
     set_aside: bool,
 ) -> Result<Restored, Fault> {
-    let (cluster, checkpoint, pairs) = storage::Backup::open(backup.file, &backup.path)?;
-    let contents = Contents::of(cluster, &checkpoint)?;
-    let held = Held::hold_for_new(environment, &config.data_dir, set_aside)?;
-    let new = Making::begin(environment, config, &held)?;
+    let (cluster, checkpoint, pairs) = meshstore_store::Backup::open(backup.file, &backup.path)?;
+    let contents = Contents::from_checkpoint(cluster, &checkpoint)?;
+    let locked = LockedDirectory::hold_for_new(environment, &config.data_dir, set_aside)?;
+    let builder = EpochBuilder::begin(environment, config, &locked)?;
     let made = async {
-        new.copy(&checkpoint, pairs)?;
-        new.start(None, checkpoint.position).await
+        builder.copy(&checkpoint, pairs)?;
+        builder.start(None, checkpoint.position).await
     };
     let made = made.await;
-    Ok(Restored { contents, made: new.put_in_place(held, made)? })
+    Ok(Restored { contents, made: builder.put_in_place(locked, made)? })
 }
 
 fn check(survivor: &Survivor, config: &Config, confirm: u128) -> Result<(u128, Position), Fault> {
@@ -126,7 +125,7 @@ fn check(survivor: &Survivor, config: &Config, confirm: u128) -> Result<(u128, P
         let text = format!("{path} is node {}'s, and --config describes node {}", survivor.node, config.node.id);
         return Err(Fault::new(text));
     }
-    let (Some(cluster), Some(last)) = (survivor.cluster, survivor.last) else {
+    let Some((cluster, last)) = survivor.cluster.zip(survivor.last) else {
         return Err(Fault::new(format!(
             "{path} has no data to recover: it belongs to no cluster, or its log is empty"
         )));
@@ -140,30 +139,30 @@ fn check(survivor: &Survivor, config: &Config, confirm: u128) -> Result<(u128, P
 }
 
 /// The first node of a new cluster, while it is made beside the existing files.
-struct Making<'a> {
+struct EpochBuilder<'a> {
     environment: &'a Environment,
     config: &'a Config,
-    /// Where it is made.
-    place: PathBuf,
+    /// The directory in which the new files are prepared.
+    staging: PathBuf,
     cluster: u128,
     directory: u128,
 }
 
-impl<'a> Making<'a> {
-    fn begin(environment: &'a Environment, config: &'a Config, held: &Held) -> Result<Self, Fault> {
-        let place = held.begin(&*environment.disk)?;
+impl<'a> EpochBuilder<'a> {
+    fn begin(environment: &'a Environment, config: &'a Config, locked: &LockedDirectory) -> Result<Self, Fault> {
+        let staging = locked.begin(&*environment.disk)?;
         let cluster = environment.clock.random();
         let directory = environment.clock.random();
-        Ok(Self { environment, config, place, cluster, directory })
+        Ok(Self { environment, config, staging, cluster, directory })
     }
 
     fn storage(&self) -> PathBuf {
-        self.place.join(STORAGE)
+        self.staging.join(STORAGE_DIR)
     }
 
     /// Writes old pairs as one base of the new cluster.
     fn copy(&self, checkpoint: &Checkpoint, pairs: impl IntoIterator<Item = Result<Pair, Fault>>) -> Result<(), Fault> {
-        copy(self.environment, (&self.storage(), self.cluster), checkpoint, pairs)
+        copy(self.environment, &self.storage(), self.cluster, checkpoint, pairs)
     }
 
     /// Makes storage and log of the new epoch, behind the last entry of the old one. Returns the first revision.
@@ -177,15 +176,16 @@ impl<'a> Making<'a> {
         // Beyond everything that any member of the old cluster can have.
         let position = Position { term: last.term + 1, index: last.index + 1 };
         let revision = self.replay(old_log, position, members).await?;
-        offline::begin(self.environment, &self.place.join(LOG), position, node.id).await?;
+        offline::begin(self.environment, &self.staging.join(LOG_DIR), position, node.id).await?;
         Ok(revision)
     }
 
     /// Applies what the log has beyond the files, and begins the epoch.
     async fn replay(&self, log: Option<&Log>, position: Position, members: StoredMembers) -> Result<u64, Fault> {
         let engine = engine(self.config.cluster.storage.engine);
-        let options = storage::Options { engine, ..storage::Options::new(self.storage(), self.cluster) };
-        let Opened { store, faults, _durable } = open(self.environment, options)?;
+        let options =
+            meshstore_store::Options { engine, ..meshstore_store::Options::new(self.storage(), self.cluster) };
+        let OfflineStore { store, faults, _durable } = open(self.environment, options)?;
         let report = faults.clone();
         let report = Arc::new(move |fault| report.report(fault));
         let machine = Machine::open(self.environment.clone(), store.clone(), Checks::new(u64::MAX), None, report)?;
@@ -209,16 +209,16 @@ impl<'a> Making<'a> {
     }
 
     /// Switches to the new files, or removes them if they are not complete.
-    fn put_in_place(self, held: Held, made: Result<u64, Fault>) -> Result<Made, Fault> {
+    fn put_in_place(self, locked: LockedDirectory, made: Result<u64, Fault>) -> Result<NewCluster, Fault> {
         let disk = &*self.environment.disk;
         match made {
             Ok(revision) => {
-                let before = held.commit(disk, self.config.node.id, (self.directory, self.cluster))?;
-                Ok(Made { cluster: self.cluster, revision, before })
+                let before = locked.commit_epoch(disk, self.config.node.id, self.directory, self.cluster)?;
+                Ok(NewCluster { cluster: self.cluster, revision, before })
             }
             Err(fault) => {
                 // If this fails the next attempt removes them.
-                let _ = held.abandon(disk);
+                let _ = locked.abandon(disk);
                 Err(fault)
             }
         }
@@ -228,7 +228,8 @@ impl<'a> Making<'a> {
 /// Creates a storage directory with these pairs as its only base.
 pub(super) fn copy(
     environment: &Environment,
-    (storage, cluster): (&Path, u128),
+    storage: &Path,
+    cluster: u128,
     checkpoint: &Checkpoint,
     pairs: impl IntoIterator<Item = Result<Pair, Fault>>,
 ) -> Result<(), Fault> {
@@ -241,7 +242,7 @@ pub(super) fn copy(
 }
 
 /// The storage of a node that does not run.
-pub(super) struct Opened {
+pub(super) struct OfflineStore {
     pub(super) store: Store,
     /// The faults of its workers.
     pub(super) faults: Faults,
@@ -249,14 +250,14 @@ pub(super) struct Opened {
     _durable: watch::Sender<u64>,
 }
 
-pub(super) fn open(environment: &Environment, options: storage::Options) -> Result<Opened, Fault> {
+pub(super) fn open(environment: &Environment, options: meshstore_store::Options) -> Result<OfflineStore, Fault> {
     let (_durable, durable) = watch::channel(u64::MAX);
     let (store, workers) = Store::open(environment, options, Arc::new(Accounts), durable)?;
     let faults = Faults::default();
     for worker in workers {
         supervise(environment, &faults, worker);
     }
-    Ok(Opened { store, faults, _durable })
+    Ok(OfflineStore { store, faults, _durable })
 }
 
 /// Applies everything that a log has beyond the files.

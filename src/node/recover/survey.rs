@@ -21,12 +21,12 @@ use meshstore_raft::{
 };
 use meshstore_store::{Archive, codec};
 
-use crate::{LOG, STORAGE, identity::Held, lifecycle::repair, monitor::divergence};
+use crate::{LOG_DIR, STORAGE_DIR, identity::LockedDirectory, lifecycle::repair, monitor::divergence};
 
 /// One data directory, as it was found.
 #[derive(Clone, Debug, Default)]
 pub struct Survivor {
-    /// Where it is.
+    /// The path of the directory.
     pub path: PathBuf,
     /// The node that it belongs to.
     pub node: NodeId,
@@ -69,10 +69,10 @@ pub struct Survey {
 pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fault> {
     let mut survivors = Vec::<Survivor>::new();
     let mut directories = Vec::new();
-    let mut held = Vec::new();
+    let mut locked = Vec::new();
     for path in paths {
-        let hold = Held::hold(environment, path)?;
-        let survivor = look(environment, &hold);
+        let hold = LockedDirectory::hold(environment, path)?;
+        let survivor = examine(environment, &hold);
         if let Some((_, directory, _)) = hold.identity() {
             if let Some(copy) = directories.iter().position(|known| *known == directory) {
                 let path = path.display();
@@ -82,7 +82,8 @@ pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fa
             directories.push(directory);
         }
         if let Some(other) = survivors.iter().find(|other| other.cluster.is_some() && other.cluster != survivor.cluster)
-            && let (Some(cluster), Some(known)) = (survivor.cluster, other.cluster)
+            && let Some(cluster) = survivor.cluster
+            && let Some(known) = other.cluster
         {
             let path = path.display();
             let other = other.path.display();
@@ -90,13 +91,13 @@ pub fn survey(environment: &Environment, paths: &[PathBuf]) -> Result<Survey, Fa
             return Err(Fault::new(text));
         }
         survivors.push(survivor);
-        held.push(hold);
+        locked.push(hold);
     }
-    Ok(judge(survivors))
+    Ok(choose(survivors))
 }
 
 /// Chooses the survivor to go on with.
-fn judge(survivors: Vec<Survivor>) -> Survey {
+fn choose(survivors: Vec<Survivor>) -> Survey {
     let usable = |survivor: &&Survivor| survivor.damage.is_none() && survivor.last.is_some();
     let best = survivors.iter().enumerate().filter(|(_, survivor)| usable(survivor));
     let best = best.max_by_key(|(_, survivor)| (survivor.last, survivor.flushed, Reverse(survivor.node)));
@@ -111,24 +112,27 @@ fn judge(survivors: Vec<Survivor>) -> Survey {
 }
 
 /// Examines a directory that is locked. What cannot be read is noted as damage.
-pub(super) fn look(environment: &Environment, held: &Held) -> Survivor {
-    let mut survivor = Survivor { path: held.path().to_owned(), ..Survivor::default() };
-    if let Some((node, _, cluster)) = held.identity() {
-        (survivor.node, survivor.cluster) = (node, cluster);
+pub(super) fn examine(environment: &Environment, locked: &LockedDirectory) -> Survivor {
+    let mut survivor = Survivor { path: locked.path().to_owned(), ..Survivor::default() };
+    if let Some((node, _, cluster)) = locked.identity() {
+        survivor.node = node;
+        survivor.cluster = cluster;
     }
-    let found = match &held.damage {
+    let found = match &locked.damage {
         Some(fault) => Err(fault.clone()),
-        None if held.identity().is_none() => Err(Fault::damage("its IDENTITY is missing")),
-        None => read(environment, held.path(), &mut survivor),
+        None if locked.identity().is_none() => Err(Fault::damage("its IDENTITY is missing")),
+        None => read(environment, locked.path(), &mut survivor),
     };
     survivor.damage = found.err().map(|fault| fault.to_string());
     survivor
 }
 
 fn read(environment: &Environment, path: &Path, survivor: &mut Survivor) -> Result<(), Fault> {
-    let log = offline::look(environment, &path.join(LOG))?;
-    (survivor.vote, survivor.last, survivor.committed) = (log.vote(), log.last(), log.committed());
-    let archive = Archive::open(&environment.disk, &path.join(STORAGE))?;
+    let log = offline::open_read_only(environment, &path.join(LOG_DIR))?;
+    survivor.vote = log.vote();
+    survivor.last = log.last();
+    survivor.committed = log.committed();
+    let archive = Archive::open(&environment.disk, &path.join(STORAGE_DIR))?;
     let reached = match &archive {
         Some(archive) => {
             let checkpoint = archive.checkpoint();
@@ -148,23 +152,23 @@ fn read(environment: &Environment, path: &Path, survivor: &mut Survivor) -> Resu
         None => 0,
     };
     if repair::is_behind(&log, archive.as_ref().map(Archive::checkpoint)) {
-        return Err(repair::lost(&log, &path.join(STORAGE)));
+        return Err(repair::lost(&log, &path.join(STORAGE_DIR)));
     }
     // Its files may be undamaged all the same.
-    if let Some(diverged) = divergence::marked(environment.disk.as_ref(), &path.join(STORAGE))? {
+    if let Some(diverged) = divergence::marked(environment.disk.as_ref(), &path.join(STORAGE_DIR))? {
         return Err(
             diverged.with_advice(format_args!("if nothing else is left, remove the file {} there", divergence::MARK))
         );
     }
     // After an installed snapshot the files may be ahead of the log.
     survivor.last = survivor.last.max(survivor.flushed);
-    if let Some(members) = members_behind(&log, reached)? {
+    if let Some(members) = members_after(&log, reached)? {
         survivor.members = members;
     }
     Ok(())
 }
 
-fn members_behind(log: &Log, reached: u64) -> Result<Option<StoredMembers>, Fault> {
+fn members_after(log: &Log, reached: u64) -> Result<Option<StoredMembers>, Fault> {
     offline::members(log, if reached == 0 { 0 } else { reached + 1 })
 }
 
@@ -174,30 +178,30 @@ mod tests {
 
     use super::*;
 
-    fn survivor(node: NodeId, last: (u64, u64)) -> Survivor {
+    fn survivor(node: NodeId, term: u64, index: u64) -> Survivor {
         let members = StoredMembers { configs: vec![BTreeSet::from([1, 2, 3])], members: BTreeMap::new() };
-        let last = Some(Position { term: last.0, index: last.1 });
+        let last = Some(Position { term, index });
         Survivor { node, last, members, ..Survivor::default() }
     }
 
     #[test]
     fn the_highest_last_entry_decides_and_not_the_longest_log() {
-        let survey = judge(vec![survivor(1, (4, 120)), survivor(2, (5, 100))]);
+        let survey = choose(vec![survivor(1, 4, 120), survivor(2, 5, 100)]);
         assert_eq!((survey.chosen, survey.absent, survey.quorum), (Some(1), vec![3], true));
-        let survey = judge(vec![survivor(3, (4, 120))]);
+        let survey = choose(vec![survivor(3, 4, 120)]);
         assert_eq!((survey.chosen, survey.absent, survey.quorum), (Some(0), vec![1, 2], false));
         // Equal ones: whose files reach further, then the lowest id.
-        let further = Survivor { flushed: Some(Position { term: 4, index: 7 }), ..survivor(2, (4, 9)) };
-        assert_eq!(judge(vec![survivor(1, (4, 9)), further]).chosen, Some(1));
-        assert_eq!(judge(vec![survivor(3, (4, 9)), survivor(2, (4, 9))]).chosen, Some(1));
+        let further = Survivor { flushed: Some(Position { term: 4, index: 7 }), ..survivor(2, 4, 9) };
+        assert_eq!(choose(vec![survivor(1, 4, 9), further]).chosen, Some(1));
+        assert_eq!(choose(vec![survivor(3, 4, 9), survivor(2, 4, 9)]).chosen, Some(1));
     }
 
     #[test]
     fn what_is_damaged_counts_as_absent() {
-        let damaged = Survivor { damage: Some("torn".into()), ..survivor(2, (9, 999)) };
-        let survey = judge(vec![survivor(1, (4, 9)), damaged.clone()]);
+        let damaged = Survivor { damage: Some("torn".into()), ..survivor(2, 9, 999) };
+        let survey = choose(vec![survivor(1, 4, 9), damaged.clone()]);
         assert_eq!((survey.chosen, survey.absent, survey.quorum), (Some(0), vec![2, 3], false));
-        assert_eq!(judge(vec![damaged]).chosen, None);
-        assert_eq!(judge(vec![]).chosen, None);
+        assert_eq!(choose(vec![damaged]).chosen, None);
+        assert_eq!(choose(vec![]).chosen, None);
     }
 }

@@ -1,13 +1,13 @@
 //! The changes that this node has applied lately, for watchers.
 //!
-//! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the commits into
-//! a [`ring`], and notes which scopes were touched. A task of its own wakes those who watch a touched scope, once for all
-//! that has come in the meantime ([`rests`]). So applying costs the same however many watch. Readers can see a revision before it is in
+//! The [`Hub`] is the observer of the state machine, which calls it under the apply lock. There it only puts the commits into a
+//! [`ring`], and notes which scopes were touched. A task of its own wakes those who watch a touched scope, once for all that
+//! has come meanwhile ([`throttle`]). So applying costs the same however many watch. Readers can see a revision before it is in
 //! the ring, so a watcher can read what it is told of.
 //!
-//! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. If it is too slow the ring
-//! has moved on, and it is told so. Watchers who are told the same share the encoded messages ([`shared`]). After a start the
-//! ring is filled again, as the log behind the newest run is replayed; an installed snapshot empties it.
+//! A [`Watcher`] reads the ring from its own position, one group at a time, and buffers nothing. If it is too slow the ring has
+//! moved on, and it is told so. Watchers with identical requests share the encoded messages ([`message_cache`]). After a start
+//! the ring is filled again, as the log behind the newest run is replayed; an installed snapshot empties it.
 
 mod message_cache;
 mod ring;
@@ -33,34 +33,34 @@ use meshstore_core::{Commit, Meta, View};
 use meshstore_raft::state_machine::Observer;
 use tokio::sync::Notify;
 
+use self::{message_cache::MessageCache, ring::Ring, throttle::Throttle};
 pub use self::{
     message_cache::Piece,
-    ring::{Group, Look, is_of_another},
+    ring::{Group, NextChanges, is_from_earlier_epoch},
 };
-use self::{message_cache::Shared, ring::Ring, throttle::Rests};
-use crate::{Node, read::Blind};
+use crate::{Node, read::EmptySource};
 
-/// When a caller should try again for which there was no room, in milliseconds.
+/// The retry delay that is suggested to a caller when the limit of watches is reached.
 const RETRY_AFTER_MS: u64 = 1_000;
 
-/// See the module's text.
+/// Keeps the recent changes of a node and wakes the watchers whose scopes they touch.
 pub struct Hub {
-    kept: Mutex<Kept>,
-    shared: Mutex<Shared>,
+    history: Mutex<History>,
+    message_cache: Mutex<MessageCache>,
     /// The watchers to wake, by scope and watcher.
     waiting: Mutex<BTreeMap<(ScopeId, u64), Arc<Notify>>>,
     /// Signals that watchers may have to be woken.
     touched: Notify,
     watchers: AtomicUsize,
-    next: AtomicU64,
+    next_id: AtomicU64,
     closed: AtomicBool,
-    told: AtomicU64,
+    sent: AtomicU64,
     overtaken: AtomicU64,
     /// Another observer, to which calls are passed on.
-    beside: Option<Arc<dyn Observer>>,
+    next_observer: Option<Arc<dyn Observer>>,
 }
 
-struct Kept {
+struct History {
     ring: Ring,
     /// The scopes whose watchers have to be woken.
     touched: BTreeSet<ScopeId>,
@@ -77,7 +77,7 @@ pub struct WatchCounts {
     pub oldest_revision: u64,
     /// Changes that were sent.
     pub told: u64,
-    /// Watches that were told that they are no longer covered.
+    /// Watches that fell behind the ring and got `NoLongerCovered`.
     pub overtaken: u64,
 }
 
@@ -88,32 +88,32 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Hub {
     /// An empty hub, which keeps this many bytes of changes.
-    pub(crate) fn new(bytes: usize, beside: Option<Arc<dyn Observer>>) -> Arc<Self> {
+    pub(crate) fn new(bytes: usize, next_observer: Option<Arc<dyn Observer>>) -> Arc<Self> {
         Arc::new(Self {
-            kept: Mutex::new(Kept { ring: Ring::new(bytes), touched: BTreeSet::new() }),
-            shared: Mutex::default(),
+            history: Mutex::new(History { ring: Ring::new(bytes), touched: BTreeSet::new() }),
+            message_cache: Mutex::default(),
             waiting: Mutex::default(),
             touched: Notify::new(),
             watchers: AtomicUsize::new(0),
-            next: AtomicU64::new(0),
+            next_id: AtomicU64::new(0),
             closed: AtomicBool::new(false),
-            told: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
             overtaken: AtomicU64::new(0),
-            beside,
+            next_observer,
         })
     }
 
     /// Wakes watchers for as long as the node lives.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut rests = Rests::default();
+        let mut throttle = Throttle::default();
         loop {
-            match rests.next_due() {
+            match throttle.next_due() {
                 Some(due) => drop(tokio::time::timeout_at(due, self.touched.notified()).await),
                 None => self.touched.notified().await,
             }
-            let touched = std::mem::take(&mut lock(&self.kept).touched);
+            let touched = std::mem::take(&mut lock(&self.history).touched);
             let waiting = lock(&self.waiting);
-            rests.wake(touched, |scope| {
+            throttle.wake(touched, |scope| {
                 waiting.range((scope, 0)..=(scope, u64::MAX)).inspect(|(_, wake)| wake.notify_one()).count()
             });
         }
@@ -131,11 +131,11 @@ impl Hub {
     ///
     /// Errors: `ResourceExhausted`; `Unavailable` if the node is stopping.
     pub fn watcher(self: &Arc<Self>) -> Result<Watcher> {
-        let place = self.watchers.fetch_add(1, SeqCst);
-        // Made before the checks, so that its place is released in any case.
-        let id = self.next.fetch_add(1, Relaxed);
-        let watcher = Watcher { hub: Arc::clone(self), id, scopes: Vec::new(), wants: None, wake: Arc::default() };
-        if place >= limits::WATCHES {
+        let active = self.watchers.fetch_add(1, SeqCst);
+        // The watcher is created before the checks, so that dropping it decrements the count on every error path.
+        let id = self.next_id.fetch_add(1, Relaxed);
+        let watcher = Watcher { hub: Arc::clone(self), id, scopes: Vec::new(), topic: None, wake: Arc::default() };
+        if active >= limits::WATCHES {
             let reason = format!("this node serves {} watches, which is the limit", limits::WATCHES);
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
         }
@@ -143,12 +143,12 @@ impl Hub {
     }
 
     fn counts(&self) -> WatchCounts {
-        let kept = lock(&self.kept);
+        let history = lock(&self.history);
         WatchCounts {
             watchers: self.watchers.load(Relaxed) as u64,
-            ring_bytes: kept.ring.bytes() as u64,
-            oldest_revision: kept.ring.oldest_of_all(),
-            told: self.told.load(Relaxed),
+            ring_bytes: history.ring.bytes() as u64,
+            oldest_revision: history.ring.oldest_of_all(),
+            told: self.sent.load(Relaxed),
             overtaken: self.overtaken.load(Relaxed),
         }
     }
@@ -156,43 +156,43 @@ impl Hub {
 
 impl Observer for Hub {
     fn committed(&self, position: Position, commits: &[Commit]) {
-        if let Some(beside) = &self.beside {
-            beside.committed(position, commits);
+        if let Some(next_observer) = &self.next_observer {
+            next_observer.committed(position, commits);
         }
     }
 
     fn applied(&self, revision: u64, commits: Vec<Commit>) {
-        let group = Group::of(commits);
-        let mut kept = lock(&self.kept);
-        // A watcher is counted before it looks. So one whose look came too early for this group is counted here, and woken.
+        let group = Group::from_commits(commits);
+        let mut history = lock(&self.history);
+        // A watcher is counted before it reads the ring, so one that read too early for this group is still woken.
         if let Some(group) = group.as_ref().filter(|_| self.watchers.load(SeqCst) > 0) {
-            kept.touched.extend(group.scopes());
+            history.touched.extend(group.scopes());
             self.touched.notify_one();
         }
-        kept.ring.push(revision, group);
+        history.ring.push(revision, group);
     }
 
     fn skipped(&self, meta: &Meta) {
         let changed = meta.scopes.iter().map(|(id, scope)| (*id, scope.account.last_revision));
-        lock(&self.kept).ring.forget(meta.revision, changed);
-        lock(&self.shared).clear();
+        lock(&self.history).ring.reset(meta.revision, changed);
+        lock(&self.message_cache).clear();
         for wake in lock(&self.waiting).values() {
             wake.notify_one();
         }
     }
 
     fn leads(&self, term: u64) {
-        if let Some(beside) = &self.beside {
-            beside.leads(term);
+        if let Some(next_observer) = &self.next_observer {
+            next_observer.leads(term);
         }
     }
 
     fn loses_a_record(&self, position: Position) -> bool {
-        self.beside.as_ref().is_some_and(|beside| beside.loses_a_record(position))
+        self.next_observer.as_ref().is_some_and(|next_observer| next_observer.loses_a_record(position))
     }
 
     fn holds_up_apply(&self) -> bool {
-        self.beside.as_ref().is_some_and(|beside| beside.holds_up_apply())
+        self.next_observer.as_ref().is_some_and(|next_observer| next_observer.holds_up_apply())
     }
 }
 
@@ -201,8 +201,8 @@ pub struct Watcher {
     hub: Arc<Hub>,
     id: u64,
     scopes: Vec<ScopeId>,
-    /// Names what it shares with others.
-    wants: Option<Arc<str>>,
+    /// Its topic in the message cache.
+    topic: Option<Arc<str>>,
     wake: Arc<Notify>,
 }
 
@@ -226,33 +226,33 @@ impl Watcher {
     /// What has changed after a revision.
     ///
     /// Errors: `NoLongerCovered` if not all of it is kept.
-    pub fn look(&self, after: u64) -> Result<Look> {
-        let kept = lock(&self.hub.kept);
-        kept.ring.look(after, &self.scopes).ok_or_else(|| {
+    pub fn changes_after(&self, after: u64) -> Result<NextChanges> {
+        let history = lock(&self.hub.history);
+        history.ring.changes_after(after, &self.scopes).ok_or_else(|| {
             self.hub.overtaken.fetch_add(1, Relaxed);
-            Error::NoLongerCovered { revision: after, oldest: kept.ring.oldest(&self.scopes) }
+            Error::NoLongerCovered { revision: after, oldest: history.ring.oldest(&self.scopes) }
         })
     }
 
-    /// From now on it shares messages with the watchers who gave the same name, and so are told the same.
+    /// Shares encoded messages with all watchers that pass the same name. They must all receive identical messages.
     pub fn share(&mut self, name: &Arc<str>) {
-        let mut shared = lock(&self.hub.shared);
-        shared.enter(name);
-        if let Some(before) = self.wants.replace(Arc::clone(name)) {
-            shared.leave(&before);
+        let mut message_cache = lock(&self.hub.message_cache);
+        message_cache.subscribe(name);
+        if let Some(before) = self.topic.replace(Arc::clone(name)) {
+            message_cache.unsubscribe(&before);
         }
     }
 
-    /// Gives others a message of one revision.
+    /// Offers the encoded message of one revision to the other watchers of the topic.
     pub fn give(&self, message: Piece) {
-        if let Some(name) = &self.wants {
-            lock(&self.hub.shared).put(name, message);
+        if let Some(name) = &self.topic {
+            lock(&self.hub.message_cache).put(name, message);
         }
     }
 
-    /// What others have given and follows a revision; `None` if it has to look for itself.
+    /// Cached messages that follow revision `after`; `None` if the caller has to use [`Self::changes_after`].
     pub fn take(&self, after: u64) -> Option<Piece> {
-        lock(&self.hub.shared).take(self.wants.as_ref()?, after)
+        lock(&self.hub.message_cache).take(self.topic.as_ref()?, after)
     }
 
     /// Waits until there may be something new.
@@ -261,8 +261,8 @@ impl Watcher {
     }
 
     /// Counts changes that were sent.
-    pub fn told(&self, changes: usize) {
-        self.hub.told.fetch_add(changes as u64, Relaxed);
+    pub fn count_sent(&self, changes: usize) {
+        self.hub.sent.fetch_add(changes as u64, Relaxed);
     }
 
     /// Errors: `Unavailable` if the node is stopping.
@@ -277,8 +277,8 @@ impl Watcher {
 impl Drop for Watcher {
     fn drop(&mut self) {
         self.follow(Vec::new());
-        if let Some(name) = &self.wants {
-            lock(&self.hub.shared).leave(name);
+        if let Some(name) = &self.topic {
+            lock(&self.hub.message_cache).unsubscribe(name);
         }
         self.hub.watchers.fetch_sub(1, SeqCst);
     }
@@ -299,8 +299,8 @@ impl Node {
     }
 
     /// A view without data. A layer that gets its records elsewhere reports through it if one is broken.
-    pub fn blind(&self) -> View {
-        View::new(0, Box::new(Blind(self.shared.faults.clone())))
+    pub fn empty_view(&self) -> View {
+        View::new(0, Box::new(EmptySource(self.shared.faults.clone())))
     }
 
     /// Errors: `Unavailable` if the state here is known to be wrong.
@@ -313,7 +313,7 @@ impl Node {
         self.shared.machine.progress().borrow().revision
     }
 
-    /// How watchers are served.
+    /// The counters of watches, for metrics.
     pub fn watch_counts(&self) -> WatchCounts {
         self.shared.watches.counts()
     }
@@ -385,8 +385,8 @@ mod tests {
         let scopes = [(SCOPE, Scope { account, ..Scope::default() })].into();
         hub.skipped(&Meta { revision: 7, scopes, ..Meta::default() });
         assert!(is_woken(&watcher).await);
-        assert_eq!(watcher.look(6).unwrap_err(), Error::NoLongerCovered { revision: 6, oldest: 7 });
-        assert!(watcher.look(7).unwrap().newest);
+        assert_eq!(watcher.changes_after(6).unwrap_err(), Error::NoLongerCovered { revision: 6, oldest: 7 });
+        assert!(watcher.changes_after(7).unwrap().newest);
         assert_eq!((hub.counts().overtaken, hub.counts().oldest_revision), (1, 7));
         hub.close();
         assert!(is_woken(&watcher).await);

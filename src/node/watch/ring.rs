@@ -20,7 +20,7 @@ use meshstore_api::model::{
 use meshstore_core::{Change, Commit};
 
 /// The keyspaces whose changes are kept.
-const KEPT: [Keyspace; 12] = [
+const WATCHABLE: [Keyspace; 12] = [
     MESSAGES,
     STATE,
     NODE_STATE,
@@ -39,46 +39,46 @@ const CHANGE_BYTES: usize = 512;
 /// The memory that a group takes besides its changes, in bytes.
 const GROUP_BYTES: usize = 256;
 /// The most scopes of which the last change is remembered.
-const SCOPES: usize = 1 << 16;
+const MAX_SCOPES: usize = 1 << 16;
 /// A revision that is so far behind is of another epoch: each begins with a jump of the revision.
-const ANOTHER: u64 = 1 << 31;
+const MAX_REVISION_GAP: u64 = 1 << 31;
 
 /// A new epoch jumps by 2^32 revisions from the backup or the survivor that it is made of. The old cluster may have written
 /// up to 2^28 revisions after that, so revisions of the old epoch are at least this far behind.
-const LEAP: u64 = (1 << 32) - (1 << 28);
+const MIN_EPOCH_GAP: u64 = (1 << 32) - (1 << 28);
 
 /// Whether a revision is so far behind `newest` that it must be of an earlier epoch: of the cluster from which this one was
 /// restored or recovered.
-pub fn is_of_another(revision: u64, newest: u64) -> bool {
-    newest.saturating_sub(revision) >= LEAP
+pub fn is_from_earlier_epoch(revision: u64, newest: u64) -> bool {
+    newest.saturating_sub(revision) >= MIN_EPOCH_GAP
 }
-/// The most groups that one look goes through, since it holds up apply.
-const LOOK: usize = 1_024;
+/// Maximum number of groups that one search scans, since it holds a lock that apply needs.
+const MAX_SCANNED_GROUPS: usize = 1_024;
 
 /// What one log entry changed in the keyspaces that can be watched.
 #[derive(Debug)]
 pub struct Group {
     commits: Vec<Commit>,
-    /// In order.
+    /// Sorted, for binary search.
     scopes: Vec<ScopeId>,
     bytes: usize,
 }
 
 impl Group {
     /// The part of these commits that is kept; `None` if there is none.
-    pub(super) fn of(mut commits: Vec<Commit>) -> Option<Self> {
+    pub(super) fn from_commits(mut commits: Vec<Commit>) -> Option<Self> {
         let mut scopes = BTreeSet::new();
         let mut bytes = GROUP_BYTES;
         commits.retain_mut(|commit| {
             commit.changes.retain_mut(|change| {
                 let (scope, size) = match change {
                     Change::Record { key, old, new } => {
-                        (key.scope(), key.as_bytes().len() + lighten(old) + lighten(new))
+                        (key.scope(), key.as_bytes().len() + strip_record(old) + strip_record(new))
                     }
                     Change::ScopeDropped { scope } => (*scope, 0),
                 };
-                let kept = KEPT.contains(&scope.keyspace);
-                if kept {
+                let retained = WATCHABLE.contains(&scope.keyspace);
+                if retained {
                     if let Change::Record { key, .. } = change {
                         // The key is a slice of the log entry, which would stay in memory with it. The values are shared with
                         // the store.
@@ -87,7 +87,7 @@ impl Group {
                     scopes.insert(scope);
                     bytes += size + CHANGE_BYTES;
                 }
-                kept
+                retained
             });
             // Their capacity is that for all changes of the entry.
             commit.changes.shrink_to_fit();
@@ -117,17 +117,18 @@ impl Group {
 }
 
 /// Removes from a record what watchers are never shown. Returns the size of the rest.
-fn lighten(record: &mut Option<Record>) -> usize {
+fn strip_record(record: &mut Option<Record>) -> usize {
     let Some(record) = record else { return 0 };
     let leases = record.references.iter().filter(|reference| reference.key.scope().keyspace == LEASES);
     let leases = leases.map(|reference| Reference { key: reference.key.detached(), ..*reference }).collect();
-    (record.entries, record.references) = (Vec::new(), leases);
+    record.entries = Vec::new();
+    record.references = leases;
     record.value.len()
 }
 
-/// What a watcher finds behind a revision.
+/// The result of searching the ring for changes after a revision.
 #[derive(Debug)]
-pub struct Look {
+pub struct NextChanges {
     /// The next group that touches its scopes.
     pub group: Option<Arc<Group>>,
     /// Up to this revision, and before that group, nothing touches its scopes.
@@ -136,33 +137,32 @@ pub struct Look {
     pub newest: bool,
 }
 
-/// See the module's text.
+/// A buffer of the latest groups that is bounded in bytes, with the last change and last eviction of each scope.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     groups: VecDeque<Arc<Group>>,
     bytes: usize,
-    most: usize,
+    max_bytes: usize,
     /// All changes after this revision were seen.
-    began: u64,
+    complete_after: u64,
     /// The revision of the state.
     newest: u64,
     /// The newest revision whose changes were dropped.
-    gone: u64,
-    scopes: BTreeMap<ScopeId, Mark>,
+    evicted: u64,
+    scopes: BTreeMap<ScopeId, ScopeRevisions>,
 }
 
-/// What is known of a scope.
 #[derive(Clone, Copy, Debug, Default)]
-struct Mark {
+struct ScopeRevisions {
     /// The revision of its last change.
     newest: u64,
     /// The revision of the last change that was dropped.
-    gone: u64,
+    evicted: u64,
 }
 
 impl Ring {
-    pub(super) fn new(most: usize) -> Self {
-        Self { most, ..Self::default() }
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Self { max_bytes, ..Self::default() }
     }
 
     /// Adds what an entry changed, if something of it is kept. The state is at `revision` now.
@@ -174,29 +174,31 @@ impl Ring {
             self.scopes.entry(*scope).or_default().newest = group.last();
         }
         self.groups.push_back(Arc::new(group));
-        while self.bytes > self.most && self.groups.len() > 1 {
+        while self.bytes > self.max_bytes && self.groups.len() > 1 {
             let Some(oldest) = self.groups.pop_front() else { break };
             self.bytes -= oldest.bytes;
-            self.gone = oldest.last();
+            self.evicted = oldest.last();
             for scope in &oldest.scopes {
-                self.scopes.entry(*scope).or_default().gone = oldest.last();
+                self.scopes.entry(*scope).or_default().evicted = oldest.last();
             }
         }
-        if self.scopes.len() > SCOPES {
-            self.began = self.gone;
-            self.scopes.retain(|_, mark| mark.newest > self.gone);
+        if self.scopes.len() > MAX_SCOPES {
+            self.complete_after = self.evicted;
+            self.scopes.retain(|_, known| known.newest > self.evicted);
         }
     }
 
     /// Begins anew: the state is at `revision`, and the changes that led there were not seen. `changed` is the last change of
     /// each scope.
-    pub(super) fn forget(&mut self, revision: u64, changed: impl Iterator<Item = (ScopeId, u64)>) {
-        let kept = changed.filter(|(scope, _)| KEPT.contains(&scope.keyspace));
-        let scopes: BTreeMap<_, _> =
-            kept.map(|(scope, newest)| (scope, Mark { newest, gone: newest })).take(SCOPES + 1).collect();
-        *self = Self { newest: revision, gone: revision, ..Self::new(self.most) };
-        if scopes.len() > SCOPES {
-            self.began = revision;
+    pub(super) fn reset(&mut self, revision: u64, changed: impl Iterator<Item = (ScopeId, u64)>) {
+        let retained = changed.filter(|(scope, _)| WATCHABLE.contains(&scope.keyspace));
+        let scopes: BTreeMap<_, _> = retained
+            .map(|(scope, newest)| (scope, ScopeRevisions { newest, evicted: newest }))
+            .take(MAX_SCOPES + 1)
+            .collect();
+        *self = Self { newest: revision, evicted: revision, ..Self::new(self.max_bytes) };
+        if scopes.len() > MAX_SCOPES {
+            self.complete_after = revision;
         } else {
             self.scopes = scopes;
         }
@@ -204,34 +206,34 @@ impl Ring {
 
     /// The oldest revision since which all changes of these scopes are kept.
     pub(super) fn oldest(&self, scopes: &[ScopeId]) -> u64 {
-        let gone = scopes.iter().filter_map(|scope| self.scopes.get(scope)).map(|mark| mark.gone);
-        gone.fold(self.began, u64::max)
+        let evicted = scopes.iter().filter_map(|scope| self.scopes.get(scope)).map(|known| known.evicted);
+        evicted.fold(self.complete_after, u64::max)
     }
 
     /// The oldest revision since which all changes are kept.
     pub(super) fn oldest_of_all(&self) -> u64 {
-        self.began.max(self.gone)
+        self.complete_after.max(self.evicted)
     }
 
-    /// The next group behind a revision that touches these scopes; `None` if changes in between were dropped.
-    pub(super) fn look(&self, after: u64, scopes: &[ScopeId]) -> Option<Look> {
-        if after < self.oldest(scopes) || self.newest.saturating_sub(after) >= ANOTHER {
+    /// The next group after a revision that touches these scopes; `None` if changes in between were dropped.
+    pub(super) fn changes_after(&self, after: u64, scopes: &[ScopeId]) -> Option<NextChanges> {
+        if after < self.oldest(scopes) || self.newest.saturating_sub(after) >= MAX_REVISION_GAP {
             return None;
         }
-        let changed = |scope: &ScopeId| self.scopes.get(scope).is_some_and(|mark| mark.newest > after);
-        if !scopes.iter().any(changed) && self.began <= after {
-            return Some(Look { group: None, until: after.max(self.newest), newest: true });
+        let changed = |scope: &ScopeId| self.scopes.get(scope).is_some_and(|known| known.newest > after);
+        if !scopes.iter().any(changed) && self.complete_after <= after {
+            return Some(NextChanges { group: None, until: after.max(self.newest), newest: true });
         }
         let first = self.groups.partition_point(|group| group.last() <= after);
         let mut until = after;
-        for group in self.groups.iter().skip(first).take(LOOK) {
+        for group in self.groups.iter().skip(first).take(MAX_SCANNED_GROUPS) {
             if group.touches(scopes) {
-                return Some(Look { group: Some(Arc::clone(group)), until, newest: false });
+                return Some(NextChanges { group: Some(Arc::clone(group)), until, newest: false });
             }
             until = group.last();
         }
-        let newest = first + LOOK >= self.groups.len();
-        Some(Look { group: None, until: if newest { after.max(self.newest) } else { until }, newest })
+        let newest = first + MAX_SCANNED_GROUPS >= self.groups.len();
+        Some(NextChanges { group: None, until: if newest { after.max(self.newest) } else { until }, newest })
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -247,7 +249,7 @@ mod tests {
 
     /// Takes in commits: the scopes that are touched.
     fn push(ring: &mut Ring, revision: u64, commits: Vec<Commit>) -> Vec<ScopeId> {
-        let group = Group::of(commits);
+        let group = Group::from_commits(commits);
         let touched = group.as_ref().map(|group| group.scopes.clone()).unwrap_or_default();
         ring.push(revision, group);
         touched
@@ -284,14 +286,14 @@ mod tests {
     fn revisions(ring: &Ring, mut after: u64, scopes: &[ScopeId]) -> Vec<u64> {
         let mut found = Vec::new();
         loop {
-            let look = ring.look(after, scopes).expect("covered");
-            match look.group {
+            let next = ring.changes_after(after, scopes).expect("covered");
+            match next.group {
                 Some(group) => {
                     found.extend(group.commits().iter().map(|commit| commit.revision).filter(|it| *it > after));
                     after = group.last();
                 }
-                None if look.newest => return found,
-                None => after = look.until,
+                None if next.newest => return found,
+                None => after = next.until,
             }
         }
     }
@@ -299,8 +301,8 @@ mod tests {
     #[test]
     fn what_touches_a_scope_is_found_behind_a_revision() {
         let mut ring = Ring::new(1 << 20);
-        ring.forget(10, std::iter::empty());
-        ring.began = 10;
+        ring.reset(10, std::iter::empty());
+        ring.complete_after = 10;
         assert_eq!(push(&mut ring, 12, vec![commit(11, STATES, 1), commit(12, ROUTES, 1)]), [STATES, ROUTES]);
         assert_eq!(push(&mut ring, 13, vec![]), []);
         push(&mut ring, 15, vec![commit(15, ROUTES, 1)]);
@@ -308,9 +310,9 @@ mod tests {
         assert_eq!(revisions(&ring, 11, &[STATES]), [12]);
         assert_eq!(revisions(&ring, 12, &[ROUTES, STATES]), [15]);
         assert_eq!(revisions(&ring, 12, &[STATES]), [0; 0]);
-        assert_eq!(ring.look(15, &[STATES]).unwrap().until, 15);
-        assert_eq!(ring.look(12, &[STATES]).unwrap().until, 15);
-        assert!(ring.look(9, &[STATES]).is_none());
+        assert_eq!(ring.changes_after(15, &[STATES]).unwrap().until, 15);
+        assert_eq!(ring.changes_after(12, &[STATES]).unwrap().until, 15);
+        assert!(ring.changes_after(9, &[STATES]).is_none());
     }
 
     #[test]
@@ -321,40 +323,40 @@ mod tests {
             push(&mut ring, revision, vec![commit(revision, STATES, 1_000)]);
             assert!(ring.bytes() <= 4_000, "{}", ring.bytes());
         }
-        let kept = revisions(&ring, ring.oldest(&[STATES]), &[STATES]);
-        assert_eq!(kept, ((41 - kept.len() as u64)..=40).collect::<Vec<_>>());
-        assert_eq!(ring.oldest(&[STATES]), kept[0] - 1);
-        assert_eq!((ring.oldest(&[ROUTES]), ring.oldest_of_all()), (1, kept[0] - 1));
-        assert!(ring.look(kept[0] - 2, &[STATES]).is_none());
-        assert!(ring.look(0, &[ROUTES]).is_none());
+        let retained = revisions(&ring, ring.oldest(&[STATES]), &[STATES]);
+        assert_eq!(retained, ((41 - retained.len() as u64)..=40).collect::<Vec<_>>());
+        assert_eq!(ring.oldest(&[STATES]), retained[0] - 1);
+        assert_eq!((ring.oldest(&[ROUTES]), ring.oldest_of_all()), (1, retained[0] - 1));
+        assert!(ring.changes_after(retained[0] - 2, &[STATES]).is_none());
+        assert!(ring.changes_after(0, &[ROUTES]).is_none());
         assert_eq!(revisions(&ring, 1, &[ROUTES]), [0; 0]);
-        assert_eq!(ring.look(1, &[ROUTES]).unwrap().until, 40);
-        ring.forget(50, [(ROUTES, 1), (STATES, 40)].into_iter());
+        assert_eq!(ring.changes_after(1, &[ROUTES]).unwrap().until, 40);
+        ring.reset(50, [(ROUTES, 1), (STATES, 40)].into_iter());
         assert_eq!((ring.bytes(), ring.oldest(&[ROUTES]), ring.oldest(&[STATES])), (0, 1, 40));
-        assert!(ring.look(0, &[ROUTES]).is_none() && ring.look(39, &[STATES]).is_none());
+        assert!(ring.changes_after(0, &[ROUTES]).is_none() && ring.changes_after(39, &[STATES]).is_none());
         for (after, scope) in [(1, ROUTES), (40, STATES), (41, STATES)] {
-            let look = ring.look(after, &[scope]).expect("nothing of it has changed since");
-            assert!(look.newest && look.group.is_none() && look.until == 50);
+            let next = ring.changes_after(after, &[scope]).expect("nothing of it has changed since");
+            assert!(next.newest && next.group.is_none() && next.until == 50);
         }
-        ring.forget(50 + ANOTHER, [(STATES, 40)].into_iter());
-        assert!(ring.look(45, &[STATES]).is_none(), "of another history nothing is known");
-        assert!(ring.look(50 + ANOTHER, &[STATES]).is_some());
+        ring.reset(50 + MAX_REVISION_GAP, [(STATES, 40)].into_iter());
+        assert!(ring.changes_after(45, &[STATES]).is_none(), "of another history nothing is known");
+        assert!(ring.changes_after(50 + MAX_REVISION_GAP, &[STATES]).is_some());
     }
 
     #[test]
     fn of_too_many_scopes_it_is_remembered_together() {
         let values = |n: usize| ScopeId::new(VALUES, 1_024 + u32::try_from(n).unwrap());
         let mut ring = Ring::new(4_000);
-        for n in 0..SCOPES {
+        for n in 0..MAX_SCOPES {
             let revision = n as u64 + 1;
             push(&mut ring, revision, vec![commit(revision, values(n), 1)]);
         }
         assert_eq!(ring.oldest(&[values(0)]), 1);
-        assert_eq!(ring.look(1, &[values(0)]).unwrap().until, SCOPES as u64);
-        push(&mut ring, SCOPES as u64 + 1, vec![commit(SCOPES as u64 + 1, values(SCOPES), 1)]);
-        assert!(ring.look(1, &[values(0)]).is_none());
-        assert_eq!(revisions(&ring, SCOPES as u64, &[values(SCOPES)]), [SCOPES as u64 + 1]);
-        ring.forget(90_000, (0..=SCOPES).map(|n| (values(n), 5)));
+        assert_eq!(ring.changes_after(1, &[values(0)]).unwrap().until, MAX_SCOPES as u64);
+        push(&mut ring, MAX_SCOPES as u64 + 1, vec![commit(MAX_SCOPES as u64 + 1, values(MAX_SCOPES), 1)]);
+        assert!(ring.changes_after(1, &[values(0)]).is_none());
+        assert_eq!(revisions(&ring, MAX_SCOPES as u64, &[values(MAX_SCOPES)]), [MAX_SCOPES as u64 + 1]);
+        ring.reset(90_000, (0..=MAX_SCOPES).map(|n| (values(n), 5)));
         assert_eq!(ring.oldest(&[values(0)]), 90_000);
     }
 
@@ -367,7 +369,7 @@ mod tests {
         assert!(ring.bytes() > 5_000);
         push(&mut ring, 3, vec![commit(3, STATES, 1)]);
         assert!(ring.bytes() < 1_000);
-        assert!(ring.look(1, &[STATES]).is_none());
+        assert!(ring.changes_after(1, &[STATES]).is_none());
         assert_eq!(revisions(&ring, 2, &[STATES]), [3]);
     }
 
@@ -380,10 +382,10 @@ mod tests {
         let dropped = Change::ScopeDropped { scope: ScopeId::new(VALUES, 1_024) };
         let both = Commit { revision: 2, changes: vec![commit(2, chunks, 9).changes.remove(0), dropped.clone()] };
         push(&mut ring, 2, vec![both]);
-        let group = ring.look(0, &[ScopeId::new(VALUES, 1_024)]).unwrap().group.unwrap();
+        let group = ring.changes_after(0, &[ScopeId::new(VALUES, 1_024)]).unwrap().group.unwrap();
         assert_eq!(group.commits(), [Commit { revision: 2, changes: vec![dropped] }]);
         push(&mut ring, 3, vec![commit(3, STATES, 9)]);
-        let group = ring.look(2, &[STATES]).unwrap().group.unwrap();
+        let group = ring.changes_after(2, &[STATES]).unwrap().group.unwrap();
         let Change::Record { new: Some(record), .. } = &group.commits()[0].changes[0] else { panic!("{group:?}") };
         assert!(record.entries.is_empty());
     }
@@ -394,12 +396,12 @@ mod tests {
         for revision in 1..=3_000 {
             push(&mut ring, revision, vec![commit(revision, STATES, 1)]);
         }
-        let look = ring.look(0, &[ROUTES]).unwrap();
-        assert!(look.group.is_none() && look.newest && look.until == 3_000, "nothing of it has changed");
+        let next = ring.changes_after(0, &[ROUTES]).unwrap();
+        assert!(next.group.is_none() && next.newest && next.until == 3_000, "nothing of it has changed");
         push(&mut ring, 3_001, vec![commit(3_001, ROUTES, 1)]);
-        let look = ring.look(0, &[ROUTES]).unwrap();
-        assert!(look.group.is_none() && !look.newest);
-        assert_eq!(look.until, LOOK as u64);
+        let next = ring.changes_after(0, &[ROUTES]).unwrap();
+        assert!(next.group.is_none() && !next.newest);
+        assert_eq!(next.until, MAX_SCANNED_GROUPS as u64);
         assert_eq!(revisions(&ring, 0, &[ROUTES]), [3_001]);
     }
 }

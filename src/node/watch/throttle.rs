@@ -1,7 +1,8 @@
-//! Lets a crowd of watchers rest between two changes.
+//! Limits how often the watchers of a scope are woken, if there are many of them.
 //!
-//! Waking a watcher and sending to it costs about the same for one change as for a hundred. So when many watchers of a scope were
-//! woken, further changes of that scope gather for a time that grows with their number. A change after a quiet time is told at once.
+//! Waking a watcher and sending to it costs about the same for one change as for a hundred. So when many watchers of a scope
+//! were woken, further changes of that scope gather for a time that grows with their number. A change after a quiet time is
+//! delivered at once.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,22 +12,22 @@ use std::{
 use meshstore_api::model::ScopeId;
 use tokio::time::Instant;
 
-/// Fewer watchers of a scope never rest.
-const CROWD: u32 = 32;
-/// The rest for each watcher that was woken, and the longest rest.
-const EACH: Duration = Duration::from_micros(100);
-const LONGEST: Duration = Duration::from_millis(100);
+/// Scopes with fewer watchers are not throttled.
+const MIN_WATCHERS: u32 = 32;
+/// How much each woken watcher delays the next wake-up of its scope.
+const DELAY_PER_WATCHER: Duration = Duration::from_micros(100);
+const MAX_DELAY: Duration = Duration::from_millis(100);
 
-/// See the module's text.
+/// The throttled scopes, each with the earliest time of its next wake-up.
 #[derive(Default)]
-pub(super) struct Rests {
+pub(super) struct Throttle {
     until: BTreeMap<ScopeId, Instant>,
-    /// The scopes that have changed during their rest.
+    /// The scopes that have changed while throttled.
     changed: BTreeSet<ScopeId>,
 }
 
-impl Rests {
-    /// When the next rest ends during which something has changed.
+impl Throttle {
+    /// When the next delayed wake-up is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.changed.iter().filter_map(|scope| self.until.get(scope)).min().copied()
     }
@@ -41,8 +42,8 @@ impl Rests {
                 return true;
             }
             let woken = u32::try_from(wake(*scope)).unwrap_or(u32::MAX);
-            if woken >= CROWD {
-                self.until.insert(*scope, now + (EACH * woken).min(LONGEST));
+            if woken >= MIN_WATCHERS {
+                self.until.insert(*scope, now + (DELAY_PER_WATCHER * woken).min(MAX_DELAY));
             }
             false
         });
@@ -57,19 +58,19 @@ mod tests {
     async fn a_crowd_rests_and_misses_nothing_while_others_are_woken_at_once() {
         let crowd = ScopeId::new(1, 1);
         let few = ScopeId::new(1, 2);
-        let mut rests = Rests::default();
-        let woken = |rests: &mut Rests, changed: &[ScopeId]| {
+        let mut throttle = Throttle::default();
+        let woken = |throttle: &mut Throttle, changed: &[ScopeId]| {
             let mut woken = Vec::new();
-            rests.wake(changed.iter().copied().collect(), |scope| {
+            throttle.wake(changed.iter().copied().collect(), |scope| {
                 woken.push(scope);
                 if scope == crowd { 5_000 } else { 3 }
             });
             woken
         };
-        assert_eq!((woken(&mut rests, &[crowd, few]), rests.next_due()), (vec![crowd, few], None));
-        assert_eq!(woken(&mut rests, &[crowd, few]), [few]);
-        assert_eq!(rests.next_due(), Some(Instant::now() + LONGEST));
-        tokio::time::advance(LONGEST).await;
-        assert_eq!((woken(&mut rests, &[]), rests.next_due()), (vec![crowd], None));
+        assert_eq!((woken(&mut throttle, &[crowd, few]), throttle.next_due()), (vec![crowd, few], None));
+        assert_eq!(woken(&mut throttle, &[crowd, few]), [few]);
+        assert_eq!(throttle.next_due(), Some(Instant::now() + MAX_DELAY));
+        tokio::time::advance(MAX_DELAY).await;
+        assert_eq!((woken(&mut throttle, &[]), throttle.next_due()), (vec![crowd], None));
     }
 }

@@ -8,10 +8,10 @@ use meshstore_api::{
     error::{Error, Result},
     model::{Outcome, transaction::Transaction},
 };
-use meshstore_raft::{consensus::Leadership, peer::Scribe};
+use meshstore_raft::{consensus::Leadership, peer::ProposalSink};
 use tokio::time::Instant;
 
-use crate::{Node, OWN_DEADLINE, Request};
+use crate::{INTERNAL_TIMEOUT, Node, Request};
 
 impl Node {
     /// Asks the leader to propose a transaction for this node.
@@ -37,8 +37,8 @@ impl Node {
     }
 }
 
-impl Scribe for Node {
+impl ProposalSink for Node {
     fn write(&self, transaction: Transaction) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.propose_for_node(transaction, Instant::now() + OWN_DEADLINE))
+        Box::pin(self.propose_for_node(transaction, Instant::now() + INTERNAL_TIMEOUT))
     }
 }

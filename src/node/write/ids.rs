@@ -4,18 +4,18 @@
 use std::sync::{Mutex, PoisonError};
 
 /// The random bits of an id: as many as it has room for, without the highest, so that counting up never overflows.
-const CHANCE: u128 = (1 << 79) - 1;
+const RANDOM_MASK: u128 = (1 << 79) - 1;
 
 /// The time and the number of the last id.
 #[derive(Default)]
-pub(crate) struct Ids(Mutex<(u64, u128)>);
+pub(crate) struct IdGenerator(Mutex<(u64, u128)>);
 
-impl Ids {
+impl IdGenerator {
     /// The next id, from the time of day and random bits. If the clock goes back, the last time is used until the clock has
     /// passed it.
-    pub(crate) fn next(&self, (ms, chance): (u64, u128)) -> (u64, u128) {
+    pub(crate) fn next(&self, wall_ms: u64, random: u128) -> (u64, u128) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *last = if ms > last.0 { (ms, chance & CHANCE) } else { (last.0, last.1 + 1) };
+        *last = if wall_ms > last.0 { (wall_ms, random & RANDOM_MASK) } else { (last.0, last.1 + 1) };
         *last
     }
 }
@@ -26,9 +26,10 @@ mod tests {
 
     #[test]
     fn ids_grow_within_a_millisecond_and_when_the_clock_goes_back() {
-        let ids = Ids::default();
-        let given: Vec<_> =
-            [(5, 9), (5, 1), (5, u128::MAX), (4, 0), (6, u128::MAX), (6, 0)].map(|parts| ids.next(parts)).into();
+        let ids = IdGenerator::default();
+        let given: Vec<_> = [(5, 9), (5, 1), (5, u128::MAX), (4, 0), (6, u128::MAX), (6, 0)]
+            .map(|(wall_ms, random)| ids.next(wall_ms, random))
+            .into();
         assert_eq!(given[..4], [(5, 9), (5, 10), (5, 11), (5, 12)]);
         assert!(given.is_sorted() && given[5].1 < 1 << 80);
     }

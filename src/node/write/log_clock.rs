@@ -14,8 +14,8 @@ use meshstore_raft::state_machine::Progress;
 /// The log clock of this node, while it leads.
 pub(crate) struct LogClock {
     reading: Mutex<Option<Reading>>,
-    /// The most that counts between two answers.
-    most: Duration,
+    /// Log time advances by at most this much between two answers of a quorum.
+    max_step: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -23,44 +23,46 @@ struct Reading {
     term: u64,
     /// Log time when a quorum answered last.
     log_time: Duration,
-    heard: Duration,
+    acked_at: Duration,
 }
 
 impl LogClock {
     /// `longest_election`: for how long a leader may go unheard before another can be elected.
     pub(crate) fn new(longest_election: Duration) -> Self {
-        Self { reading: Mutex::default(), most: longest_election }
+        Self { reading: Mutex::default(), max_step: longest_election }
     }
 
     fn reading(&self) -> std::sync::MutexGuard<'_, Option<Reading>> {
         self.reading.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// How often [`Self::hear`] has to be called at least, so that no time is lost.
-    pub(crate) fn rhythm(&self) -> Duration {
-        self.most / 5
+    /// How often [`Self::record_quorum_ack`] has to be called at least, so that no time is lost.
+    pub(crate) fn tick_interval(&self) -> Duration {
+        self.max_step / 5
     }
 
     /// Starts the clock, if this leader has applied its first own entry. `now` is monotonic.
     pub(crate) fn start(&self, term: u64, progress: &Progress, now: Duration) {
         let mut reading = self.reading();
         if progress.position.term == term && reading.is_none_or(|reading| reading.term != term) {
-            *reading = Some(Reading { term, log_time: Duration::from_millis(progress.log_time_ms), heard: now });
+            *reading = Some(Reading { term, log_time: Duration::from_millis(progress.log_time_ms), acked_at: now });
         }
     }
 
     /// A quorum has answered the leader of `term` at this monotonic time.
-    pub(crate) fn hear(&self, term: u64, heard: Duration) {
-        if let Some(reading) = self.reading().as_mut().filter(|reading| reading.term == term && reading.heard < heard) {
-            reading.log_time += (heard - reading.heard).min(self.most);
-            reading.heard = heard;
+    pub(crate) fn record_quorum_ack(&self, term: u64, acked_at: Duration) {
+        if let Some(reading) =
+            self.reading().as_mut().filter(|reading| reading.term == term && reading.acked_at < acked_at)
+        {
+            reading.log_time += (acked_at - reading.acked_at).min(self.max_step);
+            reading.acked_at = acked_at;
         }
     }
 
     /// Log time for an entry of `term`; 0 (which lets no time pass) before the clock runs.
     pub(crate) fn now_ms(&self, term: u64, now: Duration) -> u64 {
         let Some(reading) = self.reading().filter(|reading| reading.term == term) else { return 0 };
-        let time = reading.log_time + now.saturating_sub(reading.heard).min(self.most);
+        let time = reading.log_time + now.saturating_sub(reading.acked_at).min(self.max_step);
         u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
     }
 }
@@ -88,7 +90,7 @@ mod tests {
         clock.start(2, &progress(2, 9_000), ms(20_100));
         assert_eq!(clock.now_ms(2, ms(20_400)), 900, "started once");
         assert_eq!(clock.now_ms(3, ms(20_400)), 0, "another term, another clock");
-        clock.hear(3, ms(20_400));
+        clock.record_quorum_ack(3, ms(20_400));
         assert_eq!(clock.now_ms(2, ms(20_400)), 900, "heard by another leader");
     }
 
@@ -98,17 +100,17 @@ mod tests {
         clock.start(1, &progress(1, 0), ms(0));
         let mut before = 0;
         for passed in (0..=10_000).step_by(100) {
-            clock.hear(1, ms(passed));
+            clock.record_quorum_ack(1, ms(passed));
             assert_eq!(clock.now_ms(1, ms(passed)), passed);
             before = passed;
         }
         // Cut off for half a minute: a quorum was heard last at 10 s.
         assert_eq!(clock.now_ms(1, ms(10_300)), before + 300);
         assert_eq!(clock.now_ms(1, ms(40_000)), before + 500);
-        clock.hear(1, ms(9_000));
-        clock.hear(1, ms(40_000));
+        clock.record_quorum_ack(1, ms(9_000));
+        clock.record_quorum_ack(1, ms(40_000));
         assert_eq!(clock.now_ms(1, ms(40_000)), before + 500, "and not half a minute more");
-        clock.hear(1, ms(40_100));
+        clock.record_quorum_ack(1, ms(40_100));
         assert_eq!(clock.now_ms(1, ms(40_150)), before + 650);
     }
 }

@@ -31,12 +31,12 @@ use super::log_clock::LogClock;
 use crate::monitor::metrics::Measures;
 
 /// The most entries in flight.
-const IN_FLIGHT: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 /// The time between two entries that are in flight together, for each caller in the last entry and in the queue.
-const SPACING_EACH: Duration = Duration::from_micros(100);
+const SPACING_PER_CALLER: Duration = Duration::from_micros(100);
 /// Up to this many callers, entries are not spaced.
-const FEW: usize = 8;
-/// The longest time between two such entries. Among distant nodes it is small beside the way.
+const UNSPACED_CALLERS: usize = 8;
+/// Upper bound of the spacing between entries. It is small compared with a round trip between distant nodes.
 const SPACING_MAX: Duration = Duration::from_millis(5);
 /// When a caller that found the queue full should come again, in milliseconds.
 const RETRY_AFTER_MS: u64 = 50;
@@ -44,45 +44,45 @@ const RETRY_AFTER_MS: u64 = 50;
 /// A queue of proposals. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
-    queue: mpsc::Sender<Pending>,
+    queue: mpsc::Sender<QueuedProposal>,
     bytes: Arc<Semaphore>,
-    entries: Arc<Entries>,
+    appender: Arc<Appender>,
 }
 
 /// The outcome of a proposal, and its place in the log.
 #[derive(Clone, Debug)]
-pub(crate) struct Answered {
+pub(crate) struct Receipt {
     pub(crate) outcome: Outcome,
     pub(crate) placed: Placed,
 }
 
 /// An encoded proposal.
-struct Encoded {
+struct EncodedProposal {
     bytes: Vec<u8>,
-    /// See [`meshstore_api::model::proposal::Call`].
+    /// The checksum of the request, from its [`Call`](meshstore_api::model::proposal::Call).
     request: Option<u64>,
     /// The only term in which it may be appended; `None`: any.
     term: Option<u64>,
-    since: Instant,
-    _room: OwnedSemaphorePermit,
+    created_at: Instant,
+    _reservation: OwnedSemaphorePermit,
 }
 
 /// A queued proposal.
-struct Pending {
-    encoded: Encoded,
-    reply: oneshot::Sender<Result<Answered>>,
+struct QueuedProposal {
+    encoded: EncodedProposal,
+    reply: oneshot::Sender<Result<Receipt>>,
 }
 
 /// The receiving end of the queue.
 pub(crate) struct Packer {
-    queue: mpsc::Receiver<Pending>,
+    queue: mpsc::Receiver<QueuedProposal>,
     /// Was taken from the queue, but did not fit into the previous entry.
-    carried: Option<Pending>,
-    entries: Arc<Entries>,
+    carried: Option<QueuedProposal>,
+    appender: Arc<Appender>,
 }
 
 /// Makes log entries of proposals.
-struct Entries {
+struct Appender {
     consensus: Consensus,
     clock: Arc<dyn Clock>,
     log_clock: Arc<LogClock>,
@@ -95,13 +95,14 @@ impl Proposer {
     pub(crate) fn new(
         consensus: Consensus,
         clock: Arc<dyn Clock>,
-        (log_clock, measures): (Arc<LogClock>, Arc<Measures>),
+        log_clock: Arc<LogClock>,
+        measures: Arc<Measures>,
     ) -> (Self, Packer) {
         let (sender, queue) = mpsc::channel(limits::QUEUED_PROPOSALS);
         let bytes = Arc::new(Semaphore::new(limits::QUEUED_BYTES));
-        let in_flight = Arc::new(Semaphore::new(IN_FLIGHT));
-        let entries = Arc::new(Entries { consensus, clock, log_clock, measures, in_flight });
-        (Self { queue: sender, bytes, entries: Arc::clone(&entries) }, Packer { queue, carried: None, entries })
+        let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+        let appender = Arc::new(Appender { consensus, clock, log_clock, measures, in_flight });
+        (Self { queue: sender, bytes, appender: Arc::clone(&appender) }, Packer { queue, carried: None, appender })
     }
 
     /// How many proposals wait for a place in an entry, and the bytes of all that have no outcome yet.
@@ -117,23 +118,23 @@ impl Proposer {
         term: Option<u64>,
         deadline: Instant,
         budget: Duration,
-    ) -> Result<Answered> {
+    ) -> Result<Receipt> {
         let mut encoded = self.encode(proposal, term)?;
         // A write waits for a silent quorum for at most half of its time, so that its caller gets a refusal and not a timeout.
-        let halfway = encoded.since + deadline.saturating_duration_since(encoded.since) / 2;
+        let halfway = encoded.created_at + deadline.saturating_duration_since(encoded.created_at) / 2;
         let answer = tokio::time::timeout_at(deadline, async move {
             loop {
-                let answer = match self.entries.begin_alone() {
+                let answer = match self.appender.begin_alone() {
                     // Boxed, since futures of callers that contain it would nest too deeply for the compiler.
-                    Some(_permit) => self.entries.submit_alone(encoded).boxed().await,
-                    None => self.queued(encoded).await,
+                    Some(_permit) => self.appender.submit_alone(encoded).boxed().await,
+                    None => self.enqueue(encoded).await,
                 };
                 if !answer.as_ref().is_err_and(is_no_quorum) {
                     return answer;
                 }
                 // Encoded before the wait, so that its bytes count against the limit meanwhile.
                 encoded = self.encode(proposal, term)?;
-                if !self.entries.consensus.wait_for_quorum(halfway).boxed().await {
+                if !self.appender.consensus.wait_for_quorum(halfway).boxed().await {
                     return answer;
                 }
             }
@@ -145,7 +146,7 @@ impl Proposer {
                 may_have_applied: true,
             })
         });
-        if let Ok(Answered { placed: Placed { position, ordinal }, .. }) = &answer {
+        if let Ok(Receipt { placed: Placed { position, ordinal }, .. }) = &answer {
             // Connects a call with what the followers log about its entry.
             tracing::debug!(entry = %position, ordinal, "proposed, and applied here");
         }
@@ -153,21 +154,22 @@ impl Proposer {
     }
 
     /// Encodes a proposal, and reserves room for its bytes.
-    fn encode(&self, proposal: &Proposal, term: Option<u64>) -> Result<Encoded> {
+    fn encode(&self, proposal: &Proposal, term: Option<u64>) -> Result<EncodedProposal> {
         let bytes = codec::encode_payload(proposal);
         check_encoded(bytes.len())?;
-        let wanted = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.bytes).try_acquire_many_owned(wanted);
-        let room = room.map_err(|_| full(format!("{} MiB of writes", limits::QUEUED_BYTES >> 20)))?;
+        let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let reservation = Arc::clone(&self.bytes).try_acquire_many_owned(size);
+        let reservation =
+            reservation.map_err(|_| queue_full(format!("{} MiB of writes", limits::QUEUED_BYTES >> 20)))?;
         let request = proposal.call.and_then(|call| call.request);
-        Ok(Encoded { bytes, request, term, since: Instant::now(), _room: room })
+        Ok(EncodedProposal { bytes, request, term, created_at: Instant::now(), _reservation: reservation })
     }
 
     /// Queues a proposal and waits for its outcome.
-    async fn queued(&self, encoded: Encoded) -> Result<Answered> {
+    async fn enqueue(&self, encoded: EncodedProposal) -> Result<Receipt> {
         let (reply, answer) = oneshot::channel();
-        self.queue.try_send(Pending { encoded, reply }).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => full(format!("{} writes", limits::QUEUED_PROPOSALS)),
+        self.queue.try_send(QueuedProposal { encoded, reply }).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => queue_full(format!("{} writes", limits::QUEUED_PROPOSALS)),
             mpsc::error::TrySendError::Closed(_) => {
                 Error::Unavailable { reason: "the node is stopping".into(), leader: None }
             }
@@ -176,7 +178,7 @@ impl Proposer {
     }
 }
 
-fn full(limit: String) -> Error {
+fn queue_full(limit: String) -> Error {
     let reason = format!("{limit} are waiting for the log, which is the limit");
     Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
 }
@@ -184,7 +186,7 @@ fn full(limit: String) -> Error {
 impl Packer {
     /// Packs until all senders are gone.
     pub(crate) async fn run(mut self) {
-        let mut last_left = Instant::now();
+        let mut last_sent_at = Instant::now();
         let mut last_callers = None;
         loop {
             let first = match self.carried.take() {
@@ -195,39 +197,40 @@ impl Packer {
                 },
             };
             if let Some(spacing) = last_callers.and_then(|callers| self.spacing(callers)) {
-                // It does not matter which comes first.
-                let _ = tokio::time::timeout_at(last_left + spacing, self.entries.landed()).await;
+                // Wait until the spacing has passed or nothing is in flight, whichever is first.
+                let _ = tokio::time::timeout_at(last_sent_at + spacing, self.appender.wait_until_idle()).await;
             }
-            // What comes until an entry may leave goes with it.
-            let Ok(permit) = Arc::clone(&self.entries.in_flight).acquire_owned().await else { return };
+            // The batch is filled after this wait, so that it includes the proposals that arrive meanwhile.
+            let Ok(permit) = Arc::clone(&self.appender.in_flight).acquire_owned().await else { return };
             let batch = self.fill(first);
             // After an entry that was full the next one does not wait.
-            (last_left, last_callers) = (Instant::now(), Some(batch.len()).filter(|_| self.carried.is_none()));
+            last_sent_at = Instant::now();
+            last_callers = Some(batch.len()).filter(|_| self.carried.is_none());
             if batch.is_empty() {
                 continue;
             }
-            let entries = Arc::clone(&self.entries);
-            let prepared = entries.prepare(batch.iter().map(|pending| &pending.encoded));
+            let appender = Arc::clone(&self.appender);
+            let prepared = appender.prepare(batch.iter().map(|pending| &pending.encoded));
             tokio::spawn(async move {
-                entries.submit(prepared, batch).await;
+                appender.submit(prepared, batch).await;
                 drop(permit);
             });
         }
         // The node waits for this task, so this finishes what is in flight.
-        self.entries.landed().await;
+        self.appender.wait_until_idle().await;
     }
 
     /// How long after an entry of so many callers the next one leaves, unless nothing is in flight before; `None`: at once.
     fn spacing(&self, last_callers: usize) -> Option<Duration> {
         let queued = self.queue.len();
-        let can_grow = last_callers + queued > FEW && queued < limits::ENTRY_PROPOSALS;
+        let can_grow = last_callers + queued > UNSPACED_CALLERS && queued < limits::ENTRY_PROPOSALS;
         let callers = u32::try_from(last_callers + queued).ok().filter(|_| can_grow)?;
-        Some((SPACING_EACH * callers).min(SPACING_MAX))
+        Some((SPACING_PER_CALLER * callers).min(SPACING_MAX))
     }
 
     /// Adds what has queued, up to the limits of an entry. Callers that have given up are left out: their proposals are
     /// certain not to be applied.
-    fn fill(&mut self, first: Pending) -> Vec<Pending> {
+    fn fill(&mut self, first: QueuedProposal) -> Vec<QueuedProposal> {
         let mut bytes = first.encoded.bytes.len();
         let mut batch = vec![first];
         while batch.len() < limits::ENTRY_PROPOSALS && bytes < limits::ENTRY_BYTES {
@@ -245,22 +248,22 @@ impl Packer {
 }
 
 /// An entry, and the term in which it may be appended.
-type Prepared = Result<(Bytes, u64)>;
+type PreparedEntry = Result<(Bytes, u64)>;
 
-impl Entries {
+impl Appender {
     /// Waits until no entry is in flight.
-    async fn landed(&self) {
-        drop(self.in_flight.acquire_many(u32::try_from(IN_FLIGHT).unwrap_or(u32::MAX)).await);
+    async fn wait_until_idle(&self) {
+        drop(self.in_flight.acquire_many(u32::try_from(MAX_IN_FLIGHT).unwrap_or(u32::MAX)).await);
     }
 
     /// A permit for an entry, if none is in flight.
     fn begin_alone(&self) -> Option<OwnedSemaphorePermit> {
-        let is_idle = self.in_flight.available_permits() == IN_FLIGHT;
+        let is_idle = self.in_flight.available_permits() == MAX_IN_FLIGHT;
         is_idle.then(|| Arc::clone(&self.in_flight).try_acquire_owned().ok()).flatten()
     }
 
     /// Packs an entry and stamps it with the time. Errors: this node does not lead, or not in the term that a proposal needs.
-    fn prepare<'e>(&self, proposals: impl ExactSizeIterator<Item = &'e Encoded> + Clone) -> Prepared {
+    fn prepare<'e>(&self, proposals: impl ExactSizeIterator<Item = &'e EncodedProposal> + Clone) -> PreparedEntry {
         match self.consensus.leadership() {
             Leadership::Me { term }
                 if proposals.clone().any(|proposal| proposal.term.is_some_and(|own| own != term)) =>
@@ -270,8 +273,8 @@ impl Entries {
             Leadership::Me { term } => {
                 self.measures.entries.fetch_add(1, Relaxed);
                 self.measures.proposals.fetch_add(proposals.len() as u64, Relaxed);
-                let now = (self.log_clock.now_ms(term, self.clock.monotonic()), self.clock.wall_ms());
-                Ok((pack(proposals, now), term))
+                let log_time_ms = self.log_clock.now_ms(term, self.clock.monotonic());
+                Ok((pack(proposals, log_time_ms, self.clock.wall_ms()), term))
             }
             Leadership::Other { member, .. } => Err(not_leading(Some(member.client_address))),
             Leadership::Unknown => Err(not_leading(None)),
@@ -279,17 +282,17 @@ impl Entries {
     }
 
     /// Makes an entry of one proposal, and waits until it is applied.
-    async fn submit_alone(&self, encoded: Encoded) -> Result<Answered> {
+    async fn submit_alone(&self, encoded: EncodedProposal) -> Result<Receipt> {
         let (entry, term) = self.prepare(iter::once(&encoded))?;
         let (position, outcomes) = self.consensus.submit(entry, term).await?;
-        self.measures.commit.note(encoded.since.elapsed());
+        self.measures.commit.note(encoded.created_at.elapsed());
         let outcome = outcomes.into_iter().next();
         let outcome = outcome.ok_or_else(|| Error::Unknown("an entry was applied without an outcome".into()))?;
-        Ok(Answered { outcome, placed: Placed { position, ordinal: 0 } })
+        Ok(Receipt { outcome, placed: Placed { position, ordinal: 0 } })
     }
 
     /// Appends an entry, waits until it is applied, and hands each caller its outcome.
-    async fn submit(&self, prepared: Prepared, batch: Vec<Pending>) {
+    async fn submit(&self, prepared: PreparedEntry, batch: Vec<QueuedProposal>) {
         let outcomes = match prepared {
             Ok((entry, term)) => self.consensus.submit(entry, term).await,
             Err(error) => Err(error),
@@ -298,9 +301,9 @@ impl Entries {
             Ok((position, outcomes)) => {
                 let now = Instant::now();
                 for (ordinal, (pending, outcome)) in (0..).zip(batch.into_iter().zip(outcomes)) {
-                    self.measures.commit.note(now.saturating_duration_since(pending.encoded.since));
+                    self.measures.commit.note(now.saturating_duration_since(pending.encoded.created_at));
                     // Fails if the caller has given up. It was told that its outcome is unknown.
-                    let _ = pending.reply.send(Ok(Answered { outcome, placed: Placed { position, ordinal } }));
+                    let _ = pending.reply.send(Ok(Receipt { outcome, placed: Placed { position, ordinal } }));
                 }
             }
             Err(error) => {
@@ -332,10 +335,14 @@ fn not_leading(leader: Option<String>) -> Error {
 /// Makes a sealed batch of proposals that are encoded already. The codec encodes a struct or a vector as its parts one after
 /// the other, so the result is that of encoding a [`meshstore_api::model::proposal::Batch`]. If calls have checksums of their
 /// requests, these follow, in version 2, which [`batch::decode`] reads.
-fn pack<'e>(batch: impl ExactSizeIterator<Item = &'e Encoded> + Clone, (log_time_ms, wall_ms): (u64, u64)) -> Bytes {
+fn pack<'e>(
+    batch: impl ExactSizeIterator<Item = &'e EncodedProposal> + Clone,
+    log_time_ms: u64,
+    wall_ms: u64,
+) -> Bytes {
     let head = codec::encode_payload(&(log_time_ms, wall_ms, batch.len() as u64));
     let requests: Requests =
-        (0..).zip(batch.clone()).filter_map(|(place, encoded)| Some((place, encoded.request?))).collect();
+        (0..).zip(batch.clone()).filter_map(|(ordinal, encoded)| Some((ordinal, encoded.request?))).collect();
     let tail = if requests.is_empty() { vec![] } else { codec::encode_payload(&requests) };
     let proposals = batch.map(|encoded| &encoded.bytes);
     let parts: Vec<&[u8]> = iter::once(&head).chain(proposals).chain([&tail]).map(Vec::as_slice).collect();
@@ -348,7 +355,6 @@ fn pack<'e>(batch: impl ExactSizeIterator<Item = &'e Encoded> + Clone, (log_time
 #[cfg(test)]
 mod tests {
     use meshstore_api::model::proposal::{Action, Batch, Call, Guards};
-    use meshstore_core as state;
 
     use super::*;
 
@@ -361,24 +367,24 @@ mod tests {
             action: Action::OpenSession { ttl_ms },
         };
         let proposals: Vec<Proposal> = (0..300).map(proposal).collect();
-        let room = Arc::new(Semaphore::new(1_000));
-        let encoded = |proposal: &Proposal| Encoded {
+        let reservation = Arc::new(Semaphore::new(1_000));
+        let encoded = |proposal: &Proposal| EncodedProposal {
             bytes: codec::encode_payload(proposal),
             request: None,
             term: None,
-            since: Instant::now(),
-            _room: Arc::clone(&room).try_acquire_owned().unwrap(),
+            created_at: Instant::now(),
+            _reservation: Arc::clone(&reservation).try_acquire_owned().unwrap(),
         };
-        let all: Vec<Encoded> = proposals.iter().map(encoded).collect();
+        let all: Vec<EncodedProposal> = proposals.iter().map(encoded).collect();
         let mut batch = Batch { log_time_ms: 70_000, wall_ms: 1 << 41, proposals };
-        assert_eq!(pack(all.iter(), (70_000, 1 << 41)), codec::encode(Kind::Batch, &batch));
+        assert_eq!(pack(all.iter(), 70_000, 1 << 41), codec::encode(Kind::Batch, &batch));
         // Checksums of requests follow the proposals.
         let call = Call { session: 5, sequence: 6, answered_below: 4, request: Some(7) };
         batch.proposals[200].call = Some(call);
-        let mut all: Vec<Encoded> = batch.proposals.iter().map(encoded).collect();
+        let mut all: Vec<EncodedProposal> = batch.proposals.iter().map(encoded).collect();
         all[200].request = call.request;
-        let sealed = pack(all.iter(), (70_000, 1 << 41));
+        let sealed = pack(all.iter(), 70_000, 1 << 41);
         assert_eq!((sealed[3], &sealed[sealed.len() - 3..]), (2, [1, 200, 7].as_slice()));
-        assert_eq!(state::batch::decode(&sealed), Ok(batch));
+        assert_eq!(batch::decode(&sealed), Ok(batch));
     }
 }

@@ -13,7 +13,7 @@ use meshstore_api::{
 
 /// The permission of a caller who may not do everything.
 pub trait Permit: Debug + Send + Sync {
-    /// Checks the permission by the newest state at hand. Returns the revision of the last change of the permissions that
+    /// Checks the permission by the newest local state. Returns the revision of the last change of the permissions that
     /// this was decided on. Errors: `PermissionDenied`; `Unavailable`.
     fn check(&self) -> Result<u64>;
 }
@@ -21,7 +21,7 @@ pub trait Permit: Debug + Send + Sync {
 /// A change that a layer proposes for a caller.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Who asks.
+    /// The caller.
     pub principal: String,
     /// The session call, if it is made in a session.
     pub attempt: Option<Attempt>,
@@ -37,6 +37,6 @@ impl Request {
     /// A request of the node itself, guarded by these compares.
     pub fn own(compares: Vec<Compare>, transaction: Transaction) -> Self {
         let guards = Guards { compares, ..Guards::default() };
-        Self { principal: crate::OWN.into(), attempt: None, guards, transaction, permit: None }
+        Self { principal: crate::NODE_PRINCIPAL.into(), attempt: None, guards, transaction, permit: None }
     }
 }

@@ -52,7 +52,7 @@ impl Node {
     }
 
     async fn propose_session(&self, principal: String, action: Action, deadline: Instant) -> Result<Outcome> {
-        let guards = self.shared.permitted_now(Guards::default());
+        let guards = self.shared.with_security_guard(Guards::default());
         let proposal = Proposal { principal, call: None, guards, action };
         self.shared.propose(proposal, deadline).await
     }

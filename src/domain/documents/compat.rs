@@ -19,7 +19,7 @@ use super::{
     read,
     retention::{
         Policy,
-        due::{self, ScanResult},
+        expiry::{self, ScanResult},
     },
     write::{self, Inserts, Replacement},
 };
@@ -131,7 +131,7 @@ pub fn answered(
     write::returned_document(view, actor, name, outcome, include, exclude)
 }
 
-/// Forwards to [`due::scan`].
+/// Forwards to [`expiry::scan`].
 #[deprecated(note = "use `scan`")]
 pub fn look(
     view: &View,
@@ -139,7 +139,7 @@ pub fn look(
     (after, until): (&[u8], Option<&[u8]>),
     now_ms: u64,
 ) -> Result<Option<ScanResult>> {
-    due::scan(view, policy, after, until, now_ms)
+    expiry::scan(view, policy, after, until, now_ms)
 }
 
 impl Policy {

@@ -4,12 +4,12 @@
 //! the documents, and these counts are updated by the transactions that delete documents. So they are exact, even if the
 //! leader changes; and whoever changes a policy thereby refuses all deletions that were decided by the old one.
 //!
-//! [`due`] finds and deletes expired documents. When that happens, and how they are archived before, is up to `backup`.
+//! [`expiry`] finds and deletes expired documents. When that happens, and how they are archived before, is up to `backup`.
 //!
 //! *Why not the core's expiry*, as for a time to live: that counts from the last write, cannot wait for an archive, and would
 //! have to be written into every document again when the policy changes.
 
-pub mod due;
+pub mod expiry;
 
 use meshstore_api::{
     Error, Result,
@@ -29,7 +29,7 @@ use meshstore_store::codec::{self, Kind};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)] // Released name.
-pub use self::authorize_archive_access as archived_of;
+pub use self::{authorize_archive_access as archived_of, expiry as due};
 use super::{
     access::{self, Actor, row_level},
     collection::{self, Collection},

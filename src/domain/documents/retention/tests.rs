@@ -7,7 +7,7 @@ use meshstore_api::model::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{due::scan, *};
+use super::{expiry::scan, *};
 use crate::{
     documents::{collection::declare_collection, write::insert_documents},
     mesh::testing::Pairs,
@@ -141,7 +141,7 @@ fn deletions_update_the_counts_of_the_policy() {
     let mut rest = part.due.as_slice();
     let mut transactions = 0;
     while !rest.is_empty() {
-        let deletion = due::delete(&pairs.view(9), &policy, rest, due::MAX_BATCH).unwrap().unwrap();
+        let deletion = expiry::delete(&pairs.view(9), &policy, rest, expiry::MAX_BATCH).unwrap().unwrap();
         rest = &rest[deletion.taken..];
         pairs.put(deletion.write.unwrap());
         transactions += 1;
@@ -150,10 +150,10 @@ fn deletions_update_the_counts_of_the_policy() {
     let after = find(&pairs.view(9), "shop.events").unwrap().unwrap();
     assert_eq!((after.retained.deleted, after.retained.archived), (599, 599));
     // Deleting the same documents again has no effect.
-    assert!(due::delete(&pairs.view(9), &policy, &part.due, due::MAX_BATCH).unwrap().unwrap().write.is_none());
+    assert!(expiry::delete(&pairs.view(9), &policy, &part.due, expiry::MAX_BATCH).unwrap().unwrap().write.is_none());
     // Nothing is deleted that was found by another policy.
     let other = keep(&mut pairs, "at", false);
     assert!(scan(&pairs.view(9), &policy, b"", None, NOW_MS).unwrap().is_none());
-    assert!(due::delete(&pairs.view(9), &policy, &part.due, due::MAX_BATCH).unwrap().is_none());
+    assert!(expiry::delete(&pairs.view(9), &policy, &part.due, expiry::MAX_BATCH).unwrap().is_none());
     assert_eq!(other.retained.deleted, 599, "what was counted stays");
 }

@@ -35,7 +35,7 @@ pub mod yaml;
 pub use self::AffectedCollection as Reached;
 #[doc(hidden)] // Released name.
 pub use self::WriteResult as Decided;
-use documents::write::{ANOTHER, document_id};
+use documents::write::{HIDDEN_DOCUMENT, document_id};
 pub use list::page_limit;
 use meshstore_api::{
     Error, Result,
@@ -192,14 +192,17 @@ impl Meaning {
         if let Refusal::UniqueTaken { scope, owner, .. } = refusal
             && let Some((_, label)) = self.taken.iter().find(|(taken, _)| taken == scope)
         {
-            return documents::write::taken(self.visible_id(owner).as_deref().unwrap_or(ANOTHER), label);
+            return documents::write::duplicate_entry(
+                self.visible_id(owner).as_deref().unwrap_or(HIDDEN_DOCUMENT),
+                label,
+            );
         }
         let are_documents = |keys: [&Key; 2]| keys.iter().all(|key| key.scope().keyspace == keyspace::DOCUMENTS);
         match refusal {
             Refusal::Restricted { key, referrer } if are_documents([key, referrer]) => {
                 let is_own = self.deleted_from == Some(key.scope().scope);
                 let id = if is_own { Some(document_id(key)) } else { self.visible_id(key) };
-                documents::write::held(id.as_deref(), self.visible_id(referrer).as_deref())
+                documents::write::still_referenced(id.as_deref(), self.visible_id(referrer).as_deref())
             }
             Refusal::MissingReference { referrer, missing } if are_documents([referrer, missing]) => {
                 Error::Refused(match (self.visible_id(referrer), self.visible_id(missing)) {

@@ -103,7 +103,7 @@ pub struct Part {
 #[derive(Debug)]
 enum Source {
     Values(Box<WatchedNamespace>),
-    Documents(Box<documents::Watched>),
+    Documents(Box<documents::DocumentWatch>),
     Table(WatchedTable),
     History,
 }
@@ -142,7 +142,7 @@ impl Subscription {
             Target::Config(keys) => table(mesh::CONFIG, keys)?,
             Target::Topology => (Source::History, Keys::All),
             Target::Documents { service: _, collection, filter } => {
-                let watched = documents::Watched::open(actor.clone(), &collection, &filter)?;
+                let watched = documents::DocumentWatch::open(actor.clone(), &collection, &filter)?;
                 (Source::Documents(Box::new(watched)), Keys::All)
             }
         };
@@ -173,7 +173,7 @@ impl Subscription {
     pub fn definition_scope(&self) -> Option<ScopeId> {
         match &self.source {
             Source::Values(values) => Some(values.definition_scope()),
-            Source::Documents(documents) => Some(documents.home()),
+            Source::Documents(documents) => Some(documents.definition_scope()),
             Source::Table(_) | Source::History => None,
         }
     }
@@ -195,7 +195,7 @@ impl Subscription {
     pub fn resolve(&mut self, view: &View) -> Result<()> {
         match &mut self.source {
             Source::Values(values) => values.resolve(view),
-            Source::Documents(documents) => documents.stand(view),
+            Source::Documents(documents) => documents.seek(view),
             Source::Table(_) | Source::History => Ok(()),
         }
     }
@@ -205,7 +205,7 @@ impl Subscription {
     pub fn resolve_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         match &mut self.source {
             Source::Values(values) => values.resolve_before(view, commit),
-            Source::Documents(documents) => documents.stand_before(view, commit),
+            Source::Documents(documents) => documents.seek_before(view, commit),
             Source::Table(_) | Source::History => Ok(false),
         }
     }
@@ -231,7 +231,7 @@ impl Subscription {
                 }
                 Source::Documents(documents) => {
                     self.moved |= documents.depends_on(key);
-                    documents.open_change(view, key, old, new, commit, self.previous)?
+                    documents.translate_change(view, key, old, new, commit, self.previous)?
                 }
                 Source::Table(table) => {
                     let before = old.as_ref().filter(|_| self.previous).cloned();

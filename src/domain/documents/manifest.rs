@@ -47,7 +47,7 @@ use serde_json::{Map, Value};
 
 use super::{
     access::{Actor, requests},
-    collection::{Declared, Declaring, check_name_part},
+    collection::{CollectionBatch, Declared, check_name_part},
 };
 use crate::{Write, yaml};
 
@@ -447,7 +447,7 @@ pub fn apply(view: &View, actor: &Actor, manifest: &Manifest) -> Result<(Option<
         let service = &manifest.service;
         return Err(Error::PermissionDenied(format!("{actor} cannot apply the manifest of {service}")));
     }
-    let mut batch = Declaring::new(view, actor)?;
+    let mut batch = CollectionBatch::new(view, actor)?;
     let mut applied = AppliedManifest {
         service: manifest.service.clone(),
         warnings: manifest.warnings.clone(),

@@ -9,7 +9,7 @@
 //! * A filter is a [`filter::Matcher`], which is evaluated on the values that a [`json::path`] finds. [`read`] makes pages of the
 //!   documents that match.
 //! * [`mod@write`] inserts, changes and deletes documents; an [`update::Update`] says how one is changed.
-//! * [`watch::Watched`] reports changes to watchers.
+//! * [`watch::DocumentWatch`] reports changes to watchers.
 //! * [`retention`] deletes documents by age, [`collection::growth`] records how collections have grown, and [`read::query_shape`] groups
 //!   similar queries.
 //!

@@ -30,7 +30,7 @@ use crate::watch::{Filter, Part};
 
 /// The documents that are watched, at the revision that the watch has reached.
 #[derive(Debug)]
-pub(crate) struct Watched {
+pub(crate) struct DocumentWatch {
     actor: Actor,
     /// `service.collection`.
     name: String,
@@ -43,7 +43,7 @@ pub(crate) struct Watched {
     collection: Option<Collection>,
 }
 
-impl Watched {
+impl DocumentWatch {
     /// Prepares a watch on the documents that match a filter. Errors: `InvalidArgument`; `PermissionDenied` for a service
     /// that names another.
     pub(crate) fn open(actor: Actor, name: &str, filter: &str) -> Result<Self> {
@@ -70,7 +70,7 @@ impl Watched {
     }
 
     /// The scope of the record that defines the collection.
-    pub(crate) fn home(&self) -> ScopeId {
+    pub(crate) fn definition_scope(&self) -> ScopeId {
         self.record.scope()
     }
 
@@ -80,7 +80,7 @@ impl Watched {
     }
 
     pub(crate) fn scopes(&self) -> Vec<ScopeId> {
-        let mut scopes = vec![self.home()];
+        let mut scopes = vec![self.definition_scope()];
         scopes.extend(self.grant.as_ref().map(Key::scope));
         scopes.extend(self.documents());
         scopes
@@ -92,13 +92,13 @@ impl Watched {
     }
 
     /// Moves the watch to the revision of a view.
-    pub(crate) fn stand(&mut self, view: &View) -> Result<()> {
+    pub(crate) fn seek(&mut self, view: &View) -> Result<()> {
         self.collection = Some(Collection::existing(view, &self.name)?);
         Ok(())
     }
 
     /// If a transaction changes the collection's record, moves the watch to just before it. Returns whether it does.
-    pub(crate) fn stand_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
+    pub(crate) fn seek_before(&mut self, view: &View, commit: &Commit) -> Result<bool> {
         for change in &commit.changes {
             if let meshstore_core::Change::Record { key, old, .. } = change
                 && *key == self.record
@@ -123,7 +123,7 @@ impl Watched {
     ///
     /// Errors: `NotFound` when the collection is dropped; `NoLongerCovered` when a migration takes effect or the collection
     /// is swapped with another, since these change documents without writing them.
-    pub(crate) fn open_change(
+    pub(crate) fn translate_change(
         &mut self,
         view: &View,
         key: &Key,

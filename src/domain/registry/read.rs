@@ -110,7 +110,7 @@ fn or_empty<T: Default>(found: Result<T>) -> Result<T> {
 }
 
 fn find(view: &View, repository: Repository, query: &DocumentQuery) -> Result<Vec<Document>> {
-    let search = documents::search(&Actor::own(SERVICE), repository.name(), query)?;
+    let search = documents::search(&Actor::internal(SERVICE), repository.name(), query)?;
     or_empty(search.read(view).map(|found| found.documents))
 }
 
@@ -140,8 +140,7 @@ pub fn get_item(view: &View, repository: Repository, id: &str) -> Result<String>
 }
 
 fn item<T: DeserializeOwned>(view: &View, repository: Repository, id: &str) -> Result<T> {
-    let nothing = (&[][..], &[][..]);
-    match documents::get(view, &Actor::own(SERVICE), (repository.name(), id), nothing) {
+    match documents::get_document(view, &Actor::internal(SERVICE), repository.name(), id, &[], &[]) {
         Ok(document) => read(&document.json),
         Err(Error::NotFound { .. }) => Err(missing(repository, id)),
         Err(error) => Err(error),
@@ -163,7 +162,7 @@ fn list_of<T: Serialize + DeserializeOwned>(
     }
     let ListOptions { filter, exclude, is_ascending } = options;
     let filter = filter.text();
-    let total = or_empty(documents::count(view, &Actor::own(SERVICE), (repository.name(), &filter)))?;
+    let total = or_empty(documents::count_documents(view, &Actor::internal(SERVICE), repository.name(), &filter))?;
     let query = DocumentQuery {
         filter,
         exclude,
@@ -264,9 +263,14 @@ fn contracts(view: &View, filter: &ContractFilter) -> Result<FilterBuilder> {
     let conditions = FilterBuilder::default().equals("status", &filter.status).equals("owner", &filter.owner);
     let mut conditions = conditions.equals("document.schema.name", &filter.schema_name);
     if let Some(has_pii) = filter.has_pii {
-        let asked = ("contract_id", r#"{"has_pii":true}"#);
         let name = Repository::Schemas.name();
-        let ids = or_empty(documents::distinct(view, &Actor::own(SERVICE), name, asked))?;
+        let ids = or_empty(documents::distinct_values(
+            view,
+            &Actor::internal(SERVICE),
+            name,
+            "contract_id",
+            r#"{"has_pii":true}"#,
+        ))?;
         let ids: Vec<Value> = ids.iter().filter_map(|id| serde_json::from_str(id).ok()).collect();
         let operator = if has_pii { "$in" } else { "$nin" };
         conditions.0.insert("id".into(), json!({ operator: ids }));
@@ -359,7 +363,7 @@ fn for_each<T: DeserializeOwned>(
     let mut query = DocumentQuery { filter: filter.into(), limit: Some(READ_BATCH), ..DocumentQuery::default() };
     query.exclude = vec!["sample_errors".into(), "document".into()];
     loop {
-        let search = documents::search(&Actor::own(SERVICE), repository.name(), &query)?;
+        let search = documents::search(&Actor::internal(SERVICE), repository.name(), &query)?;
         let Some(found) = or_empty(search.read(view).map(Some))? else { return Ok(()) };
         for document in &found.documents {
             visit(&document.id, read(&document.json)?);

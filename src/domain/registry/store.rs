@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{SERVICE, exact, odcs::layout};
 use crate::{
     Write,
-    documents::{access::Actor, collection::Declaring, write::Batch},
+    documents::{access::Actor, collection::CollectionBatch, write::Batch},
 };
 
 /// The collection with the registry's settings, and the id of the settings document in it.
@@ -88,8 +88,8 @@ fn indexes(repository: Repository) -> Vec<IndexSpec> {
 
 /// Creates missing collections and indexes. `None`: nothing is missing.
 pub fn prepare(view: &View) -> Result<Option<Write>> {
-    let actor = Actor::own(SERVICE);
-    let mut all = Declaring::new(view, &actor)?;
+    let actor = Actor::internal(SERVICE);
+    let mut all = CollectionBatch::new(view, &actor)?;
     for repository in Repository::ALL {
         let description = format!("the contract registry keeps its {repository} here");
         let declaration = Declaration { description, indexes: Some(indexes(repository)), ..Declaration::default() };
@@ -111,7 +111,7 @@ impl<'v> UnitOfWork<'v> {
         view: &'v View,
         decide: impl FnOnce(&mut UnitOfWork<'_>) -> Result<T>,
     ) -> Result<(Option<Write>, T)> {
-        let actor = Actor::own(SERVICE);
+        let actor = Actor::internal(SERVICE);
         let mut work = UnitOfWork { batch: Batch::new(view, &actor) };
         let result = decide(&mut work)?;
         Ok((work.batch.write(), result))

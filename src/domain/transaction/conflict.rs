@@ -59,9 +59,9 @@ pub fn commit_error(view: &View, principal: &str, guards: &[Compare], refusal: &
         Refusal::MissingReference { referrer, missing } => vec![referrer, missing],
         _ => vec![],
     };
-    let is_visible = |key: &Key| collections.get(&key.scope()).is_some_and(|found| !found.has_owners());
+    let is_visible = |key: &Key| collections.get(&key.scope()).is_some_and(|found| !found.has_owner_field());
     let hidden = involved.into_iter().filter(|key| !is_visible(key)).map(|key| key.scope().scope).collect();
-    let mut taken: Vec<(u32, String)> = collections.values().flat_map(index::labels).collect();
+    let mut taken: Vec<(u32, String)> = collections.values().flat_map(index::unique_labels).collect();
     if let Refusal::UniqueTaken { scope, owner, .. } = refusal
         && owner.scope().keyspace == keyspace::DOCUMENTS
     {
@@ -93,7 +93,7 @@ impl Names {
                     names.namespaces.insert(found.attributes(), found.clone());
                     names.namespaces.insert(found.values(), found);
                 }
-                keyspace::COLLECTIONS if access::knows(view, principal, &name())? => {
+                keyspace::COLLECTIONS if access::may_read(view, principal, &name())? => {
                     let found = Collection::find(view, &name())?;
                     names.collections.extend(found.map(|found| (found.documents(), found)));
                     names.collection_names.insert(name());
@@ -126,7 +126,7 @@ impl Names {
         match (self.namespaces.get(&key.scope()), self.collections.get(&key.scope())) {
             (Some(namespace), _) => format!("{plain} in namespace {}", namespace.name()),
             // Only the collection is named: the document may be another user's.
-            (_, Some(collection)) if collection.has_owners() => format!("a document in {}", collection.name()),
+            (_, Some(collection)) if collection.has_owner_field() => format!("a document in {}", collection.name()),
             (_, Some(collection)) => format!("the document {name} in {}", collection.name()),
             _ if key.scope().keyspace == keyspace::COLLECTIONS && self.collection_names.contains(&name) => {
                 format!("the collection {name}")

@@ -3,7 +3,7 @@
 //! A grant is a record, which the core itself deletes when it expires. A write is guarded by the grant that allows it, so
 //! none is applied that was decided before the grant ended.
 //!
-//! The cluster's own rules ([`policy`]) exist alongside these. A caller to whom they allow a call is marked so
+//! The cluster's own rules ([`policy`]) apply as well. A caller to whom they allow a call is marked so
 //! ([`by_rule`](Actor::by_rule)), and needs neither ownership nor a grant.
 
 pub mod requests;
@@ -110,7 +110,7 @@ impl Actor {
     }
 
     /// The actor for the store's internal data, which is kept in the collections of `service`.
-    pub(crate) fn own(service: &str) -> Self {
+    pub(crate) fn internal(service: &str) -> Self {
         Self { service: Some(service.into()), principal: service.into(), by_rule: true }
     }
 
@@ -291,7 +291,7 @@ pub(super) fn administers(view: &View, actor: &Actor, name: &str) -> Result<bool
 }
 
 /// Whether a principal may read a collection (by its full name), so that an error may name it.
-pub(crate) fn knows(view: &View, principal: &str, name: &str) -> Result<bool> {
+pub(crate) fn may_read(view: &View, principal: &str, name: &str) -> Result<bool> {
     let Ok(principal) = principal.parse() else { return Ok(false) };
     let Ok(actor) = Actor::new(&principal, "") else { return Ok(false) };
     may_indirectly(view, &actor, name, Permission::Read)

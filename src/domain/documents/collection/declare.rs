@@ -74,13 +74,13 @@ pub fn declare_collection(
     declaration: &Declaration,
     exactly: bool,
 ) -> Result<(Option<Write>, Declared)> {
-    let mut batch = Declaring::new(view, actor)?;
+    let mut batch = CollectionBatch::new(view, actor)?;
     let declared = batch.add(name, declaration, exactly)?;
     Ok((batch.write(), declared))
 }
 
 /// Several collections that are created, changed and dropped in one transaction.
-pub(crate) struct Declaring<'v> {
+pub(crate) struct CollectionBatch<'v> {
     pub(super) view: &'v View,
     pub(super) actor: &'v Actor,
     pub(super) scopes: Scopes,
@@ -98,7 +98,7 @@ struct Changes {
     operations: Vec<Operation>,
 }
 
-impl<'v> Declaring<'v> {
+impl<'v> CollectionBatch<'v> {
     pub(crate) fn new(view: &'v View, actor: &'v Actor) -> Result<Self> {
         let scopes = Scopes::read(view)?;
         let declared = BTreeMap::new();
@@ -249,7 +249,7 @@ impl<'v> Declaring<'v> {
             return Ok(false);
         }
         collection.check_not_migrating()?;
-        schema.iter().try_for_each(|schema| schema.check_sense(collection.schema()))?;
+        schema.iter().try_for_each(|schema| schema.check_consistent(collection.schema()))?;
         let mut relations = Vec::new();
         for (field, target, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
             relations.push(self.relation(collection, field, target, on_delete, &mut changes.guards)?);

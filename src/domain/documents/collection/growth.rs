@@ -107,7 +107,7 @@ pub fn size_history(
             Some(found) => found.indexes.iter().map(|index| index.declared_at_ms(view)).collect::<Result<_>>()?,
             None => vec![],
         };
-        let kept_ms = retention::kept_ms(view, &collection.name)?;
+        let kept_ms = retention::retention_ms(view, &collection.name)?;
         let past = |sample| past(sample, &collection.name).filter(|_| with_history);
         let day_ago = past(&day);
         let week_ago = past(&week);

@@ -15,7 +15,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::{Collection, Declaring, stored::StoredNext};
+use super::{Collection, CollectionBatch, stored::StoredNext};
 use crate::{
     documents::{
         DecodedDocument, access,
@@ -244,7 +244,7 @@ pub(in crate::documents) fn all_links(links: Vec<Link>, migrated: Option<Migrate
     }
 }
 
-impl Declaring<'_> {
+impl CollectionBatch<'_> {
     /// Begins to migrate a collection to `target`, which takes effect once all documents have been checked.
     ///
     /// Errors: `NotFound`; `PermissionDenied`; `InvalidArgument`; `Refused` if it is being migrated already.
@@ -254,7 +254,7 @@ impl Declaring<'_> {
         let mut guards = vec![collection.guard()];
         guards.extend(grant_guard);
         let schema = Schema::parse_optional(&target.schema)?;
-        schema.iter().try_for_each(|schema| schema.check_sense(collection.schema()))?;
+        schema.iter().try_for_each(|schema| schema.check_consistent(collection.schema()))?;
         let mut relations = Vec::new();
         for (field, referenced, on_delete) in schema.iter().flat_map(|schema| schema.references()) {
             relations.push(self.relation(&collection, field, referenced, on_delete, &mut guards)?);

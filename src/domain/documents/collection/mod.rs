@@ -30,7 +30,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-pub(crate) use self::declare::Declaring;
+pub(crate) use self::declare::CollectionBatch;
 #[doc(hidden)] // Released name.
 pub use self::has_datetime_fields as holds_moments;
 pub use self::{
@@ -169,7 +169,7 @@ impl Collection {
     }
 
     /// Whether its schema has an owner field, so that some callers see only their own documents.
-    pub(crate) fn has_owners(&self) -> bool {
+    pub(crate) fn has_owner_field(&self) -> bool {
         self.schema().is_some_and(|schema| schema.owner_field().is_some())
     }
 
@@ -337,7 +337,7 @@ pub(super) fn page(view: &View, start: &[u8]) -> Result<Vec<Collection>> {
 /// Drops a collection with all its documents at once. Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`; `Refused` if
 /// other collections refer to it, or if it is being migrated.
 pub fn drop(view: &View, actor: &Actor, name: &str) -> Result<Write> {
-    let mut batch = Declaring::new(view, actor)?;
+    let mut batch = CollectionBatch::new(view, actor)?;
     batch.drop(name)?;
     batch.write().ok_or_else(|| Error::Unexpected("a collection that takes nothing to be dropped".into()))
 }

@@ -169,7 +169,7 @@ impl ConditionCollector<'_> {
     }
 }
 
-/// The condition for an index, if it can serve the condition; `translate` translates each operand.
+/// The index check for a condition, with each operand mapped by `translate`; `None` if no index can serve it.
 fn index_check(condition: &Condition, translate: impl Fn(&Operand) -> Option<Value<'static>>) -> Option<Check> {
     match condition {
         Condition::Equal(operand) => translate(operand).map(Check::Equal),

@@ -425,7 +425,7 @@ pub(super) fn entries(indexes: &[Index], document: &Document<'_>) -> Result<Vec<
 }
 
 /// The scopes of a collection's unique indexes, each with its name for duplicate errors.
-pub(crate) fn labels(collection: &Collection) -> Vec<(u32, String)> {
+pub(crate) fn unique_labels(collection: &Collection) -> Vec<(u32, String)> {
     let unique = collection.all_indexes().filter(|index| index.definition.unique > 0);
     unique.map(|index| (index.definition.unique, index.label(collection.name()))).collect()
 }

@@ -50,15 +50,15 @@ impl Context {
             let text = self.digits.written_as(step, |number| format!(r#"{{"{form}":"{number}"}}"#))?;
             return parsed("step", &text);
         }
-        let mut lost = None;
+        let mut inexact = None;
         let rounded = self.digits.written_as(step, |number| {
             let value = number.parse::<Number>().map_or_else(|_| number.to_owned(), |value| value.to_string());
             if Decimal::parse(number) != Decimal::parse(&value) {
-                lost.get_or_insert_with(|| number.to_owned());
+                inexact.get_or_insert_with(|| number.to_owned());
             }
             value
         })?;
-        match lost {
+        match inexact {
             Some(number) => Err(Error::Refused(format!(
                 "{number} has more digits than older versions can store: wait until every node runs this version of meshstore"
             ))),
@@ -194,8 +194,8 @@ impl Draft {
         Ok(())
     }
 
-    fn not_found(&self, what: &str, name: &str) -> Error {
-        Error::Refused(format!("{} has no {what} {name}", self.name))
+    fn not_found(&self, kind: &str, name: &str) -> Error {
+        Error::Refused(format!("{} has no {kind} {name}", self.name))
     }
 
     /// Checks that no check and no partial index names a field that is removed or renamed. Errors: `Refused`.
@@ -261,9 +261,9 @@ impl Draft {
     pub(super) fn drop_field(&mut self, field: &str) -> Result<()> {
         self.check_unused(field)?;
         if let Some(schema) = &mut self.schema {
-            for (name, what) in [(&schema.primary_key, "primary key"), (&schema.owner_field, "owner field")] {
+            for (name, kind) in [(&schema.primary_key, "primary key"), (&schema.owner_field, "owner field")] {
                 if !name.is_empty() && is_within(name, field) {
-                    let rule = format!("{field} is the {what} of {}: set a schema without it first", self.name);
+                    let rule = format!("{field} is the {kind} of {}: set a schema without it first", self.name);
                     return Err(Error::Refused(rule));
                 }
             }

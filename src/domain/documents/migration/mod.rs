@@ -45,7 +45,7 @@ use serde::{Deserialize, Serialize};
 pub use self::job::Migrate;
 use self::{draft::Context, plan::Plan};
 pub use super::shape::Rules;
-use super::{access::Actor, collection::Declaring};
+use super::{access::Actor, collection::CollectionBatch};
 use crate::{Write, check, yaml};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::MIGRATIONS, NO_SCOPE);
@@ -349,7 +349,7 @@ fn execute_plan(
 ) -> Result<Write> {
     let Plan { drafts, dropped, context, .. } = plan;
     let service = service_of(actor)?;
-    let mut batch = Declaring::new(view, actor)?;
+    let mut batch = CollectionBatch::new(view, actor)?;
     let mut affected = Vec::new();
     for draft in &drafts {
         let existing = draft.existing.as_ref();

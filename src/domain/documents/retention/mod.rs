@@ -86,7 +86,7 @@ pub fn find(view: &View, collection: &str) -> Result<Option<Policy>> {
 }
 
 /// How long the documents of a collection are kept, in milliseconds; 0: forever.
-pub(super) fn kept_ms(view: &View, collection: &str) -> Result<u64> {
+pub(super) fn retention_ms(view: &View, collection: &str) -> Result<u64> {
     Ok(find(view, collection)?.map_or(0, |policy| policy.retained.retention.after_ms))
 }
 

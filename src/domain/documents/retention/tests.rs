@@ -57,7 +57,7 @@ fn a_policy_has_exactly_these_bytes() {
     pairs.put(write);
     let retained = show(&pairs.view(9), &shop(), "events").unwrap();
     assert_eq!((retained.retention.after_ms, retained.retention.archive, retained.deleted), (1_000, true, 0));
-    assert_eq!(kept_ms(&pairs.view(9), "shop.events").unwrap(), 1_000);
+    assert_eq!(retention_ms(&pairs.view(9), "shop.events").unwrap(), 1_000);
     let write = clear(&pairs.view(9), &shop(), "events").unwrap();
     pairs.put(write);
     assert!(matches!(show(&pairs.view(9), &shop(), "events"), Err(Error::NotFound { .. })));

@@ -4,7 +4,7 @@
 //! starts_at <= ends_at      age >= 18      state != 'closed'      open = true      at >= 2026-01-01
 //! ```
 //!
-//! Anything else is refused when it is declared ([`Constraint::check_sense`]). But a schema that is already stored must
+//! Anything else is refused when it is declared ([`Constraint::check_consistent`]). But a schema that is already stored must
 //! always be readable. If it contains something else, its parts are taken for the names of fields. No document has such
 //! fields, so the check always holds.
 
@@ -130,7 +130,7 @@ impl Constraint {
 
     /// Checks that documents with this schema can have the fields that it names, and that its constants suit them. Errors:
     /// `InvalidArgument`.
-    pub(super) fn check_sense(&self, position: usize, schema: &Schema) -> Result<()> {
+    pub(super) fn check_consistent(&self, position: usize, schema: &Schema) -> Result<()> {
         let location = format!("schema.checks[{position}]");
         match &self.predicate {
             Predicate::Filter(matcher) => {
@@ -363,7 +363,7 @@ mod tests {
             ("start date <= any", r#"{"start date":1,"any":1}"#, r#"{"start date":2,"any":1}"#),
         ] {
             let schema = schema(that);
-            schema.check_sense(None).unwrap();
+            schema.check_consistent(None).unwrap();
             let misfit = |text: &str| schema.misfit(&Document { id: "a", text, metadata: Default::default() });
             assert_eq!(misfit(good), None, "{that}");
             assert_eq!(misfit("{}"), None, "{that}: nothing is there");
@@ -393,16 +393,17 @@ mod tests {
             "'open' = 'open",
         ] {
             let schema = schema(that);
-            let refused = schema.check_sense(None).unwrap_err();
+            let refused = schema.check_consistent(None).unwrap_err();
             assert!(
                 matches!(&refused, Error::InvalidArgument { field, .. } if field == "schema.checks[0].that"),
                 "{that}: {refused}"
             );
             // A check that is already part of the stored schema is accepted.
-            schema.check_sense(Some(&schema)).unwrap();
+            schema.check_consistent(Some(&schema)).unwrap();
         }
-        let open =
-            |that: &str| Schema::read(&json!({ "checks": [{ "that": that }] }).to_string()).unwrap().check_sense(None);
+        let open = |that: &str| {
+            Schema::read(&json!({ "checks": [{ "that": that }] }).to_string()).unwrap().check_consistent(None)
+        };
         assert!(open("price (EUR) <= the limit").is_ok() && open("1st_place <= 2nd_place").is_ok());
         assert!(open("a > 1 and a < 5").is_err() && open("length(a) > 3").is_err() && open("at > 31.12.2023").is_err());
     }
@@ -412,7 +413,7 @@ mod tests {
         let check = |filter: serde_json::Value| {
             let fields = json!({ "at": { "type": "datetime" } });
             let text = json!({ "closed": true, "fields": fields, "checks": [{ "filter": filter }] }).to_string();
-            Schema::read(&text).unwrap().check_sense(None)
+            Schema::read(&text).unwrap().check_consistent(None)
         };
         assert!(check(json!({ "at": { "$gte": "2026" }, "_owner": "shop" })).is_ok());
         assert!(check(json!({ "$or": [{ "att": { "$gte": "2026" } }] })).is_err());

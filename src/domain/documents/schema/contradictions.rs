@@ -19,7 +19,7 @@ type Contradiction = (&'static str, String);
 impl Schema {
     /// Checks that documents can meet the schema. Document checks that the previous schema (`before`) already had are not
     /// examined again. Errors: `InvalidArgument` naming the offending rule.
-    pub(in crate::documents) fn check_sense(&self, before: Option<&Self>) -> Result<()> {
+    pub(in crate::documents) fn check_consistent(&self, before: Option<&Self>) -> Result<()> {
         let CollectionSchema { fields, primary_key, owner_field, checks, .. } = &self.declared;
         for ((name, rules), field) in fields.iter().zip(&self.fields) {
             let contradiction = inapplicable_rule(rules)
@@ -35,7 +35,7 @@ impl Schema {
         }
         for (position, (check, rule)) in self.checks.iter().zip(checks).enumerate() {
             if !before.is_some_and(|before| before.declared.checks.contains(rule)) {
-                check.check_sense(position, self)?;
+                check.check_consistent(position, self)?;
             }
         }
         let duplicate = checks.iter().enumerate().find(|(position, check)| {

@@ -163,7 +163,7 @@ mod tests {
     /// The message for a value of the field `n`.
     fn told(rules: &str, value: &str) -> Option<String> {
         let schema = Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap();
-        schema.check_sense(None).unwrap();
+        schema.check_consistent(None).unwrap();
         let text = format!(r#"{{"n": {value} }}"#);
         schema.misfit(&Document { id: "a", text: &text, metadata: Default::default() }).map(|misfit| misfit.rule)
     }
@@ -201,7 +201,8 @@ mod tests {
 
     #[test]
     fn bounds_are_held_against_each_other_with_all_digits() {
-        let sense = |rules: &str| Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap().check_sense(None);
+        let sense =
+            |rules: &str| Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap().check_consistent(None);
         assert!(sense(r#"{"minimum":10000000000000000.02,"maximum":10000000000000000.01}"#).is_err());
         assert!(sense(r#"{"exclusiveMinimum":10000000000000000.01,"maximum":10000000000000000.02}"#).is_ok());
         assert!(sense(r#"{"maximum":10000000000000000.01,"enum":[10000000000000000.02]}"#).is_err());

@@ -138,8 +138,8 @@ pub(in crate::documents) fn cascade_set(
                         let same_owner = collections
                             .get(&key.scope().scope)
                             .is_some_and(|collection| collection.owner() == source.owner());
-                        let reason = if same_owner { id(&referrer) } else { "a document".into() };
-                        let reason = format!("{reason} of {} refers to {}", source.name(), id(&target));
+                        let blocker = if same_owner { id(&referrer) } else { "a document".into() };
+                        let reason = format!("{blocker} of {} refers to {}", source.name(), id(&target));
                         blockers.push((referrer, reason));
                     }
                 }

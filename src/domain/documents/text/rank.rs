@@ -64,8 +64,9 @@ struct Matches {
 /// The statistics from which BM25 scores are computed.
 #[derive(Debug, Default)]
 struct Bm25 {
-    /// The number of documents, and of their entries.
-    found: usize,
+    /// The number of candidates.
+    documents: usize,
+    /// Their total number of index entries.
     entries: f64,
     /// The number of documents that have each term.
     document_frequencies: Vec<usize>,
@@ -75,10 +76,10 @@ struct Bm25 {
     idfs: Vec<f64>,
 }
 
-/// Which documents of a result are asked for.
+/// A range of the hits of a search.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::documents) struct HitRange<'p> {
-    /// Whether they are wanted in order of relevance. Otherwise they are in the order of their keys.
+    /// Whether hits are ordered by relevance, instead of by key.
     pub(in crate::documents) ranked: bool,
     /// The key of the last document of the previous page. A ranked range starts with that document itself, since the next
     /// page locates its cursor by it, and is empty if the document is not a hit.
@@ -171,14 +172,14 @@ impl Ranking {
     /// Looks up the keys of documents.
     fn resolve_keys(&self, view: &View, sort_keys: &[(SortKey, u64)]) -> Result<Vec<Hit>> {
         // Neighbours in the index are read together.
-        let mut numbers: Vec<(usize, usize)> =
+        let mut ordinals: Vec<(usize, usize)> =
             (0..).zip(sort_keys).map(|(slot, ((_, ordinal), _))| (*ordinal, slot)).collect();
-        numbers.sort_unstable();
+        ordinals.sort_unstable();
         let blank = |(_, score): &(SortKey, u64)| Hit { key: Bytes::new(), score_millionths: *score };
         let mut results: Vec<Hit> = sort_keys.iter().map(blank).collect();
         let mut scan: Option<KeyScan<'_>> = None;
         let mut bytes = 0;
-        for (ordinal, slot) in numbers {
+        for (ordinal, slot) in ordinals {
             let key = match self.matches.table.sample_before(ordinal) {
                 Some((sampled, key)) if sampled == ordinal => key.clone(),
                 Some((sampled, from)) => {
@@ -191,8 +192,8 @@ impl Ranking {
             if bytes > limits::SORT_BYTES {
                 return Err(too_many_matches());
             }
-            if let Some(results) = results.get_mut(slot) {
-                results.key = key.slice_ref(id(&key));
+            if let Some(hit) = results.get_mut(slot) {
+                hit.key = key.slice_ref(id(&key));
             }
         }
         Ok(results)
@@ -288,7 +289,7 @@ impl Bm25 {
 
     /// Adds a document.
     fn add(&mut self, entries: u32, occurrences: &[(usize, u32)]) {
-        self.found += 1;
+        self.documents += 1;
         self.entries += f64::from(entries);
         for (term, _) in occurrences {
             if let Some(frequency) = self.document_frequencies.get_mut(*term) {
@@ -301,8 +302,8 @@ impl Bm25 {
     fn finish(&mut self) {
         #[expect(clippy::cast_precision_loss, reason = "a weight")]
         let number = |count: usize| count as f64;
-        self.average_entries = (self.entries / number(self.found).max(1.0)).max(1.0);
-        let all = number(self.found) * (1.0 + NON_MATCHES_PER_MATCH);
+        self.average_entries = (self.entries / number(self.documents).max(1.0)).max(1.0);
+        let all = number(self.documents) * (1.0 + NON_MATCHES_PER_MATCH);
         let idf = |frequency: &usize| ((all - number(*frequency) + 0.5) / (number(*frequency) + 0.5)).ln_1p();
         self.idfs = self.document_frequencies.iter().map(idf).collect();
     }

@@ -21,7 +21,7 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 
-use super::target::{document_id, held};
+use super::target::{document_id, still_referenced};
 use crate::{
     AffectedCollection,
     documents::{
@@ -121,7 +121,7 @@ impl<'a> Cascade<'a> {
         }
         let target = (target.scope() == self.origin.documents()).then(|| document_id(target));
         if !is_visible {
-            return Err(held(target.as_deref(), None));
+            return Err(still_referenced(target.as_deref(), None));
         }
         let caller = actor.name();
         let referrer_id = document_id(referrer);

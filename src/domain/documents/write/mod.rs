@@ -33,7 +33,7 @@ pub use self::delete::{delete_documents, deleted_count, may_delete_hidden};
 use self::target::{Target, check_id};
 pub(crate) use self::{
     batch::Batch,
-    target::{ANOTHER, document_id, held, taken},
+    target::{HIDDEN_DOCUMENT, document_id, duplicate_entry, still_referenced},
 };
 #[doc(hidden)] // Released name.
 pub use self::{deleted_count as deleted, may_delete_hidden as hides, modified_from_outcome as modified_before};
@@ -177,10 +177,10 @@ impl Inserts {
                 Some(id) => Some(id).filter(|id| inserted.contains(id)),
                 None => new.next(),
             };
-            let lost = "it was not inserted by the first attempt of this call";
+            let message = "it was not inserted by the first attempt of this call";
             match id {
                 Some(id) => Inserted { id: id.clone(), error: String::new() },
-                None => Inserted { id: explicit_id.clone().unwrap_or_default(), error: lost.into() },
+                None => Inserted { id: explicit_id.clone().unwrap_or_default(), error: message.into() },
             }
         };
         explicit_ids.iter().map(result).collect()

@@ -71,7 +71,7 @@ impl Target {
         guards.extend(grant_guard);
         let owner = actor.name().to_owned();
         let row_filter = row_level::row_filter(view, actor, &collection)?;
-        if row_filter.is_none() && collection.has_owners() {
+        if row_filter.is_none() && collection.has_owner_field() {
             // The caller may be exempt from the row filter by the cluster's rules, so these must not change.
             guards.push(policy::unchanged(view));
         }
@@ -228,11 +228,11 @@ impl Target {
             let existing =
                 view.owner(*scope, entry)?.map(|owner| String::from_utf8_lossy(&owner.user_bytes()).into_owned());
             // A caller with a row filter is not told which document has the entry.
-            let existing = existing.map(|id| if self.row_filter.is_some() { ANOTHER.into() } else { id });
+            let existing = existing.map(|id| if self.row_filter.is_some() { HIDDEN_DOCUMENT.into() } else { id });
             if let Some(owner) = existing.or_else(|| self.unique.get(&(*scope, entry.clone())).cloned()) {
-                let labels = index::labels(&self.collection);
+                let labels = index::unique_labels(&self.collection);
                 let label = labels.into_iter().find(|(index_scope, _)| index_scope == scope).map(|(_, label)| label);
-                return Err(taken(&owner, &label.unwrap_or_default()));
+                return Err(duplicate_entry(&owner, &label.unwrap_or_default()));
             }
         }
         self.reserve_bytes(bytes + key.as_bytes().len() + KEY_OVERHEAD)?;
@@ -265,7 +265,7 @@ impl Target {
     /// The transaction, even if it has only guards.
     pub(super) fn into_write(self) -> Write {
         let Self { collection, guards, operations, row_filter, .. } = self;
-        let taken = index::labels(&collection);
+        let taken = index::unique_labels(&collection);
         let hidden = row_filter.map(|_| collection.documents().scope).into_iter().collect();
         let write = Write::guarded(guards, operations).if_full(collection.full());
         Write { meaning: Meaning { taken, hidden, ..write.meaning }, ..write }
@@ -283,7 +283,7 @@ fn record_metadata<'a>(record: &Record, owner: &'a str) -> Metadata<'a> {
 }
 
 /// The name of a document in messages, if the caller may not know its id.
-pub(crate) const ANOTHER: &str = "another document";
+pub(crate) const HIDDEN_DOCUMENT: &str = "another document";
 
 /// The id of the document with this key.
 pub(crate) fn document_id(key: &Key) -> String {
@@ -291,15 +291,15 @@ pub(crate) fn document_id(key: &Key) -> String {
 }
 
 /// The error for a duplicate in a unique index; `id` is the document that has the entry.
-pub(crate) fn taken(id: &str, label: &str) -> Error {
+pub(crate) fn duplicate_entry(id: &str, label: &str) -> Error {
     Error::AlreadyExists { kind: kind::DOCUMENT, name: format!("{id}, which has the same in the {label}") }
 }
 
-/// The error for a document that cannot be deleted because another refers to it; `by` is the other, if the caller may know
+/// The error for a document that cannot be deleted because another refers to it; `referrer` is the other, if the caller may know
 /// its id.
-pub(crate) fn held(id: Option<&str>, by: Option<&str>) -> Error {
-    let what = id.map_or("a document that would be deleted with it".into(), |id| format!("the document {id}"));
-    Error::Refused(format!("{what} cannot be deleted: {} refers to it", by.unwrap_or(ANOTHER)))
+pub(crate) fn still_referenced(id: Option<&str>, referrer: Option<&str>) -> Error {
+    let subject = id.map_or("a document that would be deleted with it".into(), |id| format!("the document {id}"));
+    Error::Refused(format!("{subject} cannot be deleted: {} refers to it", referrer.unwrap_or(HIDDEN_DOCUMENT)))
 }
 
 /// Checks an id. Errors: `InvalidArgument`.

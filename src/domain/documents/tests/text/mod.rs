@@ -19,7 +19,7 @@ use super::{COLLECTION, Store, shop};
 use crate::documents::{
     collection,
     read::{self, search},
-    watch::Watched,
+    watch::DocumentWatch,
     write,
 };
 
@@ -326,7 +326,7 @@ fn invalid_text_indexes_and_searches_are_refused() {
         let request = DocumentQuery { filter: inside.into(), ..DocumentQuery::default() };
         assert!(matches!(search(&shop(), COLLECTION, &request), Err(Error::InvalidArgument { .. })), "{inside}");
     }
-    assert!(matches!(Watched::open(shop(), COLLECTION, &request.filter), Err(Error::InvalidArgument { .. })));
+    assert!(matches!(DocumentWatch::open(shop(), COLLECTION, &request.filter), Err(Error::InvalidArgument { .. })));
 }
 
 #[test]

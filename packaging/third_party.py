@@ -8,7 +8,7 @@ from pathlib import Path
 
 SHIPPED = ["meshstore", "meshstore-python", "meshstore-javascript"]
 NOTICE = re.compile(r"licen[sc]e|copying|copyright|notice", re.IGNORECASE)
-CONSOLE = Path(__file__).parents[1] / "src/server/console/page/licenses.txt"
+CONSOLE = Path(__file__).parents[1] / "src/server/edges/console/page/licenses.txt"
 
 
 def main() -> None:

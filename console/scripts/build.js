@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { bundle } from './bundle.js';
 
 const home = join(import.meta.dirname, '..');
-const served = join(home, '../src/server/console/page');
+const served = join(home, '../src/server/edges/console/page');
 
 /** A notice of the Apache or the BSD licence, up to its last words. Other comments may follow without a gap. */
 const NOTICE = /^.*?(limitations under the License|SUCH DAMAGE)\./s;
@@ -40,7 +40,7 @@ for (const [name, text] of [...(await bundle()), ['licenses.txt', licenses()]]) 
   const path = join(served, name);
   if (existsSync(path) && readFileSync(path, 'utf8') === text) continue;
   if (process.argv.includes('--check')) {
-    console.error(`src/server/console/page/${name} does not match console/src; update it: cd console && npm run build`);
+    console.error(`src/server/edges/console/page/${name} does not match console/src; update it: cd console && npm run build`);
     process.exit(1);
   }
   writeFileSync(path, text);

@@ -7,10 +7,15 @@
 #![recursion_limit = "256"]
 
 pub mod backup;
-mod console;
-mod listener;
+pub mod door;
+pub mod edges;
+pub mod execution;
+#[doc(hidden)]
 pub mod operations;
+pub mod protocol;
+#[doc(hidden)]
 pub mod rpc;
+pub mod services;
 mod supervisor;
 
 use std::{
@@ -22,8 +27,7 @@ use std::{
 use meshstore_api::{error::Fault, limits, model::audit::Rules, proto::status::status_from_error};
 use meshstore_core::View;
 use meshstore_domain::{audit, documents, kv, mesh, topology};
-use meshstore_node as node;
-use meshstore_node::{Faults, Node, Running};
+use meshstore_node::{self as node, Faults, Node, Running};
 use meshstore_platform::{
     Environment,
     config::Config,
@@ -42,20 +46,26 @@ use tower::{Layer as _, ServiceBuilder, util::BoxCloneSyncService};
 pub use self::supervisor::WhenReady;
 use crate::{
     backup::{Archives, Backups, Retirement, Schedule},
-    console::Console,
-    operations::{audit::Trail, growth, permissions::Authority, searches::Searches, transactions::Transactions},
-    rpc::{
-        auth::{Authenticate, Authorise},
+    door::{
+        authenticate::Authenticate,
+        authorise::Authorise,
         call_metrics::{Calls, Count},
-        direct::Direct,
         forward::{self, Forward, ForwardLayer, LeaderView},
-        http::Http,
         load_limits::{Bound, Pressure},
-        query_stats::Remembered,
         trace::Trace,
         transaction::Belongs,
+    },
+    edges::{
+        Api,
+        console::Console,
+        grpc,
+        http::Http,
+        listener,
+        multiplex::{self, direct::Direct},
         web::{Origins, Web},
     },
+    execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
+    services::{documents::query_stats::Remembered, insight::size_samples},
 };
 
 /// How long open calls may continue after the node was told to stop.
@@ -142,15 +152,15 @@ async fn serve_with(
     let trail = Trail::new(config.cluster.audit);
     let archives = Archives::new(&environment, &config)?;
     let queries = Remembered::new(environment.clock.wall_ms(), config.log.slow_call);
-    let insight = rpc::insight::Kept { queries, archives: archives.clone() };
-    let kept = rpc::Kept {
+    let insight = services::insight::Kept { queries, archives: archives.clone() };
+    let kept = services::Kept {
         transactions: transactions.clone(),
         trail: trail.clone(),
         insight,
         backups: backups.clone(),
         searches: Searches::default(),
         console_url: config.console_url(&config.node),
-        etcd: rpc::etcd::Kept::new(&config),
+        etcd: services::etcd::Kept::new(&config),
     };
     let pressure = Pressure::with_memory(config.cluster.limits.calls_per_principal, config.memory_bytes);
     let calls = Arc::new(Calls::new(config.log.slow_call, pressure));
@@ -170,14 +180,14 @@ async fn serve_with(
         let retirement = Retirement { archives, audited: config.cluster.audit };
         watching.spawn(retirement.keep(running.node.clone()));
     }
-    watching.spawn(growth::keep(running.node.clone()));
+    watching.spawn(size_samples::keep(running.node.clone()));
     watching.spawn(transactions.keep(running.node.clone()));
     watching.spawn(trail.clone().keep(running.node.clone()));
     let (drain, drained) = watch::channel(false);
     let (clients, api) = serve_clients(&doors, &config, (&running.node, &calls, kept), drained).await?;
     let console = Arc::new(Console::new(&config, api, doors.security.clone(), environment.clock.random()));
     watching.spawn(Arc::clone(&console).follow_members(running.node.clone()));
-    http.serves(&running.node, rpc::http::Shown { calls, backups }, console);
+    http.serves(&running.node, edges::http::Shown { calls, backups }, console);
     let broken = tokio::select! {
         fault = faults.wait() => Some(fault),
         () = &mut stop => None,
@@ -191,8 +201,8 @@ async fn serve_with(
 }
 
 /// Makes the services for the calls that other nodes forward, once there is a node.
-fn forwarded_calls(kept: rpc::Kept, doors: Arc<Doors>, pressure: Arc<Pressure>) -> impl Fn(&Node) -> Routes {
-    move |node| rpc::forwarded_routes_within(&Arc::new(node.clone()), kept.clone(), doors.authority(node), &pressure)
+fn forwarded_calls(kept: services::Kept, doors: Arc<Doors>, pressure: Arc<Pressure>) -> impl Fn(&Node) -> Routes {
+    move |node| grpc::forwarded_routes_within(&Arc::new(node.clone()), kept.clone(), doors.authority(node), &pressure)
 }
 
 /// Registers the background work of the layers, which the node does while it leads.
@@ -272,14 +282,14 @@ impl Doors {
 async fn serve_clients(
     doors: &Doors,
     config: &Config,
-    (node, calls, kept): (&Node, &Arc<Calls>, rpc::Kept),
+    (node, calls, kept): (&Node, &Arc<Calls>, services::Kept),
     mut drain: watch::Receiver<bool>,
-) -> Result<(JoinHandle<()>, rpc::Api), Fault> {
+) -> Result<(JoinHandle<()>, Api), Fault> {
     let address = config.node.client.to_string();
     let listener = doors.clients.net.listen(&address).await;
     let listener = listener.map_err(|error| Fault::new(format!("cannot listen for clients on {address}: {error}")))?;
-    let (health, keep_health) = rpc::health::service(node.clone());
-    let called = rpc::handlers(&Arc::new(node.clone()), kept.clone());
+    let (health, keep_health) = grpc::health::service(node.clone());
+    let called = services::handlers(&Arc::new(node.clone()), kept.clone());
     let routes = called.clone().routes();
     let count = Count::new(Arc::clone(calls), Arc::clone(&doors.clients.clock));
     // The layers for every call, whether separate or multiplexed.
@@ -294,20 +304,20 @@ async fn serve_clients(
     let ruled = rules.layer(Direct::new(called, routes.clone()));
     let handlers = count.layer(ruled.clone());
     let door = BoxCloneSyncService::new(count.layer(authenticate.layer(ruled)));
-    let etcd = rpc::etcd::Edge::new(node, kept.etcd, door, doors.security.clone(), calls.pressure(), drain.clone());
-    let routes = rpc::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
+    let etcd = edges::etcd::Edge::new(node, kept.etcd, door, doors.security.clone(), calls.pressure(), drain.clone());
+    let routes = multiplex::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
     let routes = routes.add_service(health);
-    let routes = routes.add_service(rpc::reflection::service()?).add_service(rpc::reflection::first_service()?);
+    let routes = routes.add_service(grpc::reflection::service()?).add_service(grpc::reflection::first_service()?);
     let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.pressure()));
     let checks = ServiceBuilder::new().layer(web).layer(count).layer(authenticate).layer(rules).into_inner();
-    let api = rpc::Api::new(checks.layer(routes.prepare()));
+    let api = Api::new(checks.layer(routes.prepare()));
     // Without TLS nobody authenticates.
     let most_strangers = if doors.security.is_some() { limits::STRANGERS } else { usize::MAX };
     let stop = async move {
         // A dropped sender means that the node has ended, too.
         let _ = drain.wait_for(|drain| *drain).await;
     };
-    let server = listener::serve(listener, rpc::Api::new(etcd.layer(api.clone())), most_strangers, stop);
+    let server = listener::serve(listener, Api::new(etcd.layer(api.clone())), most_strangers, stop);
     tracing::info!(%address, tls = doors.security.is_some(), "serving clients");
     let serving = tokio::spawn(async move {
         tokio::select! {
@@ -323,7 +333,7 @@ fn forwarding(node: &Node) -> ForwardLayer {
         leadership: Arc::new(Led(node.clone())),
         peers: Arc::clone(node.network()),
         status: status_from_error,
-        principal: rpc::principal_of,
+        principal: door::principal_of,
     })
 }
 

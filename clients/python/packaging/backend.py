@@ -29,7 +29,7 @@ LICENCES = {
     "LICENSE-APACHE": "LICENSE-APACHE",
     "LICENSE-MIT": "LICENSE-MIT",
     "NOTICE": "NOTICE",
-    "console.txt": "src/server/console/page/licenses.txt",
+    "console.txt": "src/server/edges/console/page/licenses.txt",
 }
 
 

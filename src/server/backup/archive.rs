@@ -23,7 +23,7 @@ use ulid::Ulid;
 
 use super::{
     Key, Place, Recipients, Sealing,
-    key::open,
+    encryption::open,
     remote::{ReadOnly, ReadOnlyFile, fill},
 };
 

@@ -6,7 +6,7 @@ use meshstore_api::error::Fault;
 use meshstore_node::backup::Contents;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Description, Name, Place, Recipients, Sealing, place::Upload};
+use super::{Description, Name, Place, Recipients, Sealing, location::Upload};
 
 /// Writes a backup that comes in pieces, of about `about_bytes` in all, encrypted for `recipients`. When this returns the
 /// backup is in the place. If this fails, or is dropped, it is not.

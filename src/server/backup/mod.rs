@@ -17,9 +17,9 @@ mod bucket;
 mod choice;
 mod description;
 mod document_retention;
-mod key;
+mod encryption;
+mod location;
 mod make;
-mod place;
 mod remote;
 mod retention;
 mod schedule;
@@ -29,21 +29,24 @@ use std::{
     sync::Arc,
 };
 
-pub use archive::Archives;
-pub use description::{Description, Name};
-pub use document_retention::Retirement;
-pub use key::{Key, Recipients, Sealing};
-pub use make::make;
 use meshstore_api::error::Fault;
 use meshstore_node::backup::Kept;
 use meshstore_platform::{
     Disk,
     disk::{File, OpenMode},
 };
-pub use place::Place;
-pub use retention::{Keep, expendable};
-pub use schedule::{Backups, Schedule};
 use xxhash_rust::xxh3::Xxh3;
+
+pub use self::{
+    archive::Archives,
+    description::{Description, Name},
+    document_retention::Retirement,
+    encryption::{Key, Recipients, Sealing},
+    location::Place,
+    make::make,
+    retention::{Keep, expendable},
+    schedule::{Backups, Schedule},
+};
 
 /// How many bytes are compared at once.
 const READ_BYTES: usize = 1 << 20;
@@ -152,7 +155,7 @@ impl Named {
 
 /// As [`Named::open`], for a file that is open already. `path` is its name in messages.
 pub fn open(file: Box<dyn File>, path: PathBuf, key: Option<&Key>, told: Told) -> Result<Kept, Fault> {
-    let file = key::open(Box::new(remote::ReadOnlyFile(remote::Watched { file, told })), &path, key)?;
+    let file = encryption::open(Box::new(remote::ReadOnlyFile(remote::Watched { file, told })), &path, key)?;
     Ok(Kept { file, path })
 }
 

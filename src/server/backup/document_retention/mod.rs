@@ -96,7 +96,7 @@ impl Retirement {
 
     /// Makes the passes that are due. `known`: by collection.
     async fn look(&self, node: &Node, known: &mut HashMap<String, Known>) -> Result<()> {
-        let (_, accounts) = crate::operations::apart(|| node.accounts(&[retention::SCOPE]));
+        let (_, accounts) = crate::execution::apart(|| node.accounts(&[retention::SCOPE]));
         if accounts.iter().flatten().all(|account| account.count == 0) {
             known.clear();
             return Ok(());

@@ -1,0 +1,373 @@
+//! Forwards calls that only the leader can serve from a follower to the leader: the whole call, as it came, without decoding it.
+//!
+//! On the client listener, [`ForwardLayer`] comes before the services. On the peer listener, the same services come after the
+//! identity gate and [`AcceptForwarded`], which passes them the principal that the first node verified. A forwarded call is never
+//! forwarded again: a node that is no longer the leader says so and names the leader that it knows.
+//!
+//! Nothing is retried here, since only the client knows whether its call may be repeated. But the error says what is certain: if
+//! no byte of the message was handed to the connection, the call was not applied. If some was and there is no answer, the outcome
+//! is unknown.
+//!
+//! Nothing of a forwarded call or its answer is decoded before its [checksum] is verified. Otherwise a decoder's
+//! complaint about damaged bytes would be taken for the answer. A large message is the exception: it is read as it comes, and
+//! takes effect only once all of it was verified.
+
+mod body;
+mod checksum;
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{
+    TryFutureExt,
+    future::{BoxFuture, Either, MapOk, ready},
+};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, Response, Version, header};
+use meshstore_api::{error::Error, limits, model::Principal};
+use meshstore_raft::{
+    network::{Lane, Peers, identity},
+    peer::Caller,
+    types::{Member, NodeId},
+};
+use tokio::time::Instant;
+use tonic::{Status, body::Body, transport::Channel};
+use tower::{Layer, Service, ServiceExt};
+
+use self::{
+    body::{Answer, Passed, Sent},
+    checksum::{CALL, Checked, Checksum, DETAILS, Summed, are_whole, damaged, have_status, seal_headers, was_damaged},
+};
+use super::transaction::TRANSACTION;
+use crate::protocol::{
+    FRAME_BYTES, methods,
+    timeout::{TIMEOUT, time_allowed},
+};
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The caller, as verified by the node that received the call. An extension of calls on the peer listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Forwarded {
+    /// The principal.
+    pub principal: Principal,
+}
+
+/// The header of a forwarded call with its principal.
+const FORWARDED: HeaderName = HeaderName::from_static("x-meshstore-forwarded");
+
+/// The only streaming call that is forwarded. Its data is passed on as it arrives.
+const LARGE: &str = "/meshstore.v1.Mesh/StoreLargeMessage";
+/// The most bytes in a call of [`LARGE`]: the content, and for each chunk its number, checksum and lengths.
+const LARGE_BYTES: usize = limits::LARGE_MESSAGE_BYTES + limits::MESSAGE_CHUNKS * 64 + limits::CLIENT_DECODE_BYTES;
+
+/// The most bytes in a call with this path.
+fn most_bytes(path: &str) -> usize {
+    if path == LARGE { LARGE_BYTES } else { limits::CLIENT_DECODE_BYTES + FRAME_BYTES }
+}
+
+/// The answer to a call with more bytes; the same as without forwarding.
+fn too_large(most: usize) -> Status {
+    Status::out_of_range(format!("the request has more than {} bytes", most - FRAME_BYTES))
+}
+
+/// The leader, as this node knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaderView {
+    /// This node.
+    Me,
+    /// Another node.
+    Other {
+        /// The leader's id.
+        id: NodeId,
+        /// Its addresses.
+        member: Member,
+    },
+    /// There is no leader, or it is not known.
+    Unknown,
+}
+
+/// Knows the leader.
+pub trait Leadership: Send + Sync + 'static {
+    /// The current leader. Called for every write.
+    fn leader(&self) -> LeaderView;
+}
+
+/// The dependencies of forwarding.
+pub struct Forward {
+    /// Who leads.
+    pub leadership: Arc<dyn Leadership>,
+    /// The connections to the other nodes.
+    pub peers: Arc<Peers>,
+    /// Maps errors to statuses.
+    pub status: fn(&Error) -> Status,
+    /// The principal of a call, as this node has verified it.
+    pub principal: fn(&Extensions) -> Principal,
+}
+
+/// The layer that forwards calls to the leader if that is another node. For the client listener.
+#[derive(Clone)]
+pub struct ForwardLayer(Arc<Forward>);
+
+impl ForwardLayer {
+    /// Creates the layer. It must come after the one that verifies the principal.
+    pub fn new(forward: Forward) -> Self {
+        Self(Arc::new(forward))
+    }
+}
+
+impl<S> Layer<S> for ForwardLayer {
+    type Service = ForwardService<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        ForwardService { forward: self.0.clone(), inner }
+    }
+}
+
+/// A service in front of which calls are forwarded.
+#[derive(Clone)]
+pub struct ForwardService<S> {
+    forward: Arc<Forward>,
+    inner: S,
+}
+
+type Local<F, R> = MapOk<F, fn(Response<R>) -> Response<Body>>;
+
+impl<S, B, R> Service<Request<B>> for ForwardService<S>
+where
+    S: Service<Request<B>, Response = Response<R>>,
+    S::Error: Send + 'static,
+    B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
+    B::Error: Into<BoxError>,
+    R: http_body::Body<Data = Bytes> + Send + 'static,
+    R::Error: Into<BoxError>,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = Either<Local<S::Future, R>, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let is_leaders = methods::method(request.uri().path()).is_some_and(|method| method.is_leaders);
+        // The leader keeps open transactions, so it serves all their calls, including reads.
+        if (is_leaders || request.headers().contains_key(TRANSACTION))
+            && let LeaderView::Other { id, member } = self.forward.leadership.leader()
+        {
+            let forward = self.forward.clone();
+            return Either::Right(Box::pin(async move {
+                let answer = forward.pass_on(id, &member, request).await;
+                Ok(answer.unwrap_or_else(|error| (forward.status)(&error).into_http()))
+            }));
+        }
+        let erase: fn(Response<R>) -> Response<Body> = |response| response.map(Body::new);
+        Either::Left(self.inner.call(request).map_ok(erase))
+    }
+}
+
+impl Forward {
+    /// Forwards a call and its answer. An `Err` is this node's own answer.
+    async fn pass_on<B>(&self, id: NodeId, member: &Member, request: Request<B>) -> Result<Response<Body>, Error>
+    where
+        B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<BoxError>,
+    {
+        tracing::debug!(leader = id, "passed on to the leader");
+        let unavailable = |reason: String| Error::Unavailable { reason, leader: Some(member.client_address.clone()) };
+        let (mut parts, body) = request.into_parts();
+        // The same time that the services get. What this node has spent so far is negligible.
+        let time = time_allowed(&parts.headers)?;
+        let deadline = Instant::now() + time;
+        let principal = (self.principal)(&parts.extensions).to_string();
+        // The extensions describe the connection to this node, and mean nothing on the next one.
+        parts.extensions = Extensions::new();
+        parts.version = Version::HTTP_2;
+        self.address(&mut parts.headers, id, member, &principal, time)?;
+        seal_headers(parts.uri.path(), &mut parts.headers);
+        let number = HeaderValue::from(self.peers.next_call());
+        parts.headers.insert(CALL, number.clone());
+        let sent = Sent::default();
+        let sum = Checksum::of_call(parts.uri.path(), principal.as_bytes());
+        let most = most_bytes(parts.uri.path());
+        let body = Passed::new(body, most, sum, sent.clone());
+        let request = Request::from_parts(parts, Body::new(body));
+
+        let channel = self.peers.channel(id, member, Lane::Forward).map_err(|error| unavailable(error.to_string()))?;
+        let answer = tokio::time::timeout_at(deadline, call(channel, request)).await;
+        if sent.too_much() {
+            return Ok(too_large(most).into_http());
+        }
+        let error = match answer {
+            Ok(Ok(mut response)) => {
+                let lost = Error::Unknown(format!("the answer of the leader, node {id}, was interrupted or damaged"));
+                if !have_status(response.headers()) {
+                    let lost = (self.status)(&lost);
+                    let peers = self.peers.clone();
+                    let doubt = Box::new(move || peers.let_go(id, Lane::Forward));
+                    return Ok(response.map(|body| Body::new(Answer::new(body, number, lost, doubt))));
+                }
+                let whole = Checksum::default().take(response.headers_mut(), Some(&number));
+                if whole == Some(true) {
+                    if was_damaged(response.headers_mut()) {
+                        self.peers.let_go(id, Lane::Forward);
+                    }
+                    return Ok(response);
+                }
+                self.peers.let_go(id, Lane::Forward);
+                if whole == Some(false) {
+                    return Err(lost);
+                }
+                // There is no checksum. Either the leader refused the call before its forwarding layer saw it, or the checksum
+                // was lost, perhaps from an answer to another call.
+                response.headers_mut().remove(DETAILS);
+                let refused = Status::from_header_map(response.headers());
+                let refused = refused.as_ref().map_or("", Status::message);
+                let text = format!("the answer of the leader, node {id}, cannot be checked: {refused}");
+                return Err(Error::Unknown(text));
+            }
+            Ok(Err(error)) if !is_timeout(&error) => error,
+            _ => {
+                return Err(Error::DeadlineExceeded {
+                    deadline_ms: u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
+                    waiting_for: format!("the leader, node {id}"),
+                    may_have_applied: sent.any(),
+                });
+            }
+        };
+        let text = format!("the leader, node {id}, did not answer: {}", chain(&error));
+        Err(if sent.any() { Error::Unknown(text) } else { unavailable(text) })
+    }
+
+    /// Replaces headers that only nodes may set by those of this node, and adds the principal.
+    fn address(
+        &self,
+        headers: &mut HeaderMap,
+        id: NodeId,
+        member: &Member,
+        principal: &str,
+        time: Duration,
+    ) -> Result<(), Error> {
+        let from_strangers: Vec<_> =
+            headers.keys().filter(|name| name.as_str().starts_with(identity::PREFIX)).cloned().collect();
+        // The caller's credentials are only for this node. The leader gets the principal instead.
+        for name in from_strangers.iter().chain(&[header::AUTHORIZATION, header::HOST, header::CONNECTION]) {
+            headers.remove(name);
+        }
+        self.peers.identity().introduce(id, Some(member.directory)).put(headers);
+        let principal = HeaderValue::from_bytes(principal.as_bytes())
+            .map_err(|_| Error::PermissionDenied("the caller's name contains control characters".into()))?;
+        headers.insert(FORWARDED, principal);
+        let time = format!("{}m", time.as_millis().max(1));
+        headers.insert(TIMEOUT, HeaderValue::from_str(&time).map_err(|_| Error::invalid(TIMEOUT, time, "a number"))?);
+        Ok(())
+    }
+}
+
+async fn call(channel: Channel, request: Request<Body>) -> Result<Response<Body>, tonic::transport::Error> {
+    channel.oneshot(request).await
+}
+
+/// Whether the channel's own timer, which reads the same header, has ended the call before ours.
+fn is_timeout(error: &tonic::transport::Error) -> bool {
+    sources(error).any(|source| source.is::<tonic::TimeoutExpired>())
+}
+
+fn chain(error: &tonic::transport::Error) -> String {
+    sources(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+fn sources<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error), |error| error.source())
+}
+
+/// The layer that tells the services of the peer listener who the caller is. It comes after the identity gate, and does not
+/// change calls of the `Peer` service.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AcceptForwarded;
+
+impl<S> Layer<S> for AcceptForwarded {
+    type Service = AcceptService<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        AcceptService(inner)
+    }
+}
+
+/// A service that is told who the caller is.
+#[derive(Clone)]
+pub struct AcceptService<S>(S);
+
+impl<S, B, R> Service<Request<B>> for AcceptService<S>
+where
+    S: Service<Request<Checked<B>>, Response = Response<R>>,
+    S::Error: Send + 'static,
+    S::Future: Send + 'static,
+    R: Default + Send + 'static,
+{
+    type Response = Response<Summed<R>>;
+    type Error = S::Error;
+    type Future = Either<
+        MapOk<S::Future, fn(Response<R>) -> Response<Summed<R>>>,
+        BoxFuture<'static, Result<Self::Response, S::Error>>,
+    >;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        if request.uri().path().starts_with("/meshstore.v1.Peer/") {
+            let plain: fn(Response<R>) -> Response<Summed<R>> = |response| response.map(Summed::plain);
+            return Either::Left(self.0.call(request.map(Checked::plain)).map_ok(plain));
+        }
+        let number = request.headers_mut().remove(CALL);
+        match accept(&mut request) {
+            Ok(forwarded) => {
+                let sum = Checksum::of_call(request.uri().path(), forwarded.principal.to_string().as_bytes());
+                request.extensions_mut().insert(forwarded);
+                let most = most_bytes(request.uri().path());
+                let streamed = request.uri().path() == LARGE;
+                let answer = self.0.call(request.map(|body| Checked::new(body, sum, most, streamed)));
+                Either::Right(Box::pin(answer.map_ok(move |response| sealed(response, number))))
+            }
+            Err(status) => Either::Right(Box::pin(ready(Ok(sealed(status.into_http(), number))))),
+        }
+    }
+}
+
+/// Adds a checksum to the answer of a forwarded call with this number.
+fn sealed<R>(response: Response<R>, number: Option<HeaderValue>) -> Response<Summed<R>> {
+    let (mut parts, body) = response.into_parts();
+    if have_status(&parts.headers) {
+        Checksum::default().put(&mut parts.headers, number);
+        return Response::from_parts(parts, Summed::plain(body));
+    }
+    Response::from_parts(parts, Summed::new(body, number))
+}
+
+fn accept<B>(request: &mut Request<B>) -> Result<Forwarded, Status> {
+    if request.extensions().get::<Caller>().is_none() {
+        return Err(Status::permission_denied("only nodes of this cluster may forward calls"));
+    }
+    let path = request.uri().path().to_owned();
+    // Proxies may shorten the remaining time, so the checksum does not cover it. But no node sends a malformed one.
+    if !are_whole(&path, request.headers_mut()) || time_allowed(request.headers()).is_err() {
+        return Err(damaged());
+    }
+    let Some(value) = request.headers_mut().remove(FORWARDED) else {
+        return Err(Status::permission_denied("clients call the client address of a node, not its peer address"));
+    };
+    let principal = value.to_str().ok().and_then(|text| text.parse().ok());
+    let principal = principal.ok_or_else(|| Status::permission_denied(format!("{FORWARDED} is malformed")))?;
+    Ok(Forwarded { principal })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,503 @@
+//! The one budget from which calls reserve memory before they allocate it.
+//!
+//! A principal may hold no more than it leaves free, so some is always left for the next one. The larger a call is, the smaller
+//! the part of this share that it may fill: a principal's small calls go on while its large ones have to wait.
+//!
+//! Calls that each hold a little and need more would block each other, and the largest calls fit into no share. So one call of
+//! each principal at a time may *overdraw* the share.
+//!
+//! A caller without credentials has a tiny share for each connection, whatever the others hold. The listener limits the number
+//! of such connections.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    pin::pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use meshstore_api::{Error, Result, limits, model::Principal};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout, timeout_at},
+};
+
+/// When a refused caller should retry, in milliseconds.
+pub(super) const RETRY_AFTER_MS: u64 = 100;
+/// What every call is taken to hold: its task, its headers, a short request and a short answer.
+pub(super) const CALL_BYTES: usize = 8 << 10;
+/// A call up to this size may fill its principal's whole share.
+const SMALL_BYTES: usize = 1 << 20;
+/// A call up to this size has room for any answer but a range of etcd.
+const MEDIUM_BYTES: usize = 2 * limits::ANSWER_BYTES;
+/// How often a call tries again that waits behind another.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// Whose share a call uses.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Owner {
+    Principal(Principal),
+    /// A caller without credentials, by the number of its connection.
+    Stranger(u64),
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Principal(principal) => principal.fmt(f),
+            Self::Stranger(_) => f.write_str("a connection without credentials"),
+        }
+    }
+}
+
+/// What a call holds memory for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part {
+    /// The request that is being read, converted or executed.
+    Request,
+    /// The answer that is being built or sent.
+    Answer,
+    /// What a stream keeps between its messages.
+    State,
+    /// The buffer in which a stream's requests are decoded.
+    Buffer,
+}
+
+/// Where a call's memory is counted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// In an edge, which makes another call of it.
+    Edge,
+    /// In front of the handlers. Only here does it count as a call under way.
+    Handler,
+}
+
+pub(super) struct Budget {
+    bytes: usize,
+    calls_per_principal: usize,
+    ledger: Mutex<Ledger>,
+    freed: Notify,
+}
+
+#[derive(Default)]
+struct Ledger {
+    held: usize,
+    /// Only owners that hold something.
+    accounts: HashMap<Owner, Account>,
+}
+
+#[derive(Default)]
+struct Account {
+    calls: usize,
+    /// What its calls hold, but for the one that overdraws.
+    held: usize,
+    is_overdrawn: bool,
+    /// Only the first call in it tries again whenever memory is freed.
+    queue: Option<Arc<tokio::sync::Mutex<()>>>,
+}
+
+/// What one call holds.
+#[derive(Clone, Copy, Default)]
+struct Held {
+    request: usize,
+    answer: usize,
+    state: usize,
+    buffer: usize,
+    overdraws: bool,
+}
+
+impl Held {
+    fn with(self, part: Part, bytes: usize) -> Self {
+        match part {
+            Part::Request => Self { request: bytes, ..self },
+            Part::Answer => Self { answer: bytes, ..self },
+            Part::State => Self { state: bytes, ..self },
+            Part::Buffer => Self { buffer: bytes, ..self },
+        }
+    }
+
+    fn bytes(self) -> usize {
+        (self.request + self.answer + self.state + self.buffer).max(CALL_BYTES)
+    }
+
+    /// Whether the call is large without what a stream keeps, which may last for ever.
+    fn needs_much_for_a_while(self) -> bool {
+        self.request + self.answer > SMALL_BYTES
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these locks.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Account {
+    fn add(&mut self, held: Held) {
+        match held.overdraws {
+            true => self.is_overdrawn = true,
+            false => self.held += held.bytes(),
+        }
+    }
+
+    fn remove(&mut self, held: Held) {
+        match held.overdraws {
+            true => self.is_overdrawn = false,
+            false => self.held -= held.bytes(),
+        }
+    }
+}
+
+impl Budget {
+    pub(super) fn new(bytes: usize, calls_per_principal: usize) -> Self {
+        Self { bytes, calls_per_principal, ledger: Mutex::default(), freed: Notify::new() }
+    }
+
+    /// Bytes that all calls have reserved.
+    pub(super) fn held(&self) -> usize {
+        lock(&self.ledger).held
+    }
+
+    /// The number of calls under way.
+    pub(super) fn calls(&self) -> usize {
+        lock(&self.ledger).accounts.values().map(|account| account.calls).sum()
+    }
+
+    /// Admits a call. Errors: `ResourceExhausted`.
+    pub(super) fn admit(self: &Arc<Self>, owner: Owner, stage: Stage) -> Result<Memory> {
+        let mut ledger = lock(&self.ledger);
+        let Ledger { held: total, accounts } = &mut *ledger;
+        let account = accounts.entry(owner.clone()).or_default();
+        let refusal = if stage == Stage::Handler && account.calls >= self.calls_per_principal {
+            let reason = format!("{owner} has {} calls in progress on this node, which is the limit", account.calls);
+            Some(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS })
+        } else {
+            (!self.is_within_share(&owner, account, *total, CALL_BYTES)).then(|| self.exhausted(&owner))
+        };
+        if let Some(refusal) = refusal {
+            ledger.forget_if_empty(&owner);
+            return Err(refusal);
+        }
+        account.calls += usize::from(stage == Stage::Handler);
+        account.held += CALL_BYTES;
+        *total += CALL_BYTES;
+        let is_counted = AtomicBool::new(stage == Stage::Handler);
+        Ok(Memory(Some(Arc::new(Reservation { budget: Arc::clone(self), owner, is_counted, held: Mutex::default() }))))
+    }
+
+    /// Whether a call may hold `bytes`, if the account and the `total` of the node do not include it yet.
+    fn is_within_share(&self, owner: &Owner, account: &Account, total: usize, bytes: usize) -> bool {
+        if matches!(owner, Owner::Stranger(_)) {
+            return account.held + bytes <= limits::STRANGER_BYTES;
+        }
+        let times = match bytes {
+            _ if bytes <= SMALL_BYTES => 1,
+            _ if bytes <= MEDIUM_BYTES => 2,
+            _ => 3,
+        };
+        (account.held + bytes) * times <= self.bytes.saturating_sub(total + bytes)
+    }
+
+    /// The same for a call that would overdraw. It must leave room for the small calls of its principal, and for other principals.
+    fn may_overdraw(&self, owner: &Owner, account: &Account, total: usize, bytes: usize) -> bool {
+        !account.is_overdrawn
+            && total + bytes <= self.most(owner)
+            && total + bytes + account.held <= self.bytes
+            && matches!(owner, Owner::Principal(_))
+    }
+
+    /// The most that one call can ever hold.
+    fn most(&self, owner: &Owner) -> usize {
+        match owner {
+            Owner::Principal(_) => self.bytes - self.bytes / 8,
+            Owner::Stranger(_) => limits::STRANGER_BYTES,
+        }
+    }
+
+    fn exhausted(&self, owner: &Owner) -> Error {
+        let reason = match owner {
+            Owner::Principal(_) => format!(
+                "the calls of {owner} hold its share of the {} MiB that this node has for all callers ([limits] memory_mib)",
+                self.bytes >> 20
+            ),
+            Owner::Stranger(_) => format!("the calls of {owner} may hold {} KiB", limits::STRANGER_BYTES >> 10),
+        };
+        Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
+    }
+
+    fn too_large(&self, owner: &Owner, bytes: usize) -> Error {
+        Error::Refused(match owner {
+            Owner::Principal(_) => format!(
+                "the call needs {} MiB of this node's memory, and one call may have {} MiB: send less at once, or raise \
+                 [limits] memory_mib",
+                bytes.div_ceil(1 << 20),
+                self.most(owner) >> 20
+            ),
+            Owner::Stranger(_) => format!(
+                "the request is too large: without credentials it may take {} KiB of this node's memory",
+                limits::STRANGER_BYTES >> 10
+            ),
+        })
+    }
+}
+
+impl Ledger {
+    fn forget_if_empty(&mut self, owner: &Owner) {
+        if self.accounts.get(owner).is_some_and(|account| account.held == 0 && !account.is_overdrawn) {
+            self.accounts.remove(owner);
+        }
+    }
+}
+
+/// The memory of one call, until the last clone is dropped. An extension of the call. The default belongs to no budget.
+#[derive(Clone, Default)]
+pub(crate) struct Memory(Option<Arc<Reservation>>);
+
+struct Reservation {
+    budget: Arc<Budget>,
+    owner: Owner,
+    /// Whether it counts as a call under way.
+    is_counted: AtomicBool,
+    held: Mutex<Held>,
+}
+
+/// Whether a change of a reservation may be refused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    Planned,
+    Allocated,
+}
+
+impl Memory {
+    /// Sets what a part holds, before it is allocated.
+    ///
+    /// Errors: `ResourceExhausted`; `Refused` if no call can have so much.
+    pub(crate) fn reserve(&self, part: Part, bytes: usize) -> Result<()> {
+        self.0.as_ref().map_or(Ok(()), |reservation| reservation.change(part, bytes, Need::Planned))
+    }
+
+    /// Sets what a part holds already. Beyond the share this keeps the principal's other calls from growing.
+    pub(crate) fn count(&self, part: Part, bytes: usize) {
+        if let Some(reservation) = &self.0 {
+            // What is allocated is never refused.
+            let _ = reservation.change(part, bytes, Need::Allocated);
+        }
+    }
+
+    /// Like [`Memory::reserve`], but waits for room. The request must have been read: unread bytes would hold up the other
+    /// calls of an HTTP/2 connection, which may be the ones that are waited for.
+    ///
+    /// Errors: `ResourceExhausted` at the deadline; `Refused` if no call can have so much.
+    pub(crate) async fn reserve_by(&self, part: Part, bytes: usize, deadline: Instant) -> Result<()> {
+        match self.reserve(part, bytes) {
+            Err(exhausted @ Error::ResourceExhausted { .. }) => {
+                Box::pin(timeout_at(deadline, self.wait_for(part, bytes))).await.unwrap_or(Err(exhausted))
+            }
+            reserved => reserved,
+        }
+    }
+
+    /// The same without a deadline.
+    pub(super) async fn wait_for(&self, part: Part, bytes: usize) -> Result<()> {
+        let Some(reservation) = &self.0 else { return Ok(()) };
+        let queue = reservation.queue();
+        let mut turn = pin!(queue.lock());
+        // The first in the queue may need more than this call, may wait for it, or may not be running since its caller reads nothing.
+        let _first = loop {
+            if let Ok(first) = timeout(LOOK_AGAIN, &mut turn).await {
+                break first;
+            }
+            match self.reserve(part, bytes) {
+                Err(Error::ResourceExhausted { .. }) => {}
+                reserved => return reserved,
+            }
+        };
+        loop {
+            let freed = reservation.budget.freed.notified();
+            match self.reserve(part, bytes) {
+                Err(Error::ResourceExhausted { .. }) => freed.await,
+                reserved => return reserved,
+            }
+        }
+    }
+
+    /// Keeps the memory, but no longer counts the call as under way.
+    pub(super) fn stop_counting_call(&self) {
+        if let Some(reservation) = &self.0
+            && reservation.is_counted.swap(false, Relaxed)
+            && let Some(account) = lock(&reservation.budget.ledger).accounts.get_mut(&reservation.owner)
+        {
+            account.calls -= 1;
+        }
+    }
+
+    /// The most that this call can ever hold.
+    pub(crate) fn most(&self) -> usize {
+        self.0.as_ref().map_or(usize::MAX, |reservation| reservation.budget.most(&reservation.owner))
+    }
+}
+
+impl Reservation {
+    fn change(&self, part: Part, bytes: usize, need: Need) -> Result<()> {
+        let Self { budget, owner, .. } = self;
+        let mut held = lock(&self.held);
+        let before = *held;
+        let mut after = held.with(part, bytes);
+        if after.bytes() == before.bytes() {
+            *held = after;
+            return Ok(());
+        }
+        let may_be_refused = need == Need::Planned && after.bytes() > before.bytes();
+        if may_be_refused && after.bytes() > budget.most(owner) {
+            return Err(budget.too_large(owner, after.bytes()));
+        }
+        let mut ledger = lock(&budget.ledger);
+        let Ledger { held: total, accounts } = &mut *ledger;
+        // The account exists for as long as this reservation does.
+        let Some(account) = accounts.get_mut(owner) else { return Ok(()) };
+        let others = *total - before.bytes();
+        account.remove(before);
+        let is_within_share = budget.is_within_share(owner, account, others, after.bytes());
+        let may_overdraw = after.needs_much_for_a_while() && budget.may_overdraw(owner, account, others, after.bytes());
+        let is_granted = match part {
+            // A stream grows while it has room for its next answer, which it will give back. Its state must fit without that.
+            Part::State => budget.is_within_share(owner, account, others, after.with(Part::Answer, 0).bytes()),
+            Part::Request | Part::Answer | Part::Buffer => is_within_share || may_overdraw,
+        };
+        // A large call that has overdrawn goes on doing so, even if others have taken the room since.
+        after.overdraws = !is_within_share && (may_overdraw || before.overdraws && after.needs_much_for_a_while());
+        if may_be_refused && !is_granted {
+            account.add(before);
+            return Err(budget.exhausted(owner));
+        }
+        account.add(after);
+        *total = others + after.bytes();
+        *held = after;
+        drop(ledger);
+        if after.bytes() < before.bytes() {
+            budget.freed.notify_waiters();
+        }
+        Ok(())
+    }
+
+    fn queue(&self) -> Arc<tokio::sync::Mutex<()>> {
+        let mut ledger = lock(&self.budget.ledger);
+        let account = ledger.accounts.get_mut(&self.owner);
+        account.map(|account| Arc::clone(account.queue.get_or_insert_default())).unwrap_or_default()
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let held = *lock(&self.held);
+        let mut ledger = lock(&self.budget.ledger);
+        ledger.held -= held.bytes();
+        if let Some(account) = ledger.accounts.get_mut(&self.owner) {
+            account.remove(held);
+            account.calls -= usize::from(*self.is_counted.get_mut());
+        }
+        ledger.forget_if_empty(&self.owner);
+        drop(ledger);
+        self.budget.freed.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn budget() -> Arc<Budget> {
+        Arc::new(Budget::new(1_024 * MIB, usize::MAX))
+    }
+
+    fn call(budget: &Arc<Budget>, name: &str) -> Memory {
+        budget.admit(Owner::Principal(Principal::Service(name.into())), Stage::Handler).unwrap()
+    }
+
+    /// Makes calls of this size until one is refused.
+    fn fill(budget: &Arc<Budget>, name: &str, bytes: usize) -> Vec<Memory> {
+        let admit = || budget.admit(Owner::Principal(Principal::Service(name.into())), Stage::Handler).ok();
+        let next = || admit().filter(|call| call.reserve(Part::Request, bytes).is_ok());
+        std::iter::from_fn(next).collect()
+    }
+
+    #[test]
+    fn large_calls_leave_room_for_small_ones_and_for_other_principals() {
+        let budget = budget();
+        let large = fill(&budget, "greedy", 16 * MIB);
+        assert_eq!(large.len(), 17, "a quarter of the budget, and one call that overdraws");
+        let small = fill(&budget, "greedy", MIB);
+        assert!(!small.is_empty() && budget.held() <= 528 * MIB, "{} MiB", budget.held() / MIB);
+        call(&budget, "modest").reserve(Part::Request, 100 * MIB).unwrap();
+        drop((large, small));
+        assert_eq!((budget.held(), budget.calls(), lock(&budget.ledger).accounts.len()), (0, 0, 0));
+    }
+
+    #[test]
+    fn many_greedy_principals_stay_within_the_budget_and_a_stranger_is_still_heard() {
+        let budget = budget();
+        let held: Vec<_> = (0..50).map(|number| fill(&budget, &number.to_string(), 10 * MIB)).collect();
+        assert!(budget.held() <= 1_024 * MIB && !held[0].is_empty());
+        call(&budget, "modest").reserve(Part::Answer, MIB).unwrap();
+        let stranger = budget.admit(Owner::Stranger(1), Stage::Handler).unwrap();
+        stranger.reserve(Part::Request, limits::STRANGER_BYTES).unwrap();
+        assert!(matches!(stranger.reserve(Part::Request, limits::STRANGER_BYTES + 1), Err(Error::Refused(_))));
+        assert!(budget.admit(Owner::Stranger(1), Stage::Handler).is_err());
+        assert!(budget.admit(Owner::Stranger(2), Stage::Handler).is_ok());
+    }
+
+    #[test]
+    fn what_no_call_can_have_is_not_worth_a_retry() {
+        let refused = call(&budget(), "a").reserve(Part::Request, 900 * MIB);
+        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("may have 896 MiB")), "{refused:?}");
+    }
+
+    #[test]
+    fn the_state_of_a_stream_never_overdraws() {
+        let budget = budget();
+        let stream = call(&budget, "a");
+        assert!(stream.reserve(Part::State, 300 * MIB).is_err());
+        stream.reserve(Part::Answer, 300 * MIB).unwrap();
+        assert!(stream.reserve(Part::State, 300 * MIB).is_err());
+        stream.reserve(Part::State, MIB).unwrap();
+        let other = call(&budget, "a");
+        assert!(other.reserve(Part::Answer, 300 * MIB).is_err());
+        stream.count(Part::Answer, 0);
+        other.reserve(Part::Answer, 300 * MIB).unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_waits_for_room_until_its_deadline() {
+        let budget = budget();
+        let first = call(&budget, "a");
+        first.reserve(Part::Answer, 384 * MIB).unwrap();
+        let second = call(&budget, "a");
+        let soon = || Instant::now() + Duration::from_secs(1);
+        let late = second.reserve_by(Part::Answer, 384 * MIB, soon()).await;
+        assert!(matches!(late, Err(Error::ResourceExhausted { retry_after_ms: RETRY_AFTER_MS, .. })), "{late:?}");
+        let mut waiting = std::pin::pin!(second.reserve_by(Part::Answer, 384 * MIB, soon()));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop(first);
+        waiting.await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_that_is_not_polled_does_not_hold_up_the_next() {
+        let budget = budget();
+        let large = fill(&budget, "a", 16 * MIB);
+        let stalled = call(&budget, "a");
+        let next = call(&budget, "a");
+        let mut stalled = pin!(stalled.wait_for(Part::Answer, 100 * MIB));
+        let mut next = pin!(next.reserve_by(Part::Answer, 100 * MIB, Instant::now() + Duration::from_secs(1)));
+        assert!(stalled.as_mut().now_or_never().is_none() && next.as_mut().now_or_never().is_none());
+        drop(large);
+        next.await.unwrap();
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads and writes the frames in which gRPC and Connect's streams carry messages: a byte of flags, four of length, the message.
+
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use http_body_util::BodyExt as _;
+use meshstore_api::{Error, limits};
+use tonic::{Code, Status, body::Body};
+
+use super::{Memory, Part};
+use crate::protocol::{FRAME_BYTES, shape::CheckLength, timeout::exceeded};
+
+/// How long a caller may send nothing in the middle of a request.
+const SILENCE: Duration = Duration::from_millis(limits::SILENCE_MS);
+
+/// A message with its flags.
+pub(crate) struct Frame {
+    pub(crate) flags: u8,
+    pub(crate) message: Bytes,
+}
+
+impl Frame {
+    /// A frame without flags.
+    pub(crate) fn of(message: Bytes) -> Self {
+        Self { flags: 0, message }
+    }
+
+    pub(crate) fn encoded(&self) -> Bytes {
+        let mut encoded = BytesMut::with_capacity(FRAME_BYTES + self.message.len());
+        encoded.put_u8(self.flags);
+        encoded.put_u32(u32::try_from(self.message.len()).unwrap_or(u32::MAX));
+        encoded.put_slice(&self.message);
+        encoded.freeze()
+    }
+}
+
+/// The next bytes of a body; `None` at its end. Errors: those of the body; the status in gRPC's trailers.
+pub(crate) async fn next_bytes(body: &mut Body) -> Result<Option<Bytes>, Status> {
+    while let Some(frame) = body.frame().await.transpose()? {
+        let trailers = match frame.into_data() {
+            Ok(data) => return Ok(Some(data)),
+            Err(trailers) => trailers,
+        };
+        let status = trailers.trailers_ref().and_then(Status::from_header_map);
+        if let Some(status) = status.filter(|status| status.code() != Code::Ok) {
+            return Err(status);
+        }
+    }
+    Ok(None)
+}
+
+/// The same for a request that is not complete. Errors: also `DeadlineExceeded`, if the caller stays silent.
+pub(crate) async fn missing_bytes(body: &mut Body) -> Result<Option<Bytes>, Status> {
+    let next = tokio::time::timeout(SILENCE, next_bytes(body)).await;
+    next.unwrap_or_else(|_| Err(exceeded(SILENCE, "the next bytes of the request", false).into()))
+}
+
+/// The frames of a body.
+pub(crate) struct Frames {
+    body: Body,
+    read: BytesMut,
+    check_length: CheckLength,
+    memory: Memory,
+}
+
+impl Frames {
+    /// For a caller's request. Each message is checked, and reserved from `memory`, before it is read.
+    pub(crate) fn of_request(body: Body, check_length: CheckLength, memory: Memory) -> Self {
+        Self { body, read: BytesMut::new(), check_length, memory }
+    }
+
+    /// For an answer of this node's handlers.
+    pub(crate) fn of_answer(body: Body) -> Self {
+        Self::of_request(body, |_| Ok(()), Memory::default())
+    }
+
+    /// The next frame; `None` after the last one.
+    ///
+    /// Errors: the status in gRPC's trailers; the frame is too large, or cut short; there is no memory for it.
+    pub(crate) async fn next(&mut self) -> Result<Option<Frame>, Status> {
+        let Some(mut encoded) = self.next_encoded().await? else { return Ok(None) };
+        let flags = encoded.get_u8();
+        encoded.advance(FRAME_BYTES - 1);
+        Ok(Some(Frame { flags, message: encoded }))
+    }
+
+    /// The same, as it was sent.
+    pub(crate) async fn next_encoded(&mut self) -> Result<Option<Bytes>, Status> {
+        while self.read.is_empty() {
+            let Some(bytes) = next_bytes(&mut self.body).await? else { return Ok(None) };
+            self.read.extend_from_slice(&bytes);
+        }
+        self.read_until(FRAME_BYTES).await?;
+        let length = self.read.get(1..FRAME_BYTES).map_or(0, |mut length| length.get_u32() as usize);
+        (self.check_length)(length)?;
+        self.memory.reserve(Part::Request, length)?;
+        self.read.reserve((FRAME_BYTES + length).saturating_sub(self.read.len()));
+        self.read_until(FRAME_BYTES + length).await?;
+        let frame = self.read.split_to(FRAME_BYTES + length).freeze();
+        if length > limits::PIECE_BYTES {
+            // What follows would keep the large buffer alive.
+            self.read = BytesMut::from(&*self.read);
+        }
+        Ok(Some(frame))
+    }
+
+    /// Reads a request with one message to its end, and returns the frame as it was sent.
+    pub(crate) async fn only(&mut self) -> Result<Option<Bytes>, Status> {
+        if let Some(first) = missing_bytes(&mut self.body).await? {
+            self.read.extend_from_slice(&first);
+        } else {
+            return Ok(None);
+        }
+        let frame = self.next_encoded().await?;
+        while self.read.is_empty() {
+            let Some(more) = missing_bytes(&mut self.body).await? else { return Ok(frame) };
+            self.read.extend_from_slice(&more);
+        }
+        Err(Error::invalid("request", "", "must have one message, since this call takes no stream").into())
+    }
+
+    async fn read_until(&mut self, length: usize) -> Result<(), Status> {
+        while self.read.len() < length {
+            let cut_short = || Error::invalid("request", "", "must not end in the middle of a message");
+            self.read.extend_from_slice(&missing_bytes(&mut self.body).await?.ok_or_else(cut_short)?);
+        }
+        Ok(())
+    }
+}

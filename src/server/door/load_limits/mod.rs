@@ -1,0 +1,266 @@
+//! Limits the load that callers can put on a node: the calls that one principal has under way, the memory that calls hold, and
+//! the time that they take. A call beyond a limit waits, or is refused at little cost, with a time after which to retry.
+//!
+//! Every call passes [`Bound`], whichever door it came through, and gets its `Memory` from the node's one `budget`. The layer
+//! reserves for the `request`, by an `estimate` of what it becomes, and counts the `answer` until it is read. A handler reserves
+//! for what it builds. An edge has a `Memory` of its own from the same budget, for what it converts.
+
+mod answer;
+mod budget;
+pub(crate) mod estimate;
+pub(crate) mod frames;
+pub(crate) mod link;
+mod request;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, pending, ready},
+};
+use http::{Extensions, Request, Response};
+use meshstore_api::{Result, limits, model::Principal};
+use meshstore_platform::{net::Connection, security::Access, unread::Unread};
+use tokio::time::{sleep_until, timeout_at};
+use tonic::{Status, body::Body};
+use tower::{BoxError, Layer, Service};
+
+pub(crate) use self::budget::{Memory, Part};
+use self::{
+    answer::{Metered, Pieces},
+    budget::{Budget, Owner, Stage},
+    link::Link,
+};
+use super::{authenticate::Credentials, forward::Forwarded, principal_of};
+use crate::protocol::{
+    Answered, Asked,
+    methods::{self, HEALTH_PREFIX, MULTIPLEX_PATH, goes_on},
+    shape::Shape,
+    timeout::Timeout,
+};
+
+/// The calls under way on a node.
+pub struct Pressure {
+    budget: Arc<Budget>,
+    /// Bytes of answers that were not read yet.
+    unread: AtomicUsize,
+}
+
+impl Pressure {
+    /// No calls are under way yet. `calls_per_principal` is the limit for each principal.
+    pub fn new(calls_per_principal: usize) -> Self {
+        Self::with_memory(calls_per_principal, limits::MEMORY_BYTES)
+    }
+
+    /// The same with another budget for the memory of all calls.
+    pub fn with_memory(calls_per_principal: usize, memory_bytes: usize) -> Self {
+        Self { budget: Arc::new(Budget::new(memory_bytes, calls_per_principal)), unread: AtomicUsize::new(0) }
+    }
+
+    /// The number of calls under way.
+    pub(crate) fn calls(&self) -> usize {
+        self.budget.calls()
+    }
+
+    /// Bytes that calls have reserved.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.budget.held()
+    }
+
+    /// Bytes of answers that were not read yet.
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.unread.load(Relaxed)
+    }
+
+    /// The memory for what an edge converts of a call. `principal` is `None` if the caller is not authenticated.
+    ///
+    /// Errors: `ResourceExhausted`.
+    pub(crate) fn admit_to_edge(&self, principal: Option<Principal>, extensions: &Extensions) -> Result<Memory> {
+        self.budget.admit(owner(principal, extensions), Stage::Edge)
+    }
+
+    /// Hands out an answer in pieces, and counts what is not read of it.
+    pub(crate) fn in_pieces(self: &Arc<Self>, answer: Body, memory: Memory, unread: Arc<Unread>) -> Body {
+        Body::new(Pieces::new(answer, Arc::clone(self), memory, unread))
+    }
+}
+
+/// Whose share a call uses. The connection of an authenticated caller is no stranger's from then on.
+fn owner(principal: Option<Principal>, extensions: &Extensions) -> Owner {
+    let link = extensions.get::<Link>();
+    let Some(principal) = principal else { return Owner::Stranger(link.map_or(0, Link::number)) };
+    if let Some(link) = link {
+        link.authenticated();
+    }
+    Owner::Principal(principal)
+}
+
+/// The layer that enforces the limits. It must come after the layers that authenticate the caller.
+#[derive(Clone)]
+pub struct Bound(pub Arc<Pressure>);
+
+impl<S> Layer<S> for Bound {
+    type Service = Bounded<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        Bounded { pressure: Arc::clone(&self.0), inner }
+    }
+}
+
+/// A service whose calls are limited.
+#[derive(Clone)]
+pub struct Bounded<S> {
+    pressure: Arc<Pressure>,
+    inner: S,
+}
+
+impl<S, B, R> Service<Request<B>> for Bounded<S>
+where
+    S: Service<Request<Body>, Response = Response<R>, Future: Send + 'static, Error: Send> + Clone + Send + 'static,
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    R: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let mut request = request.map(Body::new);
+        if methods::method(request.uri().path()).is_some_and(|method| method.access == Access::Peer) {
+            // Raft must never wait for clients.
+            return self.inner.call(request).map(|answer| Ok(answer?.map(Body::new))).boxed();
+        }
+        let call = match Admitted::new(&self.pressure, &mut request) {
+            Ok(call) => call,
+            Err(status) => return ready(Ok(status.into_http())).boxed(),
+        };
+        if request.extensions().get::<Asked>().is_some() {
+            return self.inner.call(request).map(move |answer| Ok(call.answer(answer?.map(Body::new)))).boxed();
+        }
+        let clone = self.inner.clone();
+        call.serve(request, std::mem::replace(&mut self.inner, clone)).boxed()
+    }
+}
+
+/// A call that has its memory.
+struct Admitted {
+    pressure: Arc<Pressure>,
+    memory: Memory,
+    shape: &'static Shape,
+    /// Whether it lasts for as long as the caller wants.
+    goes_on: bool,
+    unread: Arc<Unread>,
+    /// What ends its stream of answers early; `None` if this layer neither ends nor holds back its answers.
+    end: Option<BoxFuture<'static, Status>>,
+}
+
+impl Admitted {
+    fn new(pressure: &Arc<Pressure>, request: &mut Request<Body>) -> Result<Self, Status> {
+        let path = request.uri().path();
+        let extensions = request.extensions();
+        // Health is not authenticated, and must be answered whatever the principals hold.
+        let principal = (!path.starts_with(HEALTH_PREFIX)).then(|| principal_of(extensions));
+        let memory = pressure.budget.admit(owner(principal, extensions), Stage::Handler)?;
+        let shape = Shape::of(path);
+        if let Some(Asked(message)) = extensions.get() {
+            request::reserve(&memory, shape, message)?;
+        }
+        // The connection from another node is shared by its callers, so one slow reader must not cost it.
+        let connection = extensions.get::<Connection>().filter(|_| extensions.get::<Forwarded>().is_none());
+        let unread = connection.map(|connection| Arc::clone(&connection.unread)).unwrap_or_default();
+        // The calls in a multiplexed stream have limits of their own, and must be answered before it ends.
+        let end = (shape.streams_answers && path != MULTIPLEX_PATH).then(|| end_of_stream(request));
+        let goes_on = goes_on(path);
+        request.extensions_mut().insert(memory.clone());
+        Ok(Self { pressure: Arc::clone(pressure), memory, shape, goes_on, unread, end })
+    }
+
+    /// Reads the request and makes the call, within the caller's timeout.
+    async fn serve<S, R>(self, request: Request<Body>, mut inner: S) -> Result<Response<Body>, S::Error>
+    where
+        S: Service<Request<Body>, Response = Response<R>>,
+        R: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let (mut head, body) = request.into_parts();
+        let timeout = Timeout::start(&head.headers);
+        let body = if self.shape.streams_requests {
+            request::stream(body, self.memory.clone(), self.shape, revoked(&head.extensions))
+        } else {
+            let memory = self.memory.clone();
+            match timeout.receive(request::single(body, &memory, self.shape)).await {
+                Ok(body) => body,
+                Err(status) => return Ok(status.into_http()),
+            }
+        };
+        timeout.put_rest(&mut head.headers);
+        let writes = methods::method(head.uri.path()).is_some_and(|method| method.is_leaders);
+        // Handlers answer by the deadline themselves, and say more. This is for one that hangs.
+        Ok(match timeout_at(timeout.deadline(), inner.call(Request::from_parts(head, body))).await {
+            Ok(answer) => self.answer(answer?.map(Body::new)),
+            Err(_) => Status::from(timeout.exceeded("the answer", writes)).into_http(),
+        })
+    }
+
+    fn answer(self, answer: Response<Body>) -> Response<Body> {
+        let Self { pressure, memory, shape, goes_on, unread, end } = self;
+        if answer.extensions().get::<Answered>().is_some() {
+            // It becomes part of another answer, which is counted itself.
+            return answer;
+        }
+        if goes_on {
+            // Watches and streams of calls have limits of their own.
+            memory.stop_counting_call();
+        }
+        if !shape.streams_requests && !shape.streams_answers {
+            memory.count(Part::Request, 0);
+        }
+        answer.map(|body| {
+            let body = match end {
+                // An answer without a body has its status in the headers.
+                Some(end) if !http_body::Body::is_end_stream(&body) => {
+                    Body::new(Metered::new(body, memory.clone(), end))
+                }
+                _ => body,
+            };
+            pressure.in_pieces(body, memory, unread)
+        })
+    }
+}
+
+/// Resolves when the caller's credentials are no longer valid.
+fn revoked(extensions: &Extensions) -> BoxFuture<'static, Status> {
+    match extensions.get::<Credentials>() {
+        Some(credentials) => credentials.clone().revoked().map(Status::from).boxed(),
+        None => pending().boxed(),
+    }
+}
+
+/// Resolves when the credentials are revoked, or when a watch has lasted as long as its caller has allowed. For the other streams,
+/// which end by themselves, our clients send the timeout of the opening.
+fn end_of_stream(request: &Request<Body>) -> BoxFuture<'static, Status> {
+    let revoked = revoked(request.extensions());
+    let timeout = Timeout::start(request.headers());
+    let Some(deadline) = timeout.of_stream().filter(|_| goes_on(request.uri().path())) else { return revoked };
+    let end = async move {
+        tokio::select! {
+            biased;
+            status = revoked => status,
+            () = sleep_until(deadline) => timeout.stream_ended().into(),
+        }
+    };
+    end.boxed()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,245 @@
+//! The permissions that each request needs. Most are declared with the call in `proto/` (`options.proto`), the others here.
+//!
+//! Permissions are checked when a handler opens its request, and not in a layer of their own, so that a request is decoded only
+//! once and the audit trail can record a refusal. A request without declared permissions does not compile, and a handler that
+//! does not open its request fails `every_rpc_is_refused_to_who_may_not_make_it`, which makes every call of the table.
+
+use meshstore_api::{
+    model::{
+        document::Permission,
+        kv::DEFAULT_NAMESPACE,
+        policy::{Granted, Resource, Rule, Surface},
+    },
+    proto::v1,
+};
+use meshstore_platform::security::Access;
+use prost::Message;
+use tonic::Streaming;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// A request that knows which permissions it needs.
+pub(crate) trait Needs {
+    /// The rules that must allow the caller to make it.
+    fn needs(&self, access: Access) -> Vec<Rule>;
+    /// A hash of the request, which is the same for all attempts of a call. `None` for streaming calls.
+    fn sum(&self) -> Option<u64>;
+}
+
+/// See [`Needs::sum`]. The field `attempt`, which comes first in each request that has one, is left out.
+pub(crate) fn sum(name: &str, request: &impl Message) -> Option<u64> {
+    const ATTEMPT: u8 = 0x0A;
+    let encoded = request.encode_to_vec();
+    let mut asked = encoded.as_slice();
+    if asked.first() == Some(&ATTEMPT) {
+        asked = asked.get(1..)?;
+        let length = prost::decode_length_delimiter(&mut asked).ok()?;
+        asked = asked.get(length..)?;
+    }
+    Some(xxh3_64_with_seed(asked, xxh3_64(name.as_bytes())))
+}
+
+/// A single rule for the declared access, if it names a surface.
+fn of(access: Access, resource: impl FnOnce(Surface) -> Resource) -> Vec<Rule> {
+    match access {
+        Access::Of(permission, surface) => vec![Rule { permission, resource: resource(surface) }],
+        Access::Known | Access::Each(_) | Access::Peer => vec![],
+    }
+}
+
+fn rule(permission: Permission, surface: Surface, name: &str) -> Rule {
+    Rule { permission, resource: Resource::one(surface, name) }
+}
+
+/// Implements [`Needs`] for requests.
+macro_rules! needs {
+    (|$request:ident, $access:ident| $needs:expr; $($name:ident)*) => {$(
+        impl Needs for v1::$name {
+            fn needs(&self, $access: Access) -> Vec<Rule> {
+                let $request = self;
+                $needs
+            }
+
+            fn sum(&self) -> Option<u64> {
+                sum(stringify!($name), self)
+            }
+        }
+    )*};
+}
+
+fn namespace(name: &str) -> &str {
+    if name.is_empty() { DEFAULT_NAMESPACE } else { name }
+}
+
+needs! {
+    |request, access| {
+        let of = |name: &str| of(access, |surface| Resource::one(surface, namespace(name)));
+        [of(&request.name), of(&request.other)].concat()
+    };
+    SwapNamespacesRequest
+}
+
+/// The collections that a request concerns.
+#[derive(Clone, Copy)]
+pub(crate) enum Whose<'r> {
+    /// A single collection.
+    Collection(&'r str),
+    /// All collections of a service; of all services if empty.
+    Owner(&'r str),
+}
+
+/// A request about collections. Returns the service on whose behalf it is made, and the collections.
+pub(crate) trait Owned {
+    fn owned(&self) -> (&str, Whose<'_>);
+}
+
+macro_rules! owned {
+    ($whose:ident($field:ident): $($request:ident)*) => {$(
+        impl Owned for v1::$request {
+            fn owned(&self) -> (&str, Whose<'_>) {
+                (&self.service, Whose::$whose(&self.$field))
+            }
+        }
+    )*};
+}
+
+include!(concat!(env!("GENERATED"), "/needs.rs"));
+
+// Both collections belong to the same service.
+impl Owned for v1::SwapCollectionsRequest {
+    fn owned(&self) -> (&str, Whose<'_>) {
+        let owner = self.collection.split_once('.').map_or(self.service.as_str(), |(owner, _)| owner);
+        (&self.service, Whose::Owner(owner))
+    }
+}
+
+/// Requests that concern all collections of a service, whoever makes them.
+macro_rules! of_a_service {
+    ($($request:ident)*) => {$(
+        impl Owned for v1::$request {
+            fn owned(&self) -> (&str, Whose<'_>) {
+                ("", Whose::Owner(&self.service))
+            }
+        }
+    )*};
+}
+
+of_a_service!(BeginMigrationRequest UndoMigrationRequest SteerMigrationRequest ListMigrationsRequest);
+
+impl Needs for Streaming<v1::StoreLargeMessageRequest> {
+    fn needs(&self, access: Access) -> Vec<Rule> {
+        of(access, Resource::all)
+    }
+
+    fn sum(&self) -> Option<u64> {
+        None
+    }
+}
+
+// The permissions were checked when the calls of the transaction were made.
+needs!(|_request, _access| vec![]; CommitTransactionRequest);
+
+// The Raft log contains writes of all surfaces.
+needs! {
+    |_request, _access| vec![Rule { permission: Permission::Read, resource: Resource::everything() }];
+    ReadRaftRequest
+}
+
+impl Needs for v1::TransactRequest {
+    fn needs(&self, _: Access) -> Vec<Rule> {
+        let conditions = self.preconditions.iter().filter_map(|one| record(Permission::Read, one.record.as_ref()));
+        let unchanged = self.unchanged.iter().filter_map(|one| extent(one.extent.as_ref()?));
+        let changes = self.changes.iter().filter_map(|one| change(one.change.as_ref()?));
+        conditions.chain(unchanged).chain(changes).collect()
+    }
+
+    fn sum(&self) -> Option<u64> {
+        sum("TransactRequest", self)
+    }
+}
+
+/// `None` if no record is named. Such a request is refused later.
+fn record(permission: Permission, record: Option<&v1::RecordId>) -> Option<Rule> {
+    use v1::record_id::Record;
+    Some(match record?.record.as_ref()? {
+        Record::Message(_) => Rule { permission, resource: Resource::all(Surface::Messages) },
+        Record::State(key) => rule(permission, Surface::State, key),
+        Record::NodeState(node_id) => rule(permission, Surface::NodeState, node_id),
+        Record::Route(destination) => rule(permission, Surface::Routes, destination),
+        Record::Config(key) => rule(permission, Surface::Config, key),
+        Record::LogEntry(entry) => rule(permission, Surface::Logs, &entry.group),
+    })
+}
+
+fn extent(extent: &v1::Extent) -> Option<Rule> {
+    use v1::extent::Extent;
+    let resource = match extent.extent.as_ref()? {
+        Extent::StatePrefix(prefix) => Resource::beginning(Surface::State, prefix),
+        Extent::NodeStates(_) => Resource::all(Surface::NodeState),
+        Extent::RoutePrefix(prefix) => Resource::beginning(Surface::Routes, prefix),
+        Extent::ConfigPrefix(prefix) => Resource::beginning(Surface::Config, prefix),
+        Extent::Messages(_) => Resource::all(Surface::Messages),
+        Extent::LogEntries(range) => Resource::one(Surface::Logs, &range.group),
+    };
+    Some(Rule { permission: Permission::Read, resource })
+}
+
+fn change(change: &v1::change::Change) -> Option<Rule> {
+    use v1::change::Change;
+    let write = |surface, name: &str| Some(rule(Permission::Write, surface, name));
+    match change {
+        Change::StoreMessage(_) => {
+            Some(Rule { permission: Permission::Write, resource: Resource::all(Surface::Messages) })
+        }
+        Change::PutState(value) => write(Surface::State, &value.key),
+        Change::SaveNodeState(value) => write(Surface::NodeState, &value.key),
+        Change::SaveRoute(value) => write(Surface::Routes, &value.key),
+        Change::SaveConfig(value) => write(Surface::Config, &value.key),
+        Change::Delete(deleted) => record(Permission::Write, Some(deleted)),
+        Change::AppendEntry(entry) => write(Surface::Logs, &entry.group),
+    }
+}
+
+impl Needs for v1::WatchRequest {
+    fn needs(&self, _: Access) -> Vec<Rule> {
+        use v1::{watch_keys::Keys, watch_request::What};
+        let keys = |surface, keys: &v1::WatchKeys| match &keys.keys {
+            Some(Keys::Key(key)) => Resource::one(surface, key),
+            Some(Keys::Prefix(prefix)) => Resource::beginning(surface, prefix),
+            None => Resource::all(surface),
+        };
+        let resource = match &self.what {
+            Some(What::Values(values)) => Resource::one(Surface::Namespaces, namespace(&values.namespace)),
+            Some(What::Messages(_)) => Resource::all(Surface::Messages),
+            Some(What::State(of)) => keys(Surface::State, of),
+            Some(What::NodeStates(of)) => keys(Surface::NodeState, of),
+            Some(What::Routes(of)) => keys(Surface::Routes, of),
+            Some(What::Config(of)) => keys(Surface::Config, of),
+            Some(What::Topology(_)) => Resource::all(Surface::Topology),
+            // Checked by the data broker.
+            Some(What::Documents(_)) | None => return vec![],
+        };
+        vec![Rule { permission: Permission::Read, resource }]
+    }
+
+    fn sum(&self) -> Option<u64> {
+        None
+    }
+}
+
+// Whoever can change a role can gain any permission.
+needs! {
+    |_request, _access| vec![Rule { permission: Permission::Admin, resource: Resource::everything() }];
+    PutRoleRequest DeleteRoleRequest
+}
+
+// Whoever administers a resource may grant access to it.
+needs! {
+    |request, _access| {
+        let resource = match request.granted.parse() {
+            Ok(Granted::Rule(rule)) => rule.resource,
+            Ok(Granted::Role(_)) | Err(_) => Resource::everything(),
+        };
+        vec![Rule { permission: Permission::Admin, resource }]
+    };
+    GrantPolicyRequest RevokePolicyRequest
+}

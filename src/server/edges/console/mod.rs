@@ -1,0 +1,189 @@
+//! The console: the web page at a node's HTTP address, and the way from that page to the API.
+//!
+//! The page is built from `console/` at the root of the repository, and is part of the program ([`files`]). It calls the API by
+//! the Connect protocol. Its calls pass the same checks as those of all clients, as the principal whose token is in the browser's
+//! cookie ([`login`]); so it can do nothing that its user may not. This module adds what a browser needs on top ([`sites`]): other
+//! sites can neither frame the page, nor call through it, nor reach it under a name of theirs.
+//!
+//! The page goes on through another member when its node dies. So the consoles of one cluster trust each other's origins.
+
+mod files;
+mod login;
+mod sites;
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Json,
+    extract::Request,
+    response::{IntoResponse as _, Response},
+};
+use http::{
+    HeaderMap, HeaderValue, Method, StatusCode,
+    header::{AUTHORIZATION, CACHE_CONTROL, COOKIE, ORIGIN},
+};
+use meshstore_api::{Error, Result, limits};
+use meshstore_node::Node;
+use meshstore_platform::{
+    config::Config,
+    net::{Connection, Proof},
+    security::Security,
+};
+use serde_json::json;
+use tonic::body::Body;
+use tower::ServiceExt as _;
+
+use self::{login::Login, sites::Sites};
+use super::{
+    Api,
+    web::{not_for_pages, refusal},
+};
+use crate::protocol::methods;
+
+/// The header in which the page sends the token against forged requests.
+const REQUEST_TOKEN: &str = "x-request-token";
+/// How often the list of consoles is compared with the members. This also asks a new member again if it has not answered.
+const FOLLOW: Duration = Duration::from_secs(1);
+/// How long a request to log in may take to arrive.
+const LOGIN_TIME: Duration = Duration::from_millis(limits::SILENCE_MS);
+
+/// The console of a node.
+pub(crate) struct Console {
+    /// Why this node serves none.
+    off: Option<&'static str>,
+    node_id: u64,
+    cluster: String,
+    read_only: bool,
+    /// Only pages that may call can read it.
+    request_token: String,
+    sites: Sites,
+    /// `None` if the node does not authenticate callers.
+    login: Option<Login>,
+    api: Api,
+}
+
+impl Console {
+    /// Nobody must be able to guess `secret`.
+    pub(crate) fn new(config: &Config, api: Api, security: Option<Arc<Security>>, secret: u128) -> Self {
+        if let Some(url) = config.console_url(&config.node) {
+            tracing::info!(%url, "serving the console");
+        }
+        Self {
+            off: config.console_is_off(&config.node),
+            node_id: config.node.id,
+            cluster: config.cluster.name.clone(),
+            read_only: config.console.read_only,
+            request_token: format!("{secret:032x}"),
+            sites: Sites::new(config),
+            login: security.map(|security| Login::new(config, security)),
+            api,
+        }
+    }
+
+    /// Learns the consoles of members that are not in the configuration, and forgets those of removed ones.
+    pub(crate) async fn follow_members(self: Arc<Self>, node: Node) {
+        while self.off.is_none() {
+            tokio::time::sleep(FOLLOW).await;
+            self.sites.replace(node.consoles(self.sites.consoles()).await);
+        }
+    }
+
+    /// Lets a page of this origin read an answer, if it is the console of a member.
+    pub(crate) fn share(&self, origin: HeaderValue, answer: &mut HeaderMap) {
+        self.sites.share(origin, answer);
+    }
+
+    /// Answers a request that came over `connection`.
+    pub(crate) async fn answer(&self, request: Request, connection: Connection) -> Response {
+        if let Some(why) = self.off {
+            return (StatusCode::NOT_FOUND, format!("this node serves no console: {why}\n")).into_response();
+        }
+        let origin = request.headers().get(ORIGIN).cloned();
+        let answered = match self.sites.admit(request.headers()) {
+            Ok(members) => self.route(request, connection, &members).await.map(|mut answer| {
+                sites::protect(&members, answer.headers_mut());
+                answer
+            }),
+            Err(error) => Err(error),
+        };
+        let mut answer = answered.unwrap_or_else(|error| refusal(None, &error.into()).into_response());
+        answer.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+        if let Some(origin) = origin {
+            self.share(origin, answer.headers_mut());
+        }
+        answer
+    }
+
+    async fn route(&self, request: Request, connection: Connection, members: &[(u64, String)]) -> Result<Response> {
+        let path = request.uri().path();
+        let headers = request.headers();
+        match *request.method() {
+            Method::OPTIONS => return Ok(sites::preflight(headers)),
+            Method::GET | Method::HEAD if path == "/console/node" => return Ok(self.described(headers, members)),
+            Method::GET | Method::HEAD => return Ok(files::answer(path, headers)),
+            Method::POST => {}
+            _ => return Ok(StatusCode::METHOD_NOT_ALLOWED.into_response()),
+        }
+        if headers.get(REQUEST_TOKEN).is_none_or(|token| *token != self.request_token) {
+            return Err(Error::PermissionDenied(format!(
+                "the request lacks the current {REQUEST_TOKEN} of this console: reload the page. Programs call the client address"
+            )));
+        }
+        match (path, &self.login) {
+            ("/console/login", Some(login)) => in_time(login.log_in(request)).await,
+            ("/console/logout", Some(login)) => in_time(login.log_out(request)).await,
+            _ => self.call(request, connection).await,
+        }
+    }
+
+    /// What the page needs to know before its first call.
+    fn described(&self, headers: &HeaderMap, members: &[(u64, String)]) -> Response {
+        let consoles = members.iter().map(|(id, url)| json!({ "nodeId": id.to_string(), "url": url }));
+        Json(json!({
+            "nodeId": self.node_id.to_string(),
+            "cluster": self.cluster,
+            "readOnly": self.read_only,
+            "authenticates": self.login.is_some(),
+            "principal": self.login.as_ref().and_then(|login| login.principal(headers)),
+            "requestToken": self.request_token,
+            "consoles": consoles.collect::<Vec<_>>(),
+        }))
+        .into_response()
+    }
+
+    async fn call(&self, mut request: Request, connection: Connection) -> Result<Response> {
+        if meshstore_etcd::wire::is_etcd(request.uri().path()) {
+            return Err(not_for_pages());
+        }
+        if self.read_only && !only_reads(request.uri().path()) {
+            return Err(Error::PermissionDenied("this console is read-only; see [console] in cluster.toml".into()));
+        }
+        let headers = request.headers_mut();
+        let authorization = self.login.as_ref().and_then(|login| login.authorization(headers));
+        for checked_here in [ORIGIN, COOKIE, AUTHORIZATION] {
+            headers.remove(checked_here);
+        }
+        headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
+        // Only the token counts: a browser sends a certificate without a login. Where there are tokens, the connection has TLS or
+        // does not leave the machine (`Config::console_is_off`).
+        request.extensions_mut().insert(Connection { proof: Proof::Encrypted, ..connection });
+        let Ok(answer) = self.api.clone().oneshot(request.map(Body::new)).await;
+        Ok(answer.into_response())
+    }
+}
+
+/// Gives up on a request to log in or out whose body does not arrive.
+async fn in_time(answer: impl Future<Output = Result<Response>>) -> Result<Response> {
+    let late = |_| Error::invalid("request", "", format!("must arrive within {} s", LOGIN_TIME.as_secs()));
+    tokio::time::timeout(LOGIN_TIME, answer).await.map_err(late)?
+}
+
+/// Every call that changes something goes to the leader. A multiplexed stream may carry any call.
+fn only_reads(path: &str) -> bool {
+    match path {
+        "/meshstore.v1.Cluster/ListMembers" => true,
+        "/meshstore.v1.Calls/Multiplex" => false,
+        _ => methods::method(path).is_some_and(|method| !method.is_leaders),
+    }
+}

@@ -1,0 +1,136 @@
+//! etcd's JSON gateway: `POST /v3/kv/put` and so on, `/version` and `/health`.
+//!
+//! Its JSON has the field names of the protos, leaves out what is 0 or empty, and ignores unknown fields. In a stream the requests
+//! follow each other in the body, and each answer is a line `{"result": ...}`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
+use http_body_util::{Full, StreamBody};
+use meshstore_api::limits;
+use meshstore_etcd::{VERSION, errors::TIMED_OUT, wire};
+use serde_json::{Value, json};
+use tokio::time::timeout_at;
+use tonic::{Status, body::Body};
+
+use super::{
+    Shared,
+    caller::{Answer, Caller},
+    json::{range_in_parts, requests, written},
+};
+use crate::{
+    edges::web::http_status,
+    protocol::{etcd::descriptors, timeout::Timeout},
+};
+
+/// A longer answer to a range is converted key by key, while it is sent.
+const WHOLE_RANGE_BYTES: usize = 256 << 10;
+
+fn after_version(path: &str) -> Option<&str> {
+    ["/v3/", "/v3beta/", "/v3alpha/"].into_iter().find_map(|version| path.strip_prefix(version))
+}
+
+/// Whether a path belongs to the gateway.
+pub(super) fn serves(path: &str) -> bool {
+    matches!(path, "/version" | "/health") || after_version(path).is_some()
+}
+
+/// The gRPC path for a path of the gateway. All calls for users and roles get the same refusal.
+fn grpc_path(path: &str) -> Option<&'static str> {
+    let call = after_version(path)?;
+    let call = call.strip_prefix("kv/").filter(|rest| rest.starts_with("lease/")).unwrap_or(call);
+    let found = wire::GATEWAY.iter().find(|(known, _)| *known == call).map(|(_, grpc)| *grpc);
+    found.or(call.starts_with("auth/").then_some("/etcdserverpb.Auth/"))
+}
+
+pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
+    let whole = |status, said: Value| respond(status, Body::new(Full::from(Bytes::from(said.to_string()))));
+    let refused = |http, status: &Status| {
+        whole(http, json!({ "error": status.message(), "code": i32::from(status.code()), "message": status.message() }))
+    };
+    let path = request.uri().path();
+    match (path, grpc_path(path)) {
+        ("/version", _) => whole(StatusCode::OK, json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" })),
+        ("/health", _) if shared.node.is_healthy() => whole(StatusCode::OK, json!({ "health": "true", "reason": "" })),
+        ("/health", _) => {
+            whole(StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": "RAFT NO LEADER" }))
+        }
+        (_, None) => refused(StatusCode::NOT_FOUND, &Status::not_found(format!("there is no call {path}"))),
+        _ if request.method() != Method::POST => {
+            refused(StatusCode::METHOD_NOT_ALLOWED, &Status::unimplemented("the method must be POST"))
+        }
+        (_, Some(path)) => {
+            let deadline = Timeout::start(request.headers()).deadline();
+            match timeout_at(deadline, call(shared, path, request)).await.unwrap_or(Err(TIMED_OUT.into())) {
+                Ok(body) => respond(StatusCode::OK, body),
+                Err(status) => refused(http_status(status.code()), &status),
+            }
+        }
+    }
+}
+
+fn respond(status: StatusCode, body: Body) -> Response<Body> {
+    let mut answer = Response::new(body);
+    *answer.status_mut() = status;
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    answer
+}
+
+async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -> Result<Body, Status> {
+    let (head, body) = request.into_parts();
+    let caller = Caller::of(shared, &head, path)?;
+    let (service, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+    let method = descriptors()
+        .get_service_by_name(service)
+        .and_then(|service| service.methods().find(|method| method.name() == name));
+    // An empty body is an empty request.
+    let empty = stream::iter([Ok(Bytes::new())]);
+    let Some(method) = method else {
+        // A call that is not in the protos is refused, with a reason of its own.
+        caller.call(path, empty.boxed()).await?;
+        return Err(Status::unimplemented(path));
+    };
+    let requests = requests(body, &method, caller.memory.clone());
+    let requests = if method.is_client_streaming() { requests } else { requests.chain(empty).boxed() };
+    let mut answers = match caller.call(path, requests).await? {
+        Answer::One(message) => stream::iter([Ok(message)]).boxed(),
+        Answer::Many(messages) => messages,
+    };
+    let kind = method.output();
+    if !method.is_server_streaming() {
+        let message = answers.try_next().await?.unwrap_or_default();
+        if path == wire::path::RANGE && message.len() > WHOLE_RANGE_BYTES {
+            let parts = range_in_parts(&kind, message, &caller.memory)?.map_ok(http_body::Frame::data);
+            return Ok(caller.in_pieces(Body::new(StreamBody::new(parts))));
+        }
+        let json = written(&kind, message, &caller.memory)?;
+        let is_short = json.len() < limits::PIECE_BYTES;
+        let body = Body::new(Full::from(Bytes::from(json)));
+        return Ok(if is_short { body } else { caller.in_pieces(body) });
+    }
+    let memory = caller.memory.clone();
+    let answers = answers.map(move |message| written(&kind, message?, &memory)).boxed();
+    // The stream ends with its first error.
+    let lines = stream::unfold(Some(answers), |open| async move {
+        let mut answers = open?;
+        let answer = answers.next().await?;
+        let open = answer.is_ok().then_some(answers);
+        Some((Ok::<_, Status>(http_body::Frame::data(line(answer))), open))
+    });
+    Ok(caller.in_pieces(Body::new(StreamBody::new(lines))))
+}
+
+/// An answer in a stream, or the error that ends it.
+fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
+    let failed = |status: Status| {
+        let http = http_status(status.code());
+        let code = i32::from(status.code());
+        let reason = http.canonical_reason();
+        let error = json!({ "grpc_code": code, "http_code": http.as_u16(), "message": status.message(), "http_status": reason });
+        format!("{}\n", json!({ "error": error })).into()
+    };
+    answer.map_or_else(failed, |json| [&b"{\"result\":"[..], &json, b"}\n"].concat().into())
+}

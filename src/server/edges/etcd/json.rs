@@ -1,0 +1,191 @@
+//! Converts the gateway's requests from JSON, and its answers to JSON, within the call's memory.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use meshstore_api::{
+    limits,
+    proto::json::reflect::{
+        DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, SerializeOptions,
+    },
+};
+use meshstore_etcd::errors::TOO_LARGE;
+use prost::Message as _;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use tonic::{Status, body::Body};
+
+use super::{Messages, caller::translated};
+use crate::{
+    door::load_limits::{
+        Memory, Part,
+        estimate::{JsonParts, to_json_bytes},
+        frames::{missing_bytes, next_bytes},
+    },
+    execution::apart,
+    protocol::{etcd::check_length, protobuf::fields},
+};
+
+/// Most bytes of a request in JSON. Base64 adds a third.
+const JSON_BYTES: usize = 2 * limits::ETCD_REQUEST_BYTES;
+/// Most commas in it.
+const JSON_VALUES: usize = 50_000;
+/// The conversion of a longer answer would hold up other calls.
+const SHORT_BYTES: usize = 64 << 10;
+
+/// The requests in a body, encoded.
+pub(super) fn requests(body: Body, method: &MethodDescriptor, memory: Memory) -> Messages {
+    let kind = method.input();
+    let is_stream = method.is_client_streaming();
+    let requests = Requests { body, read: BytesMut::new(), kind, is_stream, memory };
+    let next = |mut requests: Requests| async move { Ok(requests.next().await?.map(|request| (request, requests))) };
+    stream::try_unfold(requests, next).map_err(translated).fuse().boxed()
+}
+
+struct Requests {
+    body: Body,
+    read: BytesMut,
+    kind: MessageDescriptor,
+    is_stream: bool,
+    memory: Memory,
+}
+
+impl Requests {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        self.memory.count(Part::Request, self.read.len());
+        let mut has_ended = false;
+        loop {
+            // Parsing is tried only where a request can end, so that a long one is not parsed again for each of its parts.
+            if has_ended || self.read.trim_ascii_end().ends_with(b"}") {
+                let mut values = serde_json::Deserializer::from_slice(&self.read).into_iter::<IgnoredAny>();
+                match (values.next(), values.byte_offset()) {
+                    (Some(Ok(_)), length) => return self.take(length).map(Some),
+                    (Some(Err(error)), _) if has_ended || !error.is_eof() => return Err(malformed(&error)),
+                    (None, _) => return Ok(None),
+                    (Some(Err(_)), _) => {}
+                }
+            }
+            has_ended = !self.read_more().await?;
+        }
+    }
+
+    /// Returns whether there was more.
+    async fn read_more(&mut self) -> Result<bool, Status> {
+        let is_between_requests = self.is_stream && self.read.trim_ascii().is_empty();
+        let more = match is_between_requests {
+            true => next_bytes(&mut self.body).await?,
+            false => missing_bytes(&mut self.body).await?,
+        };
+        let Some(more) = more else { return Ok(false) };
+        let length = self.read.len() + more.len();
+        if length > JSON_BYTES {
+            return Err(TOO_LARGE.into());
+        }
+        // The buffer doubles when it grows.
+        self.memory.reserve(Part::Request, 2 * length)?;
+        self.read.extend_from_slice(&more);
+        Ok(true)
+    }
+
+    /// Converts the request in the first `length` bytes.
+    fn take(&mut self, length: usize) -> Result<Bytes, Status> {
+        let json = self.read.get(..length).unwrap_or_default();
+        if json.iter().filter(|byte| **byte == b',').count() > JSON_VALUES {
+            return Err(TOO_LARGE.into());
+        }
+        // It is parsed as JSON, then as a message, and then encoded.
+        self.memory.reserve(Part::Request, self.read.len() + 3 * length + 2 * JsonParts::of(json).bytes())?;
+        let mut known = serde_json::from_slice(json).map_err(|error| malformed(&error))?;
+        drop_unknown_fields(&self.kind, &mut known);
+        let read = DynamicMessage::deserialize(self.kind.clone(), known);
+        let message = read.map_err(|error| malformed(&error))?.encode_to_vec();
+        check_length(message.len())?;
+        self.read.advance(length);
+        if length > limits::PIECE_BYTES {
+            // What follows would keep the large buffer alive.
+            self.read = BytesMut::from(&*self.read);
+        }
+        self.memory.count(Part::Request, self.read.len() + message.len());
+        Ok(message.into())
+    }
+}
+
+fn malformed(error: &serde_json::Error) -> Status {
+    Status::invalid_argument(format!("the request is not valid JSON for this call: {error}"))
+}
+
+/// The deserializer can ignore them, too; but then it takes an unknown name in an enum for 0, and a misspelled compare for another.
+fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
+    match json {
+        Value::Array(items) => items.iter_mut().for_each(|item| drop_unknown_fields(kind, item)),
+        Value::Object(fields) => fields.retain(|name, value| {
+            let field = kind.get_field_by_name(name).or_else(|| kind.get_field_by_json_name(name));
+            if let Some(Kind::Message(inner)) = field.as_ref().map(FieldDescriptor::kind) {
+                drop_unknown_fields(&inner, value);
+            }
+            field.is_some()
+        }),
+        _ => {}
+    }
+}
+
+/// An answer as JSON. It is not refused for lack of memory, since a write that it answers was made.
+pub(super) fn written(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Vec<u8>, Status> {
+    memory.count(Part::Answer, to_json_bytes(kind, &message));
+    let is_short = message.len() < SHORT_BYTES;
+    let write = || {
+        let unreadable =
+            |error: &dyn std::error::Error| Status::internal(format!("the answer cannot be read: {error}"));
+        let mut json = serde_json::Serializer::new(Vec::with_capacity(2 * message.len()));
+        let message = DynamicMessage::decode(kind.clone(), message).map_err(|error| unreadable(&error))?;
+        let options = SerializeOptions::new().use_proto_field_name(true);
+        message.serialize_with_options(&mut json, &options).map_err(|error| unreadable(&error))?;
+        Ok::<_, Status>(json.into_inner())
+    };
+    let json = if is_short { write() } else { apart(write) }?;
+    memory.count(Part::Answer, json.len());
+    Ok(json)
+}
+
+/// The answer to a range as JSON, in parts that are made when they are asked for. Converted at once, many short keys would take
+/// twenty times their size.
+pub(super) fn range_in_parts(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Messages, Status> {
+    let keys = kind.get_field_by_name("kvs").map(|field| (field.number(), field.kind()));
+    let Some((number, Kind::Message(key_kind))) = keys else { return Err(Status::internal("a range has no keys")) };
+    memory.count(Part::State, message.len());
+    let others = fields(&message).filter(|field| field.number != number).flat_map(|field| field.encoded);
+    let mut beginning = written(kind, others.copied().collect(), memory)?;
+    // The header is always there, so the list follows a member.
+    beginning.pop();
+    beginning.extend_from_slice(b",\"kvs\":[");
+    let mut keys = RangeKeys { rest: message, number, kind: key_kind, is_first: true, memory: memory.clone() };
+    let parts = std::iter::from_fn(move || keys.next_part().transpose());
+    let end = Ok(Bytes::from_static(b"]}"));
+    Ok(stream::iter([Ok(beginning.into())].into_iter().chain(parts).chain([end])).boxed())
+}
+
+/// The keys of a range that were not converted yet.
+struct RangeKeys {
+    /// Encoded fields of the answer.
+    rest: Bytes,
+    /// The number of the field with the keys.
+    number: u32,
+    kind: MessageDescriptor,
+    is_first: bool,
+    memory: Memory,
+}
+
+impl RangeKeys {
+    fn next_part(&mut self) -> Result<Option<Bytes>, Status> {
+        let mut part = Vec::new();
+        while part.len() < limits::PIECE_BYTES {
+            let Some(field) = fields(&self.rest).next() else { break };
+            let length = field.encoded.len();
+            if let Some(key) = field.content.filter(|_| field.number == self.number) {
+                part.extend((!std::mem::take(&mut self.is_first)).then_some(b','));
+                part.append(&mut written(&self.kind, self.rest.slice_ref(key), &self.memory)?);
+            }
+            self.rest.advance(length);
+        }
+        Ok((!part.is_empty()).then(|| part.into()))
+    }
+}

@@ -1,0 +1,220 @@
+//! etcd's services `Lock` and `Election`, built from its other calls.
+//!
+//! Each candidate puts the key `NAME/LEASE`, and the one whose key is oldest holds the lock. The others each watch the key before
+//! their own. etcd's client libraries do the same without these services, so both ways exclude each other as they should.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::{
+    StreamExt as _, TryStreamExt as _,
+    future::ready,
+    stream::{self, BoxStream},
+};
+use meshstore_api::model::key::prefix_end;
+use meshstore_etcd::{
+    errors::{COMPACTED, LEADER_KEY_MISSING, NOBODY_ELECTED, NOT_ELECTED, SESSION_EXPIRED, TOO_MANY_REQUESTS},
+    wire::{
+        self, Compare, DeleteRangeRequest, Done, KeyValue, LeaderKey, LeaderResponse, PutRequest, RangeRequest,
+        RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
+        compare::{CompareTarget, TargetUnion},
+        event::EventType,
+        path,
+        range_request::{SortOrder, SortTarget},
+        watch_request::RequestUnion,
+    },
+};
+use prost::Message;
+use tonic::Status;
+
+use super::caller::{Answer, Caller, decoded, translated};
+use crate::door::load_limits::Part;
+
+/// The life of the lease that a candidate without one gets, in seconds.
+const OWN_LEASE: i64 = 60;
+
+fn encoded(message: &impl Message) -> Bytes {
+    message.encode_to_vec().into()
+}
+
+/// Makes a call of these services.
+pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<Answer, Status> {
+    let own = caller.clone();
+    let later = |answer: BoxStream<'static, _>| Ok(Answer::Many(caller.lasting(answer)));
+    let answer = match path {
+        path::LOCK => {
+            let wire::LockRequest { name, lease } = decoded(request)?;
+            let held = stream::once(campaign(own, wire::CampaignRequest { name, lease, value: Bytes::new() }));
+            return later(
+                held.map_ok(|(header, LeaderKey { key, .. })| encoded(&wire::LockResponse { header, key })).boxed(),
+            );
+        }
+        path::CAMPAIGN => {
+            let won = stream::once(campaign(own, decoded(request)?));
+            return later(
+                won.map_ok(|(header, key)| encoded(&wire::CampaignResponse { header, leader: Some(key) })).boxed(),
+            );
+        }
+        path::OBSERVE => return later(observe(own, decoded::<wire::LeaderRequest>(request)?.name).await?),
+        path::UNLOCK => {
+            let delete = DeleteRangeRequest { key: decoded::<wire::UnlockRequest>(request)?.key, ..Default::default() };
+            let deleted: wire::DeleteRangeResponse = caller.ask(path::DELETE_RANGE, delete).await?;
+            encoded(&Done { header: deleted.header })
+        }
+        path::PROCLAIM => {
+            let wire::ProclaimRequest { leader, value } = decoded(request)?;
+            let leader = leader.ok_or(LEADER_KEY_MISSING)?;
+            let done = if_created(caller, &leader, put(&leader, value)).await?;
+            done.succeeded.then(|| encoded(&Done { header: done.header })).ok_or(NOT_ELECTED)?
+        }
+        path::RESIGN => {
+            let leader = decoded::<wire::ResignRequest>(request)?.leader.ok_or(LEADER_KEY_MISSING)?;
+            encoded(&Done { header: resign(caller, &leader).await?.header })
+        }
+        path::LEADER => {
+            let oldest = RangeRequest { limit: 1, ..candidates(&decoded::<wire::LeaderRequest>(request)?.name) };
+            let RangeResponse { header, mut kvs, .. } = caller.ask(path::RANGE, oldest).await?;
+            encoded(&LeaderResponse { header, kv: Some(kvs.pop().ok_or(NOBODY_ELECTED)?) })
+        }
+        _ => return Err(Status::unimplemented(format!("meshstore does not serve {path}"))),
+    };
+    Ok(Answer::One(answer))
+}
+
+/// Asks for the candidates, the oldest first.
+fn candidates(name: &[u8]) -> RangeRequest {
+    let key = Bytes::from([name, b"/"].concat());
+    RangeRequest {
+        range_end: prefix_end(&key).unwrap_or_default(),
+        key,
+        sort_order: SortOrder::Ascend.into(),
+        sort_target: SortTarget::Create.into(),
+        ..RangeRequest::default()
+    }
+}
+
+fn put(candidate: &LeaderKey, value: Bytes) -> RequestOp {
+    PutRequest { key: candidate.key.clone(), value, lease: candidate.lease, ..PutRequest::default() }.into()
+}
+
+/// Runs an operation if the candidate's key was created at its revision; 0: if it does not exist.
+async fn if_created(caller: &Caller, candidate: &LeaderKey, operation: RequestOp) -> Result<TxnResponse, Status> {
+    let compare = Compare {
+        key: candidate.key.clone(),
+        target: CompareTarget::Create.into(),
+        target_union: Some(TargetUnion::CreateRevision(candidate.rev)),
+        ..Compare::default()
+    };
+    caller.ask(path::TXN, TxnRequest { compare: vec![compare], success: vec![operation], failure: vec![] }).await
+}
+
+async fn resign(caller: &Caller, candidate: &LeaderKey) -> Result<TxnResponse, Status> {
+    if_created(caller, candidate, DeleteRangeRequest { key: candidate.key.clone(), ..Default::default() }.into()).await
+}
+
+async fn own_key(caller: &Caller, candidate: &LeaderKey) -> Result<(Option<ResponseHeader>, KeyValue), Status> {
+    let own = RangeRequest { key: candidate.key.clone(), ..RangeRequest::default() };
+    let RangeResponse { header, mut kvs, .. } = caller.ask(path::RANGE, own).await?;
+    Ok((header, kvs.pop().ok_or(SESSION_EXPIRED)?))
+}
+
+/// A candidate that leaves the queue if its call is given up, or fails.
+struct Waiting(Option<(Caller, LeaderKey)>);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        if let (Some((caller, candidate)), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
+            // If this fails, the key ends with its lease.
+            runtime.spawn(async move { resign(&caller, &candidate).await });
+        }
+    }
+}
+
+/// Joins the queue, or keeps the lease's place in it, and waits until all before it have gone.
+async fn campaign(
+    caller: Caller,
+    request: wire::CampaignRequest,
+) -> Result<(Option<ResponseHeader>, LeaderKey), Status> {
+    let wire::CampaignRequest { name, mut lease, value } = request;
+    if lease == 0 {
+        let granted: wire::LeaseGrantResponse =
+            caller.ask(path::GRANT, wire::LeaseGrantRequest { ttl: OWN_LEASE, id: 0 }).await?;
+        lease = granted.id;
+    }
+    let all = candidates(&name);
+    let key = [&all.key, format!("{lease:x}").as_bytes()].concat().into();
+    let mut candidate = LeaderKey { name, key, rev: 0, lease };
+    let joined = if_created(&caller, &candidate, put(&candidate, value.clone())).await?;
+    candidate.rev = joined.header.map_or(0, |header| header.revision);
+    if !joined.succeeded {
+        let (_, own) = own_key(&caller, &candidate).await?;
+        candidate.rev = own.create_revision;
+        if own.value != value {
+            if_created(&caller, &candidate, put(&candidate, value)).await?;
+        }
+    }
+    // A key from an earlier call may hold the lock, which the failure of this call must not release.
+    let mut waiting = Waiting(joined.succeeded.then(|| (caller.clone(), candidate.clone())));
+    let before =
+        RangeRequest { limit: 1, sort_order: SortOrder::Descend.into(), max_create_revision: candidate.rev - 1, ..all };
+    loop {
+        let RangeResponse { header, mut kvs, .. } = caller.ask(path::RANGE, before.clone()).await?;
+        let Some(KeyValue { key, .. }) = kvs.pop() else { break };
+        waiting.0.get_or_insert_with(|| (caller.clone(), candidate.clone()));
+        // Any change of that key, or the end of the watch, is a reason to look again.
+        changes(&caller, WatchCreateRequest { key, ..WatchCreateRequest::default() }, header).await?.try_next().await?;
+    }
+    let (header, own) = own_key(&caller, &candidate).await?;
+    waiting.0 = None;
+    if own.create_revision == candidate.rev { Ok((header, candidate)) } else { Err(SESSION_EXPIRED.into()) }
+}
+
+/// The messages of a watch that begins after the revision of a read, without the first.
+async fn changes(
+    caller: &Caller,
+    watch: WatchCreateRequest,
+    after: Option<ResponseHeader>,
+) -> Result<BoxStream<'static, Result<WatchResponse, Status>>, Status> {
+    let watch = WatchCreateRequest { start_revision: after.map_or(0, |header| header.revision) + 1, ..watch };
+    let request = wire::WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch)) };
+    let messages = caller.watch(stream::iter([Ok(encoded(&request))]).boxed()).await?;
+    let messages = messages.and_then(|message| ready(decoded::<WatchResponse>(message)));
+    let changes = messages.try_filter_map(|message| {
+        ready(match (message.created, message.canceled) {
+            // The node has no memory for the watch.
+            (true, true) => Err(TOO_MANY_REQUESTS.into()),
+            (true, false) => Ok(None),
+            (false, _) => Ok(Some(message)),
+        })
+    });
+    Ok(changes.boxed())
+}
+
+/// The elected candidate, now and after each change of it or its value.
+async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Result<Bytes, Status>>, Status> {
+    let all = candidates(&name);
+    let watch = WatchCreateRequest { key: all.key.clone(), range_end: all.range_end.clone(), ..Default::default() };
+    let RangeResponse { header, kvs, .. } = caller.ask(path::RANGE, all).await?;
+    let events = kvs.into_iter().map(|kv| wire::Event { kv: Some(kv), ..wire::Event::default() }).collect();
+    let present = stream::iter([Ok(WatchResponse { header, events, ..WatchResponse::default() })]);
+    let mut known = BTreeMap::new();
+    let mut told = None;
+    let memory = caller.memory.clone();
+    let elected = move |message: WatchResponse| {
+        for event in message.events {
+            match (event.r#type(), event.kv) {
+                (EventType::Put, Some(kv)) => known.insert(kv.key.clone(), kv),
+                (_, gone) => gone.and_then(|kv| known.remove(&kv.key)),
+            };
+        }
+        if let Err(refusal) = memory.reserve(Part::State, known.values().map(KeyValue::encoded_len).sum()) {
+            return ready(Err(translated(refusal.into())));
+        }
+        let now = known.values().min_by_key(|kv| kv.create_revision).cloned();
+        let kv = now.clone().filter(|_| now != told);
+        told = now;
+        let answer = kv.map(|kv| encoded(&LeaderResponse { header: message.header, kv: Some(kv) }));
+        ready(if message.canceled { Err(COMPACTED.into()) } else { Ok(answer) })
+    };
+    Ok(present.chain(changes(&caller, watch, header).await?).try_filter_map(elected).boxed())
+}

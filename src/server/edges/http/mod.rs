@@ -1,0 +1,185 @@
+//! The HTTP listener: `/livez`, `/readyz` and `/metrics` for monitoring. All other paths belong to the [console](crate::console).
+//!
+//! `/livez` says that the process serves; `/readyz` whether calls will be answered, and if not, why; `/metrics` uses Prometheus'
+//! text format. All of them are in plain text unless configured otherwise: they expose no data, and monitoring seldom has
+//! certificates.
+//!
+//! Health must not depend on anything that can hang with the node. Metrics do, since they wait for apply, so they are made on a
+//! thread of their own.
+
+mod metrics;
+
+use std::{future::pending, sync::Arc};
+
+use axum::{
+    Extension, Router,
+    extract::{Request, State},
+    http::{StatusCode, header::ORIGIN},
+    middleware::{Next, from_fn_with_state},
+    response::{IntoResponse as _, Response},
+    routing::get,
+};
+use meshstore_api::{error::Fault, limits, proto::status::at_http_address};
+use meshstore_node::{Node, Vitals};
+use meshstore_platform::{Environment, net::Connection};
+use tokio::sync::{Semaphore, watch};
+use tonic::body::Body;
+use tower::ServiceExt;
+
+use super::{Api, console::Console, listener};
+use crate::{backup::Backups, door::call_metrics::Calls};
+
+/// Most requests for metrics that are served at once.
+const LOOKS: usize = 4;
+
+/// Sources of metrics besides the node.
+#[derive(Clone)]
+pub struct Shown {
+    /// The calls of clients.
+    pub calls: Arc<Calls>,
+    /// The results of scheduled backups.
+    pub backups: Backups,
+}
+
+/// The phase of the node's life.
+#[derive(Clone)]
+enum Phase {
+    Starting,
+    Serving {
+        node: Node,
+        shown: Shown,
+        /// Permits for requests for metrics.
+        looks: Arc<Semaphore>,
+        console: Arc<Console>,
+    },
+    Stopping,
+}
+
+/// The HTTP listener of a node. It ends with its runtime.
+pub struct Http {
+    phase: watch::Sender<Phase>,
+}
+
+/// Tells whether the node of an HTTP listener is ready.
+pub(crate) struct Readiness(watch::Receiver<Phase>);
+
+impl Readiness {
+    /// Whether calls will be answered. Errors: why not.
+    pub(crate) fn check(&self) -> Result<Vitals, String> {
+        let phase = self.0.borrow().clone();
+        match phase {
+            Phase::Starting => Err("starting: recovering the log, or waiting for the other nodes".into()),
+            Phase::Stopping => Err("stopping".into()),
+            Phase::Serving { node, .. } => node.check_ready(),
+        }
+    }
+
+    /// The node, while it serves.
+    pub(crate) fn node(&self) -> Option<Node> {
+        match &*self.0.borrow() {
+            Phase::Serving { node, .. } => Some(node.clone()),
+            Phase::Starting | Phase::Stopping => None,
+        }
+    }
+}
+
+impl Http {
+    /// A listener that does not listen yet.
+    pub(crate) fn new() -> Self {
+        Self { phase: watch::Sender::new(Phase::Starting) }
+    }
+
+    /// What `/readyz` says, for others in this process.
+    pub(crate) fn readiness(&self) -> Readiness {
+        Readiness(self.phase.subscribe())
+    }
+
+    /// Listens on `address`. Until told otherwise, it answers that the node is starting.
+    ///
+    /// Errors: cannot listen on the address.
+    pub async fn start(environment: &Environment, address: &str) -> Result<Self, Fault> {
+        Self::new().listen(environment, address).await
+    }
+
+    pub(crate) async fn listen(self, environment: &Environment, address: &str) -> Result<Self, Fault> {
+        let listener = environment.net.listen(address).await;
+        let listener = listener.map_err(|error| Fault::new(format!("cannot listen for HTTP on {address}: {error}")))?;
+        let watch = self.phase.subscribe();
+        let router = Router::new()
+            .route("/livez", get(|| async { "ok\n" }))
+            .route("/readyz", get(ready))
+            .route("/metrics", get(show))
+            .route_layer(from_fn_with_state(watch.clone(), for_consoles))
+            .fallback(console)
+            .with_state(watch);
+        let api = ServiceExt::<Request<Body>>::map_response(router, |answer: Response| answer.map(Body::new));
+        // Runs until the end of the runtime.
+        tokio::spawn(listener::serve(listener, Api::new(api), limits::STRANGERS, pending::<()>()));
+        Ok(self)
+    }
+
+    /// Switches to the state of a node that serves calls.
+    pub(crate) fn serves(&self, node: &Node, shown: Shown, console: Arc<Console>) {
+        let looks = Arc::new(Semaphore::new(LOOKS));
+        self.phase.send_replace(Phase::Serving { node: node.clone(), shown, looks, console });
+    }
+
+    /// Switches to the state of a node that is stopping.
+    pub fn stops(&self) {
+        self.phase.send_replace(Phase::Stopping);
+    }
+}
+
+async fn ready(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, String) {
+    match Readiness(phase).check() {
+        Ok(vitals) => {
+            let warnings = vitals.warnings().map(|warning| format!("but {warning}\n")).collect::<String>();
+            (StatusCode::OK, format!("ready\n{warnings}"))
+        }
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+    }
+}
+
+async fn show(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, String) {
+    let phase = phase.borrow().clone();
+    let unavailable = |reason: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("# {reason}\n"));
+    let Phase::Serving { node, shown, looks, .. } = phase else { return unavailable("the node does not serve") };
+    // Metrics wait for the log entry that is being applied. If that hangs, the threads that answer `/livez` and `/readyz` must
+    // not hang, too, and the number of threads that do must be limited.
+    let Ok(look) = looks.try_acquire_owned() else { return unavailable("earlier requests have not finished") };
+    let of = node.clone();
+    let text = move || {
+        let _until_it_ends = look;
+        metrics::text(&of, &shown)
+    };
+    match node.run_blocking("metrics", text).await {
+        Ok(text) => (StatusCode::OK, text),
+        Err(error) => unavailable(&error.to_string()),
+    }
+}
+
+async fn console(
+    State(phase): State<watch::Receiver<Phase>>,
+    Extension(connection): Extension<Connection>,
+    request: Request,
+) -> Response {
+    let kind = request.headers().get("content-type");
+    if kind.is_some_and(|kind| kind == "application/grpc" || kind == "application/grpc+proto") {
+        return tonic::Status::from(at_http_address()).into_http();
+    }
+    let current = phase.borrow().clone();
+    match current {
+        Phase::Serving { console, .. } => console.answer(request, connection).await,
+        _ => ([("refresh", "2")], ready(State(phase)).await).into_response(),
+    }
+}
+
+/// Lets the consoles of other members read health and metrics.
+async fn for_consoles(State(phase): State<watch::Receiver<Phase>>, request: Request, next: Next) -> Response {
+    let origin = request.headers().get(ORIGIN).cloned();
+    let mut answer = next.run(request).await;
+    if let (Some(origin), Phase::Serving { console, .. }) = (origin, &*phase.borrow()) {
+        console.share(origin, answer.headers_mut());
+    }
+    answer
+}

@@ -1,0 +1,192 @@
+//! Serves HTTP/1.1 and HTTP/2 at the client address and at the HTTP address, and closes connections that only cost memory.
+//!
+//! These are: one that shows no sign of life; one whose caller does not read its answers; and, when there are too many on which
+//! nobody has authenticated, the oldest of those. Refusing the newest instead would let a flood lock everybody out.
+//!
+//! tonic's own server is not used, because its timer answers in gRPC whichever protocol the caller speaks.
+
+pub mod authority_header;
+mod joined_writes;
+
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use http::{Request, Response};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto::Builder,
+    service::TowerToHyperService,
+};
+use meshstore_api::limits;
+use meshstore_platform::net::{Connection, Io, Listener, next_connection};
+use tokio::{
+    sync::watch,
+    task::{AbortHandle, JoinSet},
+    time::{Instant, sleep},
+};
+use tonic::{body::Body, transport::server::Connected as _};
+use tower::{BoxError, Service};
+
+use self::joined_writes::JoinedWrites;
+use super::Api;
+use crate::door::load_limits::link::Link;
+
+/// An idle HTTP/2 connection is pinged after this time, and closed if the answer takes longer than [`PING_ANSWER`].
+const PING: Duration = Duration::from_secs(10);
+const PING_ANSWER: Duration = Duration::from_secs(5);
+/// Where there are no pings, a connection is closed if the head of a request has not arrived after the same time.
+const HEAD: Duration = PING.saturating_add(PING_ANSWER);
+/// How often a connection is checked.
+const CHECK: Duration = Duration::from_secs(5);
+/// The bytes by which HTTP/2 is recognised. Until they have come, none of the library's timers runs.
+const PREFACE_BYTES: u64 = 24;
+/// The buffers of an HTTP/1.1 connection, and so the longest head of a request.
+const HTTP_1_BUFFER_BYTES: usize = 64 << 10;
+
+/// A connection on which nobody had authenticated when it was last looked at.
+struct Stranger {
+    link: Link,
+    task: AbortHandle,
+}
+
+/// Serves `api` until `stop` resolves, and then until the open calls have ended. It keeps at most `most_strangers` connections on
+/// which nobody has authenticated.
+pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, most_strangers: usize, stop: impl Future) {
+    let protocols = Arc::new(protocols());
+    let draining = watch::Sender::new(false);
+    let mut connections = JoinSet::new();
+    let mut strangers = VecDeque::new();
+    let mut stop = pin!(stop);
+    loop {
+        let io = tokio::select! {
+            biased;
+            _ = &mut stop => break,
+            Some(_) = connections.join_next() => continue,
+            io = next_connection(&mut *listener) => authority_header::understood(io),
+        };
+        let connection = io.connect_info();
+        let link = Link::new(&connection);
+        let entry = Entry { api: api.clone(), connection, link: link.clone() };
+        let task = connections.spawn(serve_connection(io, entry, Arc::clone(&protocols), draining.subscribe()));
+        strangers.push_back(Stranger { link, task });
+        close_oldest(&mut strangers, most_strangers);
+    }
+    drop(listener);
+    draining.send_replace(true);
+    while connections.join_next().await.is_some() {}
+}
+
+fn close_oldest(strangers: &mut VecDeque<Stranger>, most: usize) {
+    if strangers.len() > limits::STRANGERS.min(most) {
+        strangers.retain(|Stranger { link, task }| !link.is_authenticated() && !task.is_finished());
+    }
+    if strangers.len() > most
+        && let Some(oldest) = strangers.pop_front()
+    {
+        tracing::debug!(most, "closing the oldest connection on which nobody has authenticated");
+        oldest.task.abort();
+    }
+}
+
+fn protocols() -> Builder<TokioExecutor> {
+    let mut protocols = Builder::new(TokioExecutor::new());
+    protocols.http1().timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HTTP_1_BUFFER_BYTES);
+    protocols
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING)
+        .keep_alive_timeout(PING_ANSWER)
+        .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
+        // The rest of a refused request counts as such an error, and refusals must not cost a busy client its connection.
+        .max_local_error_reset_streams(None);
+    protocols
+}
+
+async fn serve_connection(
+    io: Io,
+    entry: Entry,
+    protocols: Arc<Builder<TokioExecutor>>,
+    mut draining: watch::Receiver<bool>,
+) {
+    let remote = io.remote_address();
+    let mut useless = pin!(until_useless(entry.connection.clone(), io.bytes_read()));
+    let io = TokioIo::new(JoinedWrites::new(io));
+    let mut serving = pin!(protocols.serve_connection(io, TowerToHyperService::new(entry)));
+    loop {
+        tokio::select! {
+            biased;
+            served = &mut serving => {
+                if let Err(error) = served {
+                    tracing::debug!(?remote, %error, "a connection failed");
+                }
+                return;
+            }
+            why = &mut useless => {
+                match why {
+                    Useless::Silent => tracing::debug!(?remote, "closing a connection on which nothing arrives"),
+                    Useless::Unread => tracing::warn!(?remote, "closing a connection: the client does not read its answers"),
+                }
+                return;
+            }
+            Ok(()) = draining.changed() => serving.as_mut().graceful_shutdown(),
+        }
+    }
+}
+
+enum Useless {
+    Silent,
+    Unread,
+}
+
+async fn until_useless(connection: Connection, bytes_read: Arc<AtomicU64>) -> Useless {
+    let opened = Instant::now();
+    loop {
+        sleep(CHECK).await;
+        if bytes_read.load(Relaxed) < PREFACE_BYTES && opened.elapsed() >= HEAD {
+            return Useless::Silent;
+        }
+        if connection.unread.is_stuck() {
+            return Useless::Unread;
+        }
+    }
+}
+
+/// Tells each request of a connection what is known about that.
+#[derive(Clone)]
+struct Entry {
+    api: Api,
+    connection: Connection,
+    link: Link,
+}
+
+impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>> for Entry {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.api.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        request.extensions_mut().insert(self.connection.clone());
+        request.extensions_mut().insert(self.link.clone());
+        let answer = self.api.call(request.map(Body::new));
+        if self.link.is_authenticated() {
+            return answer;
+        }
+        let link = self.link.clone();
+        answer.map_ok(|answer| link.limit(answer)).boxed()
+    }
+}

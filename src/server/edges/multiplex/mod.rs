@@ -1,0 +1,436 @@
+//! Many calls over one stream: the service `Calls`.
+//!
+//! An HTTP/2 stream for each small call is most of what the call costs client and server. So small calls share one, and save its
+//! tasks, frames and headers ([`super::direct`] saves more for some). Each call still goes through the same layers and handlers
+//! as a separate one. A message type for each operation would have been an alternative, but then every new call would have to be
+//! added twice.
+//!
+//! The calls of a stream are processed concurrently in the task of the stream, and all answers that are ready are sent in one
+//! message. If nobody reads the answers, no calls are processed and no more are accepted.
+//!
+//! The caller is authenticated when the stream is opened, and again after a second or new tokens. A node that stops says so in the stream and
+//! finishes the calls that still arrive until the client ends it. The client makes its next calls on another connection.
+
+pub mod direct;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    future::Future,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+    vec,
+};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::{
+    Stream, StreamExt,
+    future::{BoxFuture, Either, FutureExt, select},
+    stream::FuturesUnordered,
+};
+use http::{Extensions, HeaderName, HeaderValue, Method, Uri, Version, header};
+use http_body::Body as _;
+use meshstore_api::{
+    Error, limits,
+    model::Principal,
+    proto::v1::{
+        self, CallStatus, MultiplexRequest, MultiplexResponse, MultiplexedAnswer, MultiplexedCall,
+        calls_server::{self, Calls as _, CallsServer},
+    },
+};
+use meshstore_platform::net::Connection;
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
+use tonic::{Code, Request, Response, Status, Streaming, body::Body, service::Routes};
+use tower::{Service, util::BoxCloneSyncService};
+
+use crate::{
+    door::authenticate::Credentials,
+    protocol::{Answered, Asked, FRAME_BYTES, frame_head, methods::MULTIPLEX_PATH},
+    services::handlers,
+};
+
+/// Answers are sent when they have this many bytes together, or when no more are ready.
+const ANSWERS_BYTES: usize = 64 << 10;
+/// Most bytes of a call's method and headers, counted as HTTP/2 counts them for a separate call.
+const HEAD_BYTES: usize = 16 << 10;
+/// What HTTP/2 counts for each header beside its name and value.
+const HEADER_BYTES: usize = 32;
+/// How long an authentication is valid.
+const KNOWN_FOR: Duration = Duration::from_secs(1);
+
+/// Handles a call with all layers that a separate call passes.
+pub type Handlers = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
+
+/// The service.
+pub struct Multiplex {
+    handlers: Handlers,
+    /// True once the node stops.
+    drain: watch::Receiver<bool>,
+}
+
+impl Multiplex {
+    /// Creates the service. Calls go to these handlers until the node stops.
+    pub fn new(handlers: Handlers, drain: watch::Receiver<bool>) -> Self {
+        Self { handlers, drain }
+    }
+}
+
+#[tonic::async_trait]
+impl calls_server::Calls for Multiplex {
+    type MultiplexStream = Exchange;
+
+    async fn multiplex(&self, request: Request<Streaming<MultiplexRequest>>) -> Result<Response<Exchange>, Status> {
+        let (_, extensions, calls) = request.into_parts();
+        let mut drain = self.drain.clone();
+        let stopping = async move {
+            // A dropped sender means that the node has ended, too.
+            let _ = drain.wait_for(|drain| *drain).await;
+        };
+        Ok(Response::new(Exchange {
+            caller: Caller::of(&extensions),
+            handlers: self.handlers.clone(),
+            calls: Some(calls),
+            queued: Vec::new().into_iter(),
+            last: 0,
+            under_way: FuturesUnordered::new(),
+            given_up: BTreeMap::new(),
+            stopping: Some(stopping.boxed()),
+            failed: None,
+        }))
+    }
+}
+
+/// The caller, as authenticated by the layers before this service.
+struct Caller {
+    principal: Option<Principal>,
+    connection: Option<Connection>,
+    credentials: Option<Credentials>,
+    since: Instant,
+}
+
+impl Caller {
+    fn of(extensions: &Extensions) -> Self {
+        Self {
+            principal: extensions.get().cloned(),
+            connection: extensions.get().cloned(),
+            credentials: extensions.get().cloned(),
+            since: Instant::now(),
+        }
+    }
+
+    /// Authenticates the caller again if the answer may have changed. Errors: `Unauthenticated`.
+    fn check(&mut self) -> Result<(), Error> {
+        if let Some(credentials) = &mut self.credentials
+            && (credentials.take_news() || self.since.elapsed() >= KNOWN_FOR)
+        {
+            self.principal = Some(credentials.authenticate()?);
+            self.since = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Makes the HTTP request that gRPC would have received. Errors: `InvalidArgument`.
+    fn request(&self, call: MultiplexedCall) -> Result<http::Request<Body>, Error> {
+        let MultiplexedCall { method, request, headers, .. } = call;
+        if method == MULTIPLEX_PATH {
+            return Err(Error::invalid("method", method, "must not be a stream itself"));
+        }
+        let header_bytes = headers.iter().map(|header| header.name.len() + header.value.len() + HEADER_BYTES);
+        if method.len() + header_bytes.sum::<usize>() > HEAD_BYTES {
+            return Err(Error::invalid("headers", "", format!("must have at most {} KiB", HEAD_BYTES >> 10)));
+        }
+        // Request and values are copied. As parts of the stream's message they would keep all of it in memory, uncounted.
+        let request = Bytes::copy_from_slice(&request);
+        let path = |_| Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState");
+        let mut made = http::Request::new(Body::new(Framed::new(request.clone())));
+        made.extensions_mut().insert(Asked(request));
+        *made.uri_mut() = Uri::try_from(method).map_err(path)?;
+        *made.method_mut() = Method::POST;
+        *made.version_mut() = Version::HTTP_2;
+        self.describe(made.extensions_mut());
+        let into = made.headers_mut();
+        into.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        into.insert(header::TE, HeaderValue::from_static("trailers"));
+        for v1::CallHeader { name, value } in headers {
+            let invalid = || Error::invalid("headers", &name, "must be valid gRPC metadata");
+            let known = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
+            let value = match name.ends_with("-bin") {
+                true => tonic::metadata::BinaryMetadataValue::from_bytes(&value).as_encoded_bytes().to_vec().into(),
+                false => Bytes::copy_from_slice(&value),
+            };
+            into.append(known, HeaderValue::from_maybe_shared(value).map_err(|_| invalid())?);
+        }
+        // The caller is authenticated for the whole stream.
+        into.remove(header::AUTHORIZATION);
+        Ok(made)
+    }
+
+    fn describe(&self, extensions: &mut Extensions) {
+        if let Some(principal) = &self.principal {
+            extensions.insert(principal.clone());
+        }
+        if let Some(connection) = &self.connection {
+            extensions.insert(connection.clone());
+        }
+    }
+}
+
+/// One stream: reads calls and makes answers when polled.
+pub struct Exchange {
+    caller: Caller,
+    handlers: Handlers,
+    /// The incoming messages; `None` once they have ended.
+    calls: Option<Streaming<MultiplexRequest>>,
+    /// Calls of the last message that wait for room.
+    queued: vec::IntoIter<MultiplexedCall>,
+    /// The number of the last call.
+    last: u64,
+    under_way: FuturesUnordered<BoxFuture<'static, MultiplexedAnswer>>,
+    /// By the number of each call under way: dropping the sender cancels the call.
+    given_up: BTreeMap<u64, oneshot::Sender<Infallible>>,
+    /// Completes when the node stops; `None` once the client was told that the stream closes.
+    stopping: Option<BoxFuture<'static, ()>>,
+    /// The status with which the stream ends once all calls are answered.
+    failed: Option<Status>,
+}
+
+impl Exchange {
+    /// Accepts calls while there are some and there is room.
+    fn take(&mut self, cx: &mut Context<'_>) {
+        while self.under_way.len() < limits::MULTIPLEXED_CALLS {
+            let taken = match (self.queued.next(), &mut self.calls) {
+                (Some(call), _) => self.begin(call),
+                (None, None) => return,
+                (None, Some(calls)) => match calls.poll_next_unpin(cx) {
+                    Poll::Ready(Some(Ok(request))) => self.open(request),
+                    Poll::Ready(Some(Err(status))) => Err(status),
+                    Poll::Ready(None) => {
+                        self.calls = None;
+                        Ok(())
+                    }
+                    Poll::Pending => return,
+                },
+            };
+            if let Err(status) = taken {
+                (self.calls, self.queued) = (None, Vec::new().into_iter());
+                self.failed = Some(status);
+            }
+        }
+    }
+
+    fn open(&mut self, request: MultiplexRequest) -> Result<(), Status> {
+        for number in request.given_up {
+            self.given_up.remove(&number);
+        }
+        // All numbers are checked first, so that an invalid message has no effect.
+        for MultiplexedCall { number, .. } in &request.calls {
+            if *number <= self.last {
+                let rule = format!("must be greater than that of the previous call ({})", self.last);
+                return Err(Error::invalid("number", number.to_string(), rule).into());
+            }
+            self.last = *number;
+        }
+        self.queued = request.calls.into_iter();
+        Ok(())
+    }
+
+    fn begin(&mut self, call: MultiplexedCall) -> Result<(), Status> {
+        self.caller.check()?;
+        let number = call.number;
+        let (handle, given_up) = oneshot::channel();
+        self.given_up.insert(number, handle);
+        match self.caller.request(call) {
+            Ok(request) => {
+                let answer = self.handlers.call(request);
+                self.under_way.push(answered(number, answer, given_up).boxed());
+            }
+            Err(error) => {
+                let status = Some(told(&error.into()));
+                let answer = MultiplexedAnswer { number, response: Bytes::new(), status };
+                self.under_way.push(std::future::ready(answer).boxed());
+            }
+        }
+        Ok(())
+    }
+
+    fn answers(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
+        let mut answers = Vec::new();
+        let mut bytes = 0;
+        while bytes < ANSWERS_BYTES
+            && let Poll::Ready(Some(answer)) = self.under_way.poll_next_unpin(cx)
+        {
+            bytes += answer.response.len();
+            // Calls that were given up are not answered.
+            if self.given_up.remove(&answer.number).is_some() {
+                answers.push(answer);
+            }
+        }
+        answers
+    }
+}
+
+impl Stream for Exchange {
+    type Item = Result<MultiplexResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        loop {
+            this.take(cx);
+            let before = this.under_way.len();
+            let answers = this.answers(cx);
+            // A failure is told only after the last answer. Until then the client must not send further calls here.
+            let fails_later = this.failed.is_some() && !this.under_way.is_empty();
+            let closing =
+                this.stopping.as_mut().is_some_and(|stopping| fails_later || stopping.poll_unpin(cx).is_ready());
+            if closing {
+                this.stopping = None;
+            }
+            if closing || !answers.is_empty() {
+                return Poll::Ready(Some(Ok(MultiplexResponse { answers, closing })));
+            }
+            if this.calls.is_none() && this.under_way.is_empty() {
+                return Poll::Ready(this.failed.take().map(Err));
+            }
+            // Calls that were given up have made room, and no other event would wake this task to use it.
+            if this.under_way.len() == before {
+                return Poll::Pending;
+            }
+        }
+    }
+}
+
+/// Waits for the answer of a call, or until it is given up.
+async fn answered(
+    number: u64,
+    answer: impl Future<Output = Result<http::Response<Body>, Infallible>> + Send,
+    given_up: oneshot::Receiver<Infallible>,
+) -> MultiplexedAnswer {
+    let read = pin!(async {
+        match answer.await {
+            Ok(answer) => read(answer).await,
+            Err(never) => match never {},
+        }
+    });
+    let read = match select(read, given_up).await {
+        Either::Left((read, _)) => read,
+        Either::Right(_) => Err(Status::cancelled("the caller cancelled it")),
+    };
+    match read {
+        Ok(response) => MultiplexedAnswer { number, response, status: None },
+        Err(status) => MultiplexedAnswer { number, response: Bytes::new(), status: Some(told(&status)) },
+    }
+}
+
+fn told(status: &Status) -> CallStatus {
+    CallStatus {
+        code: status.code().into(),
+        message: status.message().to_owned(),
+        details: Bytes::copy_from_slice(status.details()),
+    }
+}
+
+/// Reads the single message of an answer. Errors: its status.
+pub(crate) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> {
+    let (mut head, mut body) = answer.into_parts();
+    if let Some(Answered(message)) = head.extensions.remove() {
+        return Ok(message);
+    }
+    // An error without a body has its status in the headers.
+    if let Some(status) = Status::from_header_map(&head.headers) {
+        return Err(status);
+    }
+    let mut message = Bytes::new();
+    let mut status = None;
+    while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+        match frame?.into_data() {
+            Ok(data) if message.is_empty() => message = data,
+            Ok(data) => {
+                // The buffer has only one owner, so this does not copy it.
+                let mut whole = BytesMut::from(message);
+                whole.put(data);
+                message = whole.freeze();
+            }
+            Err(frame) => status = frame.trailers_ref().and_then(Status::from_header_map),
+        }
+        if has_more(&message) {
+            return Err(Status::invalid_argument("the answer of this method is a stream: call it by itself"));
+        }
+    }
+    match status {
+        Some(status) if status.code() != Code::Ok => Err(status),
+        Some(_) if message.len() >= FRAME_BYTES => {
+            message.advance(FRAME_BYTES);
+            Ok(message)
+        }
+        _ => Err(Status::internal("the answer was cut off")),
+    }
+}
+
+/// Whether the answer has more than one message.
+fn has_more(answer: &[u8]) -> bool {
+    let length = answer.get(1..).and_then(<[u8]>::first_chunk).map(|length| u32::from_be_bytes(*length));
+    length.is_some_and(|length| answer.len() - FRAME_BYTES > usize::try_from(length).unwrap_or(usize::MAX))
+}
+
+/// The body of a unary call: the header of the message, then the message.
+pub(crate) struct Framed {
+    headed: bool,
+    message: Bytes,
+}
+
+impl Framed {
+    pub(crate) fn new(message: Bytes) -> Self {
+        Self { headed: false, message }
+    }
+
+    fn head(&self) -> Bytes {
+        // The message is part of a larger one, whose size is limited.
+        Bytes::copy_from_slice(&frame_head(u32::try_from(self.message.len()).unwrap_or(u32::MAX)))
+    }
+}
+
+impl http_body::Body for Framed {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<http_body::Frame<Bytes>, Status>>> {
+        let next = if self.headed { std::mem::take(&mut self.message) } else { self.head() };
+        self.headed = true;
+        Poll::Ready((!next.is_empty()).then(|| Ok(http_body::Frame::data(next))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.headed && self.message.is_empty()
+    }
+
+    fn size_hint(&self) -> http_body::SizeHint {
+        let head = if self.headed { 0 } else { FRAME_BYTES };
+        http_body::SizeHint::with_exact((head + self.message.len()) as u64)
+    }
+}
+
+/// Adds the stream of multiplexed calls, which go to `handlers`.
+pub(crate) fn with_multiplexed(routes: Routes, handlers: Handlers, drain: watch::Receiver<bool>) -> Routes {
+    let mut stream = handlers::Handlers::default();
+    stream.exchange(MULTIPLEX_PATH, &Arc::new(Multiplex::new(handlers, drain)), |calls, request| async move {
+        Ok(calls.multiplex(request).await?.map(|answers| answers.boxed()))
+    });
+    Routes::from(routes.into_axum_router().route_service(MULTIPLEX_PATH, stream))
+}
+
+/// The same stream as a service for a server of tonic.
+pub fn multiplexed(handlers: Handlers, drain: watch::Receiver<bool>) -> CallsServer<Multiplex> {
+    CallsServer::new(Multiplex::new(handlers, drain))
+        .max_decoding_message_size(limits::CLIENT_DECODE_BYTES)
+        .max_encoding_message_size(limits::PEER_DECODE_BYTES)
+}

@@ -1,0 +1,279 @@
+//! Translates the [Connect protocol](https://connectrpc.com/docs/protocol) to gRPC and back.
+//!
+//! A unary call is a POST whose body is the message, as JSON or protobuf. Its answer is the same, or an error in JSON. A stream
+//! carries its messages in [frames](super::frames), and ends with one that holds the error, if there is one. Requests may be
+//! compressed with gzip, which some clients do by default; answers are not.
+
+use std::{io::Read as _, time::Duration};
+
+use bytes::{Bytes, BytesMut};
+use flate2::bufread::MultiGzDecoder;
+use futures_util::{StreamExt as _, stream};
+use http::{
+    HeaderMap, HeaderValue, Request, Response, StatusCode, Version,
+    header::{CONTENT_LENGTH, CONTENT_TYPE, TE},
+};
+use http_body::Body as _;
+use http_body_util::{Full, StreamBody};
+use meshstore_api::{
+    Error, limits,
+    proto::json::{self, reflect::MethodDescriptor},
+};
+use serde_json::json;
+use tonic::{Code, Status, body::Body};
+
+use super::{
+    GRPC, content_type,
+    errors::{described, refusal},
+    of_the_call,
+};
+use crate::{
+    door::load_limits::{
+        Memory, Part,
+        estimate::{JsonParts, to_json_bytes},
+        frames::{Frame, Frames, missing_bytes},
+    },
+    execution::apart,
+    protocol::timeout::{self, Timeout},
+};
+
+/// Most values in the JSON of a message.
+const JSON_VALUES: usize = 200_000;
+const TIMEOUT: &str = "connect-timeout-ms";
+/// The flag of a compressed message, and that of the frame that ends an answer.
+const COMPRESSED: u8 = 1;
+const END: u8 = 2;
+
+/// How messages are written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Codec {
+    Json,
+    Protobuf,
+}
+
+/// The content types of unary calls, and of streams.
+const UNARY: [(&str, Codec); 2] = [("application/json", Codec::Json), ("application/proto", Codec::Protobuf)];
+const STREAM: [(&str, Codec); 2] =
+    [("application/connect+json", Codec::Json), ("application/connect+proto", Codec::Protobuf)];
+
+/// A call by the Connect protocol.
+#[derive(Clone)]
+pub(super) struct Connect {
+    method: MethodDescriptor,
+    content_type: &'static str,
+    codec: Codec,
+}
+
+impl Connect {
+    /// Finds out what a request calls, and how. Errors: the answer for an unknown call or content type.
+    pub(super) fn of(request: &Request<Body>) -> Result<Self, Box<Response<Body>>> {
+        let path = request.uri().path();
+        let is_served = |method: &MethodDescriptor| !(method.is_client_streaming() && method.is_server_streaming());
+        let Some(method) = json::method(path).filter(is_served) else {
+            let unknown = format!("unknown method {path}; a path is like /meshstore.v1.Storage/Get");
+            return Err(refusal(Some(StatusCode::NOT_FOUND), &Status::unimplemented(unknown)).into());
+        };
+        let given = content_type(request.headers());
+        let known = if streams(&method) { STREAM } else { UNARY };
+        let Some((content_type, codec)) = known.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(given)) else {
+            let [(json, _), (protobuf, _)] = known;
+            let wrong = Error::invalid("Content-Type", given, format!("must be {json} or {protobuf} for this call"));
+            return Err(refusal(Some(StatusCode::UNSUPPORTED_MEDIA_TYPE), &wrong.into()).into());
+        };
+        Ok(Self { method, content_type, codec })
+    }
+
+    /// The same call as a gRPC request. Without `with_body` its messages are left out, unread.
+    ///
+    /// Errors: `InvalidArgument`; `Unimplemented` for an unknown compression; `DeadlineExceeded`; those of the `memory`.
+    pub(super) async fn request(
+        &self,
+        request: Request<Body>,
+        with_body: bool,
+        memory: &Memory,
+    ) -> Result<Request<Body>, Status> {
+        let (mut parts, body) = request.into_parts();
+        let is_gzip = self.is_gzip(&parts.headers)?;
+        let time = parts.headers.get(TIMEOUT).map(time_allowed).transpose()?;
+        (parts.version, parts.headers) = (Version::HTTP_2, of_the_call(&parts.headers, &[]));
+        parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
+        parts.headers.insert(TE, HeaderValue::from_static("trailers"));
+        if let Some(time) = time {
+            timeout::put(&mut parts.headers, time);
+        }
+        let body = match (with_body, streams(&self.method)) {
+            (false, _) => Body::empty(),
+            (true, false) => {
+                let timeout = Timeout::start(&parts.headers);
+                let frame = self.request_frame(timeout.receive(whole(body, memory)).await?, is_gzip, memory)?;
+                timeout.put_rest(&mut parts.headers);
+                Body::new(Full::new(frame))
+            }
+            (true, true) => self.clone().request_stream(body, is_gzip, memory.clone()),
+        };
+        Ok(Request::from_parts(parts, body))
+    }
+
+    fn is_gzip(&self, headers: &HeaderMap) -> Result<bool, Status> {
+        let name = if streams(&self.method) { "connect-content-encoding" } else { "content-encoding" };
+        match headers.get(name) {
+            Some(given) if given == "gzip" => Ok(true),
+            Some(given) if given != "identity" => {
+                Err(Status::unimplemented(format!("{name} {given:?} is not supported; use gzip or identity")))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// The gRPC frame for a message of the request.
+    fn request_frame(&self, mut message: Bytes, is_gzip: bool, memory: &Memory) -> Result<Bytes, Status> {
+        if is_gzip && !message.is_empty() {
+            memory.reserve(Part::Request, message.len() + 2 * limits::HTTP_MESSAGE_BYTES)?;
+            message = unpacked(&message)?;
+        }
+        if self.codec == Codec::Json {
+            let parts = JsonParts::of(&message);
+            if parts.values > JSON_VALUES {
+                let rule = format!("must have at most {JSON_VALUES} JSON values; use protobuf");
+                return Err(Error::invalid("request", "", rule).into());
+            }
+            // As text, parsed and encoded.
+            memory.reserve(Part::Request, 3 * message.len() + parts.bytes())?;
+            message = by_size(message.len(), || json::to_protobuf(self.method.input(), &message))?;
+        }
+        memory.count(Part::Request, message.len());
+        Ok(Frame::of(message).encoded())
+    }
+
+    fn request_stream(self, body: Body, is_gzip: bool, memory: Memory) -> Body {
+        let frames = Frames::of_request(body, check_length, memory.clone());
+        let frames = stream::try_unfold(frames, |mut frames| async move {
+            Ok::<_, Status>(frames.next().await?.map(|frame| (frame, frames)))
+        });
+        let convert = move |Frame { flags, message }| {
+            if flags != 0 && !(flags == COMPRESSED && is_gzip) {
+                let rule = "must be 0, or 1 with the header connect-content-encoding";
+                return Err(Error::invalid("flags of a message", flags.to_string(), rule).into());
+            }
+            self.request_frame(message, flags == COMPRESSED, &memory).map(http_body::Frame::data)
+        };
+        Body::new(StreamBody::new(frames.map(move |frame| convert(frame?))))
+    }
+
+    /// Translates a gRPC answer.
+    pub(super) async fn answer(self, answer: Response<Body>, memory: Memory) -> Response<Body> {
+        let refused = Status::from_header_map(answer.headers()).filter(|status| status.code() != Code::Ok);
+        let frames = refused.map_or_else(|| Ok(Frames::of_answer(answer.into_body())), Err);
+        let kind = HeaderValue::from_static(self.content_type);
+        let mut answer = match streams(&self.method) {
+            true => Response::new(self.answer_stream(frames, memory)),
+            false => match self.only_message(frames, &memory).await {
+                Ok(message) => Response::new(Body::new(Full::new(message))),
+                Err(status) => refusal(None, &status),
+            },
+        };
+        answer.headers_mut().entry(CONTENT_TYPE).or_insert(kind);
+        if let Some(length) = answer.body().size_hint().exact() {
+            answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+        }
+        answer
+    }
+
+    /// The next message of the answer, as the caller wants it.
+    async fn next_message(&self, frames: &mut Frames, memory: &Memory) -> Result<Option<Bytes>, Status> {
+        let Some(Frame { mut message, .. }) = frames.next().await? else { return Ok(None) };
+        if self.codec == Codec::Json {
+            // Not refused, since a write that it answers was made. While it is counted, the caller's next answers wait.
+            memory.count(Part::Answer, to_json_bytes(&self.method.output(), &message));
+            message = by_size(message.len(), || json::from_protobuf(self.method.output(), message))?.into();
+        }
+        memory.count(Part::Answer, message.len());
+        Ok(Some(message))
+    }
+
+    async fn only_message(&self, frames: Result<Frames, Status>, memory: &Memory) -> Result<Bytes, Status> {
+        let mut frames = frames?;
+        let message = self.next_message(&mut frames, memory).await?;
+        // The status follows the message.
+        match (message, frames.next().await?) {
+            (Some(message), None) => Ok(message),
+            _ => Err(Error::Unexpected("a unary call was not answered with one message".into()).into()),
+        }
+    }
+
+    fn answer_stream(self, frames: Result<Frames, Status>, memory: Memory) -> Body {
+        let next = |open: Option<AnswerStream>| async move {
+            let mut open = open?;
+            let next = match &mut open.frames {
+                Ok(frames) => open.call.next_message(frames, &open.memory).await,
+                Err(status) => Err(status.clone()),
+            };
+            let end = |said: serde_json::Value| Frame { flags: END, message: said.to_string().into() };
+            let (frame, open) = match next {
+                Ok(Some(message)) => (Frame::of(message), Some(open)),
+                Ok(None) => (end(json!({})), None),
+                Err(status) => (end(json!({ "error": described(&status) })), None),
+            };
+            Some((Ok::<_, Status>(http_body::Frame::data(frame.encoded())), open))
+        };
+        Body::new(StreamBody::new(stream::unfold(Some(AnswerStream { call: self, frames, memory }), next)))
+    }
+}
+
+/// A stream of answers that has not ended.
+struct AnswerStream {
+    call: Connect,
+    frames: Result<Frames, Status>,
+    memory: Memory,
+}
+
+fn streams(method: &MethodDescriptor) -> bool {
+    method.is_client_streaming() || method.is_server_streaming()
+}
+
+/// Reads the body of a unary call. One that is announced as too large is refused unread.
+async fn whole(mut body: Body, memory: &Memory) -> Result<Bytes, Status> {
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    check_length(announced)?;
+    memory.reserve(Part::Request, announced)?;
+    let mut read = BytesMut::with_capacity(announced);
+    while let Some(bytes) = missing_bytes(&mut body).await? {
+        let length = read.len() + bytes.len();
+        if length > announced {
+            check_length(length)?;
+            // The buffer doubles when it grows.
+            memory.reserve(Part::Request, 2 * length)?;
+        }
+        read.extend_from_slice(&bytes);
+    }
+    Ok(read.freeze())
+}
+
+/// Checks the length of a message, as it is sent and after decompression. Errors: `InvalidArgument`.
+fn check_length(bytes: usize) -> Result<(), Status> {
+    if bytes <= limits::HTTP_MESSAGE_BYTES {
+        return Ok(());
+    }
+    Err(Error::invalid("request", "", format!("must be at most {} MiB long", limits::HTTP_MESSAGE_BYTES >> 20)).into())
+}
+
+/// Converts a message of so many bytes. A large one does not hold up the other calls of this thread.
+fn by_size<T>(bytes: usize, convert: impl FnOnce() -> T) -> T {
+    if bytes > limits::PIECE_BYTES { apart(convert) } else { convert() }
+}
+
+/// Decompresses all members of a gzip file, but no more than a message may have.
+fn unpacked(message: &[u8]) -> Result<Bytes, Status> {
+    let mut unpacked = Vec::new();
+    let read = MultiGzDecoder::new(message).take(limits::HTTP_MESSAGE_BYTES as u64 + 1).read_to_end(&mut unpacked);
+    let length = read.map_err(|error| Error::invalid("request", "", format!("must be gzip, as it says: {error}")))?;
+    check_length(length).map(|()| unpacked.into())
+}
+
+/// The time in Connect's timeout header.
+fn time_allowed(given: &HeaderValue) -> Result<Duration, Error> {
+    let text = given.to_str().unwrap_or_default();
+    text.parse()
+        .map(Duration::from_millis)
+        .map_err(|_| Error::invalid(TIMEOUT, text, "must be a number of milliseconds"))
+}

@@ -1,0 +1,422 @@
+//! The audit trail: gathers what this node has to record about calls, and gets it into the log.
+//!
+//! Each audited call carries a [`Slip`]. If the call changes something, its entry is written by the same transaction
+//! (`super::change`). Everything else (reads, calls without effect, refusals) is gathered here by the node that answered the
+//! call, and proposed to the leader in groups. Auditing a read this way costs a hundredth of a write. A group has a number, and
+//! its transaction does nothing if a group with that number was applied already. So it can be proposed again until an answer
+//! arrives.
+//!
+//! **Reads do not wait for the trail**, unless `reads = "sync"` demands it. Otherwise a follower without a leader would have to
+//! stop answering stale reads. Entries wait in a bounded queue; if it is full, the others are only counted, and the trail shows
+//! their number. A node that is killed loses what it has gathered, about a second of reads.
+//!
+//! **Refusals** cost the caller nothing, so anybody could flood the trail with them. A few of each caller are recorded one by
+//! one, the others as a number.
+
+use std::{
+    collections::BTreeMap,
+    fmt, mem,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        ReadMode,
+        audit::{Entry, Outcome, Reads, Rules},
+        features,
+    },
+};
+use meshstore_domain::audit;
+use meshstore_node::Node;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, timeout, timeout_at},
+};
+
+/// For how long operations are gathered, and how many make a group that is proposed at once.
+const GATHER: Duration = Duration::from_secs(1);
+const GROUP: usize = 1_000;
+/// Length of the queue.
+const WAITING: usize = 50_000;
+/// How many refusals of one caller are recorded one by one, in each window of time.
+const REFUSALS: u32 = 10;
+const WINDOW: Duration = Duration::from_secs(10);
+/// For how many callers refusals are counted separately.
+const CALLERS: usize = 1_000;
+/// Timeout of one attempt to propose a group, and the pause after a failed one.
+const ATTEMPT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(200);
+/// For how long a stopping node tries to write what it has gathered.
+const FAREWELL: Duration = Duration::from_secs(2);
+/// How often the leader tries to have all members agree on the feature level of the trail.
+const AGREE: Duration = Duration::from_secs(10);
+/// The operation name of entries that stand for several operations.
+const LEFT_OUT: &str = "left-out";
+
+/// The audit entry of a call under way. Clones share the same state.
+#[derive(Clone)]
+pub struct Slip(Arc<Said>);
+
+struct Said {
+    entry: Entry,
+    written: AtomicBool,
+    /// Where the entry is gathered if no change writes it.
+    trail: Trail,
+}
+
+impl fmt::Debug for Slip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Slip").field(&self.0.entry).finish()
+    }
+}
+
+impl Slip {
+    /// The entry, as far as it is known before the call ends.
+    pub(crate) fn entry(&self) -> &Entry {
+        &self.0.entry
+    }
+
+    /// Marks the entry as written to the trail.
+    pub(crate) fn written(&self) {
+        self.0.written.store(true, Relaxed);
+    }
+
+    /// Gathers the entry as failed, because the transaction that was to write it was given up.
+    pub(crate) fn undone(&self) {
+        let Said { entry, trail, .. } = self.0.as_ref();
+        trail.gather(Entry { outcome: Outcome::Failed, allowed_by: String::new(), ..entry.clone() });
+    }
+}
+
+/// The result of a call, for its audit entry.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Ended {
+    /// Whether it succeeded, and if not, why.
+    pub outcome: Outcome,
+    /// How many items it returned.
+    pub count: u64,
+    /// The revision that it read; 0: none.
+    pub revision: u64,
+}
+
+/// The entries that a node has yet to write. Clones share the same queue.
+#[derive(Clone)]
+pub struct Trail(Arc<Shared>);
+
+struct Shared {
+    rules: Rules,
+    gathered: Mutex<Gathered>,
+    /// Signals that something was gathered, and that there is enough for a group.
+    some: Notify,
+    enough: Notify,
+    /// How many entries have been written since the start.
+    done: watch::Sender<u64>,
+    /// When the members were last asked whether they know the feature level of the trail.
+    asked: Mutex<Option<Instant>>,
+    /// The numbering of this node's groups: a revision read after the start, and the next number. Also locked while groups are
+    /// proposed.
+    scribe: tokio::sync::Mutex<Option<(u64, u64)>>,
+}
+
+#[derive(Default)]
+struct Gathered {
+    entries: Vec<Entry>,
+    /// How many entries were gathered since the start, including those that have left the queue.
+    count: u64,
+    /// Operations that found the queue full.
+    lost: u64,
+    /// Recent refusals, by service and principal.
+    refusals: BTreeMap<(String, String), Refused>,
+}
+
+/// Recent refusals of one caller.
+struct Refused {
+    since: Instant,
+    written: u32,
+    /// How many were only counted, and the last of them.
+    left_out: u64,
+    last: Entry,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these locks, and none leaves half a change.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Gathered {
+    /// Whether a refusal is recorded on its own. Otherwise it is counted.
+    fn admits(&mut self, entry: &Entry) -> bool {
+        let mut caller = (entry.service.clone(), entry.principal.clone());
+        if self.refusals.len() >= CALLERS && !self.refusals.contains_key(&caller) {
+            caller = Default::default();
+        }
+        let (service, principal) = caller.clone();
+        let new = || Refused { since: Instant::now(), written: 0, left_out: 0, last: Entry::default() };
+        let refused = self.refusals.entry(caller).or_insert_with(new);
+        if refused.written < REFUSALS {
+            refused.written += 1;
+            return true;
+        }
+        refused.left_out += 1;
+        refused.last = Entry { service, principal, outcome: entry.outcome, ..Entry::default() };
+        false
+    }
+
+    /// Adds entries for the refusals that were only counted, once their window is over, and for operations that found the queue
+    /// full.
+    fn sum_up(&mut self, (node, at_ms): (u64, u64), all: bool) {
+        let over = |refused: &Refused| all || refused.since.elapsed() >= WINDOW;
+        let counted: Vec<Refused> =
+            self.refusals.extract_if(.., |_, refused| over(refused)).map(|(_, one)| one).collect();
+        for Refused { left_out, last, .. } in counted.into_iter().filter(|refused| refused.left_out > 0) {
+            let Entry { service, principal, outcome, .. } = last;
+            let operation = LEFT_OUT.into();
+            let count = left_out;
+            self.push(Entry { at_ms, service, principal, operation, count, outcome, ..Entry::default() });
+        }
+        if self.lost > 0 && self.entries.len() < WAITING {
+            let principal = format!("node/{node}");
+            let operation = LEFT_OUT.into();
+            let count = mem::take(&mut self.lost);
+            self.push(Entry { at_ms, principal, operation, count, ..Entry::default() });
+        }
+    }
+
+    fn push(&mut self, entry: Entry) {
+        self.entries.push(entry);
+        self.count += 1;
+    }
+}
+
+impl Trail {
+    /// Makes an empty trail with the configured rules.
+    pub fn new(rules: Rules) -> Self {
+        Self(Arc::new(Shared {
+            rules,
+            gathered: Mutex::default(),
+            some: Notify::new(),
+            enough: Notify::new(),
+            done: watch::Sender::new(0),
+            asked: Mutex::default(),
+            scribe: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    /// Begins the audit entry of a call; `None` if the call is not audited. `changes`: whether the call may change something.
+    ///
+    /// Errors: for such a call, those of a read and of asking the members for their feature level.
+    pub async fn slip(
+        &self,
+        node: &Node,
+        changes: bool,
+        entry: impl FnOnce() -> Entry,
+        deadline: Instant,
+    ) -> Result<Option<Slip>> {
+        let Rules { on, reads, .. } = self.0.rules;
+        if !on || !changes && reads == Reads::Off {
+            return Ok(None);
+        }
+        let known = node.has_reached(features::AUDIT) || changes && self.agree(node, deadline).await?;
+        let said = || Said { entry: entry(), written: AtomicBool::new(false), trail: self.clone() };
+        Ok(known.then(|| Slip(Arc::new(said()))))
+    }
+
+    /// Tries to have all members agree on the feature level of the trail. While a cluster is being upgraded it works without a
+    /// trail.
+    async fn agree(&self, node: &Node, deadline: Instant) -> Result<bool> {
+        if node.leads().is_none() {
+            return Ok(false);
+        }
+        // A new leader may not have applied yet what the members have agreed on.
+        node.read(ReadMode::Linearizable, None, deadline).await?;
+        if node.has_reached(features::AUDIT) {
+            return Ok(true);
+        }
+        // In a cluster without collections the first one should have a trail from the beginning, unless a member is too old. So
+        // then the members are asked every time, and a failure is reported.
+        let first = !node.has_reached(features::DOCUMENTS);
+        {
+            let mut asked = lock(&self.0.asked);
+            if !first && asked.is_some_and(|asked| asked.elapsed() < AGREE) {
+                return Ok(false);
+            }
+            *asked = Some(Instant::now());
+        }
+        match node.require(features::AUDIT, deadline).await {
+            Ok(()) => Ok(true),
+            Err(error) if first && !matches!(error, Error::Refused(_)) => Err(error),
+            Err(error) => {
+                tracing::warn!(%error, "the audit trail is not recording yet");
+                Ok(false)
+            }
+        }
+    }
+
+    /// Completes the audit entry of a call. If the answer may only be sent once the entry is written, waits for that.
+    ///
+    /// Errors: `Unavailable` if the entry had to be written first, and could not be in time.
+    pub async fn ended(&self, node: &Node, slip: Slip, ended: Ended, deadline: Instant) -> Result<()> {
+        let Slip(said) = slip;
+        if said.written.load(Relaxed) {
+            return Ok(());
+        }
+        let Ended { outcome, count, revision } = ended;
+        let allowed_by = if outcome == Outcome::Done { said.entry.allowed_by.clone() } else { String::new() };
+        let entry = Entry { at_ms: node.wall_ms(), outcome, count, revision, allowed_by, ..said.entry.clone() };
+        let shown = outcome == Outcome::Done;
+        if !shown && !lock(&self.0.gathered).admits(&entry) {
+            return Ok(());
+        }
+        let number = self.gather(entry);
+        if !shown || self.0.rules.reads != Reads::Sync {
+            return Ok(());
+        }
+        let unwritten = || Error::Unavailable {
+            reason: "the read could not be recorded in the audit trail, so its result is withheld".into(),
+            leader: None,
+        };
+        let mut done = self.0.done.subscribe();
+        let number = number.ok_or_else(unwritten)?;
+        let written = timeout_at(deadline, done.wait_for(|done| *done >= number)).await;
+        written.map_err(|_| unwritten())?.map(drop).map_err(|_| unwritten())
+    }
+
+    /// Adds an entry to the queue. Returns its number; `None` if the queue is full.
+    fn gather(&self, entry: Entry) -> Option<u64> {
+        let number = {
+            let mut gathered = lock(&self.0.gathered);
+            if gathered.entries.len() < WAITING {
+                gathered.push(entry);
+                Some(gathered.count)
+            } else {
+                gathered.lost += 1;
+                None
+            }
+        };
+        self.0.some.notify_one();
+        if number.is_none_or(|number| number % GROUP as u64 == 0) {
+            self.0.enough.notify_one();
+        }
+        number
+    }
+
+    /// Writes gathered entries to the trail for as long as the node runs.
+    pub async fn keep(self, node: Node) {
+        loop {
+            // The timeout makes sure that counted refusals are written even if no more calls arrive.
+            let _ = timeout(WINDOW, self.0.some.notified()).await;
+            if self.0.rules.reads != Reads::Sync {
+                let _ = timeout(GATHER, self.0.enough.notified()).await;
+            }
+            self.write_down(&node, false).await;
+        }
+    }
+
+    /// Writes the remaining entries when the node stops.
+    pub async fn finish(&self, node: &Node) {
+        if timeout(FAREWELL, self.write_down(node, true)).await.is_err() {
+            let left = lock(&self.0.gathered).entries.len();
+            tracing::warn!(left, "the last operations could not be recorded in the audit trail");
+        }
+    }
+
+    /// Writes all gathered entries. `all`: also the counts of refusals whose window is not over.
+    async fn write_down(&self, node: &Node, all: bool) {
+        let mut scribe = self.0.scribe.lock().await;
+        lock(&self.0.gathered).sum_up((node.id(), node.wall_ms()), all);
+        loop {
+            let group: Vec<Entry> = {
+                let gathered = lock(&self.0.gathered);
+                gathered.entries.iter().take(GROUP).cloned().collect()
+            };
+            if group.is_empty() {
+                return;
+            }
+            self.propose(node, &mut scribe, &group).await;
+            let mut gathered = lock(&self.0.gathered);
+            gathered.entries.drain(..group.len());
+            self.0.done.send_replace(gathered.count - gathered.entries.len() as u64);
+        }
+    }
+
+    /// Proposes a group until it is in the trail.
+    async fn propose(&self, node: &Node, scribe: &mut Option<(u64, u64)>, group: &[Entry]) {
+        loop {
+            let deadline = Instant::now() + ATTEMPT;
+            let attempt = async {
+                let (since, number) = match *scribe {
+                    Some(scribe) => scribe,
+                    None => *scribe.insert((Self::begin(node, deadline).await?, 1)),
+                };
+                let number = u128::from(since) << 64 | u128::from(number);
+                node.propose_at_leader(audit::gathered(node.id(), number, group), deadline).await
+            };
+            match attempt.await {
+                Ok(()) => break,
+                Err(error @ (Error::InvalidArgument { .. } | Error::Refused(_))) => {
+                    tracing::error!(%error, operations = group.len(), "the audit trail cannot record these operations");
+                    break;
+                }
+                Err(error) => tracing::debug!(%error, "operations are waiting to be recorded in the audit trail"),
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+        if let Some((_, number)) = scribe {
+            *number += 1;
+        }
+    }
+
+    /// A revision greater than any that this node used to number groups before its last start.
+    async fn begin(node: &Node, deadline: Instant) -> Result<u64> {
+        let revision = async || Ok::<_, Error>(node.read(ReadMode::Linearizable, None, deadline).await?.0.revision());
+        // A group from before the start may still be on its way, numbered with the very revision that is read now. Proposing an
+        // empty group raises the revision, whichever of the two is applied first.
+        let empty = audit::gathered(node.id(), u128::from(revision().await?) << 64, &[]);
+        node.propose_at_leader(empty, deadline).await?;
+        revision().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(principal: &str) -> Entry {
+        Entry { principal: principal.into(), outcome: Outcome::Denied, ..Entry::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn of_many_refusals_some_are_written_down_and_the_others_counted() {
+        let mut gathered = Gathered::default();
+        let admitted = |gathered: &mut Gathered, who: &str| (0..30).filter(|_| gathered.admits(&refusal(who))).count();
+        assert_eq!(admitted(&mut gathered, "person/ada"), 10);
+        assert_eq!(admitted(&mut gathered, "person/bob"), 10);
+        gathered.sum_up((1, 5), false);
+        assert!(gathered.entries.is_empty(), "it is still being counted");
+        tokio::time::advance(WINDOW).await;
+        gathered.sum_up((1, 5), false);
+        let told = |entry: &Entry| (entry.principal.clone(), entry.operation.clone(), entry.count, entry.outcome);
+        let expected = ["person/ada", "person/bob"].map(|who| (who.into(), LEFT_OUT.into(), 20, Outcome::Denied));
+        assert_eq!(gathered.entries.iter().map(told).collect::<Vec<_>>(), expected);
+        assert_eq!(admitted(&mut gathered, "person/ada"), 10);
+    }
+
+    #[test]
+    fn callers_without_number_are_counted_together() {
+        let mut gathered = Gathered::default();
+        for n in 0..2 * CALLERS {
+            gathered.admits(&refusal(&format!("person/{n}")));
+        }
+        assert_eq!(gathered.refusals.len(), CALLERS + 1);
+        gathered.lost = 3;
+        gathered.sum_up((7, 5), true);
+        let counts: Vec<u64> = gathered.entries.iter().map(|entry| entry.count).collect();
+        assert_eq!(counts, [CALLERS as u64 - u64::from(REFUSALS), 3]);
+        assert_eq!((gathered.entries[1].principal.as_str(), gathered.count), ("node/7", 2));
+    }
+}

@@ -1,0 +1,342 @@
+//! Executes calls that a layer decides on what it reads, whether they come over gRPC or from a program that embeds the store.
+//!
+//! [`change`] lets the layer decide on a view, proposes the result guarded by what it relied on, and decides again if another
+//! write was faster. The first decision is made on the state at hand, without asking a quorum, which saves every write a
+//! ReadIndex round. That state may be behind, but then the guards fail and no harm is done. Only a refusal, or the finding that
+//! there is nothing to change, is checked on the newest state before it is returned.
+//!
+//! Guards cannot protect a decision that depends on what a view *lacks* ("change all documents that match"). It needs a state that
+//! has all that any node has shown before the call:
+//!
+//! * A new leader reads linearizably until it has applied an entry of its own term.
+//! * Any leader first applies what it has told its followers is committed, and proposes the change only in that same term. Writes
+//!   that depend only on their guards skip this ([`DependsOn`]).
+//!
+//! This module knows neither gRPC nor Raft: it uses a store through [`Core`], which a node implements, and so does each backend
+//! that needs no cluster.
+
+pub mod audit;
+pub mod fair_queue;
+pub mod permissions;
+pub mod searches;
+pub mod transactions;
+
+use meshstore_api::{
+    Error, Result,
+    model::{Outcome, ReadMode, ReadStamp, ScopeId, lease::Fence, proposal::Guards, session::Attempt},
+};
+use meshstore_core::{View, scope::Account};
+use meshstore_domain::{Decided, Meaning, Write, audit::without, lease as leases, lock as fences, policy::unchanged};
+use meshstore_node::{Node, Request};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    time::Instant,
+};
+
+use self::{audit::Slip, permissions::Permit};
+
+/// What calls need of a store.
+pub trait Core: Send + Sync {
+    /// A view of the newest state that this node has applied, without asking anybody. Errors: `Unavailable`.
+    fn at_hand(&self) -> Result<View>;
+    /// Like [`at_hand`](Self::at_hand), for a call whose answer is useless after the deadline. Errors: `Unavailable`.
+    fn at_hand_until(&self, _deadline: Instant) -> Result<View> {
+        self.at_hand()
+    }
+    /// Whether the state at hand contains everything that was acknowledged before. It may not on a node that has just become
+    /// leader.
+    fn is_current(&self) -> bool;
+    /// Waits until the state at hand also contains what other nodes may have shown. Returns the term for which that holds, if this
+    /// is the leader of a cluster. Errors: those of a read.
+    fn catch_up(&self, _deadline: Instant) -> impl Future<Output = Result<Option<u64>>> + Send {
+        async { Ok(None) }
+    }
+    /// Opens a view that is as fresh as `mode` demands, at `revision` if one is given. Errors: those of a read.
+    fn read(
+        &self,
+        mode: ReadMode,
+        revision: Option<u64>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<(View, ReadStamp)>> + Send;
+    /// Proposes a transaction. Errors: those of a write.
+    fn propose(&self, request: Request, deadline: Instant) -> impl Future<Output = Result<Outcome>> + Send;
+    /// Like [`propose`](Self::propose), but only in the term that [`catch_up`](Self::catch_up) has returned.
+    fn propose_in(
+        &self,
+        _term: Option<u64>,
+        request: Request,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Outcome>> + Send {
+        self.propose(request, deadline)
+    }
+    /// Closes a call of a session with a refusal, so that no late attempt can execute it. If it was executed already, returns its
+    /// outcome. Errors: those of a write.
+    fn refuse(
+        &self,
+        principal: String,
+        attempt: Attempt,
+        reason: String,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Outcome>> + Send;
+    /// The sizes of some scopes in the newest state at hand, `None` for those that do not exist; and the revision of that state.
+    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>);
+    /// Whether `accounts` describe the state that a view shows, or a newer committed one. False inside a transaction, which may
+    /// have written something itself.
+    fn accounts_are_shown(&self) -> bool {
+        true
+    }
+    /// Whether reads and writes are answered.
+    fn is_healthy(&self) -> bool;
+    /// Makes sure that all nodes know a feature level. Errors: `Refused`, `Unavailable`.
+    fn require(&self, level: u32, deadline: Instant) -> impl Future<Output = Result<()>> + Send;
+    /// Keeps the revision of a view readable for some seconds, for the next page of a list.
+    fn keep_for_pages(&self, view: &View);
+    /// Announces a change that is decided by a filter. It also depends on records that did not match or do not exist, which its
+    /// guards do not mention. So inside a serializable transaction everything that it looks at counts as read.
+    fn counts_reads(&self) {}
+    /// Reports that a change was applied, and its entry in the audit trail with it.
+    fn written_down(&self, slip: &Slip) {
+        slip.written();
+    }
+}
+
+impl Core for Node {
+    fn at_hand(&self) -> Result<View> {
+        self.view_at_hand()
+    }
+
+    fn at_hand_until(&self, deadline: Instant) -> Result<View> {
+        self.view_at_hand_until(deadline)
+    }
+
+    fn is_current(&self) -> bool {
+        Self::is_current(self)
+    }
+
+    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        Self::catch_up(self, deadline).await
+    }
+
+    async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
+        Self::read(self, mode, revision, deadline).await
+    }
+
+    async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
+        Self::propose(self, request, deadline).await
+    }
+
+    async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
+        Self::propose_in(self, term, request, deadline).await
+    }
+
+    async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
+        Self::refuse(self, principal, attempt, reason, deadline).await
+    }
+
+    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+        Self::accounts(self, wanted)
+    }
+
+    fn is_healthy(&self) -> bool {
+        Self::is_healthy(self)
+    }
+
+    async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
+        Self::require(self, level, deadline).await
+    }
+
+    fn keep_for_pages(&self, view: &View) {
+        Self::keep_for_pages(self, view);
+    }
+}
+
+/// The caller of a change, and the conditions that come with the call.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// The principal, as it stands in proposals.
+    pub principal: String,
+    /// The session, sequence number and attempt of the call, if it is made in a session.
+    pub attempt: Option<Attempt>,
+    /// When the caller stops waiting.
+    pub deadline: Instant,
+    /// A lock that the caller must still hold when the change is applied.
+    pub fence: Option<Fence>,
+    /// The entry for the audit trail, if the call is audited.
+    pub slip: Option<Slip>,
+    /// The permission to be checked again when the change is proposed; `None` if none is needed.
+    pub permit: Option<Permit>,
+}
+
+impl Caller {
+    /// Checks the fence, lets the layer decide, and adds the guards and records that fence, leases and audit trail need.
+    fn decide<T>(&self, view: &View, decide: impl Fn(&View) -> Result<Decision<T>>) -> Result<Decision<T>> {
+        if let Some(fence) = &self.fence {
+            fences::check_fence(view, fence)?;
+        }
+        let Decision { mut write, found } = decide(view)?;
+        if let (Some(write), Some(permit)) = (&mut write, &self.permit)
+            && let Some((id, owner)) = leases::foreign(view, &self.principal, write)?
+        {
+            permit.check_lease(id, &owner)?;
+            write.guards.push(unchanged(view));
+        }
+        let mut write = write.map(|write| leases::noted(view, write)).transpose()?;
+        if let (Some(write), Some(fence)) = (&mut write, &self.fence) {
+            write.guards.push(fences::guard(fence));
+        }
+        if let Some(slip) = &self.slip {
+            write = write.map(|write| write.audited(slip.entry()));
+        }
+        Ok(Decision { write, found })
+    }
+
+    /// Marks the call's audit entry as written if the change was applied, and removes the result of that record from the outcome.
+    fn told<C: Core>(&self, core: &C, outcome: Outcome) -> Outcome {
+        let Some(slip) = &self.slip else { return outcome };
+        if matches!(outcome, Outcome::Applied { .. } | Outcome::AppliedEarlier { .. }) {
+            core.written_down(slip);
+        }
+        without(outcome)
+    }
+}
+
+/// A layer's decision on a call.
+pub struct Decision<T> {
+    /// The change to propose; `None` if there is nothing to change.
+    pub write: Option<Write>,
+    /// What the layer found on the way, for the answer.
+    pub found: T,
+}
+
+impl<T> Decision<T> {
+    fn nothing(self, revision: u64) -> Done<T> {
+        Done { revision, outcome: None, found: Some(self.found) }
+    }
+}
+
+/// The result of a change.
+pub struct Done<T> {
+    /// The revision that contains the change; the current one if there was nothing to change.
+    pub revision: u64,
+    /// The outcome of the transaction, if one was proposed.
+    pub outcome: Option<Outcome>,
+    /// What the layer found when it decided; `None` if an earlier attempt did the work, of which only the outcome is known.
+    pub found: Option<T>,
+}
+
+impl<T> Done<T> {
+    /// Whether the compares of the transaction held, and at which revision.
+    pub fn decided(&self) -> Decided {
+        let succeeded = match &self.outcome {
+            Some(Outcome::Applied { succeeded, .. } | Outcome::AppliedEarlier { succeeded, .. }) => *succeeded,
+            _ => true,
+        };
+        Decided { revision: self.revision, succeeded }
+    }
+}
+
+/// The error if a change took effect but its result cannot be told. It must not look as if nothing had happened.
+pub fn made_but(revision: u64, error: &Error) -> Error {
+    let told =
+        format!("the change was made, at revision {revision} or before, but its result cannot be shown: {error}");
+    if error.is_retryable() { Error::Unknown(told) } else { Error::Unexpected(told) }
+}
+
+/// Runs long work, or what waits for apply, without holding up other tasks of the same thread.
+pub(crate) fn apart<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|handle| handle.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// What a decision depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DependsOn {
+    /// Only what its guards and constraints check again when it is applied.
+    Guards,
+    /// Possibly more, such as which records match a filter.
+    View,
+}
+
+/// Decides on a call and proposes the result, until it has taken effect or cannot.
+///
+/// Errors: those of `decide`; those of a write.
+pub async fn change<C: Core, T>(
+    core: &C,
+    caller: Caller,
+    decide: impl Fn(&View) -> Result<Decision<T>>,
+) -> Result<Done<T>> {
+    change_depending(core, caller, DependsOn::View, decide).await
+}
+
+/// Like [`change`], but a decision that depends only on its guards does not wait for the leader to catch up.
+pub(crate) async fn change_depending<C: Core, T>(
+    core: &C,
+    caller: Caller,
+    depends_on: DependsOn,
+    decide: impl Fn(&View) -> Result<Decision<T>>,
+) -> Result<Done<T>> {
+    let Caller { principal, attempt, deadline, .. } = caller.clone();
+    let session = attempt.map(|attempt| attempt.session);
+    // Guards do not cover what a view lacks, so a view that may lack something is not used.
+    let term = match depends_on {
+        DependsOn::Guards => None,
+        DependsOn::View => core.catch_up(deadline).await?,
+    };
+    let mut newest = !core.is_current();
+    loop {
+        let view = match newest {
+            true => core.read(ReadMode::Linearizable, None, deadline).await?.0,
+            false => core.at_hand_until(deadline)?,
+        };
+        let present = view.revision();
+        let decision = caller.decide(&view, &decide);
+        drop(view);
+        let (found, outcome, meaning) = match decision {
+            Ok(Decision { write: Some(write), found }) => {
+                let Write { transaction, guards: compares, meaning, .. } = write;
+                let guards = Guards { compares, ..Guards::default() };
+                let principal = principal.clone();
+                let permit = permissions::relied_on(caller.permit.as_ref());
+                let request = Request { principal, attempt, guards, transaction, permit };
+                match core.propose_in(term, request, deadline).await? {
+                    Outcome::Raced => {
+                        newest = true;
+                        continue;
+                    }
+                    outcome => (Some(found), caller.told(core, outcome), meaning),
+                }
+            }
+            _ if !newest => {
+                newest = true;
+                continue;
+            }
+            // Such an error decides nothing: the next attempt uses the same sequence number, and may succeed.
+            Err(error) if error.is_retryable() && !error.is_full() => return Err(error),
+            decision => match attempt.filter(|attempt| attempt.attempt > 1) {
+                // The refusal may be due to what an earlier attempt did. If one was executed, its outcome is the answer.
+                Some(attempt) => {
+                    let reason = decision.as_ref().err().map_or_else(String::new, ToString::to_string);
+                    match core.refuse(principal.clone(), attempt, reason, deadline).await? {
+                        Outcome::Refused { .. } => return decision.map(|decision| decision.nothing(present)),
+                        outcome => (
+                            decision.ok().map(|decision| decision.found),
+                            caller.told(core, outcome),
+                            Meaning::default(),
+                        ),
+                    }
+                }
+                None => return decision.map(|decision| decision.nothing(present)),
+            },
+        };
+        let Decided { revision, .. } = meaning.of(outcome.clone(), session)?;
+        return Ok(Done { revision, outcome: Some(outcome), found });
+    }
+}
+
+/// Finds out whether a write failed because its fence is no longer valid. Errors: `Fenced`; those of a read.
+pub async fn check_fence(node: &Node, fence: &Fence, deadline: Instant) -> Result<()> {
+    let (view, _) = node.read(ReadMode::Linearizable, None, deadline).await?;
+    fences::check_fence(&view, fence)
+}

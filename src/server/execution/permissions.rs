@@ -1,0 +1,340 @@
+//! Permissions: whether a caller may do what a call needs.
+//!
+//! The answer is a pure function of the caller's rules ([`meshstore_api::model::policy`]). A call carries what it relies on as
+//! a [`Permit`], which is checked again before the call proposes or returns something. The proposal is stamped with the
+//! revision of the permissions on which the check was made, and apply refuses it if they have changed since. So revoking a
+//! grant takes effect on calls under way, without anybody searching for them.
+//!
+//! The rules of each caller are cached for one revision of the permissions, since reading them for every call would cost more
+//! than the call. Before a caller is refused, the rules are read again from the newest state, so that a new grant also works on a
+//! follower at once.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        Principal, ReadMode,
+        document::Permission,
+        policy::{Explained, Held, Resource, Rule, Surface, decide},
+    },
+};
+use meshstore_core::View;
+use meshstore_domain::{
+    documents::access,
+    policy::{self, quota},
+};
+use meshstore_node::{self as node, Node};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// How many callers' rules are cached.
+const CALLERS: usize = 10_000;
+/// Pause between two changes of the rules. After each of them all calls under way have to check their permissions again.
+const PAUSE: Duration = Duration::from_millis(50);
+/// When a caller should try again who is changing rules already, in milliseconds.
+const RETRY_AFTER_MS: u64 = 100;
+/// How long to wait for the newest state before a caller is refused.
+const CERTAINTY: Duration = Duration::from_secs(1);
+
+/// The permissions of callers, as of the newest state that this node has applied.
+pub struct Authority {
+    node: Node,
+    known: Mutex<Known>,
+    paces: Mutex<Paces>,
+    /// The same for calls on leases and sessions.
+    upkeep: Mutex<Paces>,
+    /// When a caller without full administration rights last changed the rules. Locked during such a change.
+    changed: tokio::sync::Mutex<Option<Instant>>,
+    /// The principals that are changing rules or waiting to.
+    changing: Mutex<HashSet<Principal>>,
+}
+
+/// Cached rules, valid for one revision of the permissions.
+#[derive(Default)]
+struct Known {
+    revision: u64,
+    callers: HashMap<Principal, Arc<Caller>>,
+}
+
+/// The rules and limits of a caller.
+struct Caller {
+    rules: Vec<Rule>,
+    /// The rate limit in calls per second; 0: unlimited.
+    calls_per_second: u32,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these locks, and none leaves half a change.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Rate limits: when each limited caller's next call would be due if his calls were spread evenly.
+#[derive(Default)]
+struct Paces(HashMap<Principal, Instant>);
+
+impl Paces {
+    /// Counts a call of a principal that may make `rate` calls a second. A whole second's calls may come at once. Errors:
+    /// `ResourceExhausted`.
+    fn take(&mut self, principal: &Principal, rate: u32, now: Instant) -> Result<()> {
+        if self.0.len() >= CALLERS {
+            self.0.retain(|_, due| *due > now);
+        }
+        let due = self.0.get(principal).copied().unwrap_or(now).max(now);
+        let early = due.duration_since(now);
+        let every = Duration::from_secs(1) / rate;
+        if early + every > Duration::from_secs(1) {
+            let wait = early + every - Duration::from_secs(1);
+            return Err(Error::ResourceExhausted {
+                reason: format!("{principal} may make at most {rate} calls a second on this node"),
+                retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
+            });
+        }
+        self.0.insert(principal.clone(), due + every);
+        Ok(())
+    }
+}
+
+impl Authority {
+    /// Makes the authority of a node.
+    pub fn new(node: Node) -> Self {
+        Self {
+            node,
+            known: Mutex::default(),
+            paces: Mutex::default(),
+            upkeep: Mutex::default(),
+            changed: tokio::sync::Mutex::default(),
+            changing: Mutex::default(),
+        }
+    }
+
+    /// The rules of a principal, and the revision of the permissions from which they are.
+    fn caller(&self, principal: &Principal) -> Result<(u64, Arc<Caller>)> {
+        let revision = self.node.security_revision();
+        if let Known { revision: known, callers } = &*lock(&self.known)
+            && *known == revision
+            && let Some(caller) = callers.get(principal)
+        {
+            return Ok((revision, Arc::clone(caller)));
+        }
+        // This state may be newer than `revision`. Then a proposal that relies on it is refused by apply, and the permission is
+        // checked again.
+        let view = self.node.view_at_hand()?;
+        let rules = policy::held(&view, principal)?.into_iter().map(|held| held.rule).collect();
+        let calls_per_second = quota::of(&view, principal)?.map_or(0, |quota| quota.calls_per_second);
+        let caller = Arc::new(Caller { rules, calls_per_second });
+        let mut known = lock(&self.known);
+        if known.revision < revision || known.callers.len() >= CALLERS {
+            *known = Known { revision, callers: HashMap::new() };
+        }
+        if known.revision == revision {
+            known.callers.insert(principal.clone(), Arc::clone(&caller));
+        }
+        Ok((revision, caller))
+    }
+
+    /// Whether the principal's rules allow this, by the state at hand.
+    pub fn allows(&self, principal: &Principal, needed: &Rule) -> bool {
+        self.caller(principal).is_ok_and(|(_, caller)| caller.rules.iter().any(|rule| rule.covers(needed)))
+    }
+
+    /// Counts a write on leases or sessions. These have the caller's quota once more for themselves, so that a caller who has
+    /// used it up on data does not lose its locks. Errors: `ResourceExhausted`.
+    pub(crate) fn count_upkeep(&self, principal: &Principal) -> Result<()> {
+        match self.caller(principal)?.1.calls_per_second {
+            0 => Ok(()),
+            rate => lock(&self.upkeep).take(principal, rate, Instant::now()),
+        }
+    }
+
+    /// Checks that a principal may do all that a call needs. `counts`: whether the call counts towards his rate limit.
+    ///
+    /// Errors: `PermissionDenied`, after a look at the newest state; `ResourceExhausted` if the rate limit is exceeded.
+    pub async fn permit(
+        self: &Arc<Self>,
+        principal: Principal,
+        (needed, counts): (Vec<Rule>, bool),
+        deadline: Instant,
+    ) -> Result<Permit> {
+        let (_, caller) = self.caller(&principal)?;
+        if caller.calls_per_second > 0 && counts {
+            lock(&self.paces).take(&principal, caller.calls_per_second, Instant::now())?;
+        }
+        let is_allowed = decide(&principal, &caller.rules, &needed).is_ok();
+        let permit = Permit { authority: Arc::clone(self), principal, needed: needed.into_iter().collect() };
+        if !is_allowed {
+            permit.certain(deadline).await?;
+        }
+        Ok(permit)
+    }
+}
+
+/// What a call needs to be allowed, to be checked again while it is executed.
+#[derive(Clone)]
+pub struct Permit {
+    authority: Arc<Authority>,
+    principal: Principal,
+    needed: BTreeSet<Rule>,
+}
+
+impl std::fmt::Debug for Permit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Permit")
+            .field("principal", &self.principal)
+            .field("needed", &self.needed)
+            .finish_non_exhaustive()
+    }
+}
+
+impl node::Permit for Permit {
+    fn check(&self) -> Result<u64> {
+        let (revision, caller) = self.authority.caller(&self.principal)?;
+        decide(&self.principal, &caller.rules, &self.needed).map_err(Error::PermissionDenied)?;
+        Ok(revision)
+    }
+}
+
+impl Permit {
+    /// Checks the permission. Looks at the newest state before it refuses.
+    async fn certain(&self, deadline: Instant) -> Result<()> {
+        use node::Permit as _;
+        let denied = match self.check() {
+            Err(denied @ Error::PermissionDenied(_)) => denied,
+            checked => return checked.map(drop),
+        };
+        let until = deadline.min(Instant::now() + CERTAINTY);
+        match self.authority.node.read(ReadMode::Linearizable, None, until).await {
+            Ok(_) => self.check().map(drop),
+            Err(_) => Err(denied),
+        }
+    }
+
+    /// Adds something that is needed. Errors: `PermissionDenied`.
+    pub async fn and(mut self, needed: Rule, deadline: Instant) -> Result<Self> {
+        self.needed.insert(needed);
+        self.certain(deadline).await?;
+        Ok(self)
+    }
+
+    /// Adds what a service needs to use a collection, if its rules allow that, and returns whether they do. A service may also
+    /// use its own collections, and those to which the owner has granted it access; the layer checks that.
+    pub async fn or_owner(self, own: &str, needed: Rule, deadline: Instant) -> Result<(Self, bool)> {
+        use node::Permit as _;
+        let covers = |held: &[Held]| held.iter().any(|held| held.rule.covers(&needed));
+        if covers(&[access::owned(own)]) {
+            return Ok((self, false));
+        }
+        let mut with = self.clone();
+        with.needed.insert(needed.clone());
+        let granted =
+            || Ok::<_, Error>(covers(&access::held(&self.authority.node.view_at_hand()?, own, &needed.resource)?));
+        let by_rule = with.check().is_ok() || (!granted()? && with.certain(deadline).await.is_ok());
+        Ok((if by_rule { with } else { self }, by_rule))
+    }
+
+    /// Whether the caller may administer a whole surface, by the state at hand.
+    pub fn administers(&self, surface: Surface) -> bool {
+        let needed = Rule { permission: Permission::Admin, resource: Resource::all(surface) };
+        self.authority.allows(&self.principal, &needed)
+    }
+
+    /// Checks that the caller may affect another principal's lease, and with it everything attached to the lease. Errors:
+    /// `PermissionDenied`.
+    pub fn check_lease(&self, id: u64, owner: &str) -> Result<()> {
+        if self.administers(Surface::Leases) {
+            return Ok(());
+        }
+        let who = &self.principal;
+        Err(Error::PermissionDenied(format!(
+            "lease {id} is {owner}'s, and its keys are deleted with it: {who} needs `admin lease` to change it"
+        )))
+    }
+
+    /// Whether this is the caller, given as leases and proposals name him.
+    pub fn is_of(&self, principal: &str) -> bool {
+        self.principal.to_string() == principal
+    }
+
+    /// Waits for permission to change the rules, which lasts until the result is dropped. One change of each caller at a time,
+    /// with a pause after each. Otherwise somebody who may administer only a little could delay all writes, by making them check
+    /// their permissions again and again. Errors: `ResourceExhausted`.
+    pub async fn turn(&self, deadline: Instant) -> Result<Turn<'_>> {
+        let Authority { changed, changing, .. } = self.authority.as_ref();
+        let busy = |reason: String| Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS };
+        if !lock(changing).insert(self.principal.clone()) {
+            return Err(busy(format!("{} is already changing roles, grants or quotas", self.principal)));
+        }
+        let place = Changing { of: changing, principal: &self.principal };
+        let late = |_| busy("too many callers are changing roles, grants and quotas at once".into());
+        let mut last = timeout_at(deadline, changed.lock()).await.map_err(late)?;
+        if let Some(last) = *last {
+            timeout_at(deadline, sleep_until(last + PAUSE)).await.map_err(late)?;
+        }
+        *last = Some(Instant::now());
+        Ok(Turn { _place: place, _last: last })
+    }
+
+    /// Adds everything that another permit needs.
+    pub fn join(&mut self, other: &Self) {
+        self.needed.extend(other.needed.iter().cloned());
+    }
+}
+
+/// The right to change the rules, until it is dropped.
+pub struct Turn<'a> {
+    _place: Changing<'a>,
+    _last: tokio::sync::MutexGuard<'a, Option<Instant>>,
+}
+
+/// Marks a principal as changing the rules, or waiting to.
+struct Changing<'a> {
+    of: &'a Mutex<HashSet<Principal>>,
+    principal: &'a Principal,
+}
+
+impl Drop for Changing<'_> {
+    fn drop(&mut self) {
+        lock(self.of).remove(self.principal);
+    }
+}
+
+/// The permit in the form that proposals take.
+pub fn relied_on(permit: Option<&Permit>) -> Option<Arc<dyn node::Permit>> {
+    permit.map(|permit| Arc::new(permit.clone()) as Arc<dyn node::Permit>)
+}
+
+/// Whether a principal may do something, and all rules that apply to him. Errors: those of a read.
+pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<Explained> {
+    let mut held = policy::held(view, principal)?;
+    if let Principal::Service(service) = principal {
+        held.extend(access::held(view, service, &needed.resource)?);
+    }
+    let allowed = held.iter().any(|Held { rule, .. }| rule.covers(needed));
+    Ok(Explained { allowed, held })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_s_calls_may_come_together_and_no_more() {
+        let mut paces = Paces::default();
+        let begun = Instant::now();
+        let billing = Principal::Service("billing".into());
+        let other = Principal::Service("other".into());
+        let mut take = |who: &Principal, ms: u64| match paces.take(who, 10, begun + Duration::from_millis(ms)) {
+            Ok(()) => 0,
+            Err(Error::ResourceExhausted { retry_after_ms, .. }) => retry_after_ms,
+            Err(other) => panic!("{other}"),
+        };
+        assert!((0..10).all(|_| take(&billing, 0) == 0));
+        assert_eq!((take(&billing, 0), take(&other, 0)), (100, 0));
+        assert_eq!((take(&billing, 40), take(&billing, 100), take(&billing, 100)), (60, 0, 100));
+        assert!((0..10).all(|_| take(&billing, 5_000) == 0));
+        assert_eq!(take(&billing, 5_000), 100);
+    }
+}

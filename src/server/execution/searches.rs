@@ -1,0 +1,429 @@
+//! Schedules searches, so that they do not hold up other calls.
+//!
+//! A search may go through millions of records, and a caller may start many at once. Calls by key, heartbeats and health checks
+//! must not wait for that. So all searches together use every processor but one, in time slices of some milliseconds, and
+//! principals take turns ([`Turns`]). Without slices, on a machine with two processors a long search would hold up all short
+//! ones. A principal with many searches waits behind his own.
+//!
+//! A started search occupies a thread and keeps its view open. So the number of started searches is limited, and the others wait
+//! without a thread. Changes that search for what they change are counted separately, because they hold their place until the
+//! change is acknowledged; so they and reads do not wait for each other.
+//!
+//! A search reads through a view that gives up the processor when its slice is over and others wait. So the layers know nothing
+//! of this.
+//!
+//! A thread of its own costs more than a short search, but a long search blocks other calls on its thread. So each search begins
+//! on the thread of its call, with a small [`Allowance`]. When that is used up, the search starts again on a thread of its own,
+//! when it is its turn.
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{
+            AtomicBool, AtomicUsize,
+            Ordering::{self, Relaxed},
+        },
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use meshstore_api::{
+    Error, Result,
+    error::Fault,
+    limits,
+    model::{ScopeId, query::Explanation},
+};
+use meshstore_core::{View, cache::ScopeCache, view::Source};
+use meshstore_platform::executor::{Executor, run_blocking};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    apart,
+    fair_queue::{Turn, Turns},
+};
+
+/// A search that takes no longer than this runs without waiting for a processor: starting a thread for it would cost more.
+pub const SHORT: Duration = Duration::from_millis(2);
+/// Length of a time slice.
+const SLICE: Duration = Duration::from_millis(10);
+
+/// The scheduler of a node. Clones share the same state.
+#[derive(Clone)]
+pub struct Searches {
+    reads: Turns,
+    changes: Turns,
+    processors: Turns,
+}
+
+/// Why a search is made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// To return what it finds.
+    Read,
+    /// To change what it finds.
+    Change,
+}
+
+impl Default for Searches {
+    /// Sized for this machine.
+    fn default() -> Self {
+        Self::on(std::thread::available_parallelism().map_or(1, usize::from))
+    }
+}
+
+impl Searches {
+    /// Sized for a machine with `processors` processors.
+    fn on(processors: usize) -> Self {
+        let begun = || Turns::new(limits::QUERIES, limits::QUERIES_PER_PRINCIPAL);
+        let all_but_one = processors.saturating_sub(1).max(1);
+        Self { reads: begun(), changes: begun(), processors: Turns::new(all_but_one, all_but_one) }
+    }
+
+    /// Waits for the principal's turn to start a search. The search must end by the deadline.
+    ///
+    /// Errors: `DeadlineExceeded`.
+    pub async fn begin(&self, purpose: Purpose, principal: &str, deadline: Instant) -> Result<Search> {
+        let begun = Instant::now();
+        let places = if purpose == Purpose::Read { &self.reads } else { &self.changes };
+        let Some(place) = places.turn(principal, deadline).await else { return Err(late(begun, deadline)) };
+        let processors = self.processors.clone();
+        let wanted = Arc::new(AtomicBool::new(true));
+        Ok(Search { _place: place, processors, principal: principal.into(), begun, deadline, wanted })
+    }
+}
+
+fn late(begun: Instant, deadline: Instant) -> Error {
+    Error::DeadlineExceeded {
+        deadline_ms: u64::try_from(deadline.saturating_duration_since(begun).as_millis()).unwrap_or(u64::MAX),
+        waiting_for: "other queries on this node to finish".into(),
+        may_have_applied: false,
+    }
+}
+
+/// A started search. Dropping it makes room for another.
+pub struct Search {
+    _place: Turn,
+    processors: Turns,
+    principal: Arc<str>,
+    pub(super) begun: Instant,
+    pub(super) deadline: Instant,
+    wanted: Arc<AtomicBool>,
+}
+
+impl Search {
+    /// The same view, read in time slices. It must be dropped when the search is over, as it may hold a processor.
+    pub fn view(&self, view: View) -> View {
+        let processors = self.processors.clone();
+        let principal = Arc::clone(&self.principal);
+        let wanted = Arc::clone(&self.wanted);
+        let slice = Mutex::new(Slice { turn: None, since: Instant::now() });
+        let begun = self.begun;
+        let deadline = self.deadline;
+        View::new(view.revision(), Box::new(Sliced { view, processors, principal, begun, deadline, wanted, slice }))
+    }
+
+    /// A handle for whoever waits for the result. When it is dropped, the search is given up.
+    pub fn waits(&self) -> Waits {
+        Waits(Arc::clone(&self.wanted))
+    }
+}
+
+/// Keeps a search going; see [`Search::waits`].
+pub struct Waits(Arc<AtomicBool>);
+
+impl Drop for Waits {
+    fn drop(&mut self) {
+        self.0.store(false, Relaxed);
+    }
+}
+
+/// A view that can be read only while its search holds a processor, except during the first [`SHORT`] moment.
+struct Sliced {
+    view: View,
+    processors: Turns,
+    principal: Arc<str>,
+    begun: Instant,
+    deadline: Instant,
+    wanted: Arc<AtomicBool>,
+    slice: Mutex<Slice>,
+}
+
+struct Slice {
+    /// The processor that the search holds; `None` during the first moment.
+    turn: Option<Turn>,
+    since: Instant,
+}
+
+impl Sliced {
+    /// Waits for a processor if the slice is over. Errors: `DeadlineExceeded`, also if nobody waits for the result any more.
+    fn go_on(&self) -> Result<()> {
+        if !self.wanted.load(Relaxed) {
+            return Err(late(self.begun, self.deadline));
+        }
+        let mut slice = self.slice.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_over = match &slice.turn {
+            None => slice.since.elapsed() >= SHORT,
+            Some(_) => slice.since.elapsed() >= SLICE && self.processors.are_wanted(),
+        };
+        if is_over {
+            // The processor is given back first, so that others who have waited longer get it.
+            slice.turn = None;
+            let next = apart(|| self.processors.turn_blocking(&self.principal, self.deadline));
+            slice.turn = Some(next.ok_or_else(|| late(self.begun, self.deadline))?);
+            slice.since = Instant::now();
+        }
+        Ok(())
+    }
+}
+
+impl Source for Sliced {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.go_on()?;
+        Source::get(&self.view, key)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        self.go_on()?;
+        Source::range(&self.view, start, end, limit)
+    }
+
+    fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        self.go_on()?;
+        Source::range_back(&self.view, start, end, limit)
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        self.view.fault(fault)
+    }
+
+    fn check(&self) -> Result<()> {
+        self.go_on()?;
+        View::check(&self.view)
+    }
+
+    fn committed(&self) -> Option<Arc<dyn Source>> {
+        Source::committed(&self.view)
+    }
+
+    fn searched(&self, collection: &str, how: &Explanation) {
+        self.view.searched(collection, how);
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.view.cache(scope)
+    }
+}
+
+/// How much a search may read and examine before it gets a thread of its own: about as much as a page of a list. It may not take
+/// longer than [`SHORT`] either.
+const ALLOWANCE: usize = 512;
+/// The memory that such a search takes at most.
+pub(crate) const ATTEMPT_BYTES: usize = ALLOWANCE << 10;
+
+impl Searches {
+    /// Runs a search of this principal to its end.
+    ///
+    /// Errors: those of the search; `DeadlineExceeded`.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        executor: &dyn Executor,
+        (principal, deadline): (&str, Instant),
+        view: View,
+        search: impl Fn(&View) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        match attempt(&view, &search) {
+            Some(found) => found,
+            None => self.begin(Purpose::Read, principal, deadline).await?.finish(executor, view, search).await,
+        }
+    }
+}
+
+/// Runs a search if it is short; `None` if it is not, and needs a turn.
+pub(crate) fn attempt<T>(view: &View, search: impl Fn(&View) -> Result<T>) -> Option<Result<T>> {
+    let left = Arc::new(AtomicUsize::new(ALLOWANCE));
+    let allowance = Allowance { view: view.clone(), left: Arc::clone(&left), until: Instant::now() + SHORT };
+    let found = search(&View::new(view.revision(), Box::new(allowance)));
+    (left.load(Ordering::Relaxed) > 0).then_some(found)
+}
+
+impl Search {
+    /// Runs a search that has its turn, on a thread of its own. Errors: those of the search; `DeadlineExceeded`.
+    pub(crate) async fn finish<T: Send + 'static>(
+        self,
+        executor: &dyn Executor,
+        view: View,
+        search: impl Fn(&View) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let begun = self.begun;
+        let deadline = self.deadline;
+        // The search is given up when this is dropped, so also at the deadline.
+        let _waits = self.waits();
+        let searching = run_blocking(executor, "query", move || Ok(search(&self.view(view))));
+        match timeout_at(deadline, searching).await {
+            Ok(found) => found.map_err(|fault| Error::Unexpected(fault.to_string()))?,
+            Err(_) => Err(Error::DeadlineExceeded {
+                deadline_ms: u64::try_from(deadline.saturating_duration_since(begun).as_millis()).unwrap_or(u64::MAX),
+                waiting_for: "the search to finish; narrow it, or add an index".into(),
+                may_have_applied: false,
+            }),
+        }
+    }
+}
+
+/// A view with a limit on how much is read.
+struct Allowance {
+    view: View,
+    /// What is left of [`ALLOWANCE`]. At 0 the result is incomplete and must be dropped.
+    left: Arc<AtomicUsize>,
+    until: Instant,
+}
+
+impl Allowance {
+    fn take(&self, used: usize) -> Result<()> {
+        let in_time = Instant::now() < self.until;
+        let left = if in_time { self.left.load(Ordering::Relaxed).saturating_sub(used) } else { 0 };
+        self.left.store(left, Ordering::Relaxed);
+        if left == 0 { Err(Error::Unexpected("the search continues on another node".into())) } else { Ok(()) }
+    }
+
+    fn taken(&self, read: Result<Vec<(Bytes, Bytes)>>) -> Result<Vec<(Bytes, Bytes)>> {
+        let pairs = read?;
+        self.take(pairs.iter().map(|(_, value)| cost(value)).sum()).map(|()| pairs)
+    }
+}
+
+/// The cost of a record, which grows with its size.
+fn cost(value: &Bytes) -> usize {
+    1 + (value.len() >> 10)
+}
+
+impl Source for Allowance {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let found = Source::get(&self.view, key)?;
+        self.take(found.as_ref().map_or(1, cost)).map(|()| found)
+    }
+
+    fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        self.taken(Source::range(&self.view, start, end, limit.min(ALLOWANCE)))
+    }
+
+    fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        self.taken(Source::range_back(&self.view, start, end, limit.min(ALLOWANCE)))
+    }
+
+    fn fault(&self, fault: Fault) -> Error {
+        self.view.fault(fault)
+    }
+
+    fn check(&self) -> Result<()> {
+        self.take(1)?;
+        View::check(&self.view)
+    }
+
+    fn committed(&self) -> Option<Arc<dyn Source>> {
+        Source::committed(&self.view)
+    }
+
+    fn searched(&self, collection: &str, how: &Explanation) {
+        self.view.searched(collection, how);
+    }
+
+    fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
+        self.view.cache(scope)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    /// A store that has a record for every key.
+    struct Endless;
+
+    impl Source for Endless {
+        fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+            Ok(Some(Bytes::copy_from_slice(key)))
+        }
+
+        fn range(&self, _: &[u8], _: Option<&[u8]>, _: usize) -> Result<Vec<(Bytes, Bytes)>> {
+            Ok(vec![])
+        }
+
+        fn fault(&self, fault: Fault) -> Error {
+            Error::Unexpected(fault.to_string())
+        }
+    }
+
+    fn soon() -> Instant {
+        Instant::now() + Duration::from_secs(60)
+    }
+
+    /// Reads until `stop` is set or the search may not go on.
+    fn read(search: &Search, stop: &AtomicBool, reads: &AtomicUsize) -> Result<()> {
+        let view = search.view(View::new(1, Box::new(Endless)));
+        while !stop.load(Relaxed) {
+            Source::get(&view, b"key")?;
+            reads.fetch_add(1, Relaxed);
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn searches_that_do_not_end_let_others_go_on_in_between() {
+        let searches = Searches::on(2);
+        let stop = AtomicBool::new(false);
+        let ada = AtomicUsize::new(0);
+        let bob = AtomicUsize::new(0);
+        let mut of_ada = Vec::new();
+        for _ in 0..limits::QUERIES_PER_PRINCIPAL {
+            of_ada.push(searches.begin(Purpose::Read, "ada", soon()).await.unwrap());
+        }
+        let too_many = searches.begin(Purpose::Read, "ada", Instant::now() + Duration::from_millis(1)).await;
+        assert!(matches!(too_many, Err(Error::DeadlineExceeded { .. })));
+        let change = searches.begin(Purpose::Change, "ada", Instant::now() + Duration::from_millis(1)).await;
+        assert!(change.is_ok(), "changes do not wait for what is read");
+        let of_bob = searches.begin(Purpose::Read, "bob", soon()).await.unwrap();
+        let stop = &stop;
+        let ada = &ada;
+        let bob = &bob;
+        std::thread::scope(|threads| {
+            for search in &of_ada {
+                threads.spawn(move || read(search, stop, ada).unwrap());
+            }
+            while ada.load(Relaxed) == 0 || !searches.processors.are_wanted() {
+                std::thread::sleep(SHORT);
+            }
+            threads.spawn(|| read(&of_bob, stop, bob).unwrap());
+            // These are more reads than the first moment allows: bob has had a processor, and then ada again.
+            let mut before = (0, 0);
+            for _ in 0..5 {
+                while bob.load(Relaxed) <= before.0 || ada.load(Relaxed) <= before.1 {
+                    std::thread::sleep(SHORT);
+                }
+                before = (bob.load(Relaxed), ada.load(Relaxed));
+                std::thread::sleep(SLICE);
+            }
+            stop.store(true, Relaxed);
+        });
+    }
+
+    #[tokio::test]
+    async fn a_search_ends_when_nobody_waits_for_it() {
+        let searches = Searches::on(2);
+        let search = searches.begin(Purpose::Read, "ada", soon()).await.unwrap();
+        let waits = search.waits();
+        let never = AtomicBool::new(false);
+        let reads = AtomicUsize::new(0);
+        std::thread::scope(|threads| {
+            let reading = threads.spawn(|| read(&search, &never, &reads));
+            while reads.load(Relaxed) == 0 {
+                std::thread::yield_now();
+            }
+            drop(waits);
+            assert!(reading.join().unwrap().is_err());
+        });
+    }
+}

@@ -1,0 +1,377 @@
+//! Transactions that the leader keeps open between the calls of a client.
+//!
+//! A client that begins a transaction gets an id, and sends it with each call that belongs to the transaction.
+//! [`meshstore_domain::transaction`] knows what the transaction sees, has written and relies on. This module stores it, for a
+//! limited time and for its owner only, and ends it. To the layers a transaction is a [`Core`] like any other store
+//! ([`Inside`]), so the same code executes calls inside and outside of transactions.
+//!
+//! **A transaction lives in its leader's memory and is lost with it.** Before the commit nothing of it is in the log, so there is
+//! nothing to recover or clean up; clients have to handle a lost transaction anyway. The id names the node and its term, so a new
+//! leader recognises ids that are not its own and reports the transaction as lost. The random part makes the id impossible to
+//! guess.
+//!
+//! **The answer to a commit is not lost.** Only a commit writes, and it is a call of the client's session, whose outcome every
+//! leader finds in the state. If a commit is repeated and the first attempt did nothing, the call is closed in the log, so that
+//! it never will ([`commit`]). Only a client without a session can be left with an unknown outcome.
+//!
+//! **One call at a time.** Calls of one transaction wait for each other. Two at once would be decided on the same view, and the
+//! later one would not see what the earlier one wrote.
+//!
+//! **Limits** apply to the number of open transactions, in total and for each principal, to the memory they use, and to the time
+//! that each may stay open. How a transaction ended is remembered for a while, so that a late call gets a useful answer.
+
+mod commit;
+mod expiry;
+mod id;
+mod inside;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        ReadMode, ScopeId, features,
+        isolation::{Begun, Isolation},
+        lease::Fence,
+    },
+};
+use meshstore_core::{View, scope::Scope};
+use meshstore_domain::{lock as fences, transaction::Transaction};
+use meshstore_node::Node;
+use tokio::time::Instant;
+
+use self::id::{Id, invalid};
+pub use self::{inside::Inside, target::Place};
+use super::{Core, audit::Slip, permissions::Permit};
+
+/// When a caller should try again who found too many transactions open, in milliseconds.
+const RETRY_AFTER_MS: u64 = 200;
+
+/// What transactions need of a store beyond [`Core`].
+pub trait Home: Core {
+    /// This node's id.
+    fn id(&self) -> u64;
+    /// The term in which this node leads; `None` if it does not.
+    fn leads(&self) -> Option<u64>;
+    /// The time in milliseconds since 1970, and a random number.
+    fn id_parts(&self) -> (u64, u128);
+    /// The largest scope number in use, and the given scopes in the newest state at hand.
+    fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>);
+}
+
+impl Home for Node {
+    fn id(&self) -> u64 {
+        Self::id(self)
+    }
+
+    fn leads(&self) -> Option<u64> {
+        Self::leads(self)
+    }
+
+    fn id_parts(&self) -> (u64, u128) {
+        Self::id_parts(self)
+    }
+
+    fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
+        Self::scopes(self, wanted)
+    }
+}
+
+/// The open transactions of a node. Clones share the same transactions.
+#[derive(Clone, Default)]
+pub struct Transactions {
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    kept: Mutex<Kept>,
+    /// Memory used by the pending writes and recorded reads of all transactions, in bytes.
+    bytes: AtomicUsize,
+    /// Whether a task is ending expired transactions.
+    swept: AtomicBool,
+}
+
+#[derive(Default)]
+struct Kept {
+    open: BTreeMap<Id, Arc<Slot>>,
+    /// Ended transactions, with their owners.
+    ended: BTreeMap<Id, (String, Ending)>,
+    order: VecDeque<Id>,
+}
+
+/// How a transaction ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Ending {
+    /// It was committed. `revision` contains its writes; `proposed` is false if it had none.
+    Committed { revision: u64, proposed: bool },
+    /// It was rolled back.
+    RolledBack,
+    /// It was aborted for this reason, and nothing of it was written.
+    Aborted(String),
+    /// The commit was proposed, as this call of a session, and the transaction expired before anybody asked for the outcome.
+    Unknown(Option<(u64, u64)>),
+}
+
+/// An open transaction.
+struct Slot {
+    id: Id,
+    principal: String,
+    deadline: Instant,
+    timeout: Duration,
+    /// The view that a serializable transaction reads. Holding it keeps its revision readable.
+    ground: Option<Arc<View>>,
+    /// Locks that must still be held at the commit.
+    fences: Mutex<Vec<Fence>>,
+    /// The permissions that its calls relied on; `None` if none was needed.
+    permit: Mutex<Option<Permit>>,
+    /// Entries for the audit trail, which the commit will write.
+    slips: Mutex<Vec<Slip>>,
+    /// Locked by the call that is being executed.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    transaction: Mutex<Transaction>,
+    /// The first change in the transaction that was refused, and why. The commit is then refused, too, unless the client insists.
+    refused: Mutex<Option<String>>,
+    phase: Mutex<Phase>,
+    /// The memory counter of all transactions, and this one's share of it.
+    shared: Weak<Shared>,
+    counted: AtomicUsize,
+}
+
+/// The state of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// The commit was proposed, as this call of a session, and its outcome is not known here.
+    Doubtful(Option<(u64, u64)>),
+    Ended,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these locks, and none leaves half a change.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Options for a new transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// How it is isolated from others.
+    pub isolation: Isolation,
+    /// How long it stays open, in milliseconds; 0: the default.
+    pub timeout_ms: u64,
+}
+
+/// The result of looking up a transaction by its id.
+enum Found {
+    Open(Arc<Slot>),
+    Ended(Ending),
+    /// It was kept by another leader, or in an earlier term.
+    Lost,
+    /// There is none with this id, or it belongs to another principal.
+    Unknown,
+}
+
+impl Transactions {
+    /// Begins a transaction.
+    ///
+    /// Errors: `InvalidArgument` for a time that is too long; `ResourceExhausted` if too many are open; `Unavailable` if this
+    /// node does not lead; those of a read.
+    pub async fn begin<H: Home>(
+        &self,
+        home: &H,
+        principal: &str,
+        Options { isolation, timeout_ms }: Options,
+        deadline: Instant,
+    ) -> Result<Begun> {
+        let timeout_ms = if timeout_ms == 0 { limits::TRANSACTION_TIMEOUT_DEFAULT_MS } else { timeout_ms };
+        if timeout_ms > limits::TRANSACTION_TIMEOUT_MAX_MS {
+            let rule = format!("must be at most {}", limits::TRANSACTION_TIMEOUT_MAX_MS);
+            return Err(Error::invalid("timeout_ms", timeout_ms.to_string(), rule));
+        }
+        home.require(features::TRANSACTIONS, deadline).await?;
+        // This makes sure that the transaction sees everything acknowledged before. That view has a deadline, so another one is
+        // opened.
+        home.read(ReadMode::Linearizable, None, deadline).await?;
+        let ground = home.at_hand()?;
+        let revision = ground.revision();
+        let timeout = Duration::from_millis(timeout_ms);
+        let id = Id { node: home.id(), term: home.leads().ok_or_else(not_leading)?, number: home.id_parts().1 };
+        let slot = Slot {
+            id,
+            principal: principal.to_owned(),
+            deadline: Instant::now() + timeout,
+            timeout,
+            ground: (isolation == Isolation::Serializable).then(|| Arc::new(ground)),
+            fences: Mutex::default(),
+            permit: Mutex::default(),
+            slips: Mutex::default(),
+            turn: Arc::default(),
+            transaction: Mutex::new(Transaction::begin(isolation, revision)),
+            refused: Mutex::default(),
+            phase: Mutex::new(Phase::Open),
+            shared: Arc::downgrade(&self.shared),
+            counted: AtomicUsize::default(),
+        };
+        self.sweep(home.leads());
+        let mut kept = lock(&self.shared.kept);
+        let of_principal = kept.open.values().filter(|slot| slot.principal == principal).count();
+        if kept.open.len() >= limits::OPEN_TRANSACTIONS || of_principal >= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL {
+            let all = limits::OPEN_TRANSACTIONS;
+            let one = limits::OPEN_TRANSACTIONS_PER_PRINCIPAL;
+            return Err(full(format!(
+                "too many transactions are open: at most {one} transactions for each principal, and {all} in total"
+            )));
+        }
+        kept.open.insert(id, Arc::new(slot));
+        if home.leads().is_none() {
+            // The node lost the leadership in between.
+            kept.open.remove(&id);
+            return Err(not_leading());
+        }
+        Ok(Begun { id: id.to_string(), revision, expires_in: timeout })
+    }
+
+    /// Records that a change inside a transaction was refused, since the other changes alone may not be what the client means to
+    /// commit. Errors after which clients repeat the call do not count.
+    pub fn refused(&self, id: &str, call: &str, error: &Error) {
+        let Ok(id) = id.parse::<Id>() else { return };
+        let slot = lock(&self.shared.kept).open.get(&id).cloned();
+        let is_repeated = error.is_retryable() && !error.is_full() || matches!(error, Error::SessionExpired { .. });
+        if let Some(slot) = slot.filter(|_| !is_repeated) {
+            lock(&slot.refused).get_or_insert_with(|| format!("{call}: {error}"));
+        }
+    }
+
+    /// The number of open transactions.
+    pub fn open(&self) -> usize {
+        lock(&self.shared.kept).open.len()
+    }
+
+    /// Looks up a transaction. Errors: `InvalidArgument` if `id` is not an id; `Unavailable` if this node does not lead.
+    fn find<H: Home>(&self, home: &H, id: &str, principal: &str) -> Result<Found> {
+        let name: Id = id.parse()?;
+        let term = home.leads().ok_or_else(not_leading)?;
+        if (name.node, name.term) != (home.id(), term) {
+            return Ok(Found::Lost);
+        }
+        let kept = lock(&self.shared.kept);
+        if let Some(slot) = kept.open.get(&name).filter(|slot| slot.principal == principal) {
+            return Ok(Found::Open(Arc::clone(slot)));
+        }
+        let ended = kept.ended.get(&name).filter(|(whose, _)| whose == principal);
+        Ok(ended.map_or(Found::Unknown, |(_, ending)| Found::Ended(ending.clone())))
+    }
+
+    /// Waits until no other call of the transaction is under way. Errors: `DeadlineExceeded`.
+    async fn turn(&self, slot: &Arc<Slot>, deadline: Instant) -> Result<tokio::sync::OwnedMutexGuard<()>> {
+        let began = Instant::now();
+        let turn = tokio::time::timeout_at(deadline, Arc::clone(&slot.turn).lock_owned()).await;
+        let turn = turn.map_err(|_| Error::DeadlineExceeded {
+            deadline_ms: u64::try_from(deadline.saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX),
+            waiting_for: "another call of the same transaction to finish".into(),
+            may_have_applied: false,
+        })?;
+        if *lock(&slot.phase) == Phase::Open && Instant::now() >= slot.deadline {
+            self.time_out(slot);
+        }
+        Ok(turn)
+    }
+
+    /// Begins a call inside a transaction. Other calls of the same transaction wait until the result is dropped. If the call
+    /// carries a fence, the lock must be held now and at the commit. It is not looked up at the transaction's revision, since the
+    /// lock may have been taken since.
+    ///
+    /// Errors: `InvalidArgument` if there is no such transaction, or it is finished; `TransactionAborted` if it ended without
+    /// being committed; `DeadlineExceeded` if another call takes too long; `Fenced`.
+    pub async fn enter<'a, H: Home>(
+        &self,
+        home: &'a H,
+        id: &str,
+        (principal, fence, deadline): (&str, Option<&Fence>, Instant),
+    ) -> Result<Inside<'a, H>> {
+        if let Some(fence) = fence
+            && fences::check_fence(&home.at_hand()?, fence).is_err()
+        {
+            fences::check_fence(&home.read(ReadMode::Linearizable, None, deadline).await?.0, fence)?;
+        }
+        match self.find(home, id, principal)? {
+            Found::Open(slot) => {
+                let turn = self.turn(&slot, deadline).await?;
+                let phase = lock(&slot.phase).clone();
+                match phase {
+                    Phase::Open => Ok(Inside::new(home, (self.clone(), slot), fence.cloned(), turn)),
+                    Phase::Doubtful(call) => Err(finished(id, &Ending::Unknown(call))),
+                    Phase::Ended => Err(self.find(home, id, principal)?.error(id)),
+                }
+            }
+            other => Err(other.error(id)),
+        }
+    }
+}
+
+impl Found {
+    /// The error for a call in a transaction that is not open.
+    fn error(&self, id: &str) -> Error {
+        match self {
+            Self::Ended(ending) => finished(id, ending),
+            Self::Lost => lost(),
+            Self::Open(_) | Self::Unknown => invalid(id, "names no open transaction of yours"),
+        }
+    }
+}
+
+/// The error for a call in a transaction that has ended.
+fn finished(id: &str, ending: &Ending) -> Error {
+    match ending {
+        Ending::Committed { revision, .. } => invalid(id, &format!("has been committed, at revision {revision}")),
+        Ending::RolledBack => invalid(id, "has been rolled back"),
+        Ending::Aborted(why) => Error::TransactionAborted(why.clone()),
+        Ending::Unknown(_) => {
+            invalid(id, "was sent to be committed; repeat the commit in the same session to learn its outcome")
+        }
+    }
+}
+
+fn lost() -> Error {
+    let text = "it was lost with its leader; nothing of it was written, unless another commit of it was sent before; begin \
+                another";
+    Error::TransactionAborted(text.into())
+}
+
+fn not_leading() -> Error {
+    Error::Unavailable {
+        reason: "this node is not the leader, and only the leader keeps transactions".into(),
+        leader: None,
+    }
+}
+
+fn full(reason: String) -> Error {
+    Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
+}
+
+impl Slot {
+    /// Updates the memory counters to the transaction's current size.
+    fn count(&self, bytes: usize) {
+        let before = self.counted.swap(bytes, Ordering::Relaxed);
+        if let Some(shared) = self.shared.upgrade() {
+            shared.bytes.fetch_add(bytes, Ordering::Relaxed);
+            shared.bytes.fetch_sub(before, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.count(0);
+    }
+}

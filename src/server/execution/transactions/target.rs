@@ -1,0 +1,140 @@
+//! Where a call is executed: directly on the store, or inside a transaction. Both are a [`Core`].
+
+use meshstore_api::{
+    Result,
+    model::{Outcome, ReadMode, ReadStamp, ScopeId, lease::Fence, session::Attempt},
+};
+use meshstore_core::{View, scope::Account};
+use meshstore_node::Request;
+use tokio::time::Instant;
+
+use super::{Home, Inside, Transactions};
+use crate::execution::{Core, audit::Slip};
+
+/// The store or transaction on which a call is executed.
+pub enum Place<'a, H: Home> {
+    /// Directly on the store.
+    Store(&'a H),
+    /// Inside a transaction.
+    Inside(Inside<'a, H>),
+}
+
+impl<'a, H: Home> Place<'a, H> {
+    /// The transaction with the given id, or the store if there is none. Other calls of the transaction wait until the result is
+    /// dropped.
+    ///
+    /// Errors: those of entering a transaction.
+    pub async fn of(
+        home: &'a H,
+        transaction: Option<(&Transactions, &str)>,
+        who: (&str, Option<&Fence>, Instant),
+    ) -> Result<Self> {
+        match transaction {
+            None => Ok(Self::Store(home)),
+            Some((transactions, id)) => Ok(Self::Inside(Box::pin(transactions.enter(home, id, who)).await?)),
+        }
+    }
+}
+
+// Futures of what is rare are boxed. The future of every call would otherwise have room for them, and it is copied several times.
+impl<H: Home> Core for Place<'_, H> {
+    fn at_hand(&self) -> Result<View> {
+        match self {
+            Self::Store(home) => home.at_hand(),
+            Self::Inside(inside) => inside.at_hand(),
+        }
+    }
+
+    fn at_hand_until(&self, deadline: Instant) -> Result<View> {
+        match self {
+            Self::Store(home) => home.at_hand_until(deadline),
+            Self::Inside(inside) => inside.at_hand_until(deadline),
+        }
+    }
+
+    fn is_current(&self) -> bool {
+        match self {
+            Self::Store(home) => home.is_current(),
+            Self::Inside(inside) => inside.is_current(),
+        }
+    }
+
+    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
+        match self {
+            Self::Store(home) => home.catch_up(deadline).await,
+            Self::Inside(inside) => inside.catch_up(deadline).await,
+        }
+    }
+
+    async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
+        match self {
+            Self::Store(home) => home.read(mode, revision, deadline).await,
+            Self::Inside(inside) => Box::pin(inside.read(mode, revision, deadline)).await,
+        }
+    }
+
+    async fn propose(&self, request: Request, deadline: Instant) -> Result<Outcome> {
+        self.propose_in(None, request, deadline).await
+    }
+
+    async fn propose_in(&self, term: Option<u64>, request: Request, deadline: Instant) -> Result<Outcome> {
+        match self {
+            Self::Store(home) => home.propose_in(term, request, deadline).await,
+            // A transaction ends with its term anyway.
+            Self::Inside(inside) => Box::pin(inside.propose(request, deadline)).await,
+        }
+    }
+
+    async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
+        match self {
+            Self::Store(home) => Box::pin(home.refuse(principal, attempt, reason, deadline)).await,
+            Self::Inside(inside) => inside.refuse(principal, attempt, reason, deadline).await,
+        }
+    }
+
+    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+        match self {
+            Self::Store(home) => home.accounts(wanted),
+            Self::Inside(inside) => inside.accounts(wanted),
+        }
+    }
+
+    fn accounts_are_shown(&self) -> bool {
+        matches!(self, Self::Store(_))
+    }
+
+    fn is_healthy(&self) -> bool {
+        match self {
+            Self::Store(home) => home.is_healthy(),
+            Self::Inside(inside) => inside.is_healthy(),
+        }
+    }
+
+    fn keep_for_pages(&self, view: &View) {
+        match self {
+            Self::Store(home) => home.keep_for_pages(view),
+            Self::Inside(inside) => inside.keep_for_pages(view),
+        }
+    }
+
+    fn counts_reads(&self) {
+        match self {
+            Self::Store(home) => home.counts_reads(),
+            Self::Inside(inside) => inside.counts_reads(),
+        }
+    }
+
+    fn written_down(&self, slip: &Slip) {
+        match self {
+            Self::Store(home) => home.written_down(slip),
+            Self::Inside(inside) => inside.written_down(slip),
+        }
+    }
+
+    async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
+        match self {
+            Self::Store(home) => home.require(level, deadline).await,
+            Self::Inside(inside) => inside.require(level, deadline).await,
+        }
+    }
+}

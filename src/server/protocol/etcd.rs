@@ -1,0 +1,69 @@
+//! The methods of etcd's API that a node serves, their descriptors, and etcd's limit on the size of a request.
+
+use std::sync::LazyLock;
+
+use meshstore_api::{
+    Error, limits,
+    model::{
+        document::Permission::{Admin, Read, Write},
+        policy::Surface,
+    },
+    proto::json::reflect::DescriptorPool,
+};
+use meshstore_etcd::{
+    errors::TOO_LARGE,
+    wire::{self, path},
+};
+use meshstore_platform::security::Access;
+use tonic::Status;
+
+use super::methods::Method;
+
+/// The calls that have handlers.
+pub(crate) static METHODS: &[Method] = &[
+    anywhere(path::RANGE, Access::Of(Read, Surface::Namespaces)),
+    at_leader(path::PUT, Access::Of(Write, Surface::Namespaces)),
+    at_leader(path::DELETE_RANGE, Access::Of(Write, Surface::Namespaces)),
+    at_leader(path::TXN, Access::Of(Write, Surface::Namespaces)),
+    at_leader(path::COMPACT, Access::Of(Write, Surface::Namespaces)),
+    anywhere(path::WATCH, Access::Of(Read, Surface::Namespaces)),
+    at_leader(path::GRANT, Access::Of(Write, Surface::Leases)),
+    at_leader(path::REVOKE, Access::Of(Write, Surface::Leases)),
+    at_leader(path::KEEP_ALIVE, Access::Of(Write, Surface::Leases)),
+    // Only the leader knows the present log time.
+    at_leader(path::TIME_TO_LIVE, Access::Of(Read, Surface::Leases)),
+    anywhere(path::LEASES, Access::Of(Read, Surface::Leases)),
+    anywhere(path::MEMBER_LIST, Access::Known),
+    at_leader(path::MEMBER_ADD, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MEMBER_REMOVE, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MEMBER_UPDATE, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MEMBER_PROMOTE, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::MOVE_LEADER, Access::Of(Admin, Surface::Cluster)),
+    at_leader(path::ALARM, Access::Known),
+    anywhere(path::STATUS, Access::Known),
+    anywhere(path::DEFRAGMENT, Access::Known),
+    anywhere(path::HASH, Access::Of(Read, Surface::Namespaces)),
+    anywhere(path::HASH_KV, Access::Of(Read, Surface::Namespaces)),
+];
+
+const fn anywhere(path: &'static str, access: Access) -> Method {
+    Method { path, access, is_leaders: false, is_transactional: false, waits: false }
+}
+
+const fn at_leader(path: &'static str, access: Access) -> Method {
+    Method { is_leaders: true, ..anywhere(path, access) }
+}
+
+/// Empty if the descriptors cannot be read; then no call is known, which a test would show.
+static DESCRIPTORS: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(wire::FILE_DESCRIPTORS).unwrap_or_default());
+
+/// The descriptors of etcd's services and messages.
+pub(crate) fn descriptors() -> &'static DescriptorPool {
+    &DESCRIPTORS
+}
+
+/// Refuses a request that is longer than etcd allows.
+pub(crate) fn check_length(bytes: usize) -> Result<(), Status> {
+    if bytes <= limits::ETCD_REQUEST_BYTES { Ok(()) } else { Err(Error::from(TOO_LARGE).into()) }
+}

@@ -1,0 +1,133 @@
+//! The time that a caller allows: gRPC's timeout header, into which the edges translate their own.
+//!
+//! It counts from the head of the request. Whoever waits for the body takes that time off the header, so the layers behind still
+//! answer before the caller gives up. The listener has no timer of its own: it could not answer in the caller's protocol.
+
+use std::{str::FromStr, time::Duration};
+
+use http::{HeaderMap, HeaderValue};
+use meshstore_api::{Error, Result, limits};
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+/// The header with the client's deadline.
+pub(crate) const TIMEOUT: &str = "grpc-timeout";
+/// The largest number in that header.
+const LARGEST: u128 = 99_999_999;
+const LONGEST: Duration = Duration::from_millis(limits::DEADLINE_MAX_MS);
+
+/// How long the caller waits, limited to the longest time that a node waits. Errors: `InvalidArgument`.
+pub(crate) fn time_allowed(headers: &HeaderMap) -> Result<Duration> {
+    let Some(value) = headers.get(TIMEOUT) else { return Ok(Duration::from_millis(limits::DEADLINE_DEFAULT_MS)) };
+    let text = value.to_str().unwrap_or_default();
+    let time =
+        parse(text).ok_or_else(|| Error::invalid(TIMEOUT, text, "must be up to 8 digits and one of H M S m u n"))?;
+    Ok(time.min(LONGEST))
+}
+
+fn parse(text: &str) -> Option<Duration> {
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    if digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let number = u64::from_str(digits).ok()?;
+    match unit {
+        "H" => Some(Duration::from_secs(number * 3_600)),
+        "M" => Some(Duration::from_secs(number * 60)),
+        "S" => Some(Duration::from_secs(number)),
+        "m" => Some(Duration::from_millis(number)),
+        "u" => Some(Duration::from_micros(number)),
+        "n" => Some(Duration::from_nanos(number)),
+        _ => None,
+    }
+}
+
+/// Sets the header.
+pub(crate) fn put(headers: &mut HeaderMap, time: Duration) {
+    let text = match time.as_millis() {
+        milliseconds @ ..=LARGEST => format!("{milliseconds}m"),
+        milliseconds => format!("{}S", (milliseconds / 1_000).min(LARGEST)),
+    };
+    if let Ok(value) = HeaderValue::try_from(text) {
+        headers.insert(TIMEOUT, value);
+    }
+}
+
+/// The timeout of a call that has begun.
+#[derive(Clone, Copy)]
+pub(crate) struct Timeout {
+    began: Instant,
+    /// `None` also for a malformed header, which the handler refuses.
+    given: Option<Duration>,
+}
+
+impl Timeout {
+    pub(crate) fn start(headers: &HeaderMap) -> Self {
+        Self { began: Instant::now(), given: headers.get(TIMEOUT).and_then(|value| parse(value.to_str().ok()?)) }
+    }
+
+    /// When the answer must have begun; without a timeout, after the longest deadline. The handlers' shorter default begins only
+    /// when the request has arrived.
+    pub(crate) fn deadline(self) -> Instant {
+        self.began + self.given.map_or(LONGEST, |given| given.min(LONGEST))
+    }
+
+    /// When a stream that has no end of its own must end.
+    pub(crate) fn of_stream(self) -> Option<Instant> {
+        self.began.checked_add(self.given?)
+    }
+
+    /// Waits for the rest of a request. Errors: those of `request`; `DeadlineExceeded`.
+    pub(crate) async fn receive<T>(self, request: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        let received = timeout_at(self.deadline(), request).await;
+        received.unwrap_or_else(|_| Err(self.exceeded("the rest of the request", false).into()))
+    }
+
+    /// Takes the time that has passed off the header.
+    pub(crate) fn put_rest(self, headers: &mut HeaderMap) {
+        let passed = self.began.elapsed();
+        if let Some(given) = self.given.filter(|_| passed >= Duration::from_millis(1)) {
+            put(headers, given.saturating_sub(passed));
+        }
+    }
+
+    /// The error at [`Timeout::deadline`].
+    pub(crate) fn exceeded(self, waiting_for: &str, may_have_applied: bool) -> Error {
+        exceeded(self.deadline() - self.began, waiting_for, may_have_applied)
+    }
+
+    /// The error at [`Timeout::of_stream`].
+    pub(crate) fn stream_ended(self) -> Error {
+        exceeded(self.given.unwrap_or_default(), "more changes; a watch without a timeout goes on", false)
+    }
+}
+
+/// The error after waiting for this long.
+pub(crate) fn exceeded(time: Duration, waiting_for: &str, may_have_applied: bool) -> Error {
+    let deadline_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    Error::DeadlineExceeded { deadline_ms, waiting_for: waiting_for.into(), may_have_applied }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_that_is_none_is_refused() {
+        for text in ["", "S", "1", "1s", "-1S", "+1S", "123456789S", "1.5S", "1 S"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_for_the_body_is_taken_off_the_header() {
+        for (given, rest) in [("1S", "700m"), ("100m", "0m"), ("48H", "172799S")] {
+            let mut headers = HeaderMap::new();
+            headers.insert(TIMEOUT, HeaderValue::from_static(given));
+            let timeout = Timeout::start(&headers);
+            tokio::time::advance(Duration::from_millis(300)).await;
+            timeout.put_rest(&mut headers);
+            assert_eq!(headers[TIMEOUT], rest);
+        }
+    }
+}

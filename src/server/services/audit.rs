@@ -1,0 +1,63 @@
+//! The `Audit` service: lists the audit trail and verifies its seals.
+
+use std::sync::Arc;
+
+use meshstore_api::{
+    model::mesh::PageRequest,
+    proto::{convert::read_header, v1},
+};
+use meshstore_core::View;
+use meshstore_domain::audit::{list, verify};
+use meshstore_node::Node;
+use tonic::{Request, Response, Status};
+
+use super::handlers;
+use crate::{
+    door::call::{Call, page_header},
+    execution::searches::Searches,
+};
+
+/// The `Audit` service.
+pub(super) struct Audit {
+    node: Arc<Node>,
+    searches: Searches,
+}
+
+impl Audit {
+    pub(super) fn new(node: Arc<Node>, searches: Searches) -> Self {
+        Self { node, searches }
+    }
+}
+
+impl handlers::Audit for Audit {
+    async fn list(
+        self: Arc<Self>,
+        request: Request<v1::ListAuditRequest>,
+    ) -> Result<Response<v1::ListAuditResponse>, Status> {
+        let (call, mut request) = Call::open(request).await?;
+        let options = request.read.take();
+        let page = PageRequest::from(request.page.take());
+        let back = request.last_first;
+        let list = list::list(request.filter()?, (&page, back))?;
+        let limit = page.limit;
+        let place = call.place(&self.node).await?;
+        let (view, stamp) = call.view((&place, &self.node), options, list.revision()).await?;
+        let read = move |view: &View| list.read(view);
+        let page = call.search_page(&self.node, (view, &self.searches), read, |page| &page.next_cursor).await?;
+        let header = page_header(read_header(stamp, self.node.id()), (page.items.len(), limit), &page.next_cursor);
+        Ok(Response::new((header, page).into()))
+    }
+
+    async fn verify(
+        self: Arc<Self>,
+        request: Request<v1::VerifyAuditRequest>,
+    ) -> Result<Response<v1::VerifyAuditResponse>, Status> {
+        let (call, v1::VerifyAuditRequest { read: options, cursor, known_seal }) = Call::open(request).await?;
+        let part = verify::part(&cursor, &known_seal)?;
+        let place = call.place(&self.node).await?;
+        let (view, stamp) = call.view((&place, &self.node), options, part.revision()).await?;
+        let read = move |view: &View| part.verify(view);
+        let found = call.search_page(&self.node, (view, &self.searches), read, |found| &found.next_cursor).await?;
+        Ok(Response::new((read_header(stamp, self.node.id()), found).into()))
+    }
+}

@@ -1,0 +1,296 @@
+//! The cluster's own state, as this node knows it, and its membership.
+
+use std::sync::Arc;
+
+use futures_util::{
+    StreamExt, TryFutureExt,
+    stream::{self, BoxStream, Stream},
+};
+use meshstore_api::{
+    Error, Result as Answer,
+    model::{features, keyspace},
+    proto::v1::{
+        self, AddMemberRequest, BackupFailure, BackupPart, BackupRequest, BackupTrial, KeyspaceStatus,
+        ListMembersRequest, ListMembersResponse, Member, MemberResponse, PromoteMemberRequest, RemoveMemberRequest,
+        RunningBackup, ScheduledBackup, ScheduledBackups, StatusRequest, StatusResponse, TransferLeadershipRequest,
+        UpdateMemberRequest, backup_part::Part,
+    },
+};
+use meshstore_domain::backups::{Failed, Ledger, Made, Trial};
+use meshstore_node::{self as node, Asked, MemberStatus, NewAddresses, Node, backup};
+use tonic::{Request, Response, Status};
+
+use super::handlers;
+use crate::{
+    backup::Backups,
+    door::call::Call,
+    execution::{apart, permissions::relied_on},
+};
+
+/// The `Cluster` service.
+pub(super) struct Cluster {
+    node: Arc<Node>,
+    backups: Backups,
+    console_url: Option<String>,
+}
+
+impl Cluster {
+    /// `backups` has the results of the cluster's scheduled backups.
+    pub(super) fn new(node: Arc<Node>, backups: Backups, console_url: Option<String>) -> Self {
+        Self { node, backups, console_url }
+    }
+
+    /// The answer to a change of the membership.
+    fn changed(&self) -> Response<MemberResponse> {
+        let status = self.node.status(false);
+        let leader_id = status.leader_id.unwrap_or_default();
+        Response::new(MemberResponse { leader_id, revision: status.revision })
+    }
+}
+
+/// The caller and the request id of a change. Errors: `InvalidArgument`.
+fn asked(call: Call, request_id: &str) -> Answer<Asked> {
+    let request = match request_id {
+        "" => 0,
+        text => Some(text)
+            .filter(|text| text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            .and_then(|text| u128::from_str_radix(text, 16).ok())
+            .ok_or_else(|| Error::invalid("request_id", text, "must be 32 hex digits, or empty"))?,
+    };
+    let permit = relied_on(call.permit.as_ref());
+    Ok(Asked { by: call.principal, request, deadline: call.deadline, permit })
+}
+
+/// Checks a node id from a request. Errors: `InvalidArgument`.
+fn given(node_id: u64) -> Answer<u64> {
+    if node_id == 0 { Err(Error::invalid("node_id", "0", "must be the id of a node, from 1")) } else { Ok(node_id) }
+}
+
+impl handlers::Cluster for Cluster {
+    async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+        let mut status = status_message(apart(|| self.node.status(request.into_inner().with_hash)));
+        let told = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
+        status.backups = self.backups.ledger(&self.node).map(told);
+        status.console_url = self.console_url.clone().unwrap_or_default();
+        Ok(Response::new(status))
+    }
+
+    async fn examine(self: Arc<Self>, request: Request<v1::ExamineRequest>) -> handlers::Answer<v1::ExamineResponse> {
+        Call::open(request).await?;
+        Ok(Response::new(self.node.examine().await))
+    }
+
+    async fn finish_upgrade(
+        self: Arc<Self>,
+        request: Request<v1::FinishUpgradeRequest>,
+    ) -> handlers::Answer<MemberResponse> {
+        let (call, v1::FinishUpgradeRequest {}) = Call::open(request).await?;
+        self.node.require(features::LEVEL, call.deadline).await?;
+        Ok(self.changed())
+    }
+
+    async fn list_members(
+        self: Arc<Self>,
+        _: Request<ListMembersRequest>,
+    ) -> Result<Response<ListMembersResponse>, Status> {
+        Ok(Response::new(members_message(self.node.list_members().await?)))
+    }
+
+    async fn add_member(
+        self: Arc<Self>,
+        request: Request<AddMemberRequest>,
+    ) -> Result<Response<MemberResponse>, Status> {
+        let (call, AddMemberRequest { node_id, peer_address, learner, request_id }) = Call::open(request).await?;
+        self.node.add_member(asked(call, &request_id)?, given(node_id)?, &peer_address, learner).await?;
+        Ok(self.changed())
+    }
+
+    async fn remove_member(
+        self: Arc<Self>,
+        request: Request<RemoveMemberRequest>,
+    ) -> Result<Response<MemberResponse>, Status> {
+        let (call, RemoveMemberRequest { node_id, request_id }) = Call::open(request).await?;
+        self.node.remove_member(asked(call, &request_id)?, given(node_id)?).await?;
+        Ok(self.changed())
+    }
+
+    async fn promote_member(
+        self: Arc<Self>,
+        request: Request<PromoteMemberRequest>,
+    ) -> Result<Response<MemberResponse>, Status> {
+        let (call, PromoteMemberRequest { node_id }) = Call::open(request).await?;
+        self.node.promote_member(asked(call, "")?, given(node_id)?).await?;
+        Ok(self.changed())
+    }
+
+    async fn update_member(
+        self: Arc<Self>,
+        request: Request<UpdateMemberRequest>,
+    ) -> Result<Response<MemberResponse>, Status> {
+        let (call, UpdateMemberRequest { node_id, peer_address, client_address }) = Call::open(request).await?;
+        let some = |text: String| Some(text).filter(|text| !text.is_empty());
+        let to = NewAddresses { peer: some(peer_address), client: some(client_address) };
+        self.node.update_member(asked(call, "")?, given(node_id)?, to).await?;
+        Ok(self.changed())
+    }
+    async fn backup(
+        self: Arc<Self>,
+        request: Request<BackupRequest>,
+    ) -> handlers::Answer<BoxStream<'static, Result<BackupPart, Status>>> {
+        let (call, BackupRequest { read }) = Call::open(request).await?;
+        let outgoing = self.node.backup(read.into(), call.deadline).await?;
+        // A backup begins with a flush, which may take longer than the caller waits for the first answer.
+        let messages = async move {
+            let outgoing = outgoing.await?;
+            call.check_permit()?;
+            Ok::<_, Status>(parts(outgoing))
+        };
+        Ok(Response::new(messages.try_flatten_stream().boxed()))
+    }
+
+    async fn transfer_leadership(
+        self: Arc<Self>,
+        request: Request<TransferLeadershipRequest>,
+    ) -> Result<Response<MemberResponse>, Status> {
+        let (call, TransferLeadershipRequest { node_id }) = Call::open(request).await?;
+        self.node.transfer_leadership(asked(call, "")?, node_id).await?;
+        Ok(self.changed())
+    }
+}
+
+/// Converts a backup to messages.
+fn parts(outgoing: backup::Outgoing) -> impl Stream<Item = Result<BackupPart, Status>> {
+    let backup::Outgoing { contents, bytes, pieces } = outgoing;
+    let head = v1::BackupHead {
+        revision: contents.revision,
+        index: contents.position.index,
+        term: contents.position.term,
+        about_bytes: bytes,
+    };
+    let head = stream::once(std::future::ready(Ok(Part::Head(head))));
+    let data = pieces.map(|piece| piece.map(Part::Data).map_err(Status::internal));
+    head.chain(data).map(|part| part.map(|part| BackupPart { part: Some(part) }))
+}
+
+/// Converts the members to a message.
+pub fn members_message(listed: node::Listed) -> ListMembersResponse {
+    let one = |member: node::ListedMember| {
+        let (version, unreachable) = match member.version {
+            Ok(version) => (version, String::new()),
+            Err(problem) => (String::new(), problem),
+        };
+        v1::MemberStatus {
+            member: Some(self::member(member.status)),
+            to_be_voter: member.to_be_voter,
+            to_be_removed: member.to_be_removed,
+            to_be_added: member.to_be_added,
+            lag: member.lag,
+            unreachable,
+            version,
+        }
+    };
+    let removed = |node::RemovedMember { node_id, removed_at_ms, removed_by }| v1::RemovedMember {
+        node_id,
+        removed_at_ms,
+        removed_by,
+    };
+    ListMembersResponse {
+        members: listed.members.into_iter().map(one).collect(),
+        removed: listed.removed.into_iter().map(removed).collect(),
+        leader_id: listed.leader_id,
+        term: listed.term,
+        last_log_index: listed.last_log_index,
+    }
+}
+
+/// Converts the status of a node to a message.
+pub fn status_message(status: node::Status) -> StatusResponse {
+    let hex = |id: Option<u128>| id.map(|id| format!("{id:032x}")).unwrap_or_default();
+    StatusResponse {
+        node_id: status.node_id,
+        version: env!("CARGO_PKG_VERSION").into(),
+        cluster_id: hex(status.cluster),
+        role: status.role.into(),
+        leader_id: status.leader_id.unwrap_or_default(),
+        term: status.term,
+        last_log_index: status.last_log_index,
+        committed_index: status.committed_index,
+        applied_index: status.applied_index,
+        flushed_index: status.flushed_index,
+        purged_index: status.purged_index,
+        revision: status.revision,
+        log_time_ms: status.log_time_ms,
+        sessions: status.sessions,
+        state_hash: hex(status.state_hash),
+        members: status.members.into_iter().map(member).collect(),
+        disk: status.disk.map(Into::into),
+        writes_refused: status.writes_refused.unwrap_or_default(),
+        divergence: status.divergence.unwrap_or_default(),
+        feature_level: status.feature_level.unwrap_or_default(),
+        known_feature_level: features::LEVEL,
+        keyspaces: status.keyspaces.into_iter().map(keyspace_status).collect(),
+        backups: None,
+        console_url: String::new(),
+        without_quorum: status.without_quorum,
+        verifying_percent: status.verifying_percent.map(u32::from),
+    }
+}
+
+fn member(member: MemberStatus) -> Member {
+    let MemberStatus { node_id, client_address, peer_address, voter, leader, matched_index, disk } = member;
+    Member { node_id, client_address, peer_address, voter, leader, matched_index, disk: disk.map(Into::into) }
+}
+
+fn keyspace_status((number, records, bytes): (u8, u64, u64)) -> KeyspaceStatus {
+    // A keyspace that only newer versions know is shown by its number.
+    let name = keyspace::name(number).map_or_else(|| format!("keyspace_{number:02x}"), Into::into);
+    KeyspaceStatus { name, records, bytes }
+}
+
+/// Converts the results of scheduled backups to a message.
+fn backups_message(ledger: Ledger, running: Option<RunningBackup>, now_ms: u64) -> ScheduledBackups {
+    let alarm = ledger.alarm(now_ms).unwrap_or_default();
+    let last = |Made { backup, at_ms, took_ms, revision, bytes, node: node_id }| ScheduledBackup {
+        backup,
+        at_ms,
+        took_ms,
+        revision,
+        bytes,
+        node_id,
+    };
+    let failure = |Failed { times, at_ms, node: node_id, why: reason }| BackupFailure { times, at_ms, node_id, reason };
+    let trial = |trial: Trial| {
+        let failed = trial.has_failed();
+        let hindered = trial.was_hindered();
+        let Trial { backup, at_ms, restored, problem, .. } = trial;
+        BackupTrial { backup, at_ms, restored: restored && !failed, problem, hindered }
+    };
+    ScheduledBackups {
+        every_ms: ledger.every_ms,
+        made: ledger.made,
+        last: ledger.last.map(last),
+        failure: ledger.failed.map(failure),
+        trial: ledger.trial.map(trial),
+        alarm,
+        running,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_unknown_is_empty_and_what_has_no_name_has_a_number() {
+        let status = node::Status {
+            cluster: Some(0xAB),
+            keyspaces: vec![(keyspace::ROUTING_TABLE, 1, 2), (0xD0, 3, 4)],
+            ..node::Status::default()
+        };
+        let wire = status_message(status);
+        assert_eq!(wire.cluster_id, "000000000000000000000000000000ab");
+        assert_eq!((wire.state_hash.as_str(), wire.leader_id), ("", 0));
+        let names: Vec<_> = wire.keyspaces.iter().map(|keyspace| keyspace.name.as_str()).collect();
+        assert_eq!(names, ["mesh_routing_table", "keyspace_d0"]);
+    }
+}

@@ -1,0 +1,111 @@
+//! The consensus log: application entries in the Raft log itself, and separate logs of groups.
+//!
+//! `AppendToRaft` takes no term and index, because they are known only when Raft appends the entry, which may hold other
+//! proposals, too. The answer says where the entry is.
+
+use std::{sync::Arc, time::Duration};
+
+use meshstore_api::{
+    Error,
+    model::{
+        ReadMode,
+        consensus_log::{Indexes, LogEntry},
+        mesh::PageRequest,
+    },
+    proto::{consensus_log::raft_part, v1},
+};
+use meshstore_domain::{
+    consensus_log::{append, application, application_entry, delete, get, list},
+    page_limit,
+};
+use meshstore_node::Node;
+use tokio::time::Instant;
+use tonic::{Request, Response};
+
+use super::handlers::{self, Answer};
+use crate::door::call::{Call, check_fence};
+
+/// How long a read of the Raft log waits for entries that were acknowledged, and have not arrived here.
+const CATCH_UP: Duration = Duration::from_secs(3);
+
+/// The `ConsensusLog` service.
+pub(super) struct ConsensusLog {
+    node: Arc<Node>,
+}
+
+impl ConsensusLog {
+    pub(super) fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+}
+
+impl handlers::ConsensusLog for ConsensusLog {
+    async fn append_to_raft(
+        self: Arc<Self>,
+        request: Request<v1::AppendToRaftRequest>,
+    ) -> Answer<v1::AppendToRaftResponse> {
+        let (call, v1::AppendToRaftRequest { attempt, entry_json }) = Call::open(request).await?;
+        let deadline = call.deadline;
+        let fence = call.own_fence();
+        let (request, meaning) = call.request(attempt, application(entry_json)?)?;
+        let session = request.attempt.map(|attempt| attempt.session);
+        let (outcome, placed) = self.node.propose_placed(request, deadline).await?;
+        check_fence(&self.node, fence, &outcome, deadline).await?;
+        let revision = meaning.of(outcome, session)?.revision;
+        let term = placed.position.term;
+        let index = placed.position.index;
+        let leader_id = self.node.id();
+        let ordinal = placed.ordinal;
+        Ok(Response::new(v1::AppendToRaftResponse { revision, leader_id, term, index, ordinal }))
+    }
+
+    async fn read_raft(self: Arc<Self>, request: Request<v1::ReadRaftRequest>) -> Answer<v1::ReadRaftResponse> {
+        let (call, v1::ReadRaftRequest { first_index: first, last_index: last, limit }) = Call::open(request).await?;
+        let indexes = Indexes { first, last };
+        let limit = page_limit(limit)?;
+        let part = match self.node.read_log(indexes, limit).await {
+            // The entry may have been acknowledged, and not be committed here yet.
+            Err(Error::NotFound { .. }) => {
+                self.node.read(ReadMode::Linearizable, None, call.deadline).await?;
+                self.node.read_log(indexes, limit).await?
+            }
+            // So may the end of a range. A node without a quorum still shows what it has.
+            Ok(part) if part.committed_index < indexes.end() => {
+                let patience = (call.deadline.saturating_duration_since(Instant::now()) / 2).min(CATCH_UP);
+                match self.node.read(ReadMode::Linearizable, None, Instant::now() + patience).await {
+                    Ok(_) => self.node.read_log(indexes, limit).await?,
+                    Err(_) => part,
+                }
+            }
+            part => part?,
+        };
+        Ok(Response::new(raft_part(self.node.id(), part, application_entry)))
+    }
+
+    async fn append_entry(self: Arc<Self>, request: Request<v1::AppendEntryRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::AppendEntryRequest { attempt, group, term, index, entry_json }) = Call::open(request).await?;
+        call.write(&self.node, attempt, append(&group, LogEntry { term, index, entry_json })?).await
+    }
+
+    async fn get_entry(self: Arc<Self>, request: Request<v1::GetEntryRequest>) -> Answer<v1::GetEntryResponse> {
+        let (call, v1::GetEntryRequest { read, group, index, term }) = Call::open(request).await?;
+        call.read(&self.node, read, None, |view| get(view, &group, index, term)).await
+    }
+
+    async fn list_entries(
+        self: Arc<Self>,
+        request: Request<v1::ListEntriesRequest>,
+    ) -> Answer<v1::ListEntriesResponse> {
+        let (call, request) = Call::open(request).await?;
+        let v1::ListEntriesRequest { read, group, first_index: first, last_index: last, page } = request;
+        let page = PageRequest::from(page);
+        let list = list(&group, Indexes { first, last }, &page)?;
+        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+    }
+
+    async fn delete_entries(self: Arc<Self>, request: Request<v1::DeleteEntriesRequest>) -> Answer<v1::WriteResponse> {
+        let (call, request) = Call::open(request).await?;
+        let v1::DeleteEntriesRequest { attempt, group, first_index: first, last_index: last } = request;
+        call.write(&self.node, attempt, delete(&group, first..=last)?).await
+    }
+}

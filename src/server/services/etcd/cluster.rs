@@ -1,0 +1,153 @@
+//! etcd's services `Cluster` and `Maintenance`. A member's id is the id of its node.
+
+use std::sync::Arc;
+
+use meshstore_api::{Error, Result};
+use meshstore_etcd::{
+    VERSION,
+    errors::{BAD_MEMBER_URLS, BAD_TRANSFEREE, MEMBER_NOT_FOUND, NOT_A_LEARNER, PEER_URLS_EXIST},
+    wire::{self, AlarmMember, AlarmType, Member, MembersResponse, alarm_request::AlarmAction},
+};
+use meshstore_node::{Asked, MemberStatus, NewAddresses, Status};
+use tonic::{Request, Response};
+
+use super::Etcd;
+use crate::{
+    door::call::Call,
+    execution::{apart, permissions::relied_on},
+    services::handlers::Answer,
+};
+
+fn asked(call: Call) -> Asked {
+    Asked { permit: relied_on(call.permit.as_ref()), by: call.principal, request: 0, deadline: call.deadline }
+}
+
+/// A node has one address for its peers.
+fn peer_address(urls: &[String]) -> Result<&str> {
+    let [url] = urls else { return Err(BAD_MEMBER_URLS.into()) };
+    Ok(url.strip_prefix("http://").or_else(|| url.strip_prefix("https://")).ok_or(BAD_MEMBER_URLS)?)
+}
+
+fn alarms(status: &Status) -> impl Iterator<Item = (AlarmType, &String)> {
+    let all = [(AlarmType::Nospace, &status.writes_refused), (AlarmType::Corrupt, &status.divergence)];
+    all.into_iter().filter_map(|(kind, why)| Some((kind, why.as_ref()?)))
+}
+
+impl Etcd {
+    pub(super) async fn member_list(
+        self: Arc<Self>,
+        request: Request<wire::MemberListRequest>,
+    ) -> Answer<MembersResponse> {
+        let (call, wire::MemberListRequest { linearizable }) = Call::open(request).await?;
+        self.view(&call, !linearizable).await?;
+        Ok(Response::new(self.members()))
+    }
+
+    pub(super) async fn member_add(
+        self: Arc<Self>,
+        request: Request<wire::MemberAddRequest>,
+    ) -> Answer<wire::MemberAddResponse> {
+        let (call, wire::MemberAddRequest { peer_ur_ls, is_learner }) = Call::open(request).await?;
+        let address = peer_address(&peer_ur_ls)?;
+        if self.members().members.iter().any(|member| member.peer_ur_ls == peer_ur_ls) {
+            return Err(Error::from(PEER_URLS_EXIST).into());
+        }
+        let id = self.node.id_at(address).await?;
+        self.node.add_member(asked(call), id, address, is_learner).await?;
+        let MembersResponse { header, members } = self.members();
+        let listed = members.iter().find(|member| member.id == id).cloned();
+        let member = listed.unwrap_or(Member { id, peer_ur_ls, is_learner, ..Member::default() });
+        Ok(Response::new(wire::MemberAddResponse { header, member: Some(member), members }))
+    }
+
+    pub(super) async fn member_remove(
+        self: Arc<Self>,
+        request: Request<wire::MemberRequest>,
+    ) -> Answer<MembersResponse> {
+        let (call, wire::MemberRequest { id }) = Call::open(request).await?;
+        self.member(id).ok_or(Error::from(MEMBER_NOT_FOUND))?;
+        self.node.remove_member(asked(call), id).await?;
+        Ok(Response::new(self.members()))
+    }
+
+    pub(super) async fn member_update(
+        self: Arc<Self>,
+        request: Request<wire::MemberUpdateRequest>,
+    ) -> Answer<MembersResponse> {
+        let (call, wire::MemberUpdateRequest { id, peer_ur_ls }) = Call::open(request).await?;
+        let to = NewAddresses { peer: Some(peer_address(&peer_ur_ls)?.into()), client: None };
+        self.node.update_member(asked(call), id, to).await?;
+        Ok(Response::new(self.members()))
+    }
+
+    pub(super) async fn member_promote(
+        self: Arc<Self>,
+        request: Request<wire::MemberRequest>,
+    ) -> Answer<MembersResponse> {
+        let (call, wire::MemberRequest { id }) = Call::open(request).await?;
+        if !self.member(id).ok_or(Error::from(MEMBER_NOT_FOUND))?.is_learner {
+            return Err(Error::from(NOT_A_LEARNER).into());
+        }
+        self.node.promote_member(asked(call), id).await?;
+        Ok(Response::new(self.members()))
+    }
+
+    pub(super) async fn move_leader(self: Arc<Self>, request: Request<wire::MoveLeaderRequest>) -> Answer<wire::Done> {
+        let (call, wire::MoveLeaderRequest { target_id }) = Call::open(request).await?;
+        self.member(target_id).filter(|member| !member.is_learner).ok_or(Error::from(BAD_TRANSFEREE))?;
+        self.node.transfer_leadership(asked(call), target_id).await?;
+        // etcd sends no header here, or for `Defragment`.
+        Ok(Response::new(wire::Done::default()))
+    }
+
+    /// Alarms end with their cause. So there is none to disarm, and the answer to that lists none.
+    pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> Answer<wire::AlarmResponse> {
+        let status = apart(|| self.node.status(false));
+        let of_member = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };
+        let alarms = match request.get_ref().action() {
+            AlarmAction::Get => alarms(&status).map(of_member).collect(),
+            AlarmAction::Deactivate => Vec::new(),
+            AlarmAction::Activate => return Err(Error::Refused("only the nodes themselves raise alarms".into()).into()),
+        };
+        Ok(Response::new(wire::AlarmResponse { header: self.header(status.revision), alarms }))
+    }
+
+    pub(super) async fn status(self: Arc<Self>, _: Request<wire::Empty>) -> Answer<wire::StatusResponse> {
+        let status = apart(|| self.node.status(false));
+        let bytes = status.keyspaces.iter().map(|(_, _, bytes)| bytes).sum::<u64>().cast_signed();
+        Ok(Response::new(wire::StatusResponse {
+            header: self.header(status.revision),
+            version: VERSION.into(),
+            db_size: bytes,
+            leader: status.leader_id.unwrap_or_default(),
+            raft_index: status.committed_index,
+            raft_term: status.term,
+            raft_applied_index: status.applied_index,
+            errors: alarms(&status).map(|(_, why)| why.clone()).collect(),
+            db_size_in_use: bytes,
+            is_learner: status.role == "learner",
+        }))
+    }
+
+    /// A node compacts its files by itself, so there is nothing to do.
+    pub(super) async fn defragment(self: Arc<Self>, _: Request<wire::Empty>) -> Answer<wire::Done> {
+        Ok(Response::new(wire::Done::default()))
+    }
+
+    fn member(&self, id: u64) -> Option<Member> {
+        self.members().members.into_iter().find(|member| member.id == id)
+    }
+
+    fn members(&self) -> MembersResponse {
+        let Status { members, revision, .. } = apart(|| self.node.status(false));
+        let urls = |address| vec![format!("{}://{address}", if self.kept.has_tls { "https" } else { "http" })];
+        let member = |MemberStatus { node_id, client_address, peer_address, voter, .. }| Member {
+            id: node_id,
+            name: format!("node-{node_id}"),
+            peer_ur_ls: urls(peer_address),
+            client_ur_ls: urls(client_address),
+            is_learner: !voter,
+        };
+        MembersResponse { header: self.header(revision), members: members.into_iter().map(member).collect() }
+    }
+}

@@ -1,0 +1,117 @@
+//! etcd's service `Lease`, on our leases. Its ids are signed, and its times are seconds.
+
+use std::sync::Arc;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{mesh::PageRequest, policy::Surface},
+};
+use meshstore_core::View;
+use meshstore_domain::{kv::raw, lease};
+use meshstore_etcd::{
+    NAMESPACE,
+    errors::{LEASE_NOT_FOUND, TTL_TOO_LARGE},
+    wire,
+};
+use tonic::{Request, Response};
+
+use super::Etcd;
+use crate::{
+    door::call::Call,
+    execution::{self, Decision, apart},
+    services::{handlers::Answer, lease::operations},
+};
+
+/// etcd grants no shorter lease, in seconds.
+const SHORTEST: i64 = 2;
+
+fn seconds(milliseconds: u64) -> i64 {
+    (milliseconds / 1_000).cast_signed()
+}
+
+impl Etcd {
+    pub(super) async fn grant(
+        self: Arc<Self>,
+        request: Request<wire::LeaseGrantRequest>,
+    ) -> Answer<wire::LeaseGrantResponse> {
+        let (call, wire::LeaseGrantRequest { ttl, id }) = Call::open(request).await?;
+        let ttl = ttl.max(SHORTEST);
+        if ttl > seconds(limits::LEASE_TTL_MAX_MS) {
+            return Err(Error::from(TTL_TOO_LARGE).into());
+        }
+        let id = (Some(id.cast_unsigned()).filter(|id| *id != 0), || self.node.id_parts().1);
+        let granted = operations::grant(self.node.as_ref(), call.caller(None)?, id, ttl.cast_unsigned() * 1_000);
+        let (revision, id) = granted.await?;
+        Ok(Response::new(wire::LeaseGrantResponse { header: self.header(revision), id: id.cast_signed(), ttl }))
+    }
+
+    pub(super) async fn revoke(self: Arc<Self>, request: Request<wire::LeaseRevokeRequest>) -> Answer<wire::Done> {
+        let (call, wire::LeaseRevokeRequest { id }) = Call::open(request).await?;
+        let decide = |view: &View| match id {
+            0 => Err(LEASE_NOT_FOUND.into()),
+            id => Ok(Decision { write: Some(lease::revoke(view, id.cast_unsigned())?), found: () }),
+        };
+        let done = execution::change(self.node.as_ref(), call.caller(None)?, decide).await?;
+        Ok(Response::new(wire::Done { header: self.header(done.revision) }))
+    }
+
+    /// A lease that does not exist has the time 0.
+    pub(super) async fn keep_alive(
+        self: Arc<Self>,
+        request: Request<wire::LeaseKeepAliveRequest>,
+    ) -> Answer<wire::LeaseKeepAliveResponse> {
+        let (call, wire::LeaseKeepAliveRequest { id }) = Call::open(request).await?;
+        let kept = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &[id.cast_unsigned()]).await;
+        let (revision, ttl) = match kept {
+            Ok((revision, kept)) => (revision, kept.kept.first().map_or(0, |(_, ttl_ms)| seconds(*ttl_ms))),
+            Err(Error::NotFound { .. } | Error::InvalidArgument { .. }) => (self.node.revision(), 0),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Response::new(wire::LeaseKeepAliveResponse { header: self.header(revision), id, ttl }))
+    }
+
+    /// A lease that does not exist has the time -1.
+    pub(super) async fn time_to_live(
+        self: Arc<Self>,
+        request: Request<wire::LeaseTimeToLiveRequest>,
+    ) -> Answer<wire::LeaseTimeToLiveResponse> {
+        let (call, wire::LeaseTimeToLiveRequest { id, keys }) = Call::open(request).await?;
+        let view = self.view(&call, false).await?;
+        let header = self.header(view.revision());
+        let mut answer = wire::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+        if let Some(found) = lease::find(&view, id.cast_unsigned(), self.node.log_time_ms())? {
+            if let Some(permit) = call.permit.filter(|permit| !permit.is_of(&found.principal)) {
+                permit.check_lease(found.id, &found.principal)?;
+            }
+            (answer.ttl, answer.granted_ttl) = (seconds(found.remaining_ms), seconds(found.ttl_ms));
+            if keys {
+                let scope = raw::scope(&view, NAMESPACE)?;
+                let attached = lease::keys(&view, found.id)?.into_iter().filter(|key| Some(key.scope()) == scope);
+                answer.keys = attached.map(|key| key.user_bytes()).collect();
+            }
+        }
+        Ok(Response::new(answer))
+    }
+
+    pub(super) async fn leases(self: Arc<Self>, request: Request<wire::Empty>) -> Answer<wire::LeaseLeasesResponse> {
+        let (call, _) = Call::open(request).await?;
+        let view = self.view(&call, false).await?;
+        let is_restricted = call.permit.as_ref().is_some_and(|permit| !permit.administers(Surface::Leases));
+        let leases = apart(|| all(&view, is_restricted.then_some(&call.principal)))?;
+        Ok(Response::new(wire::LeaseLeasesResponse { header: self.header(view.revision()), leases }))
+    }
+}
+
+/// The leases of a principal, or of everybody.
+fn all(view: &View, of: Option<&str>) -> Result<Vec<wire::LeaseStatus>> {
+    let mut all = Vec::new();
+    let mut page = PageRequest::default();
+    loop {
+        let read = lease::list(&page)?.read(view, 0, of)?;
+        all.extend(read.items.iter().map(|lease| wire::LeaseStatus { id: lease.id.cast_signed() }));
+        if read.next_cursor.is_empty() {
+            return Ok(all);
+        }
+        page.cursor = read.next_cursor;
+    }
+}

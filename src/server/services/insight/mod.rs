@@ -1,0 +1,225 @@
+//! The `Insight` service: how collections are used and grow, how long their documents are kept, and their archives.
+
+pub mod size_samples;
+
+use std::sync::Arc;
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        ReadStamp,
+        document::Permission,
+        features, kind,
+        mesh::{Page, PageRequest},
+    },
+    proto::{convert::read_header, v1},
+};
+use meshstore_core::View;
+use meshstore_domain::documents::{
+    access::{self, Actor},
+    collection, growth, retention,
+};
+use meshstore_node::Node;
+use serde_json::json;
+use tonic::{Request, Response};
+
+use super::{
+    documents::{open, operations, query_stats::Remembered},
+    handlers::{self, Answer},
+};
+use crate::{
+    backup::{Archives, archive::Of},
+    door::{
+        audit::{About, Audited, Shown, audited},
+        call::page_header,
+    },
+    execution::searches::Searches,
+};
+
+/// Bytes of an archive in one answer.
+const PART_BYTES: u64 = 1 << 20;
+
+/// What the service needs besides the node.
+#[derive(Clone)]
+pub struct Kept {
+    /// Statistics of queries.
+    pub queries: Remembered,
+    /// The archives; `None` if the cluster has no place for them.
+    pub archives: Option<Archives>,
+}
+
+/// The `Insight` service.
+pub(super) struct Insight {
+    node: Arc<Node>,
+    searches: Searches,
+    kept: Kept,
+}
+
+impl Insight {
+    pub(super) fn new(node: Arc<Node>, searches: Searches, kept: Kept) -> Self {
+        Self { node, searches, kept }
+    }
+
+    /// The archives. Errors: `Refused` if there is no place for them.
+    fn archives(&self) -> Result<&Archives> {
+        self.kept.archives.as_ref().ok_or_else(|| {
+            let why = "archives are kept where the cluster keeps its backups, but no such place is configured: add \
+                       [backup] to cluster.toml on all nodes and restart them, or turn off the archive";
+            Error::Refused(why.into())
+        })
+    }
+
+    /// The state at hand, and the header of an answer about archives that is based on it.
+    fn at_hand(&self) -> Result<(View, Option<v1::ReadHeader>)> {
+        // The age is taken first, so that the view is no older.
+        let age_ms = self.node.age_ms();
+        let view = self.node.view_at_hand()?;
+        let header = read_header(ReadStamp { revision: view.revision(), age_ms }, self.node.id());
+        Ok((view, Some(header)))
+    }
+
+    /// Checks that the actor may see the archives of a collection. Returns the cluster and the full name of the collection.
+    fn archived(&self, view: &View, actor: &Actor, (collection, cluster): (&str, &str)) -> Result<(String, String)> {
+        let collection = retention::archived_of(view, actor, collection)?;
+        let own = self.node.status(false).cluster.unwrap_or_default() >> 96;
+        if cluster.is_empty() {
+            return Ok((format!("{own:08x}"), collection));
+        }
+        if cluster.len() != 8 || !cluster.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+            return Err(Error::invalid("cluster", cluster, "must be the first eight hex digits of a cluster's id"));
+        }
+        match actor.service() {
+            Some(service) => {
+                Err(Error::PermissionDenied(format!("{service} may not see the archives of other clusters")))
+            }
+            None => Ok((cluster.into(), collection)),
+        }
+    }
+}
+
+impl handlers::Insight for Insight {
+    async fn show_queries(
+        self: Arc<Self>,
+        request: Request<v1::ShowQueriesRequest>,
+    ) -> Answer<v1::ShowQueriesResponse> {
+        let (_, actor, request) = open(request).await?;
+        let view = self.node.view_at_hand()?;
+        let owner = request.owner;
+        let is_of = |collection: &str| owner.is_empty() || collection.split('.').next() == Some(owner.as_str());
+        let may = |collection: &str| is_of(collection) && access::may(&view, &actor, collection, Permission::Admin);
+        let told = self.kept.queries.told(may);
+        Ok(Response::new((self.node.id(), told).into()))
+    }
+
+    async fn list_sizes(self: Arc<Self>, request: Request<v1::ListSizesRequest>) -> Answer<v1::ListSizesResponse> {
+        let (call, actor, request) = open(request).await?;
+        let wanted = PageRequest::from(request.page);
+        let list = collection::list(&actor, &request.owner, &wanted)?;
+        let now_ms = self.node.wall_ms();
+        let place = call.place(&self.node).await?;
+        let (view, stamp) = call.view((&place, &self.node), request.read, list.revision()).await?;
+        let read = move |view: &View| list.read(view);
+        let page = call.search_page(&self.node, (view.clone(), &self.searches), read, |page| &page.next_cursor).await?;
+        let Page { items, next_cursor, revision } = page;
+        // The growth of a collection is shown only to those who may see all of its documents.
+        let all: Vec<bool> = items.iter().map(|(_, documents)| documents.is_some()).collect();
+        let collections = operations::measured(self.node.as_ref(), items).into_iter().zip(all).collect();
+        let page = Page { items: growth::sized(&view, now_ms, collections)?, next_cursor, revision };
+        let header =
+            page_header(read_header(stamp, self.node.id()), (page.items.len(), wanted.limit), &page.next_cursor);
+        Ok(Response::new((header, page).into()))
+    }
+
+    async fn set_document_retention(
+        self: Arc<Self>,
+        request: Request<v1::SetDocumentRetentionRequest>,
+    ) -> Answer<v1::WriteResponse> {
+        let (call, actor, request) = open(request).await?;
+        let said = request.said()?;
+        if said.archive {
+            self.archives()?;
+        }
+        self.node.require(features::DATA_LAYER, call.deadline).await?;
+        let decide = |view: &View| retention::set(view, &actor, &request.collection, &said);
+        call.change(&self.node, request.attempt, decide).await
+    }
+
+    async fn clear_document_retention(
+        self: Arc<Self>,
+        request: Request<v1::ClearDocumentRetentionRequest>,
+    ) -> Answer<v1::WriteResponse> {
+        let (call, actor, request) = open(request).await?;
+        let decide = |view: &View| retention::clear(view, &actor, &request.collection);
+        call.change(&self.node, request.attempt, decide).await
+    }
+
+    async fn show_document_retention(
+        self: Arc<Self>,
+        request: Request<v1::ShowDocumentRetentionRequest>,
+    ) -> Answer<v1::ShowDocumentRetentionResponse> {
+        let (call, actor, request) = open(request).await?;
+        let show = |view: &View| retention::show(view, &actor, &request.collection);
+        call.read(&self.node, request.read, None, show).await
+    }
+
+    async fn list_archives(
+        self: Arc<Self>,
+        request: Request<v1::ListArchivesRequest>,
+    ) -> Answer<v1::ListArchivesResponse> {
+        let (_, actor, request) = open(request).await?;
+        let (view, header) = self.at_hand()?;
+        let (cluster, collection) = self.archived(&view, &actor, (&request.collection, &request.cluster))?;
+        let of = Of { cluster: &cluster, collection: &collection };
+        let archives = self.archives()?.list(of, &request.behind).await?.into_iter().map(Into::into).collect();
+        Ok(Response::new(v1::ListArchivesResponse { header, archives }))
+    }
+
+    async fn read_archive(
+        self: Arc<Self>,
+        request: Request<v1::ReadArchiveRequest>,
+    ) -> Answer<v1::ReadArchiveResponse> {
+        let (_, actor, request) = open(request).await?;
+        let (view, header) = self.at_hand()?;
+        let (cluster, collection) = self.archived(&view, &actor, (&request.collection, &request.cluster))?;
+        let of = Of { cluster: &cluster, collection: &collection };
+        let name = &request.name;
+        let part = self.archives()?.read(of, name, (request.offset, PART_BYTES)).await?;
+        let missing = || Error::NotFound { kind: kind::ARCHIVE, name: format!("{name} of {collection}") };
+        let (data, length) = part.ok_or_else(missing)?;
+        Ok(Response::new(v1::ReadArchiveResponse { header, data, length }))
+    }
+}
+
+const _: () = assert!(PART_BYTES < limits::CLIENT_DECODE_BYTES as u64);
+
+/// What a call concerns.
+macro_rules! about {
+    ($asked:ident.$collection:ident, $named:expr) => {
+        About::of(&$asked.service, &$asked.$collection, &$named.to_string())
+    };
+}
+
+audited! {
+    handlers::Insight, for Insight;
+    changes {
+        set_document_retention(SetDocumentRetentionRequest) -> WriteResponse: "set-retention", |asked| {
+            let after_ms = asked.retention.as_ref().map(|retention| retention.after_ms);
+            about!(asked.collection, json!({ "after_ms": after_ms }))
+        };
+        clear_document_retention(ClearDocumentRetentionRequest) -> WriteResponse:
+            "clear-retention", |asked| about!(asked.collection, "");
+    }
+    reads {
+        list_sizes(ListSizesRequest) -> ListSizesResponse:
+            "list-sizes", |asked| About::of(&asked.service, "", &asked.owner), |answer| answer.sizes.len();
+        show_document_retention(ShowDocumentRetentionRequest) -> ShowDocumentRetentionResponse:
+            "show-retention", |asked| about!(asked.collection, ""), |answer| 1;
+        list_archives(ListArchivesRequest) -> ListArchivesResponse:
+            "list-archives", |asked| about!(asked.collection, ""), |answer| answer.archives.len();
+        read_archive(ReadArchiveRequest) -> ReadArchiveResponse:
+            "read-archive", |asked| about!(asked.collection, json!({ "archive": asked.name })), |answer| 1;
+    }
+    others {
+        show_queries(ShowQueriesRequest) -> ShowQueriesResponse;
+    }
+}

@@ -1,0 +1,103 @@
+//! Records the calls of the `Storage` service on the namespace `etcd`, under the names that the same calls of etcd's API have.
+//!
+//! Otherwise a caller could read and change etcd's keys unseen, by taking our own API.
+
+use meshstore_api::proto::v1;
+use meshstore_etcd::NAMESPACE;
+use tonic::Request;
+
+use super::Storage;
+use crate::{
+    door::audit::{About, Audited, Shown, audited},
+    services::handlers::{self, Answer},
+};
+
+/// A request that may concern etcd's keys.
+trait OnNamespace {
+    fn is_on_etcd(&self) -> bool;
+}
+
+macro_rules! on_namespace {
+    ($field:ident: $($request:ident)*) => {$(
+        impl OnNamespace for v1::$request {
+            fn is_on_etcd(&self) -> bool {
+                self.$field == NAMESPACE
+            }
+        }
+    )*};
+}
+
+on_namespace!(namespace: StorageSetRequest StorageSetManyRequest StorageDeleteRequest StorageDeleteManyRequest);
+on_namespace!(namespace: StorageRestoreRequest SetMetadataRequest StorageGetRequest StorageGetManyRequest StorageHasRequest);
+on_namespace!(namespace: StorageListRequest StorageCountRequest StorageQueryRequest StorageHistoryRequest GetMetadataRequest);
+on_namespace!(name: CreateNamespaceRequest ModifyNamespaceRequest DeleteNamespaceRequest);
+
+impl OnNamespace for v1::SwapNamespacesRequest {
+    fn is_on_etcd(&self) -> bool {
+        self.name == NAMESPACE || self.other == NAMESPACE
+    }
+}
+
+impl OnNamespace for v1::StorageClearRequest {
+    fn is_on_etcd(&self) -> bool {
+        // Without a name it clears all namespaces.
+        self.namespace.as_ref().is_none_or(|name| name == NAMESPACE)
+    }
+}
+
+fn on_etcd(request: &impl OnNamespace) -> bool {
+    request.is_on_etcd()
+}
+
+fn key(key: &str) -> About {
+    About::of_etcd_key(key.as_bytes())
+}
+
+fn first_key<'k>(keys: impl IntoIterator<Item = &'k String>) -> About {
+    key(keys.into_iter().next().map_or("", String::as_str))
+}
+
+audited! {
+    handlers::Storage, for Storage;
+    changes {
+        set(StorageSetRequest) -> StorageSetResponse:
+            "etcd-put", |asked| first_key(asked.set.iter().map(|set| &set.key)), if on_etcd;
+        set_many(StorageSetManyRequest) -> StorageSetManyResponse:
+            "etcd-put", |asked| first_key(asked.sets.iter().map(|set| &set.key)), if on_etcd;
+        restore(StorageRestoreRequest) -> StorageSetResponse: "etcd-put", |asked| key(&asked.key), if on_etcd;
+        set_metadata(SetMetadataRequest) -> WriteResponse: "etcd-put", |asked| key(&asked.key), if on_etcd;
+        delete(StorageDeleteRequest) -> StorageDeleteResponse: "etcd-delete", |asked| key(&asked.key), if on_etcd;
+        delete_many(StorageDeleteManyRequest) -> StorageDeleteManyResponse:
+            "etcd-delete", |asked| first_key(&asked.keys), if on_etcd;
+        clear(StorageClearRequest) -> WriteResponse: "etcd-delete", |_asked| key(""), if on_etcd;
+        delete_namespace(DeleteNamespaceRequest) -> WriteResponse: "etcd-delete", |_asked| key(""), if on_etcd;
+        create_namespace(CreateNamespaceRequest) -> WriteResponse: "etcd-txn", |_asked| key(""), if on_etcd;
+        modify_namespace(ModifyNamespaceRequest) -> WriteResponse: "etcd-txn", |_asked| key(""), if on_etcd;
+        swap_namespaces(SwapNamespacesRequest) -> WriteResponse: "etcd-txn", |_asked| key(""), if on_etcd;
+    }
+    reads {
+        get(StorageGetRequest) -> StorageGetResponse: "etcd-range", |asked| key(&asked.key), |_told| 1, if on_etcd;
+        has(StorageHasRequest) -> StorageHasResponse: "etcd-range", |asked| key(&asked.key), |_told| 0, if on_etcd;
+        get_many(StorageGetManyRequest) -> StorageGetManyResponse:
+            "etcd-range", |asked| first_key(&asked.keys), |told| told.entries.len(), if on_etcd;
+        list(StorageListRequest) -> StorageListResponse: "etcd-range", |_asked| key(""), |told| told.keys.len(), if on_etcd;
+        count(StorageCountRequest) -> StorageCountResponse: "etcd-range", |_asked| key(""), |_told| 0, if on_etcd;
+        query(StorageQueryRequest) -> StorageQueryResponse:
+            "etcd-range", |_asked| key(""), |told| told.entries.len(), if on_etcd;
+        get_metadata(GetMetadataRequest) -> GetMetadataResponse: "etcd-range", |asked| key(&asked.key), |_told| 1, if on_etcd;
+        history(StorageHistoryRequest) -> StorageHistoryResponse:
+            "etcd-range", |asked| key(&asked.key), |told| told.versions.len(), if on_etcd;
+    }
+    others {
+        create_index(CreateIndexRequest) -> WriteResponse;
+        drop_index(DropIndexRequest) -> WriteResponse;
+        list_indexes(ListIndexesRequest) -> ListIndexesResponse;
+        show_namespace(ShowNamespaceRequest) -> ShowNamespaceResponse;
+        list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse;
+        match_namespaces(MatchNamespacesRequest) -> MatchNamespacesResponse;
+        get_status(StorageStatusRequest) -> StorageStatusResponse;
+        begin_transaction(BeginTransactionRequest) -> BeginTransactionResponse;
+        commit(CommitTransactionRequest) -> WriteResponse;
+        rollback(RollbackTransactionRequest) -> RollbackTransactionResponse;
+    }
+}

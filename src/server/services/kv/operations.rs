@@ -1,0 +1,234 @@
+//! Executes the calls of the storage contract.
+
+use meshstore_api::{
+    Result, limits,
+    model::{
+        OperationResult, Outcome, ReadMode, ReadStamp, ScopeId, features,
+        kv::{DeleteResult, Deletion, Namespace, NamespaceChange, NamespaceSettings, Set, SetResult, StorageStatus},
+        mesh::{Condition, Page, PageRequest},
+        query::SortField,
+    },
+};
+use meshstore_core::{View, scope::Account};
+use meshstore_domain::{
+    Write,
+    kv::{
+        index, namespace, read, swap,
+        write::{self, Deletes, Sets},
+    },
+};
+use tokio::time::Instant;
+
+use crate::execution::{Caller, Core, Decision, DependsOn, change, change_depending};
+
+/// A decision without anything else to answer.
+fn only(write: Write) -> Decision<()> {
+    Decision { write: Some(write), found: () }
+}
+
+/// Writes values: all or none, or with `per_key` those that can be written. Returns the revision and the result for each key.
+///
+/// Errors: those of [`write::set`] and of a write.
+pub async fn set<C: Core>(
+    core: &C,
+    caller: Caller,
+    namespace: &str,
+    (sets, per_key): (Vec<Set>, bool),
+) -> Result<(u64, Vec<SetResult>)> {
+    core.require(features::STORAGE, caller.deadline).await?;
+    let principal = caller.principal.clone();
+    let decide = |view: &View| {
+        let mut found = write::set(view, &principal, namespace, sets.clone(), per_key)?;
+        Ok(Decision { write: found.write.take(), found })
+    };
+    // Values that are refused one by one leave no guard.
+    let depends_on = if per_key { DependsOn::View } else { DependsOn::Guards };
+    let done = change_depending(core, caller, depends_on, decide).await?;
+    let keys = || sets.iter().map(|set| set.key.clone()).collect();
+    let found = done.found.unwrap_or_else(|| Sets::executed_before(keys(), per_key));
+    Ok((done.revision, found.results(done.outcome.as_ref())))
+}
+
+/// Deletes values: all or none, or with `per_key` those that can be deleted. Returns the revision and the result for each key.
+///
+/// Errors: those of [`write::delete`] and of a write.
+pub async fn delete<C: Core>(
+    core: &C,
+    caller: Caller,
+    namespace: &str,
+    (deletions, per_key): (Vec<Deletion>, bool),
+) -> Result<(u64, Vec<DeleteResult>)> {
+    let decide = |view: &View| {
+        let mut found = write::delete(view, namespace, deletions.clone(), per_key)?;
+        Ok(Decision { write: found.write.take(), found })
+    };
+    let done = change(core, caller, decide).await?;
+    let found = done.found.unwrap_or_else(|| Deletes::executed_before(deletions.clone()));
+    Ok((done.revision, found.results(done.outcome.as_ref())))
+}
+
+/// Sets the attributes of a value. Returns the revision. Errors: those of [`write::set_attributes`] and of a write.
+pub async fn set_attributes<C: Core>(
+    core: &C,
+    caller: Caller,
+    (namespace, key): (&str, &str),
+    attributes: &str,
+    how: (bool, Option<u64>),
+) -> Result<u64> {
+    let decide = |view: &View| write::set_attributes(view, namespace, key, attributes, how).map(only);
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// Restores a value to what it was at an earlier revision. Returns the new revision and the value's version. Errors: those of
+/// [`write::restore`] and of a write.
+pub async fn restore<C: Core>(
+    core: &C,
+    caller: Caller,
+    place: (&str, &str),
+    what: (u64, Option<Condition>),
+) -> Result<(u64, u64)> {
+    let principal = caller.principal.clone();
+    let decide = |view: &View| write::restore(view, &principal, place, what).map(only);
+    let done = change(core, caller, decide).await?;
+    let version = match done.outcome {
+        Some(Outcome::Applied { results, .. }) => match results.first() {
+            Some(OperationResult::Put { version, .. }) => *version,
+            _ => 0,
+        },
+        _ => 0,
+    };
+    Ok((done.revision, version))
+}
+
+/// Creates a namespace. Returns the revision. Errors: those of [`namespace::create`] and of a write.
+pub async fn create_namespace<C: Core>(
+    core: &C,
+    caller: Caller,
+    (name, metadata): (&str, &str),
+    settings: NamespaceSettings,
+) -> Result<u64> {
+    core.require(features::STORAGE, caller.deadline).await?;
+    let decide = |view: &View| namespace::create(view, name, metadata, settings).map(only);
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// Changes the settings of a namespace. Returns the revision. Errors: those of [`namespace::modify`] and of a write.
+pub async fn modify_namespace<C: Core>(core: &C, caller: Caller, name: &str, fields: NamespaceChange) -> Result<u64> {
+    core.require(features::STORAGE, caller.deadline).await?;
+    let decide = |view: &View| namespace::modify(view, name, fields.clone()).map(only);
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// Deletes a namespace. Returns the revision. Errors: those of [`namespace::delete`] and of a write.
+pub async fn delete_namespace<C: Core>(core: &C, caller: Caller, name: &str, recursive: bool) -> Result<u64> {
+    let decide = |view: &View| namespace::delete(view, name, recursive).map(only);
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// Swaps the names of two namespaces. Returns the revision. Errors: those of [`swap::swap`] and of a write.
+pub async fn swap_namespaces<C: Core>(core: &C, caller: Caller, (name, other): (&str, &str)) -> Result<u64> {
+    // Older programs would tell watchers that both namespaces are empty.
+    core.require(features::BACKUPS, caller.deadline).await?;
+    let decide = |view: &View| swap::swap(view, name, other).map(only);
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// Creates an index. Returns the revision. Errors: those of [`index::create`] and of a write.
+pub async fn create_index<C: Core>(
+    core: &C,
+    caller: Caller,
+    (namespace, name): (&str, &str),
+    fields: Vec<SortField>,
+) -> Result<u64> {
+    core.require(features::VALUE_INDEXES, caller.deadline).await?;
+    let decide = |view: &View| index::create(view, namespace, name, fields.clone()).map(only);
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// Drops an index. Returns the revision. Errors: those of [`index::drop`] and of a write.
+pub async fn drop_index<C: Core>(core: &C, caller: Caller, (namespace, name): (&str, &str)) -> Result<u64> {
+    let decide = |view: &View| index::drop(view, namespace, name).map(only);
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// Deletes all values of a namespace, or of all namespaces. Returns the revision. Errors: those of [`namespace::clear`] and of a
+/// write.
+pub async fn clear<C: Core>(core: &C, caller: Caller, name: Option<&str>) -> Result<u64> {
+    let decide = |view: &View| Ok(Decision { write: namespace::clear(view, name)?, found: () });
+    Ok(change(core, caller, decide).await?.revision)
+}
+
+/// How fresh a read must be, at which revision if one is given, and its deadline.
+pub type Freshness = (ReadMode, Option<u64>, Instant);
+
+/// The number of values in a namespace. It is taken from the core's account of the newest state; at a given revision, or inside a
+/// transaction, the values are counted.
+///
+/// Errors: `InvalidArgument`; `NotFound`; those of a read.
+pub async fn count<C: Core>(
+    core: &C,
+    namespace: &str,
+    (mode, revision, deadline): Freshness,
+) -> Result<(u64, ReadStamp)> {
+    loop {
+        let (view, stamp) = core.read(mode, revision, deadline).await?;
+        let Some(scope) = read::values_of(&view, namespace)? else { return Ok((0, stamp)) };
+        if revision.is_some() || !core.accounts_are_shown() {
+            return Ok((read::count(&view, scope)?, stamp));
+        }
+        let (revision, accounts) = core.accounts(&[scope]);
+        // The namespace may have been dropped or swapped with another in between.
+        if let Some(Some(Account { count, .. })) = accounts.first()
+            && read::values_of(&core.at_hand()?, namespace)? == Some(scope)
+        {
+            return Ok((*count, ReadStamp { revision, ..stamp }));
+        }
+    }
+}
+
+/// A namespace with its size. Errors: `InvalidArgument`, `NotFound`, those of a read.
+pub async fn show_namespace<C: Core>(
+    core: &C,
+    name: &str,
+    (mode, revision, deadline): Freshness,
+) -> Result<(Namespace, ReadStamp)> {
+    let (view, stamp) = core.read(mode, revision, deadline).await?;
+    let shown = namespace::show(&view, name)?;
+    Ok((measured(core, vec![shown]).remove(0), stamp))
+}
+
+/// Adds their sizes to namespaces.
+pub fn measured<C: Core>(core: &C, shown: Vec<(Namespace, Option<ScopeId>)>) -> Vec<Namespace> {
+    let scopes: Vec<ScopeId> = shown.iter().filter_map(|(_, scope)| *scope).collect();
+    let (_, accounts) = core.accounts(&scopes);
+    let mut accounts = accounts.into_iter();
+    let measure = |(namespace, scope): (Namespace, Option<ScopeId>)| {
+        let account = scope.and_then(|_| accounts.next().flatten()).unwrap_or_default();
+        Namespace { entries: account.count, bytes: account.bytes, ..namespace }
+    };
+    shown.into_iter().map(measure).collect()
+}
+
+/// The size of all namespaces together. Errors: those of a read.
+pub async fn status<C: Core>(core: &C, (mode, revision, deadline): Freshness) -> Result<(StorageStatus, ReadStamp)> {
+    let (view, stamp) = core.read(mode, revision, deadline).await?;
+    let mut status = StorageStatus { healthy: core.is_healthy(), capacity: Some(0), ..StorageStatus::default() };
+    let mut cursor = String::new();
+    loop {
+        let limit = u32::try_from(limits::PAGE_MAX).unwrap_or(u32::MAX);
+        let Page { items, next_cursor, .. } = namespace::list(&PageRequest { limit, cursor })?.read(&view)?;
+        for namespace in measured(core, items) {
+            status.namespaces += 1;
+            status.entries += namespace.entries;
+            status.bytes += namespace.bytes;
+            status.capacity = match namespace.settings.max_entries {
+                0 => None,
+                most => status.capacity.map(|sum| sum.saturating_add(most)),
+            };
+        }
+        if next_cursor.is_empty() {
+            return Ok((status, stamp));
+        }
+        cursor = next_cursor;
+    }
+}

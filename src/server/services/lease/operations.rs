@@ -1,0 +1,48 @@
+//! Grants leases and keeps them alive.
+
+use meshstore_api::{
+    Result,
+    model::{OperationResult, Outcome, features, lease::Kept},
+};
+use meshstore_domain::lease;
+
+use crate::execution::{Caller, Core, Decision, change};
+
+/// Grants a lease. `id`: the one that the caller wants, if any; `chance`: a source of random numbers for another. Returns the
+/// revision and the id.
+///
+/// Errors: those of [`lease::grant`] and of a write.
+pub async fn grant<C: Core>(
+    core: &C,
+    caller: Caller,
+    (id, chance): (Option<u64>, impl Fn() -> u128),
+    ttl_ms: u64,
+) -> Result<(u64, u64)> {
+    core.require(features::LEASES, caller.deadline).await?;
+    let principal = caller.principal.clone();
+    let done = change(core, caller, |view| {
+        let new = id.map_or_else(|| (lease::id_from(chance()), false), |id| (id, true));
+        Ok(Decision { write: Some(lease::grant(view, &principal, new, ttl_ms)?), found: new.0 })
+    })
+    .await?;
+    // The id of a repeated call is the one that its first attempt was given.
+    let made = match &done.outcome {
+        Some(Outcome::Applied { results, .. }) => results.iter().find_map(|result| match result {
+            OperationResult::Put { key, .. } => lease::id_of_key(key),
+            _ => None,
+        }),
+        _ => None,
+    };
+    Ok((done.revision, made.or(id).or(done.found).unwrap_or_default()))
+}
+
+/// Resets leases to their full time to live. Returns the revision, and which leases were renewed and which are missing. Errors:
+/// those of [`lease::keep_alive`] and of a write.
+pub async fn keep_alive<C: Core>(core: &C, caller: Caller, ids: &[u64]) -> Result<(u64, Kept)> {
+    let done = change(core, caller, |view| {
+        let (write, kept) = lease::keep_alive(view, ids)?;
+        Ok(Decision { write: Some(write), found: kept })
+    })
+    .await?;
+    Ok((done.revision, done.found.unwrap_or_default()))
+}

@@ -1,0 +1,317 @@
+//! Messages that are stored and read in chunks.
+//!
+//! The stream of a message to be stored ends at the leader; other nodes pass its bytes on as they come. Chunks are checked and
+//! proposed as they arrive, a limited number at once, so a node holds a few chunks in memory and never the whole message. If the
+//! log is busy, the stream waits. If the stream ends before the message is complete, the upload is abandoned; if that fails, too,
+//! it expires.
+//!
+//! The transactions of chunks are not calls of the client's session. Only the last one is, which makes the message visible. So a
+//! client that retries after the leader failed sends everything again. If the first attempt did store the message, the retry gets
+//! its answer.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream::BoxStream};
+use meshstore_api::{
+    Error, Result, limits,
+    model::{
+        ReadMode, features,
+        mesh::{Announced, Chunk},
+        proposal::Guards,
+    },
+    proto::{
+        convert::{read_header, required},
+        v1::{
+            self, ReadLargeMessageRequest, ReadLargeMessageResponse, StoreLargeMessageRequest,
+            store_large_message_request::Frame,
+        },
+    },
+};
+use meshstore_domain::{
+    Write,
+    mesh::{
+        large::{self, Assembled, Assembly, Content, UploadId},
+        message,
+    },
+};
+use meshstore_node::{self as node, Node};
+use tokio::{
+    sync::{Semaphore, TryAcquireError},
+    task::JoinSet,
+    time::{Instant, timeout, timeout_at},
+};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::{
+    door::{
+        call::{Call, exact_revision},
+        required_permissions,
+    },
+    execution::permissions::relied_on,
+};
+
+/// A caller who sends nothing for so long is disconnected, because others wait for its place.
+const SILENCE: Duration = Duration::from_millis(limits::SILENCE_MS);
+/// When a caller who was refused for lack of places should retry, in milliseconds.
+const RETRY_AFTER_MS: u64 = 200;
+/// If the queue asks for a longer delay than this, the disk is full, and waiting does not help.
+const LONGEST_WAIT_MS: u64 = 1_000;
+/// Time limit for abandoning an upload, and for reading a chunk.
+const STEP: Duration = Duration::from_secs(10);
+
+/// The frames of a message that is being read.
+pub(super) type Frames = BoxStream<'static, Result<ReadLargeMessageResponse, Status>>;
+
+/// The messages that this node is storing.
+#[derive(Clone)]
+pub(super) struct Uploads {
+    node: Arc<Node>,
+    places: Arc<Semaphore>,
+}
+
+impl Uploads {
+    pub(super) fn new(node: Arc<Node>) -> Self {
+        Self { node, places: Arc::new(Semaphore::new(limits::UPLOADS)) }
+    }
+
+    /// Stores a message from a stream.
+    pub(super) async fn store(
+        &self,
+        request: Request<Streaming<StoreLargeMessageRequest>>,
+    ) -> Result<Response<v1::WriteResponse>, Status> {
+        let (mut call, frames) = Call::open(request).await?;
+        let mut frames = Incoming { frames, deadline: call.deadline };
+        let Some(Frame::Header(mut header)) = frames.next().await? else {
+            return Err(Error::invalid("header", "", "must be the first frame of the stream").into());
+        };
+        let attempt = header.attempt.take();
+        call.sum = required_permissions::sum("StoreLargeMessageRequest", &header);
+        let mut assembly = Assembly::begin(Announced::try_from(header)?)?;
+        let _place = Arc::clone(&self.places).try_acquire_owned().map_err(|error| match error {
+            TryAcquireError::NoPermits => Error::ResourceExhausted {
+                reason: format!("this node is storing {} large messages, which is the limit", limits::UPLOADS),
+                retry_after_ms: RETRY_AFTER_MS,
+            },
+            TryAcquireError::Closed => Error::Unavailable { reason: "the node is stopping".into(), leader: None },
+        })?;
+        if assembly.keeps() {
+            while let Some(chunk) = frames.chunk().await? {
+                assembly.take(chunk)?;
+            }
+            return match assembly.end()? {
+                Assembled::Whole(message) => call.write(&self.node, attempt, message::store(message)?).await,
+                Assembled::Upload(..) => Err(Error::Unexpected("a small message that became an upload".into()).into()),
+            };
+        }
+        self.node.require(features::LARGE_MESSAGES, call.deadline).await?;
+        let upload = Upload::begin(&self.node, &call, assembly.announced()).await?;
+        let mut on_their_way = JoinSet::new();
+        while let Some(chunk) = frames.chunk().await? {
+            let chunk = assembly.take(chunk)?;
+            if on_their_way.len() >= limits::UPLOAD_CHUNKS {
+                joined(on_their_way.join_next().await)?;
+            }
+            on_their_way.spawn(upload.parts().put(chunk));
+        }
+        while !on_their_way.is_empty() {
+            joined(on_their_way.join_next().await)?;
+        }
+        match assembly.end()? {
+            Assembled::Upload(message, content) => {
+                call.write(&self.node, attempt, large::finish(upload.0.id, message, content)?).await
+            }
+            Assembled::Whole(_) => Err(Error::Unexpected("a large message that became a small one".into()).into()),
+        }
+    }
+}
+
+/// The result of storing a chunk.
+fn joined(put: Option<Result<Result<()>, tokio::task::JoinError>>) -> Result<()> {
+    match put {
+        None => Ok(()),
+        Some(Ok(put)) => put,
+        Some(Err(error)) => Err(Error::Unexpected(format!("storing a chunk panicked: {error}"))),
+    }
+}
+
+/// The frames of a message that is being stored.
+struct Incoming {
+    frames: Streaming<StoreLargeMessageRequest>,
+    deadline: Instant,
+}
+
+impl Incoming {
+    async fn next(&mut self) -> Result<Option<Frame>, Status> {
+        let now = Instant::now();
+        let until = self.deadline.min(now + SILENCE);
+        let late = |_| Error::DeadlineExceeded {
+            deadline_ms: u64::try_from((until - now).as_millis()).unwrap_or(u64::MAX),
+            waiting_for: "the next chunk of the message".into(),
+            may_have_applied: false,
+        };
+        let frame = timeout_at(until, self.frames.message()).await.map_err(late)??;
+        Ok(match frame {
+            Some(frame) => Some(required("frame", frame.frame)?),
+            None => None,
+        })
+    }
+
+    async fn chunk(&mut self) -> Result<Option<Chunk>, Status> {
+        match self.next().await? {
+            None => Ok(None),
+            Some(Frame::Chunk(chunk)) => Ok(Some(chunk.into())),
+            Some(Frame::Header(_)) => {
+                Err(Error::invalid("header", "", "must be only the first frame of the stream").into())
+            }
+        }
+    }
+}
+
+/// What the proposals of an upload need.
+#[derive(Clone)]
+struct Parts {
+    node: Arc<Node>,
+    principal: String,
+    permit: Option<Arc<dyn node::Permit>>,
+    deadline: Instant,
+    id: UploadId,
+}
+
+impl Parts {
+    async fn propose(&self, write: Write, deadline: Instant) -> Result<()> {
+        let Write { transaction, guards: compares, meaning, .. } = write;
+        let guards = Guards { compares, ..Guards::default() };
+        let request = node::Request {
+            principal: self.principal.clone(),
+            attempt: None,
+            guards,
+            transaction,
+            permit: self.permit.clone(),
+        };
+        meaning.of(self.node.propose(request, deadline).await?, None).map(drop)
+    }
+
+    /// Stores a chunk. While the proposal queue is full, it waits and tries again.
+    async fn put(self, chunk: Chunk) -> Result<()> {
+        loop {
+            match self.propose(large::chunk(self.id, chunk.clone()), self.deadline).await {
+                Err(Error::ResourceExhausted { retry_after_ms, .. }) if retry_after_ms <= LONGEST_WAIT_MS => {
+                    let again = Instant::now() + Duration::from_millis(retry_after_ms);
+                    if again >= self.deadline {
+                        return Err(too_late());
+                    }
+                    tokio::time::sleep_until(again).await;
+                }
+                put => return put.map_err(certainly_not),
+            }
+        }
+    }
+}
+
+/// Even if it is unknown whether a chunk was stored, the message certainly was not. So the error is changed to one that says so.
+fn certainly_not(error: Error) -> Error {
+    match error {
+        Error::DeadlineExceeded { .. } => too_late(),
+        error if error.may_have_applied() => {
+            Error::Unavailable { reason: format!("a chunk of the message was not stored: {error}"), leader: None }
+        }
+        error => error,
+    }
+}
+
+fn too_late() -> Error {
+    Error::DeadlineExceeded {
+        deadline_ms: limits::DEADLINE_MAX_MS,
+        waiting_for: "a chunk of the message to be stored".into(),
+        may_have_applied: false,
+    }
+}
+
+/// An upload that has begun. It is abandoned when dropped, unless it was completed.
+struct Upload(Parts);
+
+impl Upload {
+    async fn begin(node: &Arc<Node>, call: &Call, announced: &Announced) -> Result<Self> {
+        let (_, chance) = node.id_parts();
+        let node = Arc::clone(node);
+        let principal = call.principal.clone();
+        let deadline = call.deadline;
+        let permit = relied_on(call.permit.as_ref());
+        // Created before the proposal, so that an upload is also abandoned if its beginning has an unknown outcome.
+        let upload = Self(Parts { node, principal, permit, deadline, id: UploadId(chance) });
+        upload.0.propose(large::begin(upload.0.id, announced), deadline).await.map_err(certainly_not)?;
+        Ok(upload)
+    }
+
+    fn parts(&self) -> Parts {
+        self.0.clone()
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        let parts = self.0.clone();
+        let give_up = async move {
+            let until = Instant::now() + STEP;
+            let open = match parts.node.read(ReadMode::AtLeast(0), None, until).await {
+                Ok((view, _)) => large::is_open(&view, parts.id),
+                Err(error) => Err(error),
+            };
+            if let Ok(true) = open
+                && let Err(error) = parts.propose(large::abandon(parts.id), until).await
+            {
+                tracing::debug!(%error, "an upload is left to expire");
+            }
+        };
+        // Without a runtime, the node is stopping, and the upload will expire.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(give_up);
+        }
+    }
+}
+
+/// Reads a message as a stream.
+pub(super) async fn read(
+    node: &Arc<Node>,
+    request: Request<ReadLargeMessageRequest>,
+) -> Result<Response<Frames>, Status> {
+    let (call, ReadLargeMessageRequest { read, id }) = Call::open(request).await?;
+    let options = read.unwrap_or_default();
+    let revision = exact_revision(options.revision, None)?;
+    let (view, stamp) = node.read(ReadMode::from(Some(options)), revision, call.deadline).await?;
+    call.check_permit()?;
+    let (stored, content) = large::get(&view, &id)?;
+    let chunks = stored.value.large.map_or(0, |content| content.chunks);
+    let first = ReadLargeMessageResponse::from((read_header(stamp, node.id()), stored));
+    let reader = Arc::new(Reader { node: Arc::clone(node), id, content, revision: stamp.revision });
+    // Each chunk is read in a view of its own, so a slow reader keeps no old versions in memory.
+    let rest = futures_util::stream::iter(0..chunks).then(move |number| {
+        let reader = Arc::clone(&reader);
+        async move { reader.chunk(number).await.map(Into::into).map_err(Status::from) }
+    });
+    // The stream ends after an error.
+    let frames = futures_util::stream::once(async { Ok(first) }).chain(rest);
+    let frames = frames.scan(false, |failed, frame| {
+        let ended = *failed;
+        *failed = frame.is_err();
+        async move { (!ended).then_some(frame) }
+    });
+    Ok(Response::new(frames.boxed()))
+}
+
+/// A message that is being read.
+struct Reader {
+    node: Arc<Node>,
+    id: String,
+    content: Content,
+    revision: u64,
+}
+
+impl Reader {
+    async fn chunk(&self, number: u32) -> Result<Chunk> {
+        let at = ReadMode::AtLeast(self.revision);
+        let read = timeout(STEP, self.node.read(at, None, Instant::now() + STEP)).await;
+        let (view, _) = read.map_err(|_| too_late())??;
+        large::chunk_of(&view, &self.id, &self.content, number)
+    }
+}

@@ -1,0 +1,82 @@
+//! Begins and undoes migrations, and reports their progress.
+
+use meshstore_api::{
+    Result,
+    model::{
+        ReadMode, features,
+        migration::{Migration, NewMigration, Planned, Progress},
+    },
+};
+use meshstore_core::View;
+use meshstore_domain::documents::{
+    access::Actor,
+    migration::{self, Rules},
+    read,
+};
+
+use crate::{
+    execution::{Caller, Core, Decision, change},
+    services::documents::operations::bring_moments,
+};
+
+/// What to begin: a new migration, or the undoing of the one with this version.
+pub enum Begin {
+    /// See [`migration::begin`].
+    New(NewMigration),
+    /// See [`migration::undo`].
+    Undo(u64),
+}
+
+/// The rules for the updates in a migration. Those of ordinary calls need members that can read steps which name their rules, and
+/// numbers of any length; otherwise the earlier rules apply.
+async fn rules_of<C: Core>(core: &C, caller: &Caller, (actor, what): (&Actor, &Begin)) -> Result<Rules> {
+    let text = match what {
+        Begin::New(new) => new.text.clone(),
+        Begin::Undo(version) => migration::text(&core.at_hand()?, actor, *version).unwrap_or_default(),
+    };
+    let has_any = ["update", "value", "default"].iter().any(|word| text.contains(word));
+    Ok(if has_any && bring_moments(core, caller).await { Rules::MongoDb } else { Rules::Early })
+}
+
+/// Begins a migration, or only reports what would be done. Returns the revision and the planned changes. Errors: those of the
+/// layer and of a write.
+pub async fn begin<C: Core>(
+    core: &C,
+    caller: Caller,
+    (actor, by): (&Actor, &str),
+    (what, dry_run): (&Begin, bool),
+) -> Result<(u64, Vec<Planned>)> {
+    let decide = |view: &View, rules| match what {
+        Begin::New(new) => migration::begin(view, actor, new, by, rules),
+        Begin::Undo(version) => {
+            migration::undo(view, actor, *version, rules).map(|(write, planned)| (Some(write), planned))
+        }
+    };
+    if dry_run {
+        let (view, _) = core.read(ReadMode::Linearizable, None, caller.deadline).await?;
+        return Ok((view.revision(), decide(&view, Rules::MongoDb)?.1));
+    }
+    core.require(features::DATA_LAYER, caller.deadline).await?;
+    let rules = rules_of(core, &caller, (actor, what)).await?;
+    let done = change(core, caller, |view| {
+        let (write, found) = decide(view, rules)?;
+        Ok(Decision { write, found })
+    });
+    let done = done.await?;
+    Ok((done.revision, done.found.unwrap_or_default()))
+}
+
+/// Adds to each migration the number of documents that it has to go through. Errors: those of a read.
+pub fn measured<C: Core>(core: &C, view: &View, actor: &Actor, found: Vec<Migration>) -> Result<Vec<Migration>> {
+    let measure = |progress: Progress| {
+        let scope = read::documents_of(view, actor, &progress.collection)?;
+        let (_, accounts) = core.accounts(scope.as_slice());
+        let documents = accounts.first().copied().flatten().map_or(progress.done, |account| account.count);
+        Ok(Progress { documents, ..progress })
+    };
+    let all = found.into_iter().map(|migration| {
+        let work = migration.work.iter().cloned().map(measure).collect::<Result<_>>()?;
+        Ok(Migration { work, ..migration })
+    });
+    all.collect()
+}

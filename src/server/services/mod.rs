@@ -1,0 +1,84 @@
+//! The services: a module for each gRPC service, and the table of all their [`handlers`](mod@handlers).
+//!
+//! A handler converts its request, calls one function, and converts the result. For a plain read or write that function is a method of
+//! [`Call`](crate::door::call::Call). Logic that needs more stands beside the handlers in `operations.rs`, which knows no gRPC.
+
+mod audit;
+pub mod cluster;
+mod consensus_log;
+pub mod documents;
+pub mod etcd;
+pub mod handlers;
+pub mod insight;
+pub mod kv;
+pub mod lease;
+pub mod lock;
+mod mesh;
+pub mod migrations;
+mod policy;
+pub mod registry;
+mod session;
+mod topology;
+pub mod watch;
+
+use std::sync::Arc;
+
+use meshstore_node::Node;
+
+use self::handlers::Handlers;
+use crate::{
+    backup::Backups,
+    door::audit::Auditor,
+    execution::{audit::Trail, searches::Searches, transactions::Transactions},
+};
+
+/// State that the services share, however they are reached. Cheap to clone.
+#[derive(Clone)]
+pub struct Kept {
+    /// The open transactions.
+    pub transactions: Transactions,
+    /// Records calls for the audit trail.
+    pub trail: Trail,
+    /// Statistics of queries, and the archives.
+    pub insight: insight::Kept,
+    /// The results of scheduled backups.
+    pub backups: Backups,
+    /// Schedules searches.
+    pub searches: Searches,
+    /// The URL of the console of this node, if it serves one.
+    pub console_url: Option<String>,
+    /// What the calls of etcd's API share.
+    pub etcd: etcd::Kept,
+}
+
+/// Creates the handlers of all calls.
+pub fn handlers(node: &Arc<Node>, kept: Kept) -> Handlers {
+    let Kept { transactions, trail, insight, backups, searches, console_url, etcd } = kept;
+    let node = || Arc::clone(node);
+    let searches = || searches.clone();
+    let auditor = Auditor::new(node(), trail);
+    let broker = documents::Broker::new(node(), searches(), insight.queries.clone());
+    let mut handlers = Handlers::default();
+    handlers.mesh(&Arc::new(mesh::Mesh::new(node())));
+    let storage = kv::Storage::new(node(), transactions, searches());
+    let audits_etcd = etcd.is_audited;
+    match audits_etcd {
+        true => handlers.storage(&auditor.audited(storage)),
+        false => handlers.storage(&Arc::new(storage)),
+    }
+    handlers.topology(&Arc::new(topology::Topology::new(node())));
+    handlers.broker(&auditor.audited(broker));
+    handlers.registry(&auditor.audited(registry::Registry::new(node(), searches())));
+    handlers.migrations(&auditor.audited(migrations::Migrations(node())));
+    handlers.insight(&auditor.audited(insight::Insight::new(node(), searches(), insight)));
+    handlers.policy(&auditor.audited(policy::Policy::new(node())));
+    handlers.audit(&Arc::new(audit::Audit::new(node(), searches())));
+    handlers.lease(&Arc::new(lease::Lease::new(node())));
+    handlers.lock(&Arc::new(lock::Lock::new(node())));
+    etcd::enter(&mut handlers, node(), auditor.clone(), etcd);
+    handlers.watch(&Arc::new(watch::Watch { node: node(), auditor, audits_etcd }));
+    handlers.consensus_log(&Arc::new(consensus_log::ConsensusLog::new(node())));
+    handlers.session(&Arc::new(session::Session::new(node())));
+    handlers.cluster(&Arc::new(cluster::Cluster::new(node(), backups, console_url)));
+    handlers
+}

@@ -1,0 +1,148 @@
+//! The `Policy` service: roles, grants and quotas.
+
+use std::sync::Arc;
+
+use meshstore_api::{
+    Result as Answered,
+    model::{Principal, features, mesh::PageRequest, policy::PolicyGrant},
+    proto::{policy::parsed, v1},
+};
+use meshstore_core::View;
+use meshstore_domain::policy::{self, quota};
+use meshstore_node::Node;
+use serde_json::json;
+use tonic::Request;
+
+use super::handlers::{self, Answer};
+use crate::{
+    door::{
+        audit::{About, Audited, Shown, audited},
+        call::{Call, written},
+    },
+    execution::{self, Caller, Decision},
+};
+
+/// The `Policy` service.
+pub(super) struct Policy {
+    node: Arc<Node>,
+}
+
+/// The write that a change needs, if any.
+type Decided = Answered<Option<meshstore_domain::Write>>;
+
+impl Policy {
+    pub(super) fn new(node: Arc<Node>) -> Self {
+        Self { node }
+    }
+
+    /// Decides and makes a change, after checking that all nodes know policies. A node that does not would let everybody through.
+    async fn change(&self, caller: Caller, decide: impl Fn(&View) -> Decided) -> Answer<v1::WriteResponse> {
+        self.node.require(features::POLICY, caller.deadline).await?;
+        let permit = caller.permit.clone();
+        let deadline = caller.deadline;
+        let _turn = match &permit {
+            Some(permit) => Some(permit.turn(deadline).await?),
+            None => None,
+        };
+        let decide = |view: &View| Ok(Decision { write: decide(view)?, found: () });
+        Ok(written(&self.node, execution::change(self.node.as_ref(), caller, decide).await?.revision))
+    }
+}
+
+/// What the audit trail says about a change.
+fn about(what: &serde_json::Value) -> About {
+    About::of("", "", &what.to_string())
+}
+
+audited! {
+    handlers::Policy, for Policy;
+    changes {
+        put_role(PutRoleRequest) -> WriteResponse: "put-role", |asked| {
+            let role = asked.role.clone().unwrap_or_default();
+            about(&json!({ "role": role.name, "rules": role.rules }))
+        };
+        delete_role(DeleteRoleRequest) -> WriteResponse: "delete-role", |asked| about(&json!({ "role": asked.name }));
+        grant(GrantPolicyRequest) -> WriteResponse: "grant-rule", |asked| {
+            about(&json!({ "to": asked.to, "granted": asked.granted, "ttl_ms": asked.ttl_ms }))
+        };
+        revoke(RevokePolicyRequest) -> WriteResponse:
+            "revoke-rule", |asked| about(&json!({ "to": asked.to, "granted": asked.granted }));
+        put_quota(PutQuotaRequest) -> WriteResponse: "put-quota", |asked| {
+            let quota = asked.quota.clone().unwrap_or_default();
+            about(&json!({ "of": quota.of, "calls": quota.calls_per_second, "documents": quota.max_documents, "bytes": quota.max_bytes }))
+        };
+        delete_quota(DeleteQuotaRequest) -> WriteResponse: "delete-quota", |asked| about(&json!({ "of": asked.of }));
+    }
+    reads {}
+    others {
+        list_roles(ListRolesRequest) -> ListRolesResponse;
+        list_policy_grants(ListPolicyGrantsRequest) -> ListPolicyGrantsResponse;
+        list_quotas(ListQuotasRequest) -> ListQuotasResponse;
+        explain(ExplainPolicyRequest) -> ExplainPolicyResponse;
+    }
+}
+
+impl handlers::Policy for Policy {
+    async fn put_role(self: Arc<Self>, request: Request<v1::PutRoleRequest>) -> Answer<v1::WriteResponse> {
+        let (call, request) = Call::open(request).await?;
+        let role = request.role()?;
+        self.change(call.caller(request.attempt)?, |view| policy::put_role(view, &role).map(Some)).await
+    }
+
+    async fn delete_role(self: Arc<Self>, request: Request<v1::DeleteRoleRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::DeleteRoleRequest { attempt, name }) = Call::open(request).await?;
+        self.change(call.caller(attempt)?, |_| policy::delete_role(&name).map(Some)).await
+    }
+
+    async fn list_roles(self: Arc<Self>, request: Request<v1::ListRolesRequest>) -> Answer<v1::ListRolesResponse> {
+        let (call, v1::ListRolesRequest { read }) = Call::open(request).await?;
+        call.read(&self.node, read, None, policy::roles).await
+    }
+
+    async fn grant(self: Arc<Self>, request: Request<v1::GrantPolicyRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::GrantPolicyRequest { attempt, to, granted, reason, ttl_ms }) = Call::open(request).await?;
+        let granted = parsed("granted", &granted)?;
+        let granted_by = call.principal.clone();
+        let grant = PolicyGrant { to, granted, reason, granted_by, granted_at_ms: 0, ttl_ms };
+        self.change(call.caller(attempt)?, |view| policy::grant(view, &grant)).await
+    }
+
+    async fn revoke(self: Arc<Self>, request: Request<v1::RevokePolicyRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::RevokePolicyRequest { attempt, to, granted }) = Call::open(request).await?;
+        let granted = parsed("granted", &granted)?;
+        self.change(call.caller(attempt)?, |_| policy::revoke(&to, &granted).map(Some)).await
+    }
+
+    async fn list_policy_grants(
+        self: Arc<Self>,
+        request: Request<v1::ListPolicyGrantsRequest>,
+    ) -> Answer<v1::ListPolicyGrantsResponse> {
+        let (call, v1::ListPolicyGrantsRequest { read, to, page }) = Call::open(request).await?;
+        let page = PageRequest::from(page);
+        let list = policy::grants(&to, &page)?;
+        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+    }
+
+    async fn put_quota(self: Arc<Self>, request: Request<v1::PutQuotaRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::PutQuotaRequest { attempt, quota: sent }) = Call::open(request).await?;
+        let sent = sent.unwrap_or_default().into();
+        self.change(call.caller(attempt)?, |view| quota::put(view, &sent).map(Some)).await
+    }
+
+    async fn delete_quota(self: Arc<Self>, request: Request<v1::DeleteQuotaRequest>) -> Answer<v1::WriteResponse> {
+        let (call, v1::DeleteQuotaRequest { attempt, of }) = Call::open(request).await?;
+        self.change(call.caller(attempt)?, |_| quota::delete(&of).map(Some)).await
+    }
+
+    async fn list_quotas(self: Arc<Self>, request: Request<v1::ListQuotasRequest>) -> Answer<v1::ListQuotasResponse> {
+        let (call, v1::ListQuotasRequest { read }) = Call::open(request).await?;
+        call.read(&self.node, read, None, quota::all).await
+    }
+
+    async fn explain(self: Arc<Self>, request: Request<v1::ExplainPolicyRequest>) -> Answer<v1::ExplainPolicyResponse> {
+        let (call, v1::ExplainPolicyRequest { read, principal, needed }) = Call::open(request).await?;
+        let principal: Principal = parsed("principal", &principal)?;
+        let needed = parsed("needed", &needed)?;
+        call.read(&self.node, read, None, |view| execution::permissions::explain(view, &principal, &needed)).await
+    }
+}

@@ -1,0 +1,189 @@
+//! Executes the calls of the contract registry.
+
+use meshstore_api::{
+    Error, Result,
+    model::{
+        OperationResult, Outcome, features, keyspace,
+        registry::{Command, Defaults, Items, Pushed, Question, Repository},
+    },
+};
+use meshstore_core::View;
+use meshstore_domain::{
+    Write,
+    registry::{
+        self, Stamp, act, contract, entry,
+        exact::{parsed, written},
+        odcs::Odcs,
+        read,
+    },
+};
+
+use crate::execution::{Caller, Core, Decision, Done, apart, change, made_but};
+
+/// The decision on a change: what to write, and the answer as JSON.
+type Decided = Result<(Option<Write>, String)>;
+
+/// Executes a command. Returns the revision and the answer as JSON.
+///
+/// Errors: those of the layer and of a write.
+pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: &Command) -> Result<(u64, String)> {
+    core.require(features::TEXT, caller.deadline).await?;
+    prepare(core, &caller).await?;
+    let contract = match command {
+        Command::Push { contract, .. } => Some(Odcs::parse(contract)?),
+        _ => None,
+    };
+    let decide = |view: &View| -> Decided {
+        match command {
+            Command::Push { how, .. } => {
+                let contract =
+                    contract.as_ref().ok_or_else(|| Error::Unexpected("a contract that was not read".into()))?;
+                let (write, pushed) = contract::push(view, stamp, (contract, how))?;
+                Ok((write, written(&pushed)?))
+            }
+            Command::Create { repository, item } => entry::create(view, stamp, (*repository, item)),
+            Command::Act { repository: Repository::Contracts, id, action } => {
+                let action = parsed("action", action)?;
+                let (write, contract) = act::act(view, stamp, (id, &action))?;
+                Ok((write, written(&contract)?))
+            }
+            Command::Act { repository, id, action } => entry::act(view, stamp, (*repository, id, action)),
+            Command::Delete { repository, id } => Ok((Some(entry::delete(view, (*repository, id))?), "null".into())),
+            Command::Configure(settings) => Ok((Some(contract::set_settings(view, settings)?), written(settings)?)),
+            Command::Rebuild | Command::SetDefaults(_) => {
+                Err(Error::Unexpected("a call that takes several transactions".into()))
+            }
+        }
+    };
+    match command {
+        Command::Rebuild => return rebuild(core, &caller).await,
+        Command::SetDefaults(defaults) => return set_defaults(core, &caller, *defaults).await,
+        _ => {}
+    }
+    let repeated = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
+    let done = change(core, caller, |view| {
+        // Comparing long contracts takes time.
+        let (write, found) = apart(|| decide(view))?;
+        Ok(Decision { write, found })
+    });
+    let Done { revision, outcome, found } = done.await?;
+    // For a repeated attempt the outcome is that of the first one, which may have found something else.
+    let found = found.filter(|_| outcome.is_none() || !repeated);
+    match found {
+        Some(found) => Ok((revision, found)),
+        None => {
+            let before = |view: View| before(&view, command, (contract.as_ref(), outcome.as_ref()));
+            core.at_hand().and_then(before).map(|item| (revision, item)).map_err(|error| made_but(revision, &error))
+        }
+    }
+}
+
+/// The answer to a repeated command whose first attempt was executed: the item as it is now.
+fn before(view: &View, command: &Command, (contract, outcome): (Option<&Odcs>, Option<&Outcome>)) -> Result<String> {
+    match command {
+        Command::Push { .. } => {
+            let id = contract.map(Odcs::id).unwrap_or_default();
+            let now: Pushed = parsed("contract", &read::get(view, (Repository::Contracts, id))?)?;
+            written(&Pushed {
+                changed: true,
+                findings: contract.map(|one| one.findings.clone()).unwrap_or_default(),
+                ..now
+            })
+        }
+        Command::Create { repository, .. } => {
+            let results = match outcome {
+                Some(Outcome::Applied { results, .. }) => results.as_slice(),
+                _ => &[],
+            };
+            let id = results.iter().find_map(|result| match result {
+                OperationResult::Put { key, .. } if key.scope().keyspace == keyspace::DOCUMENTS => {
+                    Some(String::from_utf8_lossy(&key.user_bytes()).into_owned())
+                }
+                _ => None,
+            });
+            read::get(view, (*repository, &id.unwrap_or_default()))
+        }
+        Command::Act { repository, id, .. } => read::get(view, (*repository, id)),
+        Command::Configure(settings) => written(settings),
+        Command::SetDefaults(defaults) => written(defaults),
+        Command::Delete { .. } | Command::Rebuild => Ok("null".into()),
+    }
+}
+
+/// Creates or updates the registry's collections, unless they are as this program expects them.
+async fn prepare<C: Core>(core: &C, caller: &Caller) -> Result<()> {
+    if registry::prepare(&core.at_hand()?)?.is_none() {
+        return Ok(());
+    }
+    let caller = Caller { attempt: None, fence: None, slip: None, ..caller.clone() };
+    change(core, caller, |view| Ok(Decision { write: registry::prepare(view)?, found: () })).await.map(drop)
+}
+
+/// Changes all contracts, with a transaction for each. Returns the last revision and the results.
+async fn each<C: Core, T>(
+    core: &C,
+    caller: &Caller,
+    decide: impl Fn(&View, &str) -> Result<(Option<Write>, T)>,
+) -> Result<(u64, Vec<T>)> {
+    let mut all = Vec::new();
+    let mut last = String::new();
+    let mut revision = core.at_hand()?.revision();
+    loop {
+        let ids = read::ids(&core.at_hand()?, &last)?;
+        let Some(end) = ids.last() else { return Ok((revision, all)) };
+        last.clone_from(end);
+        for id in &ids {
+            let caller = Caller { attempt: None, ..caller.clone() };
+            let done: Done<T> = change(core, caller, |view| {
+                let (write, found) = decide(view, id)?;
+                Ok(Decision { write, found })
+            })
+            .await?;
+            all.extend(done.found);
+            revision = done.revision;
+        }
+    }
+}
+
+/// Rebuilds the catalog from the contracts.
+async fn rebuild<C: Core>(core: &C, caller: &Caller) -> Result<(u64, String)> {
+    let (revision, counts) = each(core, caller, registry::rebuild).await?;
+    Ok((revision, written(&counts.iter().sum::<u64>())?))
+}
+
+/// Sets the defaults for contracts that state no settings of their own, and updates the contracts that follow the previous
+/// defaults.
+async fn set_defaults<C: Core>(core: &C, caller: &Caller, defaults: Defaults) -> Result<(u64, String)> {
+    let before = contract::defaults(&core.at_hand()?)?;
+    let follow = |view: &View, id: &str| contract::follow(view, id, (before, defaults));
+    // The new defaults are stored after the contracts are updated. So if this is interrupted and repeated, it finds the contracts
+    // that are left. The second pass updates those created in between.
+    each(core, caller, follow).await?;
+    let said = Caller { attempt: None, ..caller.clone() };
+    let done =
+        change(core, said, |view| Ok(Decision { write: Some(contract::set_defaults(view, &defaults)?), found: () }));
+    let Done { revision, .. } = done.await?;
+    let (last, _) = each(core, caller, follow).await?;
+    Ok((last.max(revision), written(&defaults)?))
+}
+
+/// Answers a question with items as JSON. Errors: those of the layer.
+pub fn answer(view: &View, now_ms: u64, question: &Question) -> Result<Items> {
+    let one = |item: String| Items { items: vec![item], total: 1 };
+    match question {
+        Question::Get { repository, id } => read::get(view, (*repository, id)).map(one),
+        Question::List { repository, filter, part } => read::list(view, *repository, (filter, *part)),
+        Question::Search { words, filter, limit } => {
+            let items = read::search(view, words, (filter, *limit))?;
+            Ok(Items { total: items.len() as u64, items })
+        }
+        Question::Diff { id, from, to } => written(&read::diff(view, id, (from, to))?).map(one),
+        Question::Statistics { contract_id, days } => {
+            written(&read::statistics(view, contract_id, (*days, now_ms))?).map(one)
+        }
+        Question::Settings => {
+            let items = vec![written(&contract::settings(view)?)?, written(&contract::defaults(view)?)?];
+            Ok(Items { total: items.len() as u64, items })
+        }
+    }
+}

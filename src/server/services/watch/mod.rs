@@ -1,0 +1,149 @@
+//! The `Watch` service, with a stream for each watch.
+//!
+//! The caller is authenticated and authorised when the watch begins, and again whenever messages are about to be sent
+//! ([`Reader::may_go_on`]), whoever has encoded them. So a revoked rule ends the watch at its next message or progress
+//! report. A revoked token ends it at once ([`super::load_limits`]). The watch itself checks grants by owners of collections.
+
+pub mod operations;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::SeqCst},
+};
+
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use meshstore_api::{
+    Error, Result, limits,
+    model::{Principal, document::Permission, watch::Told},
+    proto::v1::{self, watch_request::What},
+};
+use meshstore_domain::documents::access::Actor;
+use meshstore_node::{Node, Permit as _};
+use meshstore_platform::net::Connection;
+use tonic::{Request, Response, Status};
+
+use super::handlers;
+use crate::{
+    door::{
+        audit::{About, Auditor, Shown},
+        authenticate::Credentials,
+        call::Call,
+        principal_of,
+        required_permissions::Whose,
+    },
+    execution::permissions::Permit,
+    protocol::encoded::{Encoded, framed},
+};
+
+/// When a caller whose connection has too many watches should retry, in milliseconds.
+const RETRY_AFTER_MS: u64 = 1_000;
+
+/// The `Watch` service.
+pub(super) struct Watch {
+    pub(super) node: Arc<Node>,
+    pub(super) auditor: Auditor,
+    /// Whether watches of etcd's keys are recorded.
+    pub(super) audits_etcd: bool,
+}
+
+/// What tonic would send. A watch sends a body of its own ([`Encoded`]).
+type Messages = BoxStream<'static, Result<v1::WatchResponse, Status>>;
+
+impl handlers::Watch for Watch {
+    async fn watch(self: Arc<Self>, mut request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
+        let about = match &request.get_ref().what {
+            Some(What::Documents(documents)) => {
+                About::of(&documents.service, &documents.collection, &documents.filter_json)
+            }
+            Some(What::Values(values)) if self.audits_etcd && values.namespace == meshstore_etcd::NAMESPACE => {
+                About::of_etcd_key(b"")
+            }
+            _ => return self.begin(request).await,
+        };
+        // The audit trail records the beginning of the watch, but not its messages.
+        let open = self.auditor.begin(&mut request, ("watch", false), |_| about).await?;
+        let answer = self.begin(request).await;
+        self.auditor.end(open, answer, |_| Shown::default()).await
+    }
+}
+
+impl Watch {
+    async fn begin(&self, request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
+        let place = Place::take(&request)?;
+        let principal = principal_of(request.extensions());
+        let credentials = request.extensions().get().cloned();
+        let (mut call, request) = Call::open(request).await?;
+        let actor = match &request.what {
+            Some(What::Documents(of)) => {
+                call.acts((&principal, &of.service), Whose::Collection(&of.collection), Permission::Read).await?
+            }
+            _ => Actor::new(&principal, "")?,
+        };
+        let watch = operations::Watch::open(&self.node, &actor, request.try_into()?, call.deadline).await?;
+        let reader = Reader { principal, credentials, permit: call.permit };
+        let encode = |told: Told| framed(&v1::WatchResponse::from(told));
+        let messages = stream::unfold(Some((watch, reader, place)), move |open| async move {
+            let (mut watch, reader, place) = open?;
+            let messages = match watch.next(encode).await {
+                Ok(messages) => reader.may_go_on().map(|()| messages),
+                Err(error) => Err(error),
+            };
+            // The stream ends after an error.
+            let open = messages.is_ok().then_some((watch, reader, place));
+            Some((messages.map_err(Status::from), open))
+        });
+        let mut answer = Response::new(stream::empty().boxed());
+        answer.extensions_mut().insert(Encoded::new(messages.boxed()));
+        Ok(answer)
+    }
+}
+
+/// The caller of a watch, and what allows it.
+pub(super) struct Reader {
+    pub(super) principal: Principal,
+    /// The caller's credentials; `None` if callers are not authenticated.
+    pub(super) credentials: Option<Credentials>,
+    /// `None` if the caller may see everything.
+    pub(super) permit: Option<Permit>,
+}
+
+impl Reader {
+    /// Checks that the caller may still receive messages. Errors: `PermissionDenied`; `Unauthenticated`; `Unavailable`.
+    pub(super) fn may_go_on(&self) -> Result<()> {
+        if let Some(credentials) = &self.credentials
+            && credentials.authenticate()? != self.principal
+        {
+            return Err(Error::Unauthenticated("the watch was started by another caller".into()));
+        }
+        self.permit.as_ref().map_or(Ok(()), |permit| permit.check().map(drop))
+    }
+}
+
+/// Counts a watch of a connection until it is dropped.
+struct Place(Arc<AtomicUsize>);
+
+impl Place {
+    /// Counts one more watch. Errors: `ResourceExhausted`.
+    fn take<T>(request: &Request<T>) -> Result<Self> {
+        let watches = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.watches));
+        let place = Self(watches.unwrap_or_default());
+        if place.0.fetch_add(1, SeqCst) >= limits::WATCHES_PER_CONNECTION {
+            let most = limits::WATCHES_PER_CONNECTION;
+            let reason = format!("this connection has {most} watches, which is the limit; use another connection");
+            return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
+        }
+        Ok(place)
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! Tells systemd how the node is: when it is ready, why it is not, and that it does not hang.
+//!
+//! *Ready* is what `/readyz` says. *Hanging* is narrower, because systemd answers it with a restart, and that must not hit nodes
+//! which only lack a quorum or disk space: a node hangs if one of its runtimes runs no task, or if its log or apply stands still.
+//!
+//! Without `NOTIFY_SOCKET` in the environment nothing is sent.
+
+mod notify;
+
+use std::time::Duration;
+
+use meshstore_node::{Node, Vitals};
+use tokio::runtime::Handle;
+
+use crate::edges::http::Readiness;
+
+/// How often the node is looked at until it is ready, and after that. A timer, because a hang is the absence of events.
+const LOOK_STARTING: Duration = Duration::from_millis(20);
+const LOOK: Duration = Duration::from_secs(1);
+/// A write to the log that takes this long counts as hanging.
+const LOG_HANGS: Duration = Duration::from_secs(5);
+/// So does apply after this long. It stands still while a snapshot is installed, which may take minutes.
+const APPLY_HANGS: Duration = Duration::from_secs(600);
+
+/// Is called once, when the node is ready for the first time.
+pub type WhenReady = Box<dyn FnOnce(&Node) + Send>;
+
+/// Reports on the node until the runtime of the clients ends.
+pub(crate) async fn report(readiness: Readiness, raft: Handle, when_ready: WhenReady) {
+    let watchdog = notify::watchdog();
+    let look = watchdog.map_or(LOOK, |limit| LOOK.min(limit / 4));
+    let mut when_ready = Some(when_ready);
+    // What systemd has received. What it has not is sent again.
+    let mut told_status = String::new();
+    let mut told_ready = false;
+    while when_ready.is_some() || notify::is_on() {
+        let ready = readiness.check();
+        let status = ready.as_ref().map_or_else(|reason| format!("not ready: {reason}"), |_| "ready".into());
+        if status != told_status && notify::send("STATUS", &status) {
+            told_status = status;
+        }
+        let node = readiness.node();
+        if let Some(node) = node.as_ref().filter(|_| ready.is_ok()) {
+            told_ready = told_ready || notify::send("READY", "1");
+            if let Some(when_ready) = when_ready.take() {
+                when_ready(node);
+            }
+        }
+        if watchdog.is_some() && !node.is_some_and(|node| hangs(&node.vitals())) && raft.spawn(async {}).await.is_ok() {
+            notify::send("WATCHDOG", "1");
+        }
+        tokio::time::sleep(if when_ready.is_some() { LOOK_STARTING } else { look }).await;
+    }
+}
+
+/// Tells that the node has begun to stop.
+pub(crate) fn stops() {
+    notify::send("STOPPING", "1");
+}
+
+fn hangs(vitals: &Vitals) -> bool {
+    let waits_for_space = vitals.disk.is_some();
+    vitals.syncing.is_some_and(|syncing| syncing >= LOG_HANGS) || (vitals.stuck >= APPLY_HANGS && !waits_for_space)
+}
+
+#[cfg(test)]
+mod tests {
+    use meshstore_node::Leader;
+
+    use super::*;
+
+    #[test]
+    fn only_what_a_restart_may_cure_is_a_hang() {
+        let without_quorum = || Vitals {
+            diverged: false,
+            leader: Leader::Unknown,
+            age_ms: u64::MAX,
+            behind: 3,
+            stuck: Duration::from_secs(60),
+            lagging: Duration::ZERO,
+            syncing: Some(Duration::from_secs(1)),
+            writes_refused: None,
+            disk: None,
+            too_far: None,
+        };
+        assert!(!hangs(&without_quorum()));
+        assert!(hangs(&Vitals { syncing: Some(LOG_HANGS), ..without_quorum() }));
+        assert!(hangs(&Vitals { stuck: APPLY_HANGS, ..without_quorum() }));
+        assert!(!hangs(&Vitals { stuck: APPLY_HANGS, disk: Some("full".into()), ..without_quorum() }));
+    }
+}

@@ -102,13 +102,14 @@ pub use meshstore_api::{
 pub use self::{
     admin::{
         audit::Audit,
-        cluster::{Backup, Cluster},
+        cluster::{Backup, Cluster, OfAll},
         policy::Policy,
     },
     builder::Builder,
     coordination::{
+        election::Election,
         lease::{KeptLease, Leases},
-        lock::{Election, Lock, LockGuard, Observer},
+        lock::{Lock, LockGuard, Observer},
     },
     documents::{
         Documents,
@@ -117,8 +118,8 @@ pub use self::{
         cache::Cached,
         data_client::{DataClient, DataClientError, DataQuery},
         find::{Find, FindPages},
-        insight::{KeptArchive, OfAll},
         migrations::Migrations,
+        retention::KeptArchive,
         typed::TypedDocuments,
     },
     json::Json,
@@ -137,7 +138,7 @@ pub use self::{
         state::State,
         topology::{self, Topology},
     },
-    transaction::{OpenTransaction, interactive::HeldTransaction},
+    transaction::{HeldTransaction, OpenTransaction},
     transport::tls::Tls,
     watch::{Event, Watch, Watching},
 };

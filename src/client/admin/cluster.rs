@@ -21,44 +21,6 @@ use crate::{
     },
 };
 
-/// A backup that is being read; see [`Cluster::backup`].
-#[derive(Debug)]
-pub struct Backup {
-    head: v1::BackupHead,
-    parts: Streaming<v1::BackupPart>,
-}
-
-impl Backup {
-    /// The revision of the data in the backup.
-    pub fn revision(&self) -> u64 {
-        self.head.revision
-    }
-
-    /// The approximate size in bytes; the backup is not larger than that.
-    pub fn about_bytes(&self) -> u64 {
-        self.head.about_bytes
-    }
-
-    /// The next part of the file; `None` after the last.
-    ///
-    /// Errors: those of the node or the connection. What was read until then is not a usable backup.
-    pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        match next_part(&mut self.parts).await? {
-            Some(Part::Data(bytes)) => Ok(Some(bytes)),
-            None => Ok(None),
-            Some(Part::Head(_)) => Err(Error::Unexpected("the backup has a second head".into())),
-        }
-    }
-}
-
-async fn next_part(parts: &mut Streaming<v1::BackupPart>) -> Result<Option<Part>> {
-    match parts.message().await.map_err(|status| error_from_status(&status))? {
-        Some(v1::BackupPart { part: Some(part) }) => Ok(Some(part)),
-        Some(_) => Err(Error::Unexpected("the backup has an empty part".into())),
-        None => Ok(None),
-    }
-}
-
 /// The cluster itself; see [`Client::cluster`].
 #[derive(Clone, Debug)]
 pub struct Cluster {
@@ -227,5 +189,73 @@ impl Cluster {
             answers.push(joined.unwrap_or_else(|error| (String::new(), Err(Error::Unexpected(error.to_string())))));
         }
         answers
+    }
+}
+
+/// A backup that is being read; see [`Cluster::backup`].
+#[derive(Debug)]
+pub struct Backup {
+    head: v1::BackupHead,
+    parts: Streaming<v1::BackupPart>,
+}
+
+impl Backup {
+    /// The revision of the data in the backup.
+    pub fn revision(&self) -> u64 {
+        self.head.revision
+    }
+
+    /// The approximate size in bytes; the backup is not larger than that.
+    pub fn about_bytes(&self) -> u64 {
+        self.head.about_bytes
+    }
+
+    /// The next part of the file; `None` after the last.
+    ///
+    /// Errors: those of the node or the connection. What was read until then is not a usable backup.
+    pub async fn next(&mut self) -> Result<Option<Bytes>> {
+        match next_part(&mut self.parts).await? {
+            Some(Part::Data(bytes)) => Ok(Some(bytes)),
+            None => Ok(None),
+            Some(Part::Head(_)) => Err(Error::Unexpected("the backup has a second head".into())),
+        }
+    }
+}
+
+async fn next_part(parts: &mut Streaming<v1::BackupPart>) -> Result<Option<Part>> {
+    match parts.message().await.map_err(|status| error_from_status(&status))? {
+        Some(v1::BackupPart { part: Some(part) }) => Ok(Some(part)),
+        Some(_) => Err(Error::Unexpected("the backup has an empty part".into())),
+        None => Ok(None),
+    }
+}
+
+/// The combined answers of all nodes, since each knows only its own part, and the nodes that did not answer.
+#[derive(Clone, Debug)]
+pub struct OfAll<T> {
+    /// The combined result.
+    pub found: T,
+    /// How many nodes answered.
+    pub nodes: usize,
+    /// The addresses of the nodes that did not answer, and their errors.
+    pub silent: Vec<(String, Error)>,
+}
+
+/// The answer of each node.
+type Each<T> = Vec<(Arc<Endpoint>, T)>;
+
+/// Separates answers from errors. Errors: that of the first node, if none has answered.
+pub(crate) fn sorted<T>(answers: Each<Result<T>>) -> Result<OfAll<Each<T>>> {
+    let mut found = Vec::new();
+    let mut silent = Vec::new();
+    for (endpoint, answer) in answers {
+        match answer {
+            Ok(answer) => found.push((endpoint, answer)),
+            Err(error) => silent.push((endpoint.address.clone(), error)),
+        }
+    }
+    match (found.is_empty(), silent.first()) {
+        (true, Some((_, error))) => Err(error.clone()),
+        _ => Ok(OfAll { nodes: found.len(), found, silent }),
     }
 }

@@ -1,4 +1,4 @@
-//! Locks with fencing tokens, and elections.
+//! Locks with fencing tokens.
 //!
 //! Each acquired lock has a lease of its own, which is granted before the lock is taken and revoked with it. So releasing a
 //! lock is a single transaction, and whoever stops waiting, for whatever reason, leaves nothing behind: the lease is revoked
@@ -65,6 +65,11 @@ impl Lock {
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
+    }
+
+    /// Returns this lock with a value that its holder publishes.
+    pub(super) fn with_value(self, value: Bytes) -> Self {
+        Self { value, ..self }
     }
 
     /// Waits for the lock and takes it. Those who wait are served in the order in which they came.
@@ -327,59 +332,6 @@ impl LockGuard {
     /// Errors: as for any call; the lock is then free when its lease expires.
     pub async fn release(self) -> Result<()> {
         self.tenure.end().await
-    }
-}
-
-/// An election; see [`Client::election`].
-///
-/// An election is a lock whose holder publishes a value: the leader holds the lock, and the other candidates wait for it. So a
-/// leader has a fencing token, too.
-#[derive(Clone, Debug)]
-pub struct Election {
-    lock: Lock,
-}
-
-impl Election {
-    pub(crate) fn of(client: Client, name: String) -> Self {
-        Self { lock: Lock::of(client, name) }
-    }
-
-    /// Returns this election with another time to live for its leases; see [`Lock::with_ttl`].
-    #[must_use]
-    pub fn with_ttl(self, ttl: Duration) -> Self {
-        Self { lock: self.lock.with_ttl(ttl) }
-    }
-
-    /// Becomes a candidate, and waits until elected. All others see `value` (at most 56 KiB) with the leader. The leader
-    /// resigns by releasing or dropping the returned guard.
-    ///
-    /// Errors: as for [`Lock::acquire`].
-    pub async fn campaign(&self, value: impl Into<Bytes>, within: Duration) -> Result<LockGuard> {
-        self.candidate(value).acquire(within).await
-    }
-
-    /// The lock of a candidate who publishes this value. Whoever acquires it is the leader.
-    pub fn candidate(&self, value: impl Into<Bytes>) -> Lock {
-        Lock { value: value.into(), ..self.lock.clone() }
-    }
-
-    /// Ends the lease of a leader or candidate, who thereby loses the lead or the candidacy.
-    ///
-    /// Errors: as for [`Lock::release_of`].
-    pub async fn resign(&self, lease: u64) -> Result<Written> {
-        self.lock.release_of(lease).await
-    }
-
-    /// The leader; `None` if there is none.
-    ///
-    /// Errors: as for any read.
-    pub async fn leader(&self) -> Result<Option<Holder>> {
-        self.lock.holder().await
-    }
-
-    /// Watches who is the leader.
-    pub fn observe(&self) -> Observer {
-        self.lock.observe()
     }
 }
 

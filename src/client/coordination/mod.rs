@@ -3,5 +3,6 @@
 //! The client always considers a lease lost before the store expires it, so a holder learns of the loss before a successor starts.
 
 pub(crate) mod clock;
+pub(crate) mod election;
 pub(crate) mod lease;
 pub(crate) mod lock;

@@ -10,7 +10,7 @@ use meshstore_api::{
     proto::v1,
 };
 
-use super::records::keyed;
+use super::optimistic::keyed;
 use crate::{Client, transport::rpc::Read};
 
 /// A precondition that did not hold, and the state of its record.

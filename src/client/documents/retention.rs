@@ -1,17 +1,16 @@
-//! Statistics and retention of collections: how they are queried and grow, how long documents are kept, and the archives of
-//! expired ones.
+//! Retention of documents: how long a collection keeps them, and the archives of expired ones.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use meshstore_api::{
-    Error, Result,
-    model::insight::{Archive, CollectionSize, DocumentRetention, Queries, Retained},
+    Result,
+    model::insight::{Archive, DocumentRetention, Retained},
     proto::{query::fields, v1},
 };
 
 use super::Documents;
-use crate::{Broker, Page, PageRequest, Written, pages, transport::endpoints::Endpoint};
+use crate::{OfAll, Written, admin::cluster::sorted};
 
 /// How many archives a node lists in one answer.
 const LISTED: usize = 1_000;
@@ -24,64 +23,6 @@ pub struct KeptArchive {
     /// The address of a node that has it.
     pub address: String,
     cluster: String,
-}
-
-/// The combined answers of all nodes, since each knows only its own part, and the nodes that did not answer.
-#[derive(Clone, Debug)]
-pub struct OfAll<T> {
-    /// The combined result.
-    pub found: T,
-    /// How many nodes answered.
-    pub nodes: usize,
-    /// The addresses of the nodes that did not answer, and their errors.
-    pub silent: Vec<(String, Error)>,
-}
-
-/// The answer of each node.
-type Each<T> = Vec<(Arc<Endpoint>, T)>;
-
-/// Separates answers from errors. Errors: that of the first node, if none has answered.
-fn sorted<T>(answers: Each<Result<T>>) -> Result<OfAll<Each<T>>> {
-    let mut found = Vec::new();
-    let mut silent = Vec::new();
-    for (endpoint, answer) in answers {
-        match answer {
-            Ok(answer) => found.push((endpoint, answer)),
-            Err(error) => silent.push((endpoint.address.clone(), error)),
-        }
-    }
-    match (found.is_empty(), silent.first()) {
-        (true, Some((_, error))) => Err(error.clone()),
-        _ => Ok(OfAll { nodes: found.len(), found, silent }),
-    }
-}
-
-impl Broker {
-    /// Statistics of the queries that all nodes have served since they started, for the collections that the service
-    /// administers. With `owner`, only those of that service.
-    ///
-    /// Errors: `PermissionDenied`; `Unavailable` if no node answers.
-    pub async fn queries(&self, owner: &str) -> Result<OfAll<Queries>> {
-        let request = v1::ShowQueriesRequest { service: self.service().into(), owner: owner.into() };
-        let OfAll { found, nodes, silent } = sorted(self.client().cluster().ask_all(request).await)?;
-        let found = Queries::merged(found.into_iter().map(|(_, answer)| answer.into()));
-        Ok(OfAll { found, nodes, silent })
-    }
-
-    /// A page of the collections that the service may read, with their current and past sizes.
-    ///
-    /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
-    pub async fn sizes(&self, owner: &str, page: PageRequest) -> Result<Page<CollectionSize>> {
-        let service = self.service().to_owned();
-        let owner = owner.to_owned();
-        let request = v1::ListSizesRequest { read: None, service, owner, page: Some(page.into()) };
-        self.client().read(request).await?.try_into()
-    }
-
-    /// All sizes, at one revision. Errors: as for [`sizes`](Self::sizes).
-    pub async fn all_sizes(&self, owner: &str) -> Result<Vec<CollectionSize>> {
-        pages::all(|page| self.sizes(owner, page)).await
-    }
 }
 
 impl Documents {

@@ -1,0 +1,37 @@
+//! Statistics of collections: how they are queried, and how they grow.
+
+use meshstore_api::{
+    Result,
+    model::insight::{CollectionSize, Queries},
+    proto::v1,
+};
+
+use crate::{Broker, OfAll, Page, PageRequest, admin::cluster::sorted, pages};
+
+impl Broker {
+    /// Statistics of the queries that all nodes have served since they started, for the collections that the service
+    /// administers. With `owner`, only those of that service.
+    ///
+    /// Errors: `PermissionDenied`; `Unavailable` if no node answers.
+    pub async fn queries(&self, owner: &str) -> Result<OfAll<Queries>> {
+        let request = v1::ShowQueriesRequest { service: self.service().into(), owner: owner.into() };
+        let OfAll { found, nodes, silent } = sorted(self.client().cluster().ask_all(request).await)?;
+        let found = Queries::merged(found.into_iter().map(|(_, answer)| answer.into()));
+        Ok(OfAll { found, nodes, silent })
+    }
+
+    /// A page of the collections that the service may read, with their current and past sizes.
+    ///
+    /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
+    pub async fn sizes(&self, owner: &str, page: PageRequest) -> Result<Page<CollectionSize>> {
+        let service = self.service().to_owned();
+        let owner = owner.to_owned();
+        let request = v1::ListSizesRequest { read: None, service, owner, page: Some(page.into()) };
+        self.client().read(request).await?.try_into()
+    }
+
+    /// All sizes, at one revision. Errors: as for [`sizes`](Self::sizes).
+    pub async fn all_sizes(&self, owner: &str) -> Result<Vec<CollectionSize>> {
+        pages::all(|page| self.sizes(owner, page)).await
+    }
+}

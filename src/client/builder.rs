@@ -27,6 +27,24 @@ use crate::{
 };
 
 /// The settings of a [`Client`]; start with [`Client::builder`].
+///
+/// ```no_run
+/// use std::time::Duration;
+///
+/// use meshstore::client::{Client, Tls};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = Client::builder()
+///     .endpoints(["node-1:7401", "node-2:7401"])
+///     .tls(Tls::new(std::fs::read("ca.crt")?))
+///     .token(std::env::var("MESHSTORE_TOKEN")?)
+///     .deadline(Duration::from_secs(2))
+///     .connect()
+///     .await?;
+/// client.state().put("greeting", "hello").await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 #[must_use = "a builder does nothing until connect"]
 pub struct Builder {
@@ -58,7 +76,7 @@ impl Default for Builder {
             tls: None,
             token: None,
             connect: Arc::new(|endpoint: transport::Endpoint| endpoint.connect_lazy()),
-            clock: clock::machine(),
+            clock: clock::system(),
         }
     }
 }
@@ -77,7 +95,7 @@ impl Builder {
         self
     }
 
-    /// How long the session is kept after the last sign of life from this client, from 1 second to a day. Default: one minute.
+    /// How long the session is kept after this client's last write or keep-alive, from 1 second to a day. Default: one minute.
     pub fn session_ttl(mut self, ttl: Duration) -> Self {
         self.session_ttl = ttl;
         self
@@ -152,22 +170,22 @@ impl Builder {
         let deadline = Instant::now() + client.deadline;
         let mut failures = 0;
         loop {
-            let refused = match timeout_at(deadline, probe(&client)).await {
+            let reason = match timeout_at(deadline, discover_members(&client)).await {
                 Ok(Ok(())) => return Ok(client),
                 Ok(Err(error)) if !error.is_retryable() => return Err(error),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no answer".into(),
             };
             failures += 1;
-            let again = Instant::now() + client.shared.jitter.backoff(failures);
-            if again >= deadline {
-                let refused = refused.trim_start_matches("unavailable: ");
+            let retry_at = Instant::now() + client.shared.jitter.backoff(failures);
+            if retry_at >= deadline {
+                let reason = reason.trim_start_matches("unavailable: ");
                 return Err(Error::Unavailable {
-                    reason: format!("no endpoint can be reached: {refused}"),
+                    reason: format!("no endpoint can be reached: {reason}"),
                     leader: None,
                 });
             }
-            tokio::time::sleep_until(again).await;
+            tokio::time::sleep_until(retry_at).await;
         }
     }
 
@@ -175,9 +193,9 @@ impl Builder {
     ///
     /// Errors: `InvalidArgument` if a setting is wrong.
     pub fn connect_lazy(self) -> Result<Client> {
-        let longest = Duration::from_millis(limits::DEADLINE_MAX_MS);
-        if self.deadline < Duration::from_millis(1) || self.deadline > longest {
-            let rule = format!("must be from 1 ms to {} ms", longest.as_millis());
+        let max_deadline = Duration::from_millis(limits::DEADLINE_MAX_MS);
+        if self.deadline < Duration::from_millis(1) || self.deadline > max_deadline {
+            let rule = format!("must be from 1 ms to {} ms", max_deadline.as_millis());
             return Err(Error::invalid("deadline", format!("{:?}", self.deadline), rule));
         }
         let ttl_ms = self.session_ttl.as_millis();
@@ -195,60 +213,60 @@ impl Builder {
         }
         let shared = Shared {
             authorization: self.token.as_deref().map(tls::bearer).transpose()?,
-            endpoints: Endpoints::new(&self.endpoints, (self.connections, self.streaming), self.tls, self.connect)?,
+            endpoints: Endpoints::new(&self.endpoints, self.connections, self.streaming, self.tls, self.connect)?,
             session: Session::new(self.session_ttl),
             jitter: Jitter::new(self.seed),
-            names: Jitter::new(self.seed.map(u64::reverse_bits)),
+            trace_ids: Jitter::new(self.seed.map(u64::reverse_bits)),
             failed_writes: Default::default(),
             exactly_once: self.exactly_once,
             deadline: self.deadline,
             mode: self.mode,
             last_seen: AtomicU64::new(0),
-            begun: Instant::now(),
+            created_at: Instant::now(),
             clock: self.clock,
-            learn_at_ms: AtomicU64::new(super::shared::LEARN_EVERY_OF_FEW_MS),
-            learning: tokio::sync::Mutex::default(),
-            waits: tokio::sync::Semaphore::new(lock::WAITS),
+            next_refresh_ms: AtomicU64::new(crate::shared::FAST_REFRESH_INTERVAL_MS),
+            refresh_lock: tokio::sync::Mutex::default(),
+            lock_waits: tokio::sync::Semaphore::new(lock::MAX_CONCURRENT_WAITS),
         };
-        Ok(Client::of(Arc::new(shared)))
+        Ok(Client::new(Arc::new(shared)))
     }
 }
 
 /// Asks all endpoints for their status, until one knows the leader or all have answered. Errors: if none answered;
 /// `Unavailable` if a later attempt may succeed.
-pub(crate) async fn probe(client: &Client) -> Result<()> {
-    let mut asked = JoinSet::new();
+pub(crate) async fn discover_members(client: &Client) -> Result<()> {
+    let mut requests = JoinSet::new();
     for endpoint in client.shared.endpoints.all() {
         let client = client.clone();
-        asked.spawn(async move {
-            let answer = client.ask_once(endpoint.clone(), meshstore_api::proto::v1::StatusRequest::default()).await;
-            (endpoint, answer)
+        requests.spawn(async move {
+            let response = client.call_once(endpoint.clone(), meshstore_api::proto::v1::StatusRequest::default()).await;
+            (endpoint, response)
         });
     }
     let mut answered = false;
-    let mut refused = Vec::new();
-    let mut last = None;
-    while let Some(joined) = asked.join_next().await {
+    let mut reasons = Vec::new();
+    let mut last_error = None;
+    while let Some(joined) = requests.join_next().await {
         match joined {
             Ok((endpoint, Ok(status))) => {
                 answered = true;
-                client.shared.endpoints.learn(&endpoint, &status);
+                client.shared.endpoints.update_from_status(&endpoint, &status);
                 if status.leader_id != 0 {
                     break;
                 }
             }
             Ok((endpoint, Err(error))) => {
-                refused.push(format!("{}: {error}", endpoint.address));
+                reasons.push(format!("{}: {error}", endpoint.address));
                 // A retryable error wins over a permanent one, since that endpoint may still answer later.
-                last = last.filter(Error::is_retryable).or(Some(error));
+                last_error = last_error.filter(Error::is_retryable).or(Some(error));
             }
-            Err(error) => refused.push(error.to_string()),
+            Err(error) => reasons.push(error.to_string()),
         }
     }
-    refused.sort();
-    match last {
+    reasons.sort();
+    match last_error {
         _ if answered => Ok(()),
         Some(error) if !error.is_retryable() => Err(error),
-        _ => Err(Error::Unavailable { reason: refused.join("; "), leader: None }),
+        _ => Err(Error::Unavailable { reason: reasons.join("; "), leader: None }),
     }
 }

@@ -3,7 +3,7 @@
 //! A [`Client`] is a handle on a whole cluster, and cheap to clone. It is given a few endpoints, learns the others from the
 //! nodes, finds and follows the leader, and retries what can be retried until the call's deadline.
 //!
-//! * **Writes happen once.** They are made in a session (`session.rs`), so that an attempt whose answer was lost can be
+//! * **Writes happen once.** They are made in a session, so that an attempt whose response was lost can be
 //!   repeated without being executed twice. A call that ends with an unknown outcome says so:
 //!   [`Error::may_have_applied`](meshstore_api::Error::may_have_applied).
 //! * **Reads say how fresh they must be**: [`ReadMode`].
@@ -30,11 +30,30 @@
 //! # Ok(())
 //! # }
 //! ```
+//! # Where to start
 //!
-//! Layout: all calls go through `ask.rs`; `call.rs` makes one call with its retries, `endpoints.rs` chooses the node,
-//! `tried.rs` remembers which nodes failed, `session.rs` numbers the writes, `rpc.rs` ties each request type to its method.
-//! `by_path.rs` makes any call with encoded messages, for bindings. Each part of the API (messages, state, documents, ...) has a
-//! file of its own.
+//! | for | start with | source |
+//! |---|---|---|
+//! | connecting, TLS, deadlines | [`Client::connect`], [`Builder`], [`connection_string`] | `builder.rs`, `transport/` |
+//! | key-value namespaces | [`Client::kv`], [`Client::namespaces`] | `kv/` |
+//! | key-value code that runs on any backend | [`storage`] | `storage/` |
+//! | JSON documents | [`Client::broker`], [`Documents`], [`Client::migrations`] | `documents/` |
+//! | the records of a mesh | [`Messages`], [`State`], [`NodeStates`], [`Routes`], [`Config`], [`Topology`] | `mesh/` |
+//! | transactions, compare-and-set | [`transaction`], [`Client::commit`] | `transaction/` |
+//! | watches (change streams) | [`Client::watch`] | `watch/` |
+//! | leases, locks, leader election | [`Client::leases`], [`Client::lock`], [`Client::election`] | `coordination/` |
+//! | members, backups, RBAC, audit | [`Client::cluster`], [`Client::policy`], [`Client::audit`] | `admin/` |
+//! | data contracts | [`repositories`] | `repositories/` |
+//!
+//! # Errors
+//!
+//! Each method names the variants of [`Error`](meshstore_api::Error) that are particular to it. In addition:
+//!
+//! * **Any call** can fail with `DeadlineExceeded` if no attempt succeeded in time, with `Unauthenticated` or `PermissionDenied`
+//!   if the nodes authenticate their callers, and with `ResourceExhausted` if a quota or a node's capacity is used up.
+//! * **Any read** can fail with `TooStale` if no node is as fresh as the read mode demands.
+//! * **Any write** can fail with `Unknown` or `SessionExpired` if its outcome could not be determined, and with `Fenced` if the
+//!   client has a [fence](Client::with_fence) whose lock was lost.
 //!
 //! The client depends on nothing of the server, so it also builds without the feature `server`.
 
@@ -45,6 +64,7 @@ pub mod transaction;
 
 mod admin;
 mod builder;
+mod compat;
 mod coordination;
 mod documents;
 mod json;
@@ -102,24 +122,24 @@ pub use meshstore_api::{
 pub use self::{
     admin::{
         audit::Audit,
-        cluster::{Backup, Cluster, OfAll},
+        cluster::{Backup, Cluster, ClusterWide},
         policy::Policy,
     },
     builder::Builder,
     coordination::{
         election::Election,
-        lease::{KeptLease, Leases},
+        lease::{LeaseHandle, Leases},
         lock::{Lock, LockGuard, Observer},
     },
     documents::{
         Documents,
-        batches::{self, Batched, InBatches, Unfinished},
-        broker::Broker,
+        batches::{self, BatchError, BatchProgress, InBatches},
+        broker::{Broker, ManifestOptions},
         cache::Cached,
         data_client::{DataClient, DataClientError, DataQuery},
         find::{Find, FindPages},
         migrations::Migrations,
-        retention::KeptArchive,
+        retention::ArchiveLocation,
         typed::TypedDocuments,
     },
     json::Json,
@@ -138,13 +158,19 @@ pub use self::{
         state::State,
         topology::{self, Topology},
     },
-    transaction::{HeldTransaction, OpenTransaction},
+    transaction::{InteractiveTransaction, OpenTransaction},
     transport::tls::Tls,
-    watch::{Event, Watch, Watching},
+    watch::{Event, Watch, WatchBuilder},
 };
 use self::{
     shared::Shared,
     transport::endpoints::{Endpoint, Preference},
+};
+
+#[doc(hidden)] // Released name.
+pub use self::{
+    ArchiveLocation as KeptArchive, BatchError as Unfinished, BatchProgress as Batched, ClusterWide as OfAll,
+    InteractiveTransaction as HeldTransaction, LeaseHandle as KeptLease, WatchBuilder as Watching,
 };
 
 /// A handle on a cluster. Clones share connections and the session. The session is kept alive until the last clone is dropped.
@@ -153,6 +179,7 @@ pub struct Client {
     shared: Arc<Shared>,
     mode: ReadMode,
     deadline: Duration,
+    /// The only endpoint to call, if the client is pinned.
     pin: Option<Arc<Endpoint>>,
     /// The lease to which written keys are attached; 0 for none.
     lease: u64,
@@ -165,7 +192,7 @@ pub struct Client {
 /// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The revision of the store from which on the write is visible.
+    /// The first revision at which the write is visible.
     pub revision: u64,
     /// The node that was the leader when the write was applied.
     pub leader_id: u64,
@@ -193,17 +220,17 @@ impl Client {
 
     /// Connects with the settings of a [connection string](Builder::parse), and returns once a node has answered.
     ///
-    /// Errors: `InvalidArgument` if it is wrong; `Unavailable` if no endpoint answers within its deadline.
+    /// Errors: `InvalidArgument` if the string is invalid; `Unavailable` if no endpoint answers within its deadline.
     pub async fn connect_to(connection: &str) -> Result<Self> {
         Builder::parse(connection)?.connect().await
     }
 
-    /// Starts a client with other settings than the defaults.
+    /// Returns a builder, to set TLS, credentials, deadlines and other options before connecting.
     pub fn builder() -> Builder {
         Builder::default()
     }
 
-    fn of(shared: Arc<Shared>) -> Self {
+    fn new(shared: Arc<Shared>) -> Self {
         let mode = shared.mode;
         let deadline = shared.deadline;
         Self { shared, mode, deadline, pin: None, lease: 0, fence: None, transaction: None }
@@ -254,12 +281,12 @@ impl Client {
     ///
     /// Errors: `InvalidArgument` if the endpoint is not `host:port`.
     pub fn pin(mut self, endpoint: &str) -> Result<Self> {
-        self.pin = Some(self.shared.endpoints.at(endpoint)?);
+        self.pin = Some(self.shared.endpoints.get_or_open(endpoint)?);
         Ok(self)
     }
 
     /// Returns this client with a lease attached to the keys that it writes into shared state, node states, the routing table,
-    /// configuration and the storage contract: they are deleted when the lease ends. Values can then have at most 56 KiB, and a
+    /// configuration and key-value namespaces: they are deleted when the lease ends. Values can then have at most 56 KiB, and a
     /// lease at most 400 keys. For transactions see [`Change::attached_to`].
     ///
     /// A key that is overwritten through a client without the lease is detached from it.
@@ -280,7 +307,7 @@ impl Client {
         Self { fence: None, ..self.clone() }
     }
 
-    /// The highest revision that this client or its clones have seen in an answer. A read with `ReadMode::AtLeast` of this
+    /// The highest revision that this client or its clones have seen in a response. A read with `ReadMode::AtLeast` of this
     /// revision sees, on any node, everything that they wrote and read before.
     pub fn last_seen_revision(&self) -> u64 {
         self.shared.last_seen.load(Ordering::Acquire)
@@ -288,114 +315,114 @@ impl Client {
 
     /// Messages between mesh nodes.
     pub fn messages(&self) -> Messages {
-        Messages::of(self.clone())
+        Messages::new(self.clone())
     }
 
     /// How long messages are kept, and how many.
     pub fn retention(&self) -> Retentions {
-        Retentions::of(self.clone())
+        Retentions::new(self.clone())
     }
 
     /// Shared state: bytes by key.
     pub fn state(&self) -> State {
-        State::of(self.clone())
+        State::new(self.clone())
     }
 
-    /// Watches for changes. Returns the settings of a watch that has not started yet.
-    pub fn watch(&self, target: Target) -> Watching {
-        Watching::of(self.clone(), target)
+    /// Watches for changes. The watch begins with [`WatchBuilder::start`].
+    pub fn watch(&self, target: Target) -> WatchBuilder {
+        WatchBuilder::new(self.clone(), target)
     }
 
-    /// Values by key in a namespace: the storage contract. An empty name means the namespace `default`.
+    /// The key-value store of a namespace. An empty name means the namespace `default`.
     pub fn kv(&self, namespace: impl Into<String>) -> Kv {
         Kv::of(self.clone(), namespace.into())
     }
 
-    /// The data broker (documents in collections) as a service sees it. An empty name means the caller itself: the service that
+    /// The data broker (documents in collections) on behalf of a service. An empty name means the caller itself: the service that
     /// it is authenticated as, or otherwise the operator of the cluster.
     pub fn broker(&self, service: impl Into<String>) -> Broker {
-        Broker::of(self.clone(), service.into())
+        Broker::new(self.clone(), service.into())
     }
 
     /// The migrations of the collections of a service.
     pub fn migrations(&self, service: impl Into<String>) -> Migrations {
-        Migrations::of(self.clone(), service.into())
+        Migrations::new(self.clone(), service.into())
     }
 
-    /// Roles and grants: who may do what. They take effect where nodes authenticate their callers.
+    /// Role-based access control (RBAC) and quotas. They are enforced only if the nodes authenticate their callers.
     pub fn policy(&self) -> Policy {
-        Policy::of(self.clone())
+        Policy::new(self.clone())
     }
 
-    /// The audit trail of the data broker, for those who may administer the cluster.
+    /// The audit trail of the data broker. Reading it needs the permission to administer the cluster.
     pub fn audit(&self) -> Audit {
-        Audit::of(self.clone())
+        Audit::new(self.clone())
     }
 
-    /// The namespaces of the storage contract.
+    /// Creates, lists and deletes key-value namespaces.
     pub fn namespaces(&self) -> Namespaces {
         Namespaces::of(self.clone())
     }
 
     /// Leases: keys that are attached to a lease are deleted when it ends.
     pub fn leases(&self) -> Leases {
-        Leases::of(self.clone())
+        Leases::new(self.clone())
     }
 
     /// A lock with fencing tokens. Locks and elections share one set of names.
     pub fn lock(&self, name: impl Into<String>) -> Lock {
-        Lock::of(self.clone(), name.into())
+        Lock::new(self.clone(), name.into())
     }
 
-    /// An election of a leader.
+    /// A leader election among the processes that use this name.
     pub fn election(&self, name: impl Into<String>) -> Election {
-        Election::of(self.clone(), name.into())
+        Election::new(self.clone(), name.into())
     }
 
     /// The runtime state of mesh nodes: JSON by node id.
     pub fn node_state(&self) -> NodeStates {
-        NodeStates::of(self.clone())
+        NodeStates::new(self.clone())
     }
 
     /// The routing table: JSON by destination.
     pub fn routes(&self) -> Routes {
-        Routes::of(self.clone())
+        Routes::new(self.clone())
     }
 
     /// Runtime configuration: JSON by key.
     pub fn config(&self) -> Config {
-        Config::of(self.clone())
+        Config::new(self.clone())
     }
 
     /// The definition of meshes: nodes, routes and regions, with their history.
     pub fn topology(&self) -> Topology {
-        Topology::of(self.clone())
+        Topology::new(self.clone())
     }
 
     /// The Raft log of the cluster.
     pub fn raft_log(&self) -> RaftLog {
-        RaftLog::of(self.clone())
+        RaftLog::new(self.clone())
     }
 
     /// The log of a consensus group that a mesh engine stores in this cluster.
     pub fn group_log(&self, group: &str) -> GroupLog {
-        GroupLog::of(self.clone(), group.to_owned())
+        GroupLog::new(self.clone(), group.to_owned())
     }
 
     /// The cluster itself: its status, its members and backups.
     pub fn cluster(&self) -> Cluster {
-        Cluster::of(self.clone())
+        Cluster::new(self.clone())
     }
 
     /// Closes the session now, instead of letting it expire. The client can still be used: its next write opens a new session.
     ///
-    /// Errors: as for any call; the session then expires by itself.
+    /// Errors: as for [any call](crate#errors); the session then expires by itself.
     pub async fn close_session(&self) -> Result<()> {
         match self.shared.session.take() {
             None => Ok(()),
             Some(session) => {
-                let request = meshstore_api::proto::v1::CloseSessionRequest { session };
-                self.outside().ask(Preference::Leader, request).await.map(drop)
+                let request = v1::CloseSessionRequest { session };
+                self.outside().call(Preference::Leader, request).await.map(drop)
             }
         }
     }
@@ -403,7 +430,7 @@ impl Client {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let endpoints: Vec<_> = self.shared.endpoints.all().iter().map(|known| known.address.clone()).collect();
+        let endpoints: Vec<_> = self.shared.endpoints.all().iter().map(|endpoint| endpoint.address.clone()).collect();
         f.debug_struct("Client").field("endpoints", &endpoints).field("read", &self.mode).finish_non_exhaustive()
     }
 }

@@ -1,74 +1,75 @@
-//! Reading lists that consist of several pages.
+//! Pagination: follows cursors to read a list that takes several requests.
 
 use meshstore_api::{Error, Result, limits};
 
 use crate::{Page, PageRequest};
 
-/// How often a list is started, if the revision that it shows can no longer be read before the last page.
+/// Limit on the attempts to read a list. It is restarted when its revision expires (`ViewTooOld`) before the last page.
 pub(crate) const MOST_STARTS: u32 = 3;
 
-/// Reads all items of a list, at one revision. `page` reads one page.
-pub(crate) async fn all<T, F>(page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+/// Reads all items of a list, at one revision. `fetch_page` reads one page.
+pub(crate) async fn all<T, F>(fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    begun((MOST_STARTS, usize::MAX), page).await
+    collect(usize::MAX, MOST_STARTS, fetch_page).await
 }
 
-/// Reads the first items of a list, at most `wanted`, at one revision.
-pub(crate) async fn first<T, F>(wanted: usize, page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+/// Reads the first items of a list, at most `max_items`, at one revision.
+pub(crate) async fn first<T, F>(max_items: usize, fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    begun((MOST_STARTS, wanted), page).await
+    collect(max_items, MOST_STARTS, fetch_page).await
 }
 
 /// Reads all items after a cursor. Such a list cannot be restarted at a newer revision, since the items before the cursor are
 /// not part of it.
-pub(crate) async fn once<T, F>(page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+pub(crate) async fn remaining<T, F>(fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    begun((1, usize::MAX), page).await
+    collect(usize::MAX, 1, fetch_page).await
 }
 
-/// Reads a page with as many items as were requested, if there are enough. A single answer may hold fewer if they are large.
-pub(crate) async fn whole<T, F>(wanted: PageRequest, page: impl Fn(PageRequest) -> F) -> Result<Page<T>>
+/// Reads a page with as many items as were requested, if there are enough. A single response may hold fewer if they are large.
+pub(crate) async fn whole<T, F>(request: PageRequest, fetch_page: impl Fn(PageRequest) -> F) -> Result<Page<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    let limit = if wanted.limit == 0 { limits::PAGE_DEFAULT } else { wanted.limit as usize };
-    let mut whole = page(wanted).await?;
-    while !whole.next_cursor.is_empty() && whole.items.len() < limit {
-        let left = u32::try_from(limit - whole.items.len()).unwrap_or(u32::MAX);
-        let next = page(PageRequest { limit: left, cursor: whole.next_cursor }).await?;
-        whole.items.extend(next.items);
-        whole.next_cursor = next.next_cursor;
+    let limit = if request.limit == 0 { limits::PAGE_DEFAULT } else { request.limit as usize };
+    let mut page = fetch_page(request).await?;
+    while !page.next_cursor.is_empty() && page.items.len() < limit {
+        let missing = u32::try_from(limit - page.items.len()).unwrap_or(u32::MAX);
+        let next = fetch_page(PageRequest { limit: missing, cursor: page.next_cursor }).await?;
+        page.items.extend(next.items);
+        page.next_cursor = next.next_cursor;
     }
-    Ok(whole)
+    Ok(page)
 }
 
-async fn begun<T, F>((most, wanted): (u32, usize), page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
+/// Reads up to `max_items` items. Restarts after `ViewTooOld`, for `max_attempts` attempts in all.
+async fn collect<T, F>(max_items: usize, max_attempts: u32, fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
     let mut items = Vec::new();
     let mut cursor = String::new();
-    let mut starts = 1;
+    let mut attempts = 1;
     loop {
-        // An answer may hold fewer items than requested.
-        let left = wanted.saturating_sub(items.len()).min(limits::PAGE_MAX);
-        let limit = u32::try_from(left).unwrap_or(u32::MAX);
-        match page(PageRequest { limit, cursor }).await {
+        // A response may hold fewer items than requested.
+        let missing = max_items.saturating_sub(items.len()).min(limits::PAGE_MAX);
+        let limit = u32::try_from(missing).unwrap_or(u32::MAX);
+        match fetch_page(PageRequest { limit, cursor }).await {
             Ok(mut next) => {
                 items.append(&mut next.items);
                 cursor = next.next_cursor;
-                if cursor.is_empty() || items.len() >= wanted {
+                if cursor.is_empty() || items.len() >= max_items {
                     return Ok(items);
                 }
             }
-            Err(Error::ViewTooOld { .. }) if starts < most => {
-                starts += 1;
+            Err(Error::ViewTooOld { .. }) if attempts < max_attempts => {
+                attempts += 1;
                 items.clear();
                 cursor = String::new();
             }

@@ -1,4 +1,4 @@
-//! What all clones of a client share, and the list of members that it keeps up to date.
+//! The state that all clones of a client share, and the periodic refresh of its list of members.
 
 use std::{
     sync::{
@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// How often the client asks the nodes for the list of members, in milliseconds.
-const LEARN_EVERY_MS: u64 = 5_000;
-/// The same while fewer than [`FEW`] endpoints are known: a new cluster grows quickly, and the client would lose it if these
-/// few went away.
-pub(crate) const LEARN_EVERY_OF_FEW_MS: u64 = 1_000;
-const FEW: usize = 3;
+const REFRESH_INTERVAL_MS: u64 = 5_000;
+/// The refresh interval while fewer than [`FEW_ENDPOINTS`] endpoints are known: a new cluster grows quickly, and the client
+/// would lose it if these few went away.
+pub(crate) const FAST_REFRESH_INTERVAL_MS: u64 = 1_000;
+const FEW_ENDPOINTS: usize = 3;
 
 /// State shared by all clones of a client.
 pub(crate) struct Shared {
@@ -32,45 +32,52 @@ pub(crate) struct Shared {
     pub(crate) session: Session,
     pub(crate) jitter: backoff::Jitter,
     /// Generates the trace ids of calls. Separate from `jitter`, so that ids do not change the waits that follow from a seed.
-    pub(crate) names: backoff::Jitter,
-    pub(crate) failed_writes: super::transaction::FailedWrites,
+    pub(crate) trace_ids: backoff::Jitter,
+    pub(crate) failed_writes: crate::transaction::FailedWrites,
     pub(crate) exactly_once: bool,
     pub(crate) deadline: Duration,
     pub(crate) mode: ReadMode,
+    /// The highest revision in any response.
     pub(crate) last_seen: AtomicU64,
-    pub(crate) begun: Instant,
+    pub(crate) created_at: Instant,
     /// The clock by which leases expire; it also counts time in which the machine was suspended.
     pub(crate) clock: clock::Clock,
-    /// When the nodes are next asked for the list of members, in milliseconds since `begun`.
-    pub(crate) learn_at_ms: AtomicU64,
-    pub(crate) learning: tokio::sync::Mutex<()>,
+    /// When the nodes are next asked for the list of members, in milliseconds since `created_at`.
+    pub(crate) next_refresh_ms: AtomicU64,
+    /// Held while the list of members is being refreshed.
+    pub(crate) refresh_lock: tokio::sync::Mutex<()>,
     /// Limits the calls that wait at the leader for a lock.
-    pub(crate) waits: tokio::sync::Semaphore,
+    pub(crate) lock_waits: tokio::sync::Semaphore,
 }
 
 impl Shared {
-    /// Notes the revision of an answer, and refreshes the list of members if it is due. That is done even while all calls
+    /// Records the revision of a response, and refreshes the list of members if it is due. That is done even while all calls
     /// succeed: all nodes that this client knows might be replaced in the meantime.
-    pub(crate) fn seen(self: &Arc<Self>, revision: u64) {
+    pub(crate) fn observe_revision(self: &Arc<Self>, revision: u64) {
         self.last_seen.fetch_max(revision, Ordering::AcqRel);
-        let now_ms = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let due_ms = self.learn_at_ms.load(Ordering::Relaxed);
+        let now_ms = u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let due_ms = self.next_refresh_ms.load(Ordering::Relaxed);
         if now_ms < due_ms {
             return;
         }
-        let every_ms = if self.endpoints.all().len() < FEW { LEARN_EVERY_OF_FEW_MS } else { LEARN_EVERY_MS };
-        if self.learn_at_ms.compare_exchange(due_ms, now_ms + every_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-            self.learn_later();
+        let interval_ms =
+            if self.endpoints.all().len() < FEW_ENDPOINTS { FAST_REFRESH_INTERVAL_MS } else { REFRESH_INTERVAL_MS };
+        if self
+            .next_refresh_ms
+            .compare_exchange(due_ms, now_ms + interval_ms, Ordering::Relaxed, Ordering::Relaxed)
+            .is_ok()
+        {
+            self.spawn_member_refresh();
         }
     }
 
     /// Asks the nodes for the list of members in the background, one refresh at a time.
-    pub(crate) fn learn_later(self: &Arc<Self>) {
+    pub(crate) fn spawn_member_refresh(self: &Arc<Self>) {
         let shared = self.clone();
         tokio::spawn(async move {
-            if let Ok(_learning) = shared.learning.try_lock() {
+            if let Ok(_guard) = shared.refresh_lock.try_lock() {
                 // A node that does not answer now is asked again at the next refresh.
-                let _ = builder::probe(&Client::of(shared.clone())).await;
+                let _ = builder::discover_members(&Client::new(shared.clone())).await;
             }
         });
     }

@@ -14,8 +14,8 @@ use crate::{Client, Page, PageRequest, pages};
 /// use meshstore::client::{AuditFilter, Client, PageRequest};
 ///
 /// # async fn example(client: Client) -> meshstore::Result<()> {
-/// let of_billing = AuditFilter { service: "billing".into(), ..AuditFilter::default() };
-/// for operation in client.audit().list(&of_billing, PageRequest::default()).await?.items {
+/// let filter = AuditFilter { service: "billing".into(), ..AuditFilter::default() };
+/// for operation in client.audit().list(&filter, PageRequest::default()).await?.items {
 ///     println!("{} {}: {}", operation.entry.operation, operation.entry.collection, operation.entry.count);
 /// }
 /// # Ok(())
@@ -25,11 +25,11 @@ use crate::{Client, Page, PageRequest, pages};
 pub struct Audit(Client);
 
 impl Audit {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self(client)
     }
 
-    /// A page of operations, in the order in which they were recorded. A page may hold fewer than requested, or none, without
+    /// A page of audit entries, in the order in which they were recorded. A page may hold fewer than requested, or none, without
     /// being the last: only an empty `next_cursor` marks the end.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if the revision of an earlier page can no longer be read.
@@ -37,28 +37,28 @@ impl Audit {
         self.0.read(v1::ListAuditRequest::of(filter.clone(), (page, false))).await?.try_into()
     }
 
-    /// The latest operations, at most `most`, in the order in which they were recorded.
+    /// The latest audit entries, at most `limit`, in the order in which they were recorded.
     ///
     /// Errors: as for [`list`](Self::list).
-    pub async fn last(&self, filter: &AuditFilter, most: usize) -> Result<Vec<Audited>> {
+    pub async fn last(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<Audited>> {
         let page = |page| {
             let request = v1::ListAuditRequest::of(filter.clone(), (page, true));
             async move { self.0.read(request).await?.try_into() }
         };
-        let mut last = if most == 0 { vec![] } else { pages::first(most, page).await? };
+        let mut last = if limit == 0 { vec![] } else { pages::first(limit, page).await? };
         last.reverse();
         Ok(last)
     }
 
-    /// All operations, at one revision.
+    /// All audit entries, at one revision.
     ///
     /// Errors: as for [`list`](Self::list).
     pub async fn list_all(&self, filter: &AuditFilter) -> Result<Vec<Audited>> {
         pages::all(|page| self.list(filter, page)).await
     }
 
-    /// Verifies the trail by its seals. `known_seal` is a seal that was noted elsewhere and must be part of the trail, or
-    /// empty. `progress` is called after each part with the result so far.
+    /// Checks the trail against its seals, to detect tampering. `known_seal`, unless it is empty, is a seal that was saved
+    /// outside the cluster and must occur in the trail. `progress` is called after each part with the result so far.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if a part took too long.
     pub async fn verify(&self, known_seal: &str, mut progress: impl FnMut(&Verified)) -> Result<Verified> {

@@ -28,45 +28,45 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
     /// The status of the leader and the members, or that of another node if the leader does not answer. With `with_hash` it
     /// includes the hash of the node's state.
     ///
-    /// Errors: as for any call.
+    /// Errors: as for [any call](crate#errors).
     pub async fn status(&self, with_hash: bool) -> Result<Status> {
-        self.client.ask(Preference::Leader, v1::StatusRequest { with_hash }).await
+        self.client.call(Preference::Leader, v1::StatusRequest { with_hash }).await
     }
 
     /// The status of each endpoint, in order of their addresses. It asks the endpoints that the user named, and those of all
     /// members. A node that does not answer in time is listed with the error.
     pub async fn status_of_all(&self, with_hash: bool) -> Vec<(String, Result<Status>)> {
-        let mut answers: Vec<(String, Result<Status>)> = Vec::new();
-        // The answers name all members, so the second round asks those that the client did not know yet.
+        let mut responses: Vec<(String, Result<Status>)> = Vec::new();
+        // The responses name all members, so the second round asks those that the client did not know yet.
         for _ in 0..2 {
             let known = self.client.shared.endpoints.all();
-            let new = known.into_iter().filter(|known| !answers.iter().any(|(asked, _)| *asked == known.address));
+            let new = known.into_iter().filter(|known| !responses.iter().any(|(address, _)| *address == known.address));
             let new: Vec<_> = new.collect();
             if new.is_empty() {
                 break;
             }
-            answers.extend(self.ask_each(new, with_hash).await);
+            responses.extend(self.fetch_statuses(new, with_hash).await);
         }
-        answers.sort_by(|(a, _), (b, _)| a.cmp(b));
-        answers
+        responses.sort_by(|(a, _), (b, _)| a.cmp(b));
+        responses
     }
 
     /// The members, and what the leader knows about them: which of them lag, which are unreachable, and which were removed.
     ///
-    /// Errors: as for any call.
+    /// Errors: as for [any call](crate#errors).
     pub async fn members(&self) -> Result<Members> {
-        self.client.ask(Preference::Leader, v1::ListMembersRequest {}).await
+        self.client.call(Preference::Leader, v1::ListMembersRequest {}).await
     }
 
     /// Adds the empty node that waits at a peer address. It becomes a voter once it has caught up; with `learner` only when it
-    /// is [promoted](Self::promote). (A node that is started with the order to join needs no such call.)
+    /// is [promoted](Self::promote). A node that is started with `--join` adds itself.
     ///
     /// ```no_run
     /// # async fn example(client: meshstore::Client) -> meshstore::Result<()> {
@@ -79,58 +79,67 @@ impl Cluster {
     /// # }
     /// ```
     ///
-    /// Errors, also of the following methods: `InvalidArgument`; `NotFound` if the node is not a member; `Refused`, with the
+    /// Errors: `InvalidArgument`; `Refused`, with the
     /// reason.
     pub async fn add(&self, node_id: u64, peer_address: impl Into<String>, learner: bool) -> Result<Written> {
         let peer_address = peer_address.into();
         let request_id = self.request_id();
-        self.change(v1::AddMemberRequest { node_id, peer_address, learner, request_id }).await
+        self.change_membership(v1::AddMemberRequest { node_id, peer_address, learner, request_id }).await
     }
 
     /// Removes a member permanently: its id is never used again. A leader first hands over to another node.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound` if the node is not a member; `Refused`, with the reason.
     pub async fn remove(&self, node_id: u64) -> Result<Written> {
-        self.change(v1::RemoveMemberRequest { node_id, request_id: self.request_id() }).await
+        self.change_membership(v1::RemoveMemberRequest { node_id, request_id: self.request_id() }).await
     }
 
     /// Makes a learner a voter, once it has caught up.
+    ///
+    /// Errors: as for [`remove`](Self::remove).
     pub async fn promote(&self, node_id: u64) -> Result<Written> {
-        self.change(v1::PromoteMemberRequest { node_id }).await
+        self.change_membership(v1::PromoteMemberRequest { node_id }).await
     }
 
     /// Changes the addresses of a member. The node must already be reachable at the new peer address.
+    ///
+    /// Errors: as for [`remove`](Self::remove).
     pub async fn update(&self, node_id: u64, peer: Option<String>, client: Option<String>) -> Result<Written> {
         let peer_address = peer.unwrap_or_default();
         let client_address = client.unwrap_or_default();
-        self.change(v1::UpdateMemberRequest { node_id, peer_address, client_address }).await
+        self.change_membership(v1::UpdateMemberRequest { node_id, peer_address, client_address }).await
     }
 
     /// Transfers leadership to another voter; 0 means the one that is most up to date.
+    ///
+    /// Errors: as for [`remove`](Self::remove).
     pub async fn transfer_leadership(&self, node_id: u64) -> Result<Written> {
-        self.change(v1::TransferLeadershipRequest { node_id }).await
+        self.change_membership(v1::TransferLeadershipRequest { node_id }).await
     }
 
-    /// Raises the feature level to the highest one. The program from before an upgrade cannot run the cluster after that.
+    /// Completes a rolling upgrade by raising the cluster's feature level to the highest one. The cluster cannot be downgraded
+    /// afterwards.
     ///
-    /// Errors: `Refused` if a member still runs it.
+    /// Errors: `Refused` if a member still runs the previous release.
     pub async fn finish_upgrade(&self) -> Result<Written> {
-        self.change(v1::FinishUpgradeRequest {}).await
+        self.change_membership(v1::FinishUpgradeRequest {}).await
     }
 
-    /// The clock, disk, limits and settings of the leader, or of the node to which this client is [pinned](Client::pin), and its
-    /// round trips to the other members.
+    /// Diagnostics: the clock, disk, limits and settings of the leader, or of the node to which this client is
+    /// [pinned](Client::pin), and its round trips to the other members.
     ///
-    /// Errors: as for any call.
+    /// Errors: as for [any call](crate#errors).
     pub async fn examine(&self) -> Result<v1::ExamineResponse> {
-        self.client.ask(Preference::Leader, v1::ExamineRequest {}).await
+        self.client.call(Preference::Leader, v1::ExamineRequest {}).await
     }
 
     /// Makes a backup: all data of the cluster at one revision, as one file. Any node can provide it, at least as fresh as this
     /// client's read mode demands.
     ///
-    /// Errors: as for any read; `Unavailable` if the node's disk is too slow.
+    /// Errors: as for [any read](crate#errors); `Unavailable` if the node's disk is too slow.
     pub async fn backup(&self) -> Result<Backup> {
         let request = v1::BackupRequest { read: Some(self.client.mode.into()) };
-        let mut parts = self.client.ask(Preference::Any, request).await?;
+        let mut parts = self.client.call(Preference::Any, request).await?;
         match next_part(&mut parts).await? {
             Some(Part::Head(head)) => Ok(Backup { head, parts }),
             _ => Err(Error::Unexpected("the backup does not begin with its head".into())),
@@ -138,31 +147,34 @@ impl Cluster {
     }
 
     /// Sends a request to every node once, without retries. A node that is reachable at several addresses is asked once.
-    pub(crate) async fn ask_all<R: Rpc<Reply: 'static>>(&self, request: R) -> Vec<(Arc<Endpoint>, Result<R::Reply>)> {
+    pub(crate) async fn broadcast<R: Rpc<Response: 'static>>(
+        &self,
+        request: R,
+    ) -> Vec<(Arc<Endpoint>, Result<R::Response>)> {
         let statuses = self.status_of_all(false).await;
-        let mut seen = BTreeSet::new();
-        let mut answers = Vec::new();
-        let mut asked = JoinSet::new();
+        let mut node_ids = BTreeSet::new();
+        let mut responses = Vec::new();
+        let mut requests = JoinSet::new();
         for (address, status) in statuses {
             let known = self.client.shared.endpoints.all().into_iter().find(|endpoint| endpoint.address == address);
             let Some(endpoint) = known else { continue };
             match status {
-                Ok(status) if !seen.insert(status.node_id) => {}
+                Ok(status) if !node_ids.insert(status.node_id) => {}
                 Ok(_) => {
                     let client = self.client.clone();
                     let request = request.clone();
-                    asked.spawn(async move { (endpoint.clone(), client.ask_once(endpoint, request).await) });
+                    requests.spawn(async move { (endpoint.clone(), client.call_once(endpoint, request).await) });
                 }
-                Err(error) => answers.push((endpoint, Err(error))),
+                Err(error) => responses.push((endpoint, Err(error))),
             }
         }
-        answers.extend(asked.join_all().await);
-        answers.sort_by(|(one, _), (other, _)| one.address.cmp(&other.address));
-        answers
+        responses.extend(requests.join_all().await);
+        responses.sort_by(|(one, _), (other, _)| one.address.cmp(&other.address));
+        responses
     }
 
-    async fn change<R: Rpc<Reply = v1::MemberResponse>>(&self, request: R) -> Result<Written> {
-        let v1::MemberResponse { leader_id, revision } = self.client.ask(Preference::Leader, request).await?;
+    async fn change_membership<R: Rpc<Response = v1::MemberResponse>>(&self, request: R) -> Result<Written> {
+        let v1::MemberResponse { leader_id, revision } = self.client.call(Preference::Leader, request).await?;
         Ok(Written { revision, leader_id })
     }
 
@@ -172,23 +184,23 @@ impl Cluster {
         format!("{:016x}{:016x}", jitter.next(), jitter.next())
     }
 
-    async fn ask_each(&self, endpoints: Vec<Arc<Endpoint>>, with_hash: bool) -> Vec<(String, Result<Status>)> {
-        let mut asked = JoinSet::new();
+    async fn fetch_statuses(&self, endpoints: Vec<Arc<Endpoint>>, with_hash: bool) -> Vec<(String, Result<Status>)> {
+        let mut requests = JoinSet::new();
         for endpoint in endpoints {
             let client = self.client.clone();
-            asked.spawn(async move {
-                let status = client.ask_once(endpoint.clone(), v1::StatusRequest { with_hash }).await;
+            requests.spawn(async move {
+                let status = client.call_once(endpoint.clone(), v1::StatusRequest { with_hash }).await;
                 if let Ok(status) = &status {
-                    client.shared.endpoints.learn(&endpoint, status);
+                    client.shared.endpoints.update_from_status(&endpoint, status);
                 }
                 (endpoint.address.clone(), status)
             });
         }
-        let mut answers = Vec::new();
-        while let Some(joined) = asked.join_next().await {
-            answers.push(joined.unwrap_or_else(|error| (String::new(), Err(Error::Unexpected(error.to_string())))));
+        let mut responses = Vec::new();
+        while let Some(joined) = requests.join_next().await {
+            responses.push(joined.unwrap_or_else(|error| (String::new(), Err(Error::Unexpected(error.to_string())))));
         }
-        answers
+        responses
     }
 }
 
@@ -230,9 +242,9 @@ async fn next_part(parts: &mut Streaming<v1::BackupPart>) -> Result<Option<Part>
     }
 }
 
-/// The combined answers of all nodes, since each knows only its own part, and the nodes that did not answer.
+/// A result that is gathered from all nodes, because each holds only a part. It may be incomplete if some did not respond.
 #[derive(Clone, Debug)]
-pub struct OfAll<T> {
+pub struct ClusterWide<T> {
     /// The combined result.
     pub found: T,
     /// How many nodes answered.
@@ -241,21 +253,21 @@ pub struct OfAll<T> {
     pub silent: Vec<(String, Error)>,
 }
 
-/// The answer of each node.
-type Each<T> = Vec<(Arc<Endpoint>, T)>;
+/// The response of each node.
+type PerNode<T> = Vec<(Arc<Endpoint>, T)>;
 
-/// Separates answers from errors. Errors: that of the first node, if none has answered.
-pub(crate) fn sorted<T>(answers: Each<Result<T>>) -> Result<OfAll<Each<T>>> {
+/// Separates responses from errors. Errors: that of the first node, if none has answered.
+pub(crate) fn partition_responses<T>(responses: PerNode<Result<T>>) -> Result<ClusterWide<PerNode<T>>> {
     let mut found = Vec::new();
     let mut silent = Vec::new();
-    for (endpoint, answer) in answers {
-        match answer {
-            Ok(answer) => found.push((endpoint, answer)),
+    for (endpoint, response) in responses {
+        match response {
+            Ok(response) => found.push((endpoint, response)),
             Err(error) => silent.push((endpoint.address.clone(), error)),
         }
     }
     match (found.is_empty(), silent.first()) {
         (true, Some((_, error))) => Err(error.clone()),
-        _ => Ok(OfAll { nodes: found.len(), found, silent }),
+        _ => Ok(ClusterWide { nodes: found.len(), found, silent }),
     }
 }

@@ -1,4 +1,4 @@
-//! Access control: roles, grants and quotas.
+//! Role-based access control (RBAC): roles, grants and quotas.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use meshstore_api::{
 
 use crate::{Client, Page, PageRequest, Written, pages};
 
-/// Roles, grants and quotas; see [`Client::policy`]. They take effect where nodes authenticate their callers. A call is refused
-/// unless a rule allows it.
+/// Roles, grants and quotas; see [`Client::policy`]. They are enforced only if the nodes authenticate their callers. A call is
+/// refused unless a rule allows it.
 ///
 /// ```no_run
 /// use meshstore::client::{Client, Granted};
 ///
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let orders: Granted = "write namespace:orders*".parse()?;
-/// client.policy().grant("service/billing", orders, ("it books them", None)).await?;
+/// client.policy().add_grant("service/billing", orders, "books the orders", None).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -29,7 +29,7 @@ use crate::{Client, Page, PageRequest, Written, pages};
 pub struct Policy(Client);
 
 impl Policy {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self(client)
     }
 
@@ -37,8 +37,8 @@ impl Policy {
     /// `*`), with a reason, and optionally for a limited time.
     ///
     /// Errors: `InvalidArgument`; `NotFound` if the role does not exist; `PermissionDenied` if the caller may not administer
-    /// what the rule is about.
-    pub async fn grant(&self, to: &str, granted: Granted, (reason, ttl): (&str, Option<Duration>)) -> Result<Written> {
+    /// the rule's resource.
+    pub async fn add_grant(&self, to: &str, granted: Granted, reason: &str, ttl: Option<Duration>) -> Result<Written> {
         let ttl_ms = ttl.map_or(0, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let to = to.into();
         let granted = granted.to_string();
@@ -48,21 +48,23 @@ impl Policy {
 
     /// Revokes a grant. Watches and transactions that depend on it end.
     ///
-    /// Errors: as for [`grant`](Self::grant); `NotFound` if there is no such grant.
+    /// Errors: as for [`add_grant`](Self::add_grant); `NotFound` if there is no such grant.
     pub async fn revoke(&self, to: &str, granted: Granted) -> Result<Written> {
         let to = to.into();
         let granted = granted.to_string();
         self.0.write(v1::RevokePolicyRequest { attempt: None, to, granted }).await
     }
 
-    /// A page of grants, in order of those to whom they were given. If `to` is not empty, only grants to that one.
+    /// A page of grants, ordered by grantee. If `to` is not empty, only the grants to that principal or group.
     ///
     /// Errors: `InvalidArgument`; `PermissionDenied`; `ViewTooOld` if the revision of an earlier page can no longer be read.
     pub async fn grants(&self, to: &str, page: PageRequest) -> Result<Page<PolicyGrant>> {
         self.0.read(v1::ListPolicyGrantsRequest::of(to, page)).await?.try_into()
     }
 
-    /// All grants, at one revision. Errors: as for [`grants`](Self::grants).
+    /// All grants, at one revision.
+    ///
+    /// Errors: as for [`grants`](Self::grants).
     pub async fn all_grants(&self, to: &str) -> Result<Vec<PolicyGrant>> {
         pages::all(|page| self.grants(to, page)).await
     }
@@ -81,7 +83,9 @@ impl Policy {
         self.0.write(v1::DeleteRoleRequest { attempt: None, name: name.into() }).await
     }
 
-    /// All roles. Errors: `PermissionDenied`.
+    /// All roles.
+    ///
+    /// Errors: `PermissionDenied`.
     pub async fn roles(&self) -> Result<Vec<Role>> {
         self.0.read(v1::ListRolesRequest { read: None }).await?.try_into()
     }
@@ -93,18 +97,24 @@ impl Policy {
         self.0.write(v1::PutQuotaRequest { attempt: None, quota: Some(quota.into()) }).await
     }
 
-    /// Deletes the quota of a principal. Errors: `NotFound` if it has none; `PermissionDenied`.
-    pub async fn delete_quota(&self, of: &str) -> Result<Written> {
-        self.0.write(v1::DeleteQuotaRequest { attempt: None, of: of.into() }).await
+    /// Deletes the quota of a principal.
+    ///
+    /// Errors: `NotFound` if it has none; `PermissionDenied`.
+    pub async fn delete_quota(&self, principal: &str) -> Result<Written> {
+        self.0.write(v1::DeleteQuotaRequest { attempt: None, of: principal.into() }).await
     }
 
-    /// All quotas. Errors: `PermissionDenied`.
+    /// All quotas.
+    ///
+    /// Errors: `PermissionDenied`.
     pub async fn quotas(&self) -> Result<Vec<Quota>> {
-        let answer = self.0.read(v1::ListQuotasRequest { read: None }).await?;
-        Ok(answer.quotas.into_iter().map(Into::into).collect())
+        let response = self.0.read(v1::ListQuotasRequest { read: None }).await?;
+        Ok(response.quotas.into_iter().map(Into::into).collect())
     }
 
-    /// Explains whether a principal may do something, and lists its rules. Errors: `PermissionDenied`.
+    /// Explains whether a principal may do something, and lists its rules.
+    ///
+    /// Errors: `PermissionDenied`.
     pub async fn explain(&self, principal: &Principal, needed: &Rule) -> Result<Explained> {
         let principal = principal.to_string();
         let needed = needed.to_string();

@@ -1,7 +1,7 @@
-//! Moments in the future, such as the end of a lease, which pass even if the machine was suspended.
+//! Timestamps for the expiry of leases, which stay correct if the machine was suspended.
 //!
-//! Timers stand still while the machine is suspended, but leases expire. So a moment is kept twice: by a timer, which wakes the
-//! waiting task, and by a clock that also counts suspended time, which decides whether the moment has passed.
+//! Timers stand still while the machine is suspended, but leases expire. So a timestamp is kept twice: by a timer, which wakes
+//! the waiting task, and by a clock that also counts suspended time, which decides whether the timestamp has passed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,21 +11,21 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// How often waiting tasks check the clock, in case the timers stood still.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The machine's clock.
-pub(crate) fn machine() -> Clock {
+pub(crate) fn system() -> Clock {
     Arc::new(meshstore_api::uptime::uptime)
 }
 
-/// A moment, by timer and by clock.
+/// A point in time, on both tokio's timer and the clock that counts suspended time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct Timestamp {
     pub(crate) timer: Instant,
     clock: Duration,
 }
 
-impl Moment {
+impl Timestamp {
     pub(crate) fn now(clock: &Clock) -> Self {
         Self { timer: Instant::now(), clock: clock() }
     }
@@ -38,10 +38,10 @@ impl Moment {
         Instant::now() >= self.timer || clock() >= self.clock
     }
 
-    /// Waits until the moment has passed. If the machine was suspended, this may return up to a second late.
-    pub(crate) async fn passes(self, clock: &Clock) {
+    /// Waits until the timestamp has passed. If the machine was suspended, this may return up to a second late.
+    pub(crate) async fn wait(self, clock: &Clock) {
         while !self.has_passed(clock) {
-            sleep_until(self.timer.min(Instant::now() + LOOK)).await;
+            sleep_until(self.timer.min(Instant::now() + POLL_INTERVAL)).await;
         }
     }
 }

@@ -12,14 +12,25 @@ use crate::{Client, Holder, Written};
 ///
 /// An election is a lock whose holder publishes a value: the leader holds the lock, and the other candidates wait for it. So a
 /// leader has a fencing token, too.
+///
+/// ```no_run
+/// # async fn example(client: meshstore::Client) -> meshstore::Result<()> {
+/// let timeout = std::time::Duration::from_secs(60);
+/// let leadership = client.election("scheduler").campaign("10.0.0.7:443", timeout).await?;
+/// // Refused with `Fenced` if the leadership was lost in the meantime.
+/// leadership.client().state().put("scheduler/next", "job-1").await?;
+/// leadership.release().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Election {
     lock: Lock,
 }
 
 impl Election {
-    pub(crate) fn of(client: Client, name: String) -> Self {
-        Self { lock: Lock::of(client, name) }
+    pub(crate) fn new(client: Client, name: String) -> Self {
+        Self { lock: Lock::new(client, name) }
     }
 
     /// Returns this election with another time to live for its leases; see [`Lock::with_ttl`].
@@ -32,8 +43,8 @@ impl Election {
     /// resigns by releasing or dropping the returned guard.
     ///
     /// Errors: as for [`Lock::acquire`].
-    pub async fn campaign(&self, value: impl Into<Bytes>, within: Duration) -> Result<LockGuard> {
-        self.candidate(value).acquire(within).await
+    pub async fn campaign(&self, value: impl Into<Bytes>, timeout: Duration) -> Result<LockGuard> {
+        self.candidate(value).acquire(timeout).await
     }
 
     /// The lock of a candidate who publishes this value. Whoever acquires it is the leader.
@@ -50,7 +61,7 @@ impl Election {
 
     /// The leader; `None` if there is none.
     ///
-    /// Errors: as for any read.
+    /// Errors: as for [any read](crate#errors).
     pub async fn leader(&self) -> Result<Option<Holder>> {
         self.lock.holder().await
     }

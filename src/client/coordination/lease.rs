@@ -21,13 +21,13 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::clock::Moment;
+use super::clock::Timestamp;
 use crate::{Client, Page, PageRequest, ReadMode, Written, pages, transport::endpoints::Preference};
 
 /// The store counts leases in whole milliseconds.
-const GRAIN: Duration = Duration::from_millis(1);
+const RESOLUTION: Duration = Duration::from_millis(1);
 
-fn ms(time: Duration) -> u64 {
+fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -40,10 +40,10 @@ fn ms(time: Duration) -> u64 {
 ///
 /// # async fn example(client: Client) -> meshstore::Result<()> {
 /// let lease = client.leases().grant(Duration::from_secs(10)).await?;
-/// // Gone ten seconds after this process is, or as soon as the lease is revoked.
+/// // The key is deleted within ten seconds after this process dies, or as soon as the lease is revoked.
 /// client.with_lease(lease.id()).state().put("services/billing/7", "10.0.0.7:443").await?;
 /// lease.lost().await;
-/// println!("the lease may have expired: whoever looks may not find this service any more");
+/// println!("the lease may have expired, and the service must register again");
 /// # Ok(())
 /// # }
 /// ```
@@ -53,7 +53,7 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
@@ -63,13 +63,13 @@ impl Leases {
         Self { client: self.client.with_read(mode) }
     }
 
-    /// Creates a lease, and keeps it alive until the returned [`KeptLease`] is dropped.
+    /// Creates a lease, and keeps it alive until the returned [`LeaseHandle`] is dropped.
     ///
     /// Errors: `InvalidArgument` if `ttl` is less than a second or more than 30 days.
-    pub async fn grant(&self, ttl: Duration) -> Result<KeptLease> {
-        let sent = Moment::now(&self.client.shared.clock);
-        let id = self.make(ttl, 0).await?;
-        Ok(KeptLease::keep(self.client.without_fence(), id, ttl, sent))
+    pub async fn grant(&self, ttl: Duration) -> Result<LeaseHandle> {
+        let sent_at = Timestamp::now(&self.client.shared.clock);
+        let id = self.create(ttl, 0).await?;
+        Ok(LeaseHandle::start(self.client.without_fence(), id, ttl, sent_at))
     }
 
     /// Creates a lease that is not kept alive automatically, and returns its id. `id` is the id to give to it; without it the
@@ -77,11 +77,11 @@ impl Leases {
     ///
     /// Errors: as for [`grant`](Self::grant); `AlreadyExists` if there is a lease with this id.
     pub async fn grant_only(&self, ttl: Duration, id: Option<u64>) -> Result<u64> {
-        self.make(ttl, id.unwrap_or_default()).await
+        self.create(ttl, id.unwrap_or_default()).await
     }
 
-    async fn make(&self, ttl: Duration, id: u64) -> Result<u64> {
-        Ok(self.client.execute(v1::GrantLeaseRequest { attempt: None, ttl_ms: ms(ttl), id }).await?.id)
+    async fn create(&self, ttl: Duration, id: u64) -> Result<u64> {
+        Ok(self.client.execute(v1::GrantLeaseRequest { attempt: None, ttl_ms: millis(ttl), id }).await?.id)
     }
 
     /// Renews a lease for its full time to live, which is returned.
@@ -95,7 +95,7 @@ impl Leases {
     ///
     /// Errors: `NotFound` if all of them have expired.
     pub async fn keep_all_alive(&self, ids: Vec<u64>) -> Result<Kept> {
-        Ok(self.client.ask(Preference::Leader, v1::KeepAliveRequest { ids }).await?.into())
+        Ok(self.client.call(Preference::Leader, v1::KeepAliveRequest { ids }).await?.into())
     }
 
     /// Ends a lease now, and deletes all keys that are attached to it.
@@ -121,50 +121,50 @@ impl Leases {
 
     /// All leases.
     ///
-    /// Errors: as for any read.
+    /// Errors: as for [any read](crate#errors).
     pub async fn list_all(&self) -> Result<Vec<Lease>> {
         pages::all(move |page| self.list(page)).await
     }
 }
 
 async fn keep_alive(client: &Client, id: u64, deadline: Instant) -> Result<Duration> {
-    let answer = client.ask_until(deadline, Preference::Leader, v1::KeepAliveRequest { ids: vec![id] }).await?;
-    let kept = answer.kept.first().ok_or_else(|| Error::NotFound { kind: kind::LEASE, name: id.to_string() })?;
+    let response = client.call_until(deadline, Preference::Leader, v1::KeepAliveRequest { ids: vec![id] }).await?;
+    let kept = response.kept.first().ok_or_else(|| Error::NotFound { kind: kind::LEASE, name: id.to_string() })?;
     Ok(Duration::from_millis(kept.ttl_ms))
 }
 
 /// A lease that is kept alive until this handle is dropped: it is renewed whenever a third of its time to live is over. After
 /// the drop it expires by itself. To end it at once, call [`revoke`](Self::revoke).
 #[derive(Debug)]
-pub struct KeptLease {
+pub struct LeaseHandle {
     client: Client,
     id: u64,
     ttl: Duration,
-    until: watch::Receiver<Moment>,
+    expiry: watch::Receiver<Timestamp>,
     lost: watch::Receiver<bool>,
-    _keeper: Arc<Keeper>,
+    _renewal: Arc<RenewalTask>,
 }
 
 /// The task that keeps a lease alive. It is aborted when the handle is dropped.
 #[derive(Debug)]
-struct Keeper(AbortHandle);
+struct RenewalTask(AbortHandle);
 
-impl Drop for Keeper {
+impl Drop for RenewalTask {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-impl KeptLease {
-    /// Starts to keep a lease alive. `sent` is the moment before the request that created or renewed it.
-    pub(crate) fn keep(client: Client, id: u64, ttl: Duration, sent: Moment) -> Self {
+impl LeaseHandle {
+    /// Starts to keep a lease alive. `sent_at` is the moment before the request that created or renewed it.
+    pub(crate) fn start(client: Client, id: u64, ttl: Duration, sent_at: Timestamp) -> Self {
         // Rounded to milliseconds, as in the store.
-        let ttl = Duration::from_millis(ms(ttl));
-        let (until, seen_until) = watch::channel(end(sent, ttl));
-        let (lost, seen_lost) = watch::channel(false);
-        let task = tokio::spawn(keep(client.clone(), id, ttl, (until, lost)));
-        let keeper = Arc::new(Keeper(task.abort_handle()));
-        Self { client, id, ttl, until: seen_until, lost: seen_lost, _keeper: keeper }
+        let ttl = Duration::from_millis(millis(ttl));
+        let (expiry, expiry_receiver) = watch::channel(earliest_expiry(sent_at, ttl));
+        let (lost, lost_receiver) = watch::channel(false);
+        let task = tokio::spawn(renew_until_lost(client.clone(), id, ttl, expiry, lost));
+        let renewal = Arc::new(RenewalTask(task.abort_handle()));
+        Self { client, id, ttl, expiry: expiry_receiver, lost: lost_receiver, _renewal: renewal }
     }
 
     /// The id of the lease.
@@ -179,7 +179,7 @@ impl KeptLease {
 
     /// Whether the lease may have expired.
     pub fn is_lost(&self) -> bool {
-        *self.lost.borrow() || self.until.borrow().has_passed(&self.client.shared.clock)
+        *self.lost.borrow() || self.expiry.borrow().has_passed(&self.client.shared.clock)
     }
 
     /// Waits until the lease may have expired, according to the store or to this client's clock. A lost lease does not come
@@ -192,15 +192,15 @@ impl KeptLease {
         }
     }
 
-    /// Ends the lease now, and deletes all keys that are attached to it. It is no error if the lease has already expired.
+    /// Ends the lease now, and deletes all keys that are attached to it. It is not an error if the lease has already expired.
     ///
-    /// Errors: as for any call; the lease then expires by itself.
+    /// Errors: as for [any call](crate#errors); the lease then expires by itself.
     pub async fn revoke(self) -> Result<()> {
         revoke(&self.client, self.id).await
     }
 }
 
-/// Ends a lease. It is no error if the lease has already expired.
+/// Ends a lease. It is not an error if the lease has already expired.
 pub(crate) async fn revoke(client: &Client, id: u64) -> Result<()> {
     match client.write(v1::RevokeLeaseRequest { attempt: None, id }).await {
         Ok(_) | Err(Error::NotFound { .. }) => Ok(()),
@@ -208,23 +208,31 @@ pub(crate) async fn revoke(client: &Client, id: u64) -> Result<()> {
     }
 }
 
-fn end(sent: Moment, ttl: Duration) -> Moment {
-    sent.after(ttl.saturating_sub(GRAIN))
+/// The earliest time at which the store can expire a lease that was granted or renewed by a request sent at `sent_at`.
+fn earliest_expiry(sent_at: Timestamp, ttl: Duration) -> Timestamp {
+    sent_at.after(ttl.saturating_sub(RESOLUTION))
 }
 
-async fn keep(client: Client, id: u64, ttl: Duration, (until, lost): (watch::Sender<Moment>, watch::Sender<bool>)) {
+/// Renews a lease, and publishes each new expiry. Sets `lost` once the lease may have expired.
+async fn renew_until_lost(
+    client: Client,
+    id: u64,
+    ttl: Duration,
+    expiry: watch::Sender<Timestamp>,
+    lost: watch::Sender<bool>,
+) {
     let clock = &client.shared.clock;
     loop {
-        let ends = *until.borrow();
-        let kept = tokio::select! {
-            // The end of the lease is checked first: `lost` may already have been reported, and a later answer cannot take that
+        let expires_at = *expiry.borrow();
+        let renewal = tokio::select! {
+            // The end of the lease is checked first: `lost` may already have been reported, and a later response cannot take that
             // back.
             biased;
-            () = ends.passes(clock) => None,
-            sent = keep_once(&client, id, ttl, ends.timer) => sent,
+            () = expires_at.wait(clock) => None,
+            sent_at = renew_when_due(&client, id, ttl, expires_at.timer) => sent_at,
         };
-        match kept {
-            Some(sent) => until.send_replace(end(sent, ttl)),
+        match renewal {
+            Some(sent_at) => expiry.send_replace(earliest_expiry(sent_at, ttl)),
             None => break,
         };
     }
@@ -233,12 +241,12 @@ async fn keep(client: Client, id: u64, ttl: Duration, (until, lost): (watch::Sen
 
 /// Waits until a third of the time to live is over, and renews the lease. Returns when that request was sent; `None` if the
 /// lease has expired.
-async fn keep_once(client: &Client, id: u64, ttl: Duration, ends: Instant) -> Option<Moment> {
-    sleep_until(ends - (ttl - ttl / 3)).await;
+async fn renew_when_due(client: &Client, id: u64, ttl: Duration, expires_at: Instant) -> Option<Timestamp> {
+    sleep_until(expires_at - (ttl - ttl / 3)).await;
     loop {
-        let sent = Moment::now(&client.shared.clock);
-        match keep_alive(client, id, ends).await {
-            Ok(_) => return Some(sent),
+        let sent_at = Timestamp::now(&client.shared.clock);
+        match keep_alive(client, id, expires_at).await {
+            Ok(_) => return Some(sent_at),
             Err(Error::NotFound { .. }) => return None,
             // Retryable errors are already retried within the call, until the lease ends.
             Err(error) => {

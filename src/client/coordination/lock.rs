@@ -1,8 +1,8 @@
 //! Locks with fencing tokens.
 //!
 //! Each acquired lock has a lease of its own, which is granted before the lock is taken and revoked with it. So releasing a
-//! lock is a single transaction, and whoever stops waiting, for whatever reason, leaves nothing behind: the lease is revoked
-//! when its [`Tenure`] is dropped, or otherwise expires.
+//! lock is a single transaction, and a caller that stops waiting, for whatever reason, leaves nothing behind: the lease is
+//! revoked when its [`LockLease`] is dropped, or otherwise expires.
 
 use std::{future::Future, time::Duration};
 
@@ -17,17 +17,17 @@ use meshstore_api::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::lease::{self, KeptLease};
+use super::lease::{self, LeaseHandle};
 use crate::{Client, ReadMode, Written, transport::endpoints::Preference};
 
 /// How many calls of a client may wait at the leader at once. They take seconds, and must leave room on the connection for the
 /// calls that keep leases alive.
-pub(crate) const WAITS: usize = 50;
-const _: () = assert!(WAITS < limits::STREAMS_PER_CONNECTION as usize);
+pub(crate) const MAX_CONCURRENT_WAITS: usize = 50;
+const _: () = assert!(MAX_CONCURRENT_WAITS < limits::STREAMS_PER_CONNECTION as usize);
 /// Upper limit for waiting, so that adding it to the current time cannot overflow.
-const FOREVER: Duration = Duration::from_secs(366 * 86_400);
+const MAX_WAIT: Duration = Duration::from_secs(366 * 86_400);
 /// The default time to live of a lock's lease.
-const TTL: Duration = Duration::from_secs(10);
+const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
 /// A lock; see [`Client::lock`].
 ///
@@ -41,9 +41,9 @@ const TTL: Duration = Duration::from_secs(10);
 /// use meshstore::Client;
 ///
 /// # async fn example(client: Client) -> meshstore::Result<()> {
-/// let held = client.lock("nightly-report").acquire(Duration::from_secs(30)).await?;
-/// held.client().state().put("report/last", "2026-01-01").await?;
-/// held.release().await?;
+/// let guard = client.lock("nightly-report").acquire(Duration::from_secs(30)).await?;
+/// guard.client().state().put("report/last", "2026-01-01").await?;
+/// guard.release().await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -56,8 +56,8 @@ pub struct Lock {
 }
 
 impl Lock {
-    pub(crate) fn of(client: Client, name: String) -> Self {
-        Self { client, name, ttl: TTL, value: Bytes::new() }
+    pub(crate) fn new(client: Client, name: String) -> Self {
+        Self { client, name, ttl: DEFAULT_TTL, value: Bytes::new() }
     }
 
     /// Returns this lock with another time to live for its leases, from a second to 30 days. If the holder vanishes, the lock
@@ -72,120 +72,127 @@ impl Lock {
         Self { value, ..self }
     }
 
-    /// Waits for the lock and takes it. Those who wait are served in the order in which they came.
+    /// Waits for the lock and takes it. Waiters are served first come, first served.
     ///
-    /// Errors: `DeadlineExceeded` if the lock could not be taken `within` this time, which may be longer than the client's
+    /// Errors: `DeadlineExceeded` if the lock could not be taken within `timeout`, which may be longer than the client's
     /// deadline for a call; `InvalidArgument` if the name is empty or longer than 255 bytes. The place in the queue is given up
     /// in these cases.
-    pub async fn acquire(&self, within: Duration) -> Result<LockGuard> {
-        match self.acquire_unless(within, std::future::pending()).await? {
-            Some(held) => Ok(held),
+    pub async fn acquire(&self, timeout: Duration) -> Result<LockGuard> {
+        match self.acquire_unless(timeout, std::future::pending()).await? {
+            Some(guard) => Ok(guard),
             None => Err(Error::Unexpected("nobody gave up, and the lock was given up".into())),
         }
     }
 
-    /// Like [`acquire`](Self::acquire), but returns `None` as soon as `given_up` completes. The place in the queue is then
+    /// Like [`acquire`](Self::acquire), but returns `None` as soon as `cancelled` completes. The place in the queue is then
     /// given up.
     ///
     /// Errors: as for [`acquire`](Self::acquire).
     pub async fn acquire_unless(
         &self,
-        within: Duration,
-        given_up: impl Future<Output = ()>,
+        timeout: Duration,
+        cancelled: impl Future<Output = ()>,
     ) -> Result<Option<LockGuard>> {
-        let until = Instant::now() + within.min(FOREVER);
-        let mut tenure = None;
-        let taken = tokio::select! {
-            taken = self.take(&mut tenure, (within, until)) => taken.map(Some),
+        let give_up_at = Instant::now() + timeout.min(MAX_WAIT);
+        let mut lock_lease = None;
+        let outcome = tokio::select! {
+            outcome = self.wait_for_token(&mut lock_lease, timeout, give_up_at) => outcome.map(Some),
             // If a lease is still being granted, it expires by itself.
-            () = given_up => Ok(None),
+            () = cancelled => Ok(None),
         };
-        match (taken, tenure) {
-            (Ok(Some(token)), Some(tenure)) => Ok(Some(self.held(tenure, token))),
-            (Ok(_), Some(tenure)) => tenure.end().await.map(|()| None),
+        match (outcome, lock_lease) {
+            (Ok(Some(token)), Some(lock_lease)) => Ok(Some(self.guard(lock_lease, token))),
+            (Ok(_), Some(lock_lease)) => lock_lease.revoke().await.map(|()| None),
             (Ok(_), None) => Ok(None),
-            (Err(error), Some(tenure)) => Err(tenure.end_after(error).await),
+            (Err(error), Some(lock_lease)) => Err(lock_lease.revoke_after(error).await),
             (Err(error), None) => Err(error),
         }
     }
 
-    /// Waits for the lock, and returns its fencing token. `tenure` is the lease with which the lock is taken or waited for.
-    async fn take(&self, tenure: &mut Option<Tenure>, (within, until): (Duration, Instant)) -> Result<u64> {
+    /// Waits for the lock, and returns its fencing token. `lock_lease` is the lease with which the lock is taken or waited for.
+    async fn wait_for_token(
+        &self,
+        lock_lease: &mut Option<LockLease>,
+        timeout: Duration,
+        give_up_at: Instant,
+    ) -> Result<u64> {
         let mut failures = 0;
         loop {
-            let asked = match tenure.take_if(|tenure| tenure.is_lost()) {
+            let outcome = match lock_lease.take_if(|lock_lease| lock_lease.is_lost()) {
                 // The store may still know this lease, but it is no longer kept alive. So wait with a new one, at the end of
                 // the queue.
                 Some(_) => Ok(None),
-                None => self.ask(tenure, until).await,
+                None => self.request_lock(lock_lease, give_up_at).await,
             };
-            let failed = match asked {
-                Ok(Some(token)) if tenure.as_ref().is_some_and(|tenure| !tenure.is_lost()) => return Ok(token),
+            let transient_error = match outcome {
+                Ok(Some(token)) if lock_lease.as_ref().is_some_and(|lock_lease| !lock_lease.is_lost()) => {
+                    return Ok(token);
+                }
                 Ok(_) => None,
                 // The lease has expired, and with it the place in the queue.
                 Err(Error::NotFound { kind: kind::LEASE, .. }) => {
-                    *tenure = None;
+                    *lock_lease = None;
                     None
                 }
                 // The store may be unreachable for a while. The place in the queue is kept for as long as the lease lives.
-                Err(error) if is_passing(&error) => Some(error),
+                Err(error) if is_transient(&error) => Some(error),
                 Err(error) => return Err(error),
             };
-            if Instant::now() >= until {
-                let why = failed.map_or("which is held by others".into(), |error| error.to_string());
+            if Instant::now() >= give_up_at {
+                let reason = transient_error.map_or("which is held by others".into(), |error| error.to_string());
                 return Err(Error::DeadlineExceeded {
-                    deadline_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
-                    waiting_for: format!("the lock {}, {why}", self.name),
+                    deadline_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+                    waiting_for: format!("the lock {}, {reason}", self.name),
                     may_have_applied: false,
                 });
             }
-            failures = if failed.is_some() { failures + 1 } else { 0 };
+            failures = if transient_error.is_some() { failures + 1 } else { 0 };
             if failures > 0 {
                 let pause = self.client.shared.jitter.backoff(failures);
-                tokio::time::sleep_until(until.min(Instant::now() + pause)).await;
+                tokio::time::sleep_until(give_up_at.min(Instant::now() + pause)).await;
             }
         }
     }
 
     /// Asks for the lock once, and first grants a lease if there is none yet.
-    async fn ask(&self, tenure: &mut Option<Tenure>, until: Instant) -> Result<Option<u64>> {
-        let tenure = match tenure {
-            Some(tenure) => tenure,
-            None => match timeout_at(patience(until), Tenure::begin(self)).await {
-                Ok(begun) => tenure.insert(begun?),
+    async fn request_lock(&self, lock_lease: &mut Option<LockLease>, give_up_at: Instant) -> Result<Option<u64>> {
+        let lock_lease = match lock_lease {
+            Some(lock_lease) => lock_lease,
+            None => match timeout_at(request_deadline(give_up_at), LockLease::grant(self)).await {
+                Ok(granted) => lock_lease.insert(granted?),
                 Err(_) => return Ok(None),
             },
         };
-        tenure.ask(self, until, false).await
+        lock_lease.request_lock(self, give_up_at, false).await
     }
 
     /// Takes the lock if it is free and nobody waits for it; otherwise returns `None`.
     ///
     /// Errors: as for [`acquire`](Self::acquire).
     pub async fn try_acquire(&self) -> Result<Option<LockGuard>> {
-        let tenure = Tenure::begin(self).await?;
-        match tenure.ask(self, Instant::now() + self.client.deadline, true).await {
-            Ok(Some(token)) if !tenure.is_lost() => Ok(Some(self.held(tenure, token))),
-            Ok(_) => tenure.end().await.map(|()| None),
-            Err(error) => Err(tenure.end_after(error).await),
+        let lock_lease = LockLease::grant(self).await?;
+        match lock_lease.request_lock(self, Instant::now() + self.client.deadline, true).await {
+            Ok(Some(token)) if !lock_lease.is_lost() => Ok(Some(self.guard(lock_lease, token))),
+            Ok(_) => lock_lease.revoke().await.map(|()| None),
+            Err(error) => Err(lock_lease.revoke_after(error).await),
         }
     }
 
-    fn held(&self, tenure: Tenure, token: u64) -> LockGuard {
+    fn guard(&self, lock_lease: LockLease, token: u64) -> LockGuard {
         let fence = Fence { lock: self.name.clone(), token };
-        LockGuard { client: self.client.with_fence(fence.clone()), fence, tenure }
+        LockGuard { client: self.client.with_fence(fence.clone()), fence, lock_lease }
     }
 
     /// The holder of the lock; `None` if it is free.
     ///
-    /// Errors: as for any read.
+    /// Errors: as for [any read](crate#errors).
     pub async fn holder(&self) -> Result<Option<Holder>> {
         self.show().await.map(|(holder, _)| holder)
     }
 
     /// The holder of the lock, and how many wait for it, counted up to 1,000.
     ///
-    /// Errors: as for any read.
+    /// Errors: as for [any read](crate#errors).
     pub async fn show(&self) -> Result<(Option<Holder>, u64)> {
         Ok(self.client.read(v1::ShowLockRequest { read: None, name: self.name.clone() }).await?.into())
     }
@@ -203,20 +210,21 @@ impl Lock {
 
     /// Watches who holds the lock.
     pub fn observe(&self) -> Observer {
-        Observer { client: self.client.clone(), name: self.name.clone(), known: None, revision: 0 }
+        Observer { client: self.client.clone(), name: self.name.clone(), last_token: None, revision: 0 }
     }
 }
 
 /// The lease with which a lock is held or waited for. If this is dropped, the lease is revoked in the background.
 #[derive(Debug)]
-struct Tenure {
+struct LockLease {
     client: Client,
-    lease: Option<KeptLease>,
+    /// `None` once the lease was revoked.
+    lease: Option<LeaseHandle>,
     id: u64,
 }
 
-impl Tenure {
-    async fn begin(lock: &Lock) -> Result<Self> {
+impl LockLease {
+    async fn grant(lock: &Lock) -> Result<Self> {
         let lease = lock.client.leases().grant(lock.ttl).await?;
         // Without the client's fence: a lock that was taken while holding another must also be released when the other is lost.
         Ok(Self { client: lock.client.without_fence(), id: lease.id(), lease: Some(lease) })
@@ -224,22 +232,24 @@ impl Tenure {
 
     /// Asks for the lock, and waits for a few seconds at the leader. Returns the token if the lock is held. The place in the
     /// queue is kept between calls.
-    async fn ask(&self, lock: &Lock, until: Instant, only_if_free: bool) -> Result<Option<u64>> {
+    async fn request_lock(&self, lock: &Lock, give_up_at: Instant, only_if_free: bool) -> Result<Option<u64>> {
         let name = lock.name.clone();
         let value = lock.value.clone();
         let request = v1::AcquireLockRequest { name, lease: self.id, value, only_if_free };
-        let Ok(_turn) = timeout_at(until, lock.client.shared.waits.acquire()).await else { return Ok(None) };
-        let deadline = patience(until).min(Instant::now() + lock.client.deadline);
-        let answer = lock.client.ask_until(deadline, Preference::Leader, request).await?;
-        lock.client.shared.seen(answer.revision);
-        Ok(Some(answer.token).filter(|token| *token > 0))
+        let Ok(_permit) = timeout_at(give_up_at, lock.client.shared.lock_waits.acquire()).await else {
+            return Ok(None);
+        };
+        let deadline = request_deadline(give_up_at).min(Instant::now() + lock.client.deadline);
+        let response = lock.client.call_until(deadline, Preference::Leader, request).await?;
+        lock.client.shared.observe_revision(response.revision);
+        Ok(Some(response.token).filter(|token| *token > 0))
     }
 
     fn is_lost(&self) -> bool {
-        self.lease.as_ref().is_none_or(KeptLease::is_lost)
+        self.lease.as_ref().is_none_or(LeaseHandle::is_lost)
     }
 
-    async fn end(mut self) -> Result<()> {
+    async fn revoke(mut self) -> Result<()> {
         if self.lease.is_some() {
             // If the call fails or is cancelled, dropping `self` revokes the lease in the background.
             lease::revoke(&self.client, self.id).await?;
@@ -249,23 +259,23 @@ impl Tenure {
     }
 
     /// Ends the lease after an error, and returns that error. If the lease cannot be revoked, it expires.
-    async fn end_after(self, error: Error) -> Error {
-        let _ = self.end().await;
+    async fn revoke_after(self, error: Error) -> Error {
+        let _ = self.revoke().await;
         error
     }
 }
 
 /// The deadline of a single request: it gets at least half a second, even if less is left.
-fn patience(until: Instant) -> Instant {
-    until.max(Instant::now() + Duration::from_millis(500))
+fn request_deadline(give_up_at: Instant) -> Instant {
+    give_up_at.max(Instant::now() + Duration::from_millis(500))
 }
 
 /// Whether a later attempt may succeed.
-fn is_passing(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     error.is_retryable() || matches!(error, Error::DeadlineExceeded { .. })
 }
 
-impl Drop for Tenure {
+impl Drop for LockLease {
     fn drop(&mut self) {
         if self.lease.take().is_none() {
             return;
@@ -288,7 +298,7 @@ impl Drop for Tenure {
 pub struct LockGuard {
     client: Client,
     fence: Fence,
-    tenure: Tenure,
+    lock_lease: LockLease,
 }
 
 impl LockGuard {
@@ -309,17 +319,17 @@ impl LockGuard {
 
     /// The lease that holds the lock. Keys that are attached to it are deleted when the lock is released or lost.
     pub fn lease(&self) -> u64 {
-        self.tenure.id
+        self.lock_lease.id
     }
 
     /// Whether the lock may have been lost.
     pub fn is_lost(&self) -> bool {
-        self.tenure.is_lost()
+        self.lock_lease.is_lost()
     }
 
-    /// Waits until the lock may have been lost; see [`KeptLease::lost`].
+    /// Waits until the lock may have been lost; see [`LeaseHandle::lost`].
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let lost = self.tenure.lease.as_ref().map(KeptLease::lost);
+        let lost = self.lock_lease.lease.as_ref().map(LeaseHandle::lost);
         async move {
             if let Some(lost) = lost {
                 lost.await;
@@ -327,11 +337,11 @@ impl LockGuard {
         }
     }
 
-    /// Releases the lock. It is no error if it has already been lost.
+    /// Releases the lock. It is not an error if it has already been lost.
     ///
-    /// Errors: as for any call; the lock is then free when its lease expires.
+    /// Errors: as for [any call](crate#errors); the lock is then free when its lease expires.
     pub async fn release(self) -> Result<()> {
-        self.tenure.end().await
+        self.lock_lease.revoke().await
     }
 }
 
@@ -340,7 +350,8 @@ impl LockGuard {
 pub struct Observer {
     client: Client,
     name: String,
-    known: Option<u64>,
+    /// The fencing token that was last returned, 0 for a free lock; `None` before the first call.
+    last_token: Option<u64>,
     revision: u64,
 }
 
@@ -348,24 +359,24 @@ impl Observer {
     /// Returns the current holder at first, and then waits until there is another; `None` if there is none. A holder who had
     /// the lock only briefly may be skipped.
     ///
-    /// Errors: as for any read. The observer can still be used after an error.
+    /// Errors: as for [any read](crate#errors). The observer can still be used after an error.
     pub async fn next(&mut self) -> Result<Option<Holder>> {
         loop {
             // Never reads a revision older than the last one that was returned.
-            let read = match self.known {
+            let read = match self.last_token {
                 None => self.client.mode,
                 Some(_) => ReadMode::AtLeast(self.revision),
             };
             let name = self.name.clone();
-            let known_token = self.known;
+            let known_token = self.last_token;
             let request = v1::ObserveLockRequest { read: Some(read.into()), name, known_token };
-            let turn = self.client.shared.waits.acquire().await;
-            let answer = self.client.ask(Preference::Any, request).await?;
-            drop(turn);
-            self.revision = expected("header", answer.header)?.revision.max(self.revision);
-            let (holder, _) = <(Option<Holder>, u64)>::from(answer);
+            let permit = self.client.shared.lock_waits.acquire().await;
+            let response = self.client.call(Preference::Any, request).await?;
+            drop(permit);
+            self.revision = expected("header", response.header)?.revision.max(self.revision);
+            let (holder, _) = <(Option<Holder>, u64)>::from(response);
             let token = holder.as_ref().map_or(0, |holder| holder.token);
-            if self.known.replace(token) != Some(token) {
+            if self.last_token.replace(token) != Some(token) {
                 return Ok(holder);
             }
         }

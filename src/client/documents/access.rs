@@ -8,11 +8,11 @@ use meshstore_api::{
     proto::v1,
 };
 
-use super::Documents;
+use super::{CollectionName, Documents};
 use crate::{Page, PageRequest, Written, pages};
 
 /// A time in milliseconds; 0 for `None`.
-fn ms(time: Option<Duration>) -> u64 {
+fn millis_or_zero(time: Option<Duration>) -> u64 {
     time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -21,13 +21,14 @@ impl Documents {
     ///
     /// Errors: `InvalidArgument`; `NotFound` if the collection does not exist; `PermissionDenied` if the caller may not
     /// administer it.
-    pub async fn grant(
+    pub async fn grant_access(
         &self,
         target: &str,
         permission: Permission,
-        (reason, ttl): (&str, Option<Duration>),
+        reason: &str,
+        ttl: Option<Duration>,
     ) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let request = v1::GrantAccessRequest {
             attempt: None,
             service,
@@ -35,7 +36,7 @@ impl Documents {
             target_service: target.to_owned(),
             permission: v1::Permission::from(permission).into(),
             reason: reason.to_owned(),
-            ttl_ms: ms(ttl),
+            ttl_ms: millis_or_zero(ttl),
         };
         self.client().write(request).await
     }
@@ -51,23 +52,24 @@ impl Documents {
         ttl: Option<Duration>,
     ) -> Result<Written> {
         let permission = permission.map_or(v1::Permission::Unspecified, Into::into);
-        self.decide(target, (true, permission), ttl).await
+        self.decide(target, true, permission, ttl).await
     }
 
     /// Denies a service's request for access. It stays denied if the service requests it again.
     ///
     /// Errors: as for [`approve`](Self::approve).
     pub async fn deny(&self, target: &str) -> Result<Written> {
-        self.decide(target, (false, v1::Permission::Unspecified), None).await
+        self.decide(target, false, v1::Permission::Unspecified, None).await
     }
 
     async fn decide(
         &self,
         target: &str,
-        (allow, permission): (bool, v1::Permission),
+        allow: bool,
+        permission: v1::Permission,
         ttl: Option<Duration>,
     ) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let request = v1::DecideAccessRequestRequest {
             attempt: None,
             service,
@@ -75,7 +77,7 @@ impl Documents {
             target_service: target.to_owned(),
             allow,
             permission: permission.into(),
-            ttl_ms: ms(ttl),
+            ttl_ms: millis_or_zero(ttl),
         };
         self.client().write(request).await
     }
@@ -84,7 +86,7 @@ impl Documents {
     ///
     /// Errors: `NotFound` if it has none; `PermissionDenied`.
     pub async fn revoke(&self, target: &str) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let target_service = target.to_owned();
         self.client().write(v1::RevokeAccessRequest { attempt: None, service, collection, target_service }).await
     }
@@ -93,7 +95,7 @@ impl Documents {
     ///
     /// Errors: `NotFound` if the collection does not exist; `PermissionDenied`.
     pub async fn grants(&self, page: PageRequest) -> Result<Page<Grant>> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let request = v1::ListGrantsRequest { read: None, service, collection, page: Some(page.into()) };
         self.client().read(request).await?.try_into()
     }

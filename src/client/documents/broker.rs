@@ -9,7 +9,16 @@ use meshstore_api::{
 use super::Documents;
 use crate::{Client, Page, PageRequest, ReadMode, pages};
 
-/// The data broker as a service sees it; see [`Client::broker`].
+/// The options of [`Broker::apply`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ManifestOptions {
+    /// Also refuses unknown fields at the top level of the manifest. Below `dataRequirements` they are always refused.
+    pub strict: bool,
+    /// Changes nothing, and reports what would be done.
+    pub dry_run: bool,
+}
+
+/// The document store, accessed on behalf of one service; see [`Client::broker`].
 #[derive(Clone, Debug)]
 pub struct Broker {
     client: Client,
@@ -17,7 +26,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    pub(crate) fn of(client: Client, service: String) -> Self {
+    pub(crate) fn new(client: Client, service: String) -> Self {
         Self { client, service }
     }
 
@@ -37,47 +46,49 @@ impl Broker {
 
     /// A collection: one of the service's own, or that of any service if the name contains a dot (`service.collection`).
     pub fn collection(&self, name: impl Into<String>) -> Documents {
-        Documents::of(self.clone(), name.into())
+        Documents::new(self.clone(), name.into())
     }
 
     /// Declares the collections in a manifest (YAML or JSON) and requests access to those of other services. All parts that are
-    /// possible are applied in one transaction, and the answer gives the reasons for the others. With `dry_run` nothing is
-    /// changed, and the answer says what would be done.
+    /// possible are applied in one transaction, and the response gives the reasons for the others.
     ///
     /// Errors: `InvalidArgument`, which lists everything that is wrong with the manifest; `PermissionDenied` if it is the
     /// manifest of another service.
-    pub async fn apply_manifest(&self, manifest: &str, (strict, dry_run): (bool, bool)) -> Result<AppliedManifest> {
+    pub async fn apply(&self, manifest: &str, options: ManifestOptions) -> Result<AppliedManifest> {
+        let ManifestOptions { strict, dry_run } = options;
         let service = self.service.clone();
         let manifest = manifest.to_owned();
         let request = v1::ApplyManifestRequest { attempt: None, service, manifest, strict, dry_run };
         self.client.execute(request).await?.try_into()
     }
 
-    /// A page of requests by services for access to collections, in order of the collections. Without `owner` these are the
-    /// service's own collections, or all for the operator of the cluster. With `denied`, requests that were denied are
+    /// A page of requests by services for access to collections, in order of the collections. If `owner` is empty, these are the
+    /// service's own collections, or all for the operator of the cluster. With `include_denied`, requests that were denied are
     /// included.
     ///
     /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
-    pub async fn access_requests(
+    pub async fn list_access_requests(
         &self,
-        (owner, denied): (&str, bool),
+        owner: &str,
+        include_denied: bool,
         page: PageRequest,
     ) -> Result<Page<AccessRequest>> {
         let service = self.service.clone();
         let owner = owner.to_owned();
         let page = Some(page.into());
-        let request = v1::ListAccessRequestsRequest { read: None, service, owner, denied, page };
+        let request = v1::ListAccessRequestsRequest { read: None, service, owner, denied: include_denied, page };
         self.client.read(request).await?.try_into()
     }
 
     /// All access requests, at one revision.
     ///
-    /// Errors: as for [`access_requests`](Self::access_requests).
-    pub async fn all_access_requests(&self, of: (&str, bool)) -> Result<Vec<AccessRequest>> {
-        pages::all(|page| self.access_requests(of, page)).await
+    /// Errors: as for [`list_access_requests`](Self::list_access_requests).
+    pub async fn list_all_access_requests(&self, owner: &str, include_denied: bool) -> Result<Vec<AccessRequest>> {
+        pages::all(|page| self.list_access_requests(owner, include_denied, page)).await
     }
 
-    /// A page of the collections that the service may read, in order of their names. With `owner`, only those of that service.
+    /// A page of the collections that the service may read, in order of their names. If `owner` is not empty, only those of
+    /// that service.
     ///
     /// Errors: `InvalidArgument`; `ViewTooOld` if the revision of an earlier page can no longer be read.
     pub async fn collections(&self, owner: &str, page: PageRequest) -> Result<Page<Collection>> {

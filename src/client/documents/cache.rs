@@ -1,4 +1,4 @@
-//! Documents in memory, kept up to date by a watch.
+//! A client-side cache of documents, kept up to date by a watch.
 
 use std::{
     collections::BTreeMap,
@@ -12,14 +12,14 @@ use meshstore_api::{Error, Result, model::document::Document};
 use serde::de::DeserializeOwned;
 use tokio::{sync::watch, task::JoinHandle};
 
-use crate::{Event, Watch, Watched, Watching};
+use crate::{Event, Watch, WatchBuilder, Watched};
 
 /// A copy in memory of the documents of a collection that match a filter, updated by a watch shortly after they change in the
 /// store; see [`TypedDocuments::cached`](crate::TypedDocuments::cached). Reading it makes no call. Clones share the copy.
 ///
 /// To see a particular write, wait for its revision with [`at_least`](Self::at_least);
 /// [`Client::last_seen_revision`](crate::Client::last_seen_revision) is the latest revision that a client has written or read.
-/// If the collection is dropped, or the right to read it is revoked, all methods return that error instead of old documents.
+/// If the collection is dropped, or the permission to read it is revoked, all methods return that error instead of old documents.
 ///
 /// ```no_run
 /// # use meshstore::client::{Client, Cached};
@@ -36,14 +36,14 @@ use crate::{Event, Watch, Watched, Watching};
 pub struct Cached<T> {
     shared: Arc<Shared<T>>,
     revision: watch::Receiver<u64>,
-    _following: Arc<Following>,
+    _task: Arc<UpdateTask>,
 }
 
 impl<T> Clone for Cached<T> {
     fn clone(&self) -> Self {
         let shared = Arc::clone(&self.shared);
         let revision = self.revision.clone();
-        Self { shared, revision, _following: Arc::clone(&self._following) }
+        Self { shared, revision, _task: Arc::clone(&self._task) }
     }
 }
 
@@ -55,100 +55,100 @@ impl<T> fmt::Debug for Cached<T> {
 }
 
 /// How often the watch reports its revision while nothing changes. Bounds the wait in [`Cached::at_least`].
-const PROGRESS: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The documents by id, or the error that ended the watch.
-type Known<T> = Result<BTreeMap<String, Arc<T>>>;
+type Contents<T> = Result<BTreeMap<String, Arc<T>>>;
 
-struct Shared<T>(RwLock<Known<T>>);
+struct Shared<T>(RwLock<Contents<T>>);
 
 /// The task that applies the changes. It is aborted when the last clone is dropped.
-struct Following(JoinHandle<()>);
+struct UpdateTask(JoinHandle<()>);
 
-impl Drop for Following {
+impl Drop for UpdateTask {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 /// Marks the copy as ended when the task ends, also by a panic in `T` or a shutdown of the runtime.
-struct End<T>(Arc<Shared<T>>);
+struct InvalidateOnDrop<T>(Arc<Shared<T>>);
 
-impl<T> Drop for End<T> {
+impl<T> Drop for InvalidateOnDrop<T> {
     fn drop(&mut self) {
-        self.0.change(|known| {
-            if known.is_ok() {
-                *known = Err(Error::Unexpected("the documents are no longer being watched".into()));
+        self.0.change(|contents| {
+            if contents.is_ok() {
+                *contents = Err(Error::Unexpected("the documents are no longer being watched".into()));
             }
         });
     }
 }
 
 impl<T> Shared<T> {
-    fn known(&self) -> RwLockReadGuard<'_, Known<T>> {
+    fn contents(&self) -> RwLockReadGuard<'_, Contents<T>> {
         // A poisoned lock is safe to use: no code panics while it holds this lock, so no change is left half done.
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Known<T>)) {
+    fn change(&self, change: impl FnOnce(&mut Contents<T>)) {
         change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
 impl<T: DeserializeOwned + Send + Sync + 'static> Cached<T> {
-    pub(crate) async fn fill(watching: Watching) -> Result<Self> {
+    pub(crate) async fn start(builder: WatchBuilder) -> Result<Self> {
         // The copy holds all keys anyway. So the watch may remember all of them, too, and can always report deletions instead
         // of starting anew.
-        let watching = watching.current().without_previous().remember(usize::MAX).progress(PROGRESS);
-        let mut watch = watching.start().await?;
-        let (documents, at) = read(&mut watch).await?;
+        let builder = builder.current().without_previous().remember(usize::MAX).progress(PROGRESS_INTERVAL);
+        let mut watch = builder.start().await?;
+        let (documents, initial_revision) = read_initial(&mut watch).await?;
         let shared = Arc::new(Shared(RwLock::new(Ok(documents))));
-        let (shown, revision) = watch::channel(at);
-        let end = End(Arc::clone(&shared));
-        let following = async move {
-            let Err(ended) = follow(&end.0, watch, &shown).await;
-            end.0.change(|known| *known = Err(ended));
-            // Dropping `shown` wakes all who wait for a revision; they then find the error.
+        let (applied, revision) = watch::channel(initial_revision);
+        let guard = InvalidateOnDrop(Arc::clone(&shared));
+        let task = async move {
+            let Err(error) = follow(&guard.0, watch, &applied).await;
+            guard.0.change(|contents| *contents = Err(error));
+            // Dropping `applied` wakes the callers of `at_least`, which then find the error.
         };
-        Ok(Self { shared, revision, _following: Arc::new(Following(tokio::spawn(following))) })
+        Ok(Self { shared, revision, _task: Arc::new(UpdateTask(tokio::spawn(task))) })
     }
 
     /// The document with this id, if there is one.
     ///
     /// Errors: the one that ended the watch.
     pub fn get(&self, id: &str) -> Result<Option<Arc<T>>> {
-        self.shared.known().as_ref().map(|known| known.get(id).cloned()).map_err(Clone::clone)
+        self.shared.contents().as_ref().map(|contents| contents.get(id).cloned()).map_err(Clone::clone)
     }
 
     /// All documents, in the order of their ids.
     ///
     /// Errors: the one that ended the watch.
     pub fn all(&self) -> Result<Vec<(String, Arc<T>)>> {
-        let all = |known: &BTreeMap<String, Arc<T>>| {
-            known.iter().map(|(id, document)| (id.clone(), Arc::clone(document))).collect()
+        let all = |contents: &BTreeMap<String, Arc<T>>| {
+            contents.iter().map(|(id, document)| (id.clone(), Arc::clone(document))).collect()
         };
-        self.shared.known().as_ref().map(all).map_err(Clone::clone)
+        self.shared.contents().as_ref().map(all).map_err(Clone::clone)
     }
 
     /// Waits until the copy includes this revision, such as that of a write that must be seen.
     ///
     /// Errors: the one that ended the watch.
     pub async fn at_least(&self, revision: u64) -> Result<()> {
-        if self.revision.clone().wait_for(|shown| *shown >= revision).await.is_ok() {
+        if self.revision.clone().wait_for(|applied| *applied >= revision).await.is_ok() {
             return Ok(());
         }
-        let ended = self.shared.known().as_ref().err().cloned();
-        Err(ended.unwrap_or_else(|| Error::Unexpected("the documents are no longer being watched".into())))
+        let error = self.shared.contents().as_ref().err().cloned();
+        Err(error.unwrap_or_else(|| Error::Unexpected("the documents are no longer being watched".into())))
     }
 }
 
 /// Reads the initial content, and its revision.
-async fn read<T: DeserializeOwned>(watch: &mut Watch) -> Result<(BTreeMap<String, Arc<T>>, u64)> {
+async fn read_initial<T: DeserializeOwned>(watch: &mut Watch) -> Result<(BTreeMap<String, Arc<T>>, u64)> {
     let mut documents = BTreeMap::new();
     loop {
         match watch.next().await? {
             Event::Content { records: changes, .. } | Event::Changes { changes, .. } => {
-                parsed(changes)?.into_iter().for_each(|change| apply(&mut documents, change));
+                parse_changes(changes)?.into_iter().for_each(|change| apply(&mut documents, change));
             }
             Event::Current { revision } => return Ok((documents, revision)),
             Event::Progress { .. } | Event::Reset { .. } => {}
@@ -156,21 +156,25 @@ async fn read<T: DeserializeOwned>(watch: &mut Watch) -> Result<(BTreeMap<String
     }
 }
 
-/// A document by its id; `None` if it was deleted.
-type Change<T> = (String, Option<Arc<T>>);
+/// A change of one document.
+struct Change<T> {
+    id: String,
+    /// The new content; `None` if the document was deleted.
+    document: Option<Arc<T>>,
+}
 
-fn parsed<T: DeserializeOwned>(changes: Vec<Watched>) -> Result<Vec<Change<T>>> {
+fn parse_changes<T: DeserializeOwned>(changes: Vec<Watched>) -> Result<Vec<Change<T>>> {
     let parse = |change| match change {
         Watched::Document { id, now, .. } => {
-            Some(now.as_ref().map(Document::parse).transpose().map(|now| (id, now.map(Arc::new))))
+            Some(now.as_ref().map(Document::parse).transpose().map(|now| Change { id, document: now.map(Arc::new) }))
         }
         _ => None,
     };
     changes.into_iter().filter_map(parse).collect()
 }
 
-fn apply<T>(documents: &mut BTreeMap<String, Arc<T>>, (id, now): Change<T>) {
-    match now {
+fn apply<T>(documents: &mut BTreeMap<String, Arc<T>>, Change { id, document }: Change<T>) {
+    match document {
         Some(document) => documents.insert(id, document),
         None => documents.remove(&id),
     };
@@ -180,14 +184,14 @@ fn apply<T>(documents: &mut BTreeMap<String, Arc<T>>, (id, now): Change<T>) {
 async fn follow<T: DeserializeOwned>(
     shared: &Shared<T>,
     mut watch: Watch,
-    shown: &watch::Sender<u64>,
+    applied: &watch::Sender<u64>,
 ) -> Result<Infallible> {
     loop {
         let revision = match watch.next().await? {
             Event::Changes { revision, changes, resynced } => {
-                let changes = parsed(changes)?;
-                shared.change(|known| {
-                    if let Ok(documents) = known {
+                let changes = parse_changes(changes)?;
+                shared.change(|contents| {
+                    if let Ok(documents) = contents {
                         changes.into_iter().for_each(|change| apply(documents, change));
                     }
                 });
@@ -200,6 +204,6 @@ async fn follow<T: DeserializeOwned>(
             Event::Progress { revision } | Event::Current { revision } => revision,
             Event::Reset { .. } | Event::Content { .. } => continue,
         };
-        shown.send_if_modified(|shown| revision > std::mem::replace(shown, revision.max(*shown)));
+        applied.send_if_modified(|applied| revision > std::mem::replace(applied, revision.max(*applied)));
     }
 }

@@ -1,5 +1,5 @@
-//! The data client with the names and the behavior that existing services know: those of `AOLDataClient`, the client of AOL's
-//! data broker.
+//! A compatibility layer for services that were written for `AOLDataClient`, the client of AOL's data broker: it has the same
+//! names and behavior.
 //!
 //! It is a thin layer over [`Broker`], with other names (`request_collection`, `filters`, `update_data`), documents and answers
 //! as JSON values, three kinds of errors, and the same timeouts. It needs no database connection, no prefixes for
@@ -24,9 +24,9 @@ use serde_json::Value as Json;
 
 use super::{
     Documents,
-    batches::{is_too_much, parts},
+    batches::{is_too_large, parts},
 };
-use crate::{Broker, Client, Unfinished, json};
+use crate::{BatchError, Broker, Client, json};
 
 /// The time for a call, including its retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,15 +49,15 @@ pub enum DataClientError {
     },
     /// There were too many documents for one transaction, and a batch failed, so not all were changed or deleted.
     #[error("Database operation failed: {0}")]
-    Unfinished(Box<Unfinished>),
+    Unfinished(Box<BatchError>),
     /// Any other error.
     #[error("Database operation failed: {0}")]
     Failed(Error),
 }
 
-impl From<Unfinished> for DataClientError {
-    fn from(unfinished: Unfinished) -> Self {
-        Self::Unfinished(Box::new(unfinished))
+impl From<BatchError> for DataClientError {
+    fn from(error: BatchError) -> Self {
+        Self::Unfinished(Box::new(error))
     }
 }
 
@@ -129,16 +129,17 @@ impl DataQuery {
 #[derive(Clone, Debug)]
 pub struct DataClient {
     broker: Broker,
+    /// Like `broker`, with the longer deadline for queries.
     queries: Broker,
     /// The full names of the collections that were requested through this client.
     requested: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
-type Answer<T> = Result<T, DataClientError>;
+type DataResult<T> = Result<T, DataClientError>;
 
 /// Converts an error of a call about a collection.
-fn of<T>(collection: &str, answer: meshstore_api::Result<T>) -> Answer<T> {
-    answer.map_err(|error| match error {
+fn convert_error<T>(collection: &str, result: meshstore_api::Result<T>) -> DataResult<T> {
+    result.map_err(|error| match error {
         Error::NotFound { kind: kind::COLLECTION, .. } => DataClientError::CollectionNotFound(collection.to_owned()),
         Error::PermissionDenied(why) => DataClientError::PermissionDenied { collection: collection.to_owned(), why },
         error => DataClientError::Failed(error),
@@ -161,15 +162,15 @@ impl DataClient {
         name: &str,
         schema_hint: Option<&Json>,
         indexes: Option<Vec<IndexSpec>>,
-    ) -> Answer<String> {
-        let says_more = schema_hint.is_some() || indexes.is_some();
-        let known = || self.requested.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
-        if let Some(id) = known().filter(|_| !says_more) {
+    ) -> DataResult<String> {
+        let has_options = schema_hint.is_some() || indexes.is_some();
+        let cached_id = || self.requested.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        if let Some(id) = cached_id().filter(|_| !has_options) {
             return Ok(id);
         }
         let schema_hint = schema_hint.map(Json::to_string).unwrap_or_default();
         let declaration = Declaration { schema_hint, indexes, ..Declaration::default() };
-        let id = of(name, self.collection(name).declare(declaration).await)?;
+        let id = convert_error(name, self.collection(name).declare(declaration).await)?;
         self.requested.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), id.clone());
         Ok(id)
     }
@@ -180,8 +181,8 @@ impl DataClient {
     }
 
     /// Inserts a document, and returns its id.
-    pub async fn insert(&self, collection: &str, document: &(impl Serialize + ?Sized)) -> Answer<String> {
-        of(collection, self.collection(collection).insert(document).await)
+    pub async fn insert(&self, collection: &str, document: &(impl Serialize + ?Sized)) -> DataResult<String> {
+        convert_error(collection, self.collection(collection).insert(document).await)
     }
 
     /// Inserts those documents that can be inserted, and returns an id or an error for each. Any number is possible; they are
@@ -190,16 +191,16 @@ impl DataClient {
         &self,
         collection: &str,
         documents: &[T],
-    ) -> Answer<Vec<Result<String, String>>> {
+    ) -> DataResult<Vec<Result<String, String>>> {
         let texts = documents
             .iter()
             .map(|document| json::text("documents", document))
             .collect::<meshstore_api::Result<Vec<_>>>();
-        let texts = of(collection, texts)?;
-        let into = self.collection(collection);
+        let texts = convert_error(collection, texts)?;
+        let target = self.collection(collection);
         let mut inserted = Vec::with_capacity(texts.len());
         for part in parts(&texts) {
-            match of(collection, into.insert_part(part, true, &mut inserted).await) {
+            match convert_error(collection, target.insert_part(part, true, &mut inserted).await) {
                 Ok(()) => {}
                 Err(error) if inserted.is_empty() => return Err(error),
                 // Some documents have been inserted, so their ids must be returned. The others get this error.
@@ -209,57 +210,57 @@ impl DataClient {
                 }
             }
         }
-        let result = |one: Inserted| if one.error.is_empty() { Ok(one.id) } else { Err(one.error) };
+        let result = |outcome: Inserted| if outcome.error.is_empty() { Ok(outcome.id) } else { Err(outcome.error) };
         Ok(inserted.into_iter().map(result).collect())
     }
 
     /// Finds documents. Each has its id in `_id`.
-    pub async fn query(&self, collection: &str, query: DataQuery) -> Answer<Vec<Json>> {
+    pub async fn query(&self, collection: &str, query: DataQuery) -> DataResult<Vec<Json>> {
         let DataQuery { filters, projection, sort, limit, skip } = query;
         let filters = if filters.is_null() { Json::Object(Default::default()) } else { filters };
-        let find = of(collection, self.queries.collection(collection).find(&filters))?;
+        let find = convert_error(collection, self.queries.collection(collection).find(&filters))?;
         let find = find.only(projection).sort(sort).skip(skip);
-        let found = of(collection, find.first(limit.unwrap_or(limits::PAGE_DEFAULT)).await)?;
-        found.iter().map(|document| of(collection, document.parse())).collect()
+        let found = convert_error(collection, find.first(limit.unwrap_or(limits::PAGE_DEFAULT)).await)?;
+        found.iter().map(|document| convert_error(collection, document.parse())).collect()
     }
 
     /// Sets fields of all documents that match the filters, or changes them by operators (`$inc` and others), and returns how
     /// many matched. If there are too many for one transaction they are updated [in batches](Documents::in_batches): each once,
     /// but not atomically.
-    pub async fn update(&self, collection: &str, filters: &Json, update_data: &Json) -> Answer<u64> {
+    pub async fn update(&self, collection: &str, filters: &Json, update_data: &Json) -> DataResult<u64> {
         let documents = self.collection(collection);
         match documents.update(filters, update_data).await {
-            Err(error) if is_too_much(&error) => {
-                let all = of(collection, documents.in_batches(filters))?;
+            Err(error) if is_too_large(&error) => {
+                let all = convert_error(collection, documents.in_batches(filters))?;
                 Ok(all.update(update_data, |_| {}).await?.matched)
             }
-            updated => Ok(of(collection, updated)?.matched),
+            updated => Ok(convert_error(collection, updated)?.matched),
         }
     }
 
     /// Deletes all documents that match the filters, and returns how many there were. If there are too many for one transaction
     /// they are deleted in batches.
-    pub async fn delete(&self, collection: &str, filters: &Json) -> Answer<u64> {
+    pub async fn delete(&self, collection: &str, filters: &Json) -> DataResult<u64> {
         let documents = self.collection(collection);
         match documents.delete(filters).await {
-            Err(error) if is_too_much(&error) => {
-                Ok(of(collection, documents.in_batches(filters))?.delete(|_| {}).await?.modified)
+            Err(error) if is_too_large(&error) => {
+                Ok(convert_error(collection, documents.in_batches(filters))?.delete(|_| {}).await?.modified)
             }
-            deleted => of(collection, deleted),
+            deleted => convert_error(collection, deleted),
         }
     }
 
     /// Grants another service access to a collection. Replaces an earlier grant to it.
-    pub async fn grant_access(&self, collection: &str, target_service: &str, permission: Permission) -> Answer<()> {
-        let granted = self.collection(collection).grant(target_service, permission, ("", None)).await;
-        of(collection, granted).map(drop)
+    pub async fn grant_access(&self, collection: &str, target_service: &str, permission: Permission) -> DataResult<()> {
+        let granted = self.collection(collection).grant_access(target_service, permission, "", None).await;
+        convert_error(collection, granted).map(drop)
     }
 
-    /// Revokes another service's access to a collection. It is no error if it had none.
-    pub async fn revoke_access(&self, collection: &str, target_service: &str) -> Answer<()> {
+    /// Revokes another service's access to a collection. It is not an error if it had none.
+    pub async fn revoke_access(&self, collection: &str, target_service: &str) -> DataResult<()> {
         match self.collection(collection).revoke(target_service).await {
             Err(Error::NotFound { kind: kind::GRANT, .. }) => Ok(()),
-            revoked => of(collection, revoked).map(drop),
+            revoked => convert_error(collection, revoked).map(drop),
         }
     }
 }

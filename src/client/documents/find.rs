@@ -47,9 +47,9 @@ impl FindPages {
     /// Errors: as for [`page`](Find::page); `ViewTooOld` if too much time passed between two pages.
     pub async fn next(&mut self) -> Result<Option<Page<Document>>> {
         let Some(query) = self.next.clone() else { return Ok(None) };
-        let page = query.clone().answer().await?;
-        let more = !page.next_cursor.is_empty();
-        self.next = more.then(|| query.skip(0).cursor(page.next_cursor.clone()));
+        let page = query.clone().fetch().await?;
+        let has_more = !page.next_cursor.is_empty();
+        self.next = has_more.then(|| query.skip(0).cursor(page.next_cursor.clone()));
         Ok(Some(page))
     }
 }
@@ -116,16 +116,16 @@ impl Find {
     /// revision of an earlier page can no longer be read.
     pub async fn page(self) -> Result<Page<Document>> {
         if self.query.limit == Some(0) {
-            return self.answer().await;
+            return self.fetch().await;
         }
         let default = u32::try_from(limits::PAGE_DEFAULT).unwrap_or(u32::MAX);
         let limit = self.query.limit.unwrap_or(default);
         let cursor = self.query.cursor.clone();
-        pages::whole(PageRequest { limit, cursor }, |request| self.follow(request).answer()).await
+        pages::whole(PageRequest { limit, cursor }, |request| self.for_page(request).fetch()).await
     }
 
-    /// Makes one request, whose answer may hold fewer documents than the limit.
-    async fn answer(self) -> Result<Page<Document>> {
+    /// Makes one request, whose response may hold fewer documents than the limit.
+    async fn fetch(self) -> Result<Page<Document>> {
         let Self { documents, query } = self;
         documents.client().read(v1::FindRequest::of(documents.names(), query, false)).await?.try_into()
     }
@@ -134,16 +134,16 @@ impl Find {
     ///
     /// Errors: as for [`page`](Self::page).
     pub async fn all(self) -> Result<Vec<Document>> {
-        let begins_anew = self.query.cursor.is_empty();
-        let page = |request| self.follow(request).answer();
-        if begins_anew { pages::all(page).await } else { pages::once(page).await }
+        let from_start = self.query.cursor.is_empty();
+        let page = |request| self.for_page(request).fetch();
+        if from_start { pages::all(page).await } else { pages::remaining(page).await }
     }
 
-    /// Returns the first results, at most `most`, at one revision. They must fit into memory.
+    /// Returns the first results, at most `limit`, at one revision. They must fit into memory.
     ///
     /// Errors: as for [`page`](Self::page).
-    pub async fn first(self, most: usize) -> Result<Vec<Document>> {
-        pages::first(most, |request| self.follow(request).answer()).await
+    pub async fn first(self, limit: usize) -> Result<Vec<Document>> {
+        pages::first(limit, |request| self.for_page(request).fetch()).await
     }
 
     /// Returns the results page by page, all at one revision, for results that do not fit into memory. A page may have fewer
@@ -163,7 +163,7 @@ impl Find {
     }
 
     /// The query for one request of a page.
-    fn follow(&self, PageRequest { limit, cursor }: PageRequest) -> Self {
+    fn for_page(&self, PageRequest { limit, cursor }: PageRequest) -> Self {
         let query = self.clone().limit(limit);
         // `skip` applies only before the first page. With a cursor from the caller it is kept, so that the server refuses the
         // combination.

@@ -10,8 +10,8 @@ use meshstore_api::{
 
 use crate::{Client, Written};
 
-/// How often [`Migrations::ended`] asks for the progress.
-const ASKED_EVERY: Duration = Duration::from_millis(200);
+/// How often [`Migrations::wait`] asks for the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The migrations of a service; see [`Client::migrations`].
 #[derive(Clone, Debug)]
@@ -21,12 +21,12 @@ pub struct Migrations {
 }
 
 impl Migrations {
-    pub(crate) fn of(client: Client, service: String) -> Self {
+    pub(crate) fn new(client: Client, service: String) -> Self {
         Self { client, service }
     }
 
     /// Starts a migration, and returns the changes that it makes; none if it is already in effect. With `dry_run` nothing is
-    /// changed. If documents have to be checked, the migration continues in the background; see [`ended`](Self::ended).
+    /// changed. If documents have to be checked, the migration continues in the background; see [`wait`](Self::wait).
     ///
     /// Errors: `InvalidArgument`; `Refused` if another migration is running, an earlier one is missing, this one was edited
     /// after it had been applied, or its changes are not possible.
@@ -45,7 +45,9 @@ impl Migrations {
         Ok(self.client.execute(request).await?.changes.into_iter().map(Into::into).collect())
     }
 
-    /// Pauses, resumes or cancels the running migration. Errors: `Refused` if none is running.
+    /// Pauses, resumes or cancels the running migration.
+    ///
+    /// Errors: `Refused` if none is running.
     pub async fn steer(&self, steer: Steer) -> Result<Written> {
         let steer = v1::MigrationSteer::from(steer).into();
         self.client.write(v1::SteerMigrationRequest { attempt: None, service: self.service.clone(), steer }).await
@@ -67,31 +69,32 @@ impl Migrations {
         }
     }
 
-    /// Waits until a migration is complete, cancelled or paused. `shown` is called with its progress. Unless it is paused, the
-    /// next migration can then start.
+    /// Waits until a migration is complete, cancelled or paused. `progress` is called with its current state. Unless it is
+    /// paused, the next migration can then start.
     ///
     /// Errors: `NotFound` if it was never started; others as for any read.
-    pub async fn ended(&self, version: u64, mut shown: impl FnMut(&Migration)) -> Result<Migration> {
+    pub async fn wait(&self, version: u64, mut progress: impl FnMut(&Migration)) -> Result<Migration> {
         loop {
             let request = v1::ListMigrationsRequest {
                 read: None,
                 service: self.service.clone(),
                 behind: version.saturating_sub(1),
             };
-            let found = self.client.read(request).await?.migrations.into_iter().find(|one| one.version == version);
+            let found =
+                self.client.read(request).await?.migrations.into_iter().find(|migration| migration.version == version);
             let missing = || Error::NotFound {
                 kind: meshstore_api::model::kind::MIGRATION,
                 name: format!("{version} of {}", self.service),
             };
             let migration: Migration = found.ok_or_else(missing)?.try_into()?;
-            shown(&migration);
+            progress(&migration);
             // After a migration has taken effect, references that are no longer needed may still have to be removed from
             // documents.
-            let is_at_work = migration.state == MigrationState::Running || !migration.work.is_empty();
-            if !is_at_work || migration.state == MigrationState::Paused {
+            let is_busy = migration.state == MigrationState::Running || !migration.work.is_empty();
+            if !is_busy || migration.state == MigrationState::Paused {
                 return Ok(migration);
             }
-            tokio::time::sleep(ASKED_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -1,4 +1,7 @@
-//! The documents of a collection: reading, querying and writing them.
+//! The document store, or *data broker*: collections of JSON documents, each owned by a service.
+//!
+//! [`Broker`] acts on behalf of one service, and [`Documents`] is its handle on one collection. This file declares collections,
+//! and reads and writes documents. The other files add queries, grants, batches, retention, migrations and typed access.
 
 mod access;
 pub mod batches;
@@ -27,10 +30,10 @@ use meshstore_api::{
 use serde::Serialize;
 
 use self::broker::Broker;
-use crate::{Client, ReadMode, Target, Watching, Written, json};
+use crate::{Client, ReadMode, Target, WatchBuilder, Written, json};
 
 /// How often [`Documents::until_built`] asks for the progress.
-const LOOK: Duration = Duration::from_millis(100);
+const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The documents of a collection; see [`Broker::collection`]. Filters, updates and documents can be of any type that serializes
 /// to JSON, such as `serde_json::json!({"type": "error"})`.
@@ -55,13 +58,20 @@ pub struct Documents {
     collection: String,
 }
 
+/// The two fields by which a request names a collection.
+struct CollectionName {
+    /// The calling service, which need not own the collection.
+    service: String,
+    collection: String,
+}
+
 impl Documents {
-    pub(crate) fn of(broker: Broker, collection: String) -> Self {
+    fn new(broker: Broker, collection: String) -> Self {
         Self { broker, collection }
     }
 
-    pub(crate) fn place(&self) -> (String, String) {
-        (self.broker.service().to_owned(), self.collection.clone())
+    fn name(&self) -> CollectionName {
+        CollectionName { service: self.broker.service().to_owned(), collection: self.collection.clone() }
     }
 
     pub(crate) fn names(&self) -> (&str, &str) {
@@ -73,7 +83,7 @@ impl Documents {
     }
 
     /// Returns this handle with linearizable reads.
-    pub(crate) fn newest(&self) -> Self {
+    pub(crate) fn linearizable(&self) -> Self {
         let broker = self.broker.clone().with_read(ReadMode::Linearizable);
         let collection = self.collection.clone();
         Self { broker, collection }
@@ -88,16 +98,16 @@ impl Documents {
         Ok(self.declare_as(declaration, false).await?.collection_id)
     }
 
-    /// Like [`declare`](Self::declare). With `exactly`, indexes that are not declared are dropped.
+    /// Like [`declare`](Self::declare). With `drop_other_indexes`, indexes that are not declared are dropped.
     pub async fn declare_as(
         &self,
         mut declaration: Declaration,
-        exactly: bool,
+        drop_other_indexes: bool,
     ) -> Result<v1::RequestCollectionResponse> {
         if let Some(settings) = declaration.settings.as_mut().filter(|settings| settings.is_partial()) {
-            *settings = settings.or(self.present_settings().await?);
+            *settings = settings.or(self.current_settings().await?);
         }
-        self.client().execute(v1::RequestCollectionRequest::of(self.names(), declaration, exactly)).await
+        self.client().execute(v1::RequestCollectionRequest::of(self.names(), declaration, drop_other_indexes)).await
     }
 
     /// Like [`declare`](Self::declare), and waits until the new indexes are built. Only then do queries use them, and only then
@@ -115,19 +125,21 @@ impl Documents {
     /// state of the collection.
     ///
     /// Errors: `Refused`, with the reason, if the build of an index failed, including those in `added`, which may have failed
-    /// before the first look; others as for [`show`](Self::show).
+    /// before this call; others as for [`show`](Self::show).
     pub async fn until_built(&self, added: &[String], mut progress: impl FnMut(&Collection)) -> Result<()> {
-        let newest = self.newest();
+        let linearizable = self.linearizable();
         let mut awaited = added.iter().cloned().collect::<BTreeSet<_>>();
         loop {
-            let collection = newest.show().await?;
+            let collection = linearizable.show().await?;
             let building = collection.indexes.iter().filter(|index| index.state == IndexState::Building);
             let building: Vec<String> = building.map(|index| index.spec.name.clone()).collect();
             for index in collection.indexes.iter().filter(|index| awaited.contains(&index.spec.name)) {
-                if let IndexState::Failed(why) = &index.state {
+                if let IndexState::Failed(reason) = &index.state {
                     let name = &index.spec.name;
-                    let of = &collection.name;
-                    return Err(Error::Refused(format!("the index {name} of {of} could not be built: {why}")));
+                    let collection = &collection.name;
+                    return Err(Error::Refused(format!(
+                        "the index {name} of {collection} could not be built: {reason}"
+                    )));
                 }
             }
             if building.is_empty() {
@@ -135,15 +147,15 @@ impl Documents {
             }
             progress(&collection);
             awaited.extend(building);
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(INDEX_POLL_INTERVAL).await;
         }
     }
 
     /// The limits that the collection has now; none if it does not exist.
-    async fn present_settings(&self) -> Result<CollectionSettings> {
-        match self.newest().show().await {
+    async fn current_settings(&self) -> Result<CollectionSettings> {
+        match self.linearizable().show().await {
             Err(Error::NotFound { .. }) => Ok(CollectionSettings::default()),
-            shown => shown.map(|collection| collection.settings),
+            result => result.map(|collection| collection.settings),
         }
     }
 
@@ -151,18 +163,18 @@ impl Documents {
     ///
     /// Errors: `NotFound`; `PermissionDenied`.
     pub async fn drop(&self) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         self.client().write(v1::DropCollectionRequest { attempt: None, service, collection }).await
     }
 
     /// Swaps the names of this collection and another of the same service at one revision, including their documents, schemas
-    /// and indexes. Grants and retention stay with the names. Those who watch one of the collections receive the differences.
+    /// and indexes. Grants and retention stay with the names. Watches of either collection receive the differences.
     ///
     /// Errors: `NotFound` if one of them does not exist; `PermissionDenied` if the caller may not administer both;
     /// `InvalidArgument` if both names are the same, or belong to two services; `Refused` if documents refer to those of one of
     /// the collections, or a migration of the service is running.
     pub async fn swap(&self, other: &str) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let other = other.to_owned();
         self.client().write(v1::SwapCollectionsRequest { attempt: None, service, collection, other }).await
     }
@@ -171,7 +183,7 @@ impl Documents {
     ///
     /// Errors: `NotFound`; `PermissionDenied`.
     pub async fn show(&self) -> Result<Collection> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let request = v1::ShowCollectionRequest { read: None, service, collection };
         expected("collection", self.client().read(request).await?.collection)?.try_into()
     }
@@ -183,10 +195,10 @@ impl Documents {
     pub async fn misfits(&self, mut progress: impl FnMut(u64)) -> Result<Vec<Misfit>> {
         let mut all = Vec::new();
         let mut checked = 0;
-        let mut behind = String::new();
+        let mut cursor = String::new();
         loop {
-            let (service, collection) = self.place();
-            let request = v1::ValidateCollectionRequest { read: None, service, collection, behind };
+            let CollectionName { service, collection } = self.name();
+            let request = v1::ValidateCollectionRequest { read: None, service, collection, behind: cursor };
             let (count, misfits, next) = self.client().read(request).await?.into();
             checked += count;
             all.extend(misfits);
@@ -194,7 +206,7 @@ impl Documents {
             if next.is_empty() {
                 return Ok(all);
             }
-            behind = next;
+            cursor = next;
         }
     }
 
@@ -203,15 +215,15 @@ impl Documents {
     /// Errors: `InvalidArgument`; `NotFound` if the collection does not exist; `PermissionDenied`; `AlreadyExists` if the id or
     /// the value of a unique index is taken; `ResourceExhausted` if the collection is full or its owner's quota is used up.
     pub async fn insert(&self, document: &(impl Serialize + ?Sized)) -> Result<String> {
-        let answer = self.insert_texts(vec![self.client().json_to_write("document", document)?], false).await?;
-        Ok(answer.into_iter().next().map(|inserted| inserted.id).unwrap_or_default())
+        let response = self.insert_texts(vec![self.client().serialize_for_write("document", document)?], false).await?;
+        Ok(response.into_iter().next().map(|inserted| inserted.id).unwrap_or_default())
     }
 
     /// Inserts several documents, all or none, and returns their ids.
     ///
     /// Errors: as for [`insert`](Self::insert).
     pub async fn insert_many<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
-        let texts = self.texts(documents)?;
+        let texts = self.serialize_all(documents)?;
         Ok(self.insert_texts(texts, false).await?.into_iter().map(|inserted| inserted.id).collect())
     }
 
@@ -221,12 +233,13 @@ impl Documents {
     /// `PermissionDenied`; `ResourceExhausted` if the collection is full; `Refused` if another write took a unique value at the
     /// same time. Nothing was inserted in these cases.
     pub async fn insert_each<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<Inserted>> {
-        self.insert_texts(self.texts(documents)?, true).await
+        self.insert_texts(self.serialize_all(documents)?, true).await
     }
 
-    /// Inserts documents given as JSON texts.
+    /// Inserts documents given as JSON texts. With `each` they succeed or fail individually, as in
+    /// [`insert_each`](Self::insert_each); otherwise all or none are inserted.
     pub async fn insert_texts(&self, documents_json: Vec<String>, each: bool) -> Result<Vec<Inserted>> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let request = v1::InsertRequest { attempt: None, service, collection, documents_json, each };
         Ok(fields(self.client().execute(request).await?.results))
     }
@@ -235,12 +248,14 @@ impl Documents {
     ///
     /// Errors: `NotFound` if the document or the collection does not exist; `PermissionDenied`.
     pub async fn get(&self, id: &str) -> Result<Document> {
-        self.get_as(id, (vec![], vec![])).await
+        self.get_fields(id, vec![], vec![]).await
     }
 
-    /// Reads a part of a document: only the fields to include, or all except those to exclude.
-    pub async fn get_as(&self, id: &str, (include, exclude): (Vec<String>, Vec<String>)) -> Result<Document> {
-        let (service, collection) = self.place();
+    /// Reads a projection of a document: only the fields in `include`, or all except those in `exclude`.
+    ///
+    /// Errors: as for [`get`](Self::get).
+    pub async fn get_fields(&self, id: &str, include: Vec<String>, exclude: Vec<String>) -> Result<Document> {
+        let CollectionName { service, collection } = self.name();
         let projection = projection(include, exclude);
         let request = v1::GetDocumentRequest { read: None, service, collection, id: id.to_owned(), projection };
         Ok(expected("document", self.client().read(request).await?.document)?.into())
@@ -248,11 +263,11 @@ impl Documents {
 
     /// Watches the documents that match a filter. A document that starts to match is reported as created, and one that no
     /// longer matches as deleted. The watch ends with `NotFound` when the collection is dropped, and with `PermissionDenied`
-    /// when the service loses the right to read it.
+    /// when the service loses the permission to read it.
     ///
-    /// Errors: `InvalidArgument` if the filter cannot be serialized as JSON. [`Watching::start`] reports all other errors.
-    pub fn watch(&self, filter: &(impl Serialize + ?Sized)) -> Result<Watching> {
-        let (service, collection) = self.place();
+    /// Errors: `InvalidArgument` if the filter cannot be serialized as JSON. [`WatchBuilder::start`] reports all other errors.
+    pub fn watch(&self, filter: &(impl Serialize + ?Sized)) -> Result<WatchBuilder> {
+        let CollectionName { service, collection } = self.name();
         let filter = json::text("filter", filter)?;
         Ok(self.client().watch(Target::Documents { service, collection, filter }))
     }
@@ -268,7 +283,7 @@ impl Documents {
 
     /// Like [`count`](Self::count), with the filter as JSON text.
     pub async fn count_text(&self, filter_json: String) -> Result<u64> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let request = v1::CountDocumentsRequest { read: None, service, collection, filter_json };
         Ok(self.client().read(request).await?.count)
     }
@@ -283,7 +298,7 @@ impl Documents {
 
     /// Like [`distinct`](Self::distinct), with the filter and the values as JSON texts.
     pub async fn distinct_text(&self, field: &str, filter_json: String) -> Result<Vec<String>> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let field = field.to_owned();
         let request = v1::DistinctRequest { read: None, service, collection, field, filter_json };
         Ok(self.client().read(request).await?.values_json)
@@ -319,8 +334,8 @@ impl Documents {
     /// Errors: as for [`update`](Self::update); `ConditionFailed` if a document does not have the revision that the options
     /// demand.
     pub async fn modify(&self, modification: Modification) -> Result<Modified> {
-        let answer = self.client().execute(v1::UpdateRequest::of(self.names(), modification)).await?;
-        let v1::UpdateResponse { matched, modified, upserted_id, .. } = answer;
+        let response = self.client().execute(v1::UpdateRequest::of(self.names(), modification)).await?;
+        let v1::UpdateResponse { matched, modified, upserted_id, .. } = response;
         Ok(Modified { matched, modified, upserted_id })
     }
 
@@ -328,9 +343,9 @@ impl Documents {
     /// document matches.
     ///
     /// Errors: as for [`modify`](Self::modify).
-    pub async fn find_and_update(&self, wanted: FindAndUpdate) -> Result<Option<Document>> {
-        let answer = self.client().execute(v1::FindAndUpdateRequest::of(self.names(), wanted)).await?;
-        Ok(answer.document.map(Into::into))
+    pub async fn find_and_update(&self, options: FindAndUpdate) -> Result<Option<Document>> {
+        let response = self.client().execute(v1::FindAndUpdateRequest::of(self.names(), options)).await?;
+        Ok(response.document.map(Into::into))
     }
 
     /// Replaces a whole document.
@@ -338,7 +353,7 @@ impl Documents {
     /// Errors: `InvalidArgument`; `NotFound` if the document or the collection does not exist; `PermissionDenied`;
     /// `AlreadyExists` if the value of a unique index is taken.
     pub async fn replace(&self, id: &str, document: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.replace_text(id, self.client().json_to_write("document", document)?, (None, false)).await
+        self.replace_json(id, self.client().serialize_for_write("document", document)?, None, false).await
     }
 
     /// Replaces a document if it was last written at this revision. With revision 0 the document must not exist, and is
@@ -346,18 +361,22 @@ impl Documents {
     ///
     /// Errors: as for [`replace`](Self::replace); `ConditionFailed` if the document has another revision.
     pub async fn replace_if(&self, id: &str, document: &(impl Serialize + ?Sized), revision: u64) -> Result<Written> {
-        let document = self.client().json_to_write("document", document)?;
-        self.replace_text(id, document, (Some(revision), revision == 0)).await
+        let document = self.client().serialize_for_write("document", document)?;
+        self.replace_json(id, document, Some(revision), revision == 0).await
     }
 
-    /// Like [`replace`](Self::replace), with the document as JSON text.
-    pub async fn replace_text(
+    /// Like [`replace`](Self::replace), with the document as JSON text. With `if_revision`, it must have been last written at
+    /// that revision. With `upsert`, it is inserted if it does not exist.
+    ///
+    /// Errors: as for [`replace_if`](Self::replace_if).
+    pub async fn replace_json(
         &self,
         id: &str,
         document_json: String,
-        (if_revision, upsert): (Option<u64>, bool),
+        if_revision: Option<u64>,
+        upsert: bool,
     ) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let id = id.to_owned();
         let request = v1::ReplaceRequest { attempt: None, service, collection, id, document_json, upsert, if_revision };
         self.client().write(request).await
@@ -370,19 +389,22 @@ impl Documents {
     /// the collection does not exist; `PermissionDenied`; `Refused` if other documents refer to them, or too many others would
     /// be deleted along with them.
     pub async fn delete(&self, filter: &(impl Serialize + ?Sized)) -> Result<u64> {
-        self.delete_text(self.client().json_to_write("filter", filter)?, (0, None)).await
+        self.delete_json(self.client().serialize_for_write("filter", filter)?, 0, None).await
     }
 
-    /// Like [`delete`](Self::delete), with the filter as JSON text.
-    pub async fn delete_text(&self, filter_json: String, (limit, if_revision): (u64, Option<u64>)) -> Result<u64> {
-        let (service, collection) = self.place();
+    /// Like [`delete`](Self::delete), with the filter as JSON text. Deletes at most `limit` documents, in the order of their
+    /// ids; 0 means all. With `if_revision`, each must have been last written at that revision.
+    ///
+    /// Errors: as for [`delete`](Self::delete); `ConditionFailed` if a document has another revision.
+    pub async fn delete_json(&self, filter_json: String, limit: u64, if_revision: Option<u64>) -> Result<u64> {
+        let CollectionName { service, collection } = self.name();
         let request =
             v1::DeleteDocumentsRequest { attempt: None, service, collection, filter_json, limit, if_revision };
         Ok(self.client().execute(request).await?.deleted)
     }
 
-    fn texts<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
-        documents.into_iter().map(|document| self.client().json_to_write("documents", &document)).collect()
+    fn serialize_all<T: Serialize>(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
+        documents.into_iter().map(|document| self.client().serialize_for_write("documents", &document)).collect()
     }
 
     /// The options of an update, with filter and update serialized as JSON.
@@ -391,8 +413,8 @@ impl Documents {
         filter: &(impl Serialize + ?Sized),
         update: &(impl Serialize + ?Sized),
     ) -> Result<Modification> {
-        let filter = self.client().json_to_write("filter", filter)?;
-        let update = self.client().json_to_write("update", update)?;
+        let filter = self.client().serialize_for_write("filter", filter)?;
+        let update = self.client().serialize_for_write("update", update)?;
         Ok(Modification { filter, update, ..Modification::default() })
     }
 }

@@ -9,15 +9,15 @@ use meshstore_api::{
     proto::{query::fields, v1},
 };
 
-use super::Documents;
-use crate::{OfAll, Written, admin::cluster::sorted};
+use super::{CollectionName, Documents};
+use crate::{ClusterWide, Written, admin::cluster::partition_responses};
 
-/// How many archives a node lists in one answer.
-const LISTED: usize = 1_000;
+/// How many archives a node lists in one response.
+const ARCHIVES_PER_PAGE: usize = 1_000;
 
 /// An archive, and a node that has it.
 #[derive(Clone, Debug)]
-pub struct KeptArchive {
+pub struct ArchiveLocation {
     /// The description of the archive.
     pub archive: Archive,
     /// The address of a node that has it.
@@ -39,67 +39,72 @@ impl Documents {
     /// # }
     /// ```
     ///
-    /// Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`; `Refused` if documents are to be archived and no place for
-    /// archives is configured.
+    /// Errors: `InvalidArgument`; `NotFound`; `PermissionDenied`; `Refused` if documents are to be archived and no archive
+    /// location is configured.
     pub async fn set_retention(&self, retention: DocumentRetention) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         let retention = Some(retention.into());
         self.client().write(v1::SetDocumentRetentionRequest { attempt: None, service, collection, retention }).await
     }
 
-    /// Removes the limit, so that documents are kept forever. Errors: `NotFound` if there is none; `PermissionDenied`.
+    /// Removes the limit, so that documents are kept forever.
+    ///
+    /// Errors: `NotFound` if there is none; `PermissionDenied`.
     pub async fn clear_retention(&self) -> Result<Written> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         self.client().write(v1::ClearDocumentRetentionRequest { attempt: None, service, collection }).await
     }
 
-    /// How long documents are kept, and how many have been removed or archived. Errors: `NotFound` if there is no limit;
-    /// `PermissionDenied`.
+    /// How long documents are kept, and how many have been removed or archived.
+    ///
+    /// Errors: `NotFound` if there is no limit; `PermissionDenied`.
     pub async fn retention(&self) -> Result<Retained> {
-        let (service, collection) = self.place();
+        let CollectionName { service, collection } = self.name();
         self.client().read(v1::ShowDocumentRetentionRequest { read: None, service, collection }).await?.try_into()
     }
 
-    /// The archives of this collection on all nodes, the oldest first. With `cluster`, those of another cluster, given by the
-    /// first eight digits of its id.
+    /// The archives of this collection on all nodes, the oldest first. If `cluster` is not empty, those of another cluster,
+    /// given by the first eight digits of its id.
     ///
-    /// Errors: `PermissionDenied`; `Refused` if no place for archives is configured; `Unavailable` if no node answers.
-    pub async fn archives(&self, cluster: &str) -> Result<OfAll<Vec<KeptArchive>>> {
+    /// Errors: `PermissionDenied`; `Refused` if no archive location is configured; `Unavailable` if no node answers.
+    pub async fn archives(&self, cluster: &str) -> Result<ClusterWide<Vec<ArchiveLocation>>> {
         let request = |behind: &str| {
-            let (service, collection) = self.place();
+            let CollectionName { service, collection } = self.name();
             let behind = behind.to_owned();
             v1::ListArchivesRequest { service, collection, behind, cluster: cluster.into() }
         };
-        let answers = sorted(self.client().cluster().ask_all(request("")).await)?;
-        let mut all: Vec<KeptArchive> = Vec::new();
-        for (endpoint, mut answer) in answers.found {
+        let responses = partition_responses(self.client().cluster().broadcast(request("")).await)?;
+        let mut all: Vec<ArchiveLocation> = Vec::new();
+        for (endpoint, mut response) in responses.found {
             loop {
-                let part: Vec<Archive> = fields(answer.archives);
-                let next = part.last().filter(|_| part.len() == LISTED).map(|last| last.name.clone());
-                let kept =
-                    |archive| KeptArchive { archive, address: endpoint.address.clone(), cluster: cluster.into() };
-                all.extend(part.into_iter().map(kept));
+                let part: Vec<Archive> = fields(response.archives);
+                let next = part.last().filter(|_| part.len() == ARCHIVES_PER_PAGE).map(|last| last.name.clone());
+                let locate =
+                    |archive| ArchiveLocation { archive, address: endpoint.address.clone(), cluster: cluster.into() };
+                all.extend(part.into_iter().map(locate));
                 let Some(next) = next else { break };
-                answer = self.client().ask_once(Arc::clone(&endpoint), request(&next)).await?;
+                response = self.client().call_once(Arc::clone(&endpoint), request(&next)).await?;
             }
         }
         all.sort_by(|one, other| one.archive.cmp(&other.archive));
-        // Nodes that share a place all list the same archives.
+        // Nodes that share an archive location all list the same archives.
         all.dedup_by(|one, other| one.archive == other.archive);
-        Ok(OfAll { found: all, nodes: answers.nodes, silent: answers.silent })
+        Ok(ClusterWide { found: all, nodes: responses.nodes, silent: responses.silent })
     }
 
-    /// Reads the file of an archive. Errors: as for [`archives`](Self::archives); `NotFound` if it no longer exists.
-    pub async fn read_archive(&self, archive: &KeptArchive) -> Result<Bytes> {
+    /// Reads the file of an archive.
+    ///
+    /// Errors: as for [`archives`](Self::archives); `NotFound` if it no longer exists.
+    pub async fn read_archive(&self, archive: &ArchiveLocation) -> Result<Bytes> {
         let mut file = BytesMut::new();
-        let endpoint = self.client().shared.endpoints.at(&archive.address)?;
+        let endpoint = self.client().shared.endpoints.get_or_open(&archive.address)?;
         loop {
-            let (service, collection) = self.place();
+            let CollectionName { service, collection } = self.name();
             let cluster = archive.cluster.clone();
             let name = archive.archive.name.clone();
             let offset = file.len() as u64;
             let request = v1::ReadArchiveRequest { service, collection, name, offset, cluster };
-            let part = self.client().ask_once(Arc::clone(&endpoint), request).await?;
+            let part = self.client().call_once(Arc::clone(&endpoint), request).await?;
             file.extend_from_slice(&part.data);
             if part.data.is_empty() || file.len() as u64 >= part.length {
                 return Ok(file.freeze());

@@ -6,18 +6,19 @@ use meshstore_api::{
     proto::v1,
 };
 
-use crate::{Broker, OfAll, Page, PageRequest, admin::cluster::sorted, pages};
+use crate::{Broker, ClusterWide, Page, PageRequest, admin::cluster::partition_responses, pages};
 
 impl Broker {
     /// Statistics of the queries that all nodes have served since they started, for the collections that the service
-    /// administers. With `owner`, only those of that service.
+    /// administers. If `owner` is not empty, only those of that service.
     ///
     /// Errors: `PermissionDenied`; `Unavailable` if no node answers.
-    pub async fn queries(&self, owner: &str) -> Result<OfAll<Queries>> {
+    pub async fn queries(&self, owner: &str) -> Result<ClusterWide<Queries>> {
         let request = v1::ShowQueriesRequest { service: self.service().into(), owner: owner.into() };
-        let OfAll { found, nodes, silent } = sorted(self.client().cluster().ask_all(request).await)?;
-        let found = Queries::merged(found.into_iter().map(|(_, answer)| answer.into()));
-        Ok(OfAll { found, nodes, silent })
+        let ClusterWide { found, nodes, silent } =
+            partition_responses(self.client().cluster().broadcast(request).await)?;
+        let found = Queries::merged(found.into_iter().map(|(_, response)| response.into()));
+        Ok(ClusterWide { found, nodes, silent })
     }
 
     /// A page of the collections that the service may read, with their current and past sizes.
@@ -30,7 +31,9 @@ impl Broker {
         self.client().read(request).await?.try_into()
     }
 
-    /// All sizes, at one revision. Errors: as for [`sizes`](Self::sizes).
+    /// All sizes, at one revision.
+    ///
+    /// Errors: as for [`sizes`](Self::sizes).
     pub async fn all_sizes(&self, owner: &str) -> Result<Vec<CollectionSize>> {
         pages::all(|page| self.sizes(owner, page)).await
     }

@@ -8,8 +8,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::Documents;
 use crate::{Cached, Find, Page, Written, transport::backoff::Jitter};
 
-/// How often a change is tried again after a conflict.
-const ATTEMPTS: u32 = 64;
+/// How many conflicts [`TypedDocuments::modify`] accepts before it gives up.
+const MAX_ATTEMPTS: u32 = 64;
 
 /// A collection whose documents have the type `T`; see [`Documents::typed`]. The field `_id` of `T`, if any, is the id of the
 /// document.
@@ -31,12 +31,12 @@ const ATTEMPTS: u32 = 64;
 /// ```
 pub struct TypedDocuments<T> {
     documents: Documents,
-    of: PhantomData<fn(T) -> T>,
+    document_type: PhantomData<fn(T) -> T>,
 }
 
 impl<T> Clone for TypedDocuments<T> {
     fn clone(&self) -> Self {
-        Self { documents: self.documents.clone(), of: PhantomData }
+        Self { documents: self.documents.clone(), document_type: PhantomData }
     }
 }
 
@@ -49,7 +49,7 @@ impl<T> fmt::Debug for TypedDocuments<T> {
 impl Documents {
     /// This collection with documents of the type `T`.
     pub fn typed<T>(&self) -> TypedDocuments<T> {
-        TypedDocuments { documents: self.clone(), of: PhantomData }
+        TypedDocuments { documents: self.clone(), document_type: PhantomData }
     }
 }
 
@@ -59,35 +59,46 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
         &self.documents
     }
 
-    /// Inserts a document, and returns its id. Errors: as for [`Documents::insert`].
+    /// Inserts a document, and returns its id.
+    ///
+    /// Errors: as for [`Documents::insert`].
     pub async fn insert(&self, document: &T) -> Result<String> {
         self.documents.insert(document).await
     }
 
-    /// Inserts several documents, all or none, and returns their ids. Errors: as for [`Documents::insert_many`].
+    /// Inserts several documents, all or none, and returns their ids.
+    ///
+    /// Errors: as for [`Documents::insert_many`].
     pub async fn insert_many(&self, documents: impl IntoIterator<Item = T>) -> Result<Vec<String>> {
         self.documents.insert_many(documents).await
     }
 
-    /// Reads a document. Errors: as for [`Documents::get`]; `Unexpected` if it does not have the shape of a `T`.
+    /// Reads a document.
+    ///
+    /// Errors: as for [`Documents::get`]; `Unexpected` if it does not have the shape of a `T`.
     pub async fn get(&self, id: &str) -> Result<T> {
         self.documents.get(id).await?.parse()
     }
 
-    /// Runs a query of this collection, and returns a page. Errors: as for [`Find::page`]; `Unexpected` if a document does not
-    /// have the shape of a `T`.
+    /// Runs a query of this collection, and returns a page.
+    ///
+    /// Errors: as for [`Find::page`]; `Unexpected` if a document does not have the shape of a `T`.
     pub async fn page(&self, query: Find) -> Result<Page<T>> {
         let Page { items, next_cursor, revision } = query.page().await?;
         let items = items.iter().map(|document| document.parse()).collect::<Result<_>>()?;
         Ok(Page { items, next_cursor, revision })
     }
 
-    /// All documents that match a filter, at one revision, in the order of their ids. Errors: as for [`page`](Self::page).
+    /// All documents that match a filter, at one revision, in the order of their ids.
+    ///
+    /// Errors: as for [`page`](Self::page).
     pub async fn all(&self, filter: &(impl Serialize + ?Sized)) -> Result<Vec<T>> {
         self.documents.find(filter)?.all().await?.iter().map(|document| document.parse()).collect()
     }
 
-    /// Replaces a document. Errors: as for [`Documents::replace`].
+    /// Replaces a document.
+    ///
+    /// Errors: as for [`Documents::replace`].
     pub async fn replace(&self, id: &str, document: &T) -> Result<Written> {
         self.documents.replace(id, document).await
     }
@@ -96,16 +107,15 @@ impl<T: Serialize + DeserializeOwned> TypedDocuments<T> {
     /// meantime, it is read and `change` is called again. Fields that `T` does not have are lost: collect them in one with
     /// `#[serde(flatten)]`, or change single fields with [`Documents::update`].
     ///
-    /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` if other writes came in between again and
-    /// again.
+    /// Errors: as for [`Documents::get`] and [`Documents::replace`]; `Conflict` after 64 conflicts with other writers.
     pub async fn modify(&self, id: &str, mut change: impl FnMut(&mut T)) -> Result<T> {
-        let pauses = Jitter::new(None);
-        for lost in 1..=ATTEMPTS {
+        let jitter = Jitter::new(None);
+        for attempt in 1..=MAX_ATTEMPTS {
             let found = self.documents.get(id).await?;
             let mut document = found.parse()?;
             change(&mut document);
             match self.documents.replace_if(id, &document, found.revision).await {
-                Err(Error::ConditionFailed(_)) => tokio::time::sleep(pauses.backoff(lost)).await,
+                Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
                 written => return written.map(|_| document),
             }
         }
@@ -119,6 +129,6 @@ impl<T: DeserializeOwned + Send + Sync + 'static> TypedDocuments<T> {
     /// Errors: `InvalidArgument`, also if the filter contains `$text`; `NotFound` if the collection does not exist;
     /// `PermissionDenied`; `Unexpected` if a document does not have the shape of a `T`.
     pub async fn cached(&self, filter: &(impl Serialize + ?Sized)) -> Result<Cached<T>> {
-        Cached::fill(self.documents.watch(filter)?).await
+        Cached::start(self.documents.watch(filter)?).await
     }
 }

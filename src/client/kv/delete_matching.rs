@@ -1,4 +1,4 @@
-//! Deletes keys that match a pattern.
+//! Deletes the keys that match a glob pattern, in namespaces, shared state and configuration.
 //!
 //! The keys are listed first, and then deleted in parts, each at one revision. Keys that are created in the meantime may
 //! remain; a second call deletes them.
@@ -10,7 +10,7 @@ use crate::{Change, Client, Config, Page, ReadMode, RecordId, State, Transaction
 
 /// Parses the pattern of a deletion. An empty one is refused, since it is more likely a mistake than a wish to delete
 /// everything.
-fn read(pattern: &str) -> Result<Glob> {
+fn parse_pattern(pattern: &str) -> Result<Glob> {
     match pattern {
         "" => Err(Error::invalid("pattern", "", "must not be empty; use * for all keys")),
         pattern => Glob::parse(pattern),
@@ -23,7 +23,7 @@ impl Kv {
     ///
     /// ```no_run
     /// # async fn example(sessions: meshstore::client::Kv) -> meshstore::Result<()> {
-    /// println!("{} gone", sessions.delete_matching("test/*").await?);
+    /// println!("{} deleted", sessions.delete_matching("test/*").await?);
     /// # Ok(())
     /// # }
     /// ```
@@ -31,14 +31,14 @@ impl Kv {
     /// Errors: `InvalidArgument` if the pattern is invalid or empty; `NotFound` if the namespace does not exist; `Refused` if a
     /// key that matches is not UTF-8.
     pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
-        read(pattern)?;
-        let newest = self.clone().with_read(ReadMode::Linearizable);
-        let keys = newest.list_all(pattern).await?;
+        parse_pattern(pattern)?;
+        let linearizable = self.clone().with_read(ReadMode::Linearizable);
+        let keys = linearizable.list_all(pattern).await?;
         // Only etcd's API writes keys that are not UTF-8. They are listed with replacement characters, and not found under these.
         for key in keys.iter().filter(|key| key.contains(char::REPLACEMENT_CHARACTER)) {
-            if !newest.has(key).await? {
-                let way = "nothing was deleted; use etcd's API, such as `etcdctl del --prefix`";
-                return Err(Error::Refused(format!("the key {key:?} is not UTF-8, so {way}")));
+            if !linearizable.has(key).await? {
+                let advice = "nothing was deleted; use etcd's API, such as `etcdctl del --prefix`";
+                return Err(Error::Refused(format!("the key {key:?} is not UTF-8, so {advice}")));
             }
         }
         let mut deleted = 0;
@@ -55,16 +55,16 @@ impl State {
     ///
     /// Errors: `InvalidArgument` if the pattern is invalid or empty.
     pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
-        let glob = &read(pattern)?;
-        let newest = &self.clone().with_read(ReadMode::Linearizable);
+        let glob = &parse_pattern(pattern)?;
+        let linearizable = &self.clone().with_read(ReadMode::Linearizable);
         let keys = pages::all(|page| async move {
-            let Page { items, next_cursor, revision } = newest.list(glob.prefix(), page).await?;
+            let Page { items, next_cursor, revision } = linearizable.list(glob.prefix(), page).await?;
             let items = items.into_iter().map(|(key, _)| key).filter(|key| glob.matches(key)).collect();
             Ok(Page { items, next_cursor, revision })
         });
         let keys: Vec<String> = keys.await?;
         if self.client().transaction.is_none() {
-            return together(self.client(), &keys, RecordId::State).await;
+            return delete_in_batches(self.client(), &keys, RecordId::State).await;
         }
         for key in &keys {
             self.delete(key).await?;
@@ -78,12 +78,12 @@ impl Config {
     ///
     /// Errors: `InvalidArgument` if the pattern is invalid or empty.
     pub async fn delete_matching(&self, pattern: &str) -> Result<u64> {
-        let glob = read(pattern)?;
-        let newest = self.clone().with_read(ReadMode::Linearizable);
-        let mut keys = newest.list_all_keys(glob.prefix()).await?;
+        let glob = parse_pattern(pattern)?;
+        let linearizable = self.clone().with_read(ReadMode::Linearizable);
+        let mut keys = linearizable.list_all_keys(glob.prefix()).await?;
         keys.retain(|key| glob.matches(key));
         if self.client().transaction.is_none() {
-            return together(self.client(), &keys, RecordId::Config).await;
+            return delete_in_batches(self.client(), &keys, RecordId::Config).await;
         }
         for key in &keys {
             self.delete(key).await?;
@@ -92,9 +92,9 @@ impl Config {
     }
 }
 
-/// Deletes records in parts, one transaction for each. Not used within a transaction that the leader keeps: there single
+/// Deletes records in parts, one transaction for each. Not used within an interactive transaction: there single
 /// deletions are atomic anyway.
-async fn together(client: &Client, keys: &[String], record: fn(String) -> RecordId) -> Result<u64> {
+async fn delete_in_batches(client: &Client, keys: &[String], record: fn(String) -> RecordId) -> Result<u64> {
     for part in keys.chunks(limits::CHANGES) {
         let deletion = |transaction: Transaction, key: &String| transaction.change(Change::Delete(record(key.clone())));
         // The transaction has no preconditions, so it always succeeds.

@@ -25,9 +25,9 @@ impl QueryPages {
     /// Errors: as for [`page`](KvQuery::page); `ViewTooOld` if too much time passed between two pages.
     pub async fn next(&mut self) -> Result<Option<Page<Entry>>> {
         let Some(query) = self.next.clone() else { return Ok(None) };
-        let page = query.clone().answer().await?;
-        let more = !page.next_cursor.is_empty();
-        self.next = more.then(|| query.offset(0).cursor(page.next_cursor.clone()));
+        let page = query.clone().fetch().await?;
+        let has_more = !page.next_cursor.is_empty();
+        self.next = has_more.then(|| query.offset(0).cursor(page.next_cursor.clone()));
         Ok(Some(page))
     }
 }
@@ -48,8 +48,8 @@ impl Kv {
     /// use meshstore::client::{Client, Filter, Operator};
     ///
     /// # async fn example(client: Client) -> meshstore::Result<()> {
-    /// let grown_up = Filter::of("age", Operator::Gte, &18)?;
-    /// for entry in client.kv("users").query(grown_up).sort_by("name").all().await? {
+    /// let adults = Filter::of("age", Operator::Gte, &18)?;
+    /// for entry in client.kv("users").query(adults).sort_by("name").all().await? {
     ///     println!("{}", entry.key);
     /// }
     /// # Ok(())
@@ -84,10 +84,12 @@ impl Kv {
     ///
     /// Errors: `InvalidArgument` if a field is invalid, or there are more than 4; `AlreadyExists`; `NotFound` if the namespace
     /// does not exist; `Refused` if it already has 16 indexes, or a node of the cluster is too old to support them.
-    pub async fn create_index(&self, name: &str, of: Vec<SortField>) -> Result<Written> {
+    pub async fn create_index(&self, name: &str, index_fields: Vec<SortField>) -> Result<Written> {
         let namespace = self.name().to_owned();
         let name = name.to_owned();
-        self.client().write(v1::CreateIndexRequest { attempt: None, namespace, name, fields: fields(of) }).await
+        self.client()
+            .write(v1::CreateIndexRequest { attempt: None, namespace, name, fields: fields(index_fields) })
+            .await
     }
 
     /// Drops an index. Queries no longer use it from then on.
@@ -151,28 +153,28 @@ impl KvQuery {
     /// no longer be read.
     pub async fn page(self) -> Result<Page<Entry>> {
         if self.query.limit == Some(0) {
-            return self.answer().await;
+            return self.fetch().await;
         }
         let default = u32::try_from(limits::PAGE_DEFAULT).unwrap_or(u32::MAX);
         let limit = self.query.limit.unwrap_or(default);
         let cursor = self.query.cursor.clone();
-        pages::whole(PageRequest { limit, cursor }, |request| self.follow(request).answer()).await
+        pages::whole(PageRequest { limit, cursor }, |request| self.for_page(request).fetch()).await
     }
 
     /// The query for one request of a page.
-    fn follow(&self, PageRequest { limit, cursor }: PageRequest) -> Self {
+    fn for_page(&self, PageRequest { limit, cursor }: PageRequest) -> Self {
         let query = self.clone().limit(limit);
         // The offset applies only before the first page. With a cursor from the caller it is kept, so that the server refuses
         // the combination.
         if cursor == self.query.cursor { query } else { query.offset(0).cursor(cursor) }
     }
 
-    /// Makes one request, whose answer may hold fewer values than the limit.
-    async fn answer(self) -> Result<Page<Entry>> {
+    /// Makes one request, whose response may hold fewer values than the limit.
+    async fn fetch(self) -> Result<Page<Entry>> {
         let Self { kv, query } = self;
         query.filter.check()?;
-        let answer = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, false)).await?;
-        answer.try_into()
+        let response = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, false)).await?;
+        response.try_into()
     }
 
     /// Returns the results page by page, all at one revision, for results that do not fit into memory. A page may have fewer
@@ -198,9 +200,9 @@ impl KvQuery {
     /// Errors: as for [`page`](Self::page); `ViewTooOld` if the query continues after an earlier page whose revision can no
     /// longer be read.
     pub async fn all(self) -> Result<Vec<Entry>> {
-        let begins_anew = self.query.cursor.is_empty();
-        let page = |request| self.follow(request).answer();
-        if begins_anew { pages::all(page).await } else { pages::once(page).await }
+        let from_start = self.query.cursor.is_empty();
+        let page = |request| self.for_page(request).fetch();
+        if from_start { pages::all(page).await } else { pages::remaining(page).await }
     }
 
     /// Runs the query, and returns a page and the query plan.
@@ -209,9 +211,9 @@ impl KvQuery {
     pub async fn explain(self) -> Result<Found> {
         let Self { kv, query } = self;
         query.filter.check()?;
-        let answer = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, true)).await?;
-        let explanation: Explanation = expected("explanation", answer.explanation.clone())?.try_into()?;
-        let Page { items: entries, next_cursor, .. } = answer.try_into()?;
+        let response = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, true)).await?;
+        let explanation: Explanation = expected("explanation", response.explanation.clone())?.try_into()?;
+        let Page { items: entries, next_cursor, .. } = response.try_into()?;
         Ok(Found { entries, next_cursor, explanation })
     }
 }

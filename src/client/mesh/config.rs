@@ -12,7 +12,7 @@ pub struct Config {
 }
 
 impl Config {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
@@ -30,15 +30,15 @@ impl Config {
     ///
     /// Errors: `InvalidArgument` if the key is empty or longer than 1,024 bytes, or the value larger than 1 MiB as JSON.
     pub async fn save(&self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.save_json(key, &self.client.json_to_write("value_json", value)?).await
+        self.save_json(key, &self.client.serialize_for_write("value_json", value)?).await
     }
 
     /// Like [`save`](Self::save), with the value as JSON text, which is stored byte for byte.
     ///
     /// Errors: also `InvalidArgument` if it is not JSON.
-    pub async fn save_json(&self, key: &str, raw: &str) -> Result<Written> {
+    pub async fn save_json(&self, key: &str, json_text: &str) -> Result<Written> {
         let key = key.into();
-        let value_json = raw.into();
+        let value_json = json_text.into();
         let lease = self.client.lease;
         self.client.write(v1::SaveConfigRequest { attempt: None, key, value_json, lease }).await
     }
@@ -47,8 +47,8 @@ impl Config {
     ///
     /// Errors: `NotFound` if there is none; `TooStale` if no node is as fresh as the read mode demands.
     pub async fn get(&self, key: &str) -> Result<Stored<Json>> {
-        let reply = self.client.read(v1::GetConfigRequest { read: None, key: key.into() }).await?;
-        <(String, Stored<String>)>::try_from(reply).map(|(_, stored)| json::stored(stored))
+        let response = self.client.read(v1::GetConfigRequest { read: None, key: key.into() }).await?;
+        <(String, Stored<String>)>::try_from(response).map(|(_, stored)| json::stored(stored))
     }
 
     /// Deletes a value.

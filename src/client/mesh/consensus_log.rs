@@ -26,7 +26,7 @@ pub struct RaftLog {
 }
 
 impl RaftLog {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
@@ -35,7 +35,7 @@ impl RaftLog {
     /// Errors: `InvalidArgument` if it is not JSON, or larger than 1 MiB.
     pub async fn append(&self, entry_json: &str) -> Result<Placed> {
         let request = v1::AppendToRaftRequest { attempt: None, entry_json: entry_json.into() };
-        self.client.execute(request).await.map(|answer| Placed::from(&answer))
+        self.client.execute(request).await.map(|response| Placed::from(&response))
     }
 
     /// Reads committed entries: at most `limit` (100 if it is 0), or fewer if they are large. They come from the log of the
@@ -44,7 +44,7 @@ impl RaftLog {
     /// Errors: `NotFound` if a single entry was requested, and it was purged or is not committed; `InvalidArgument`.
     pub async fn read(&self, indexes: Indexes, limit: u32) -> Result<RaftPart> {
         let Indexes { first: first_index, last: last_index } = indexes;
-        self.client.ask(Preference::Leader, v1::ReadRaftRequest { first_index, last_index, limit }).await
+        self.client.call(Preference::Leader, v1::ReadRaftRequest { first_index, last_index, limit }).await
     }
 }
 
@@ -56,7 +56,7 @@ pub struct GroupLog {
 }
 
 impl GroupLog {
-    pub(crate) fn of(client: Client, group: String) -> Self {
+    pub(crate) fn new(client: Client, group: String) -> Self {
         Self { client, group }
     }
 
@@ -110,7 +110,8 @@ impl GroupLog {
         pages::all(move |page| self.list(indexes, page)).await
     }
 
-    /// Deletes the entries in a range of indexes, such as `1..=acknowledged` or `conflict..`. It is no error if there are none.
+    /// Deletes the entries in a range of indexes, such as `1..=acknowledged` or `conflict..`. It is not an error if there are
+    /// none.
     ///
     /// Errors: `Refused` if there are more than 4,096.
     pub async fn delete(&self, indexes: impl Into<IndexRange>) -> Result<Written> {

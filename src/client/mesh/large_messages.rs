@@ -1,4 +1,4 @@
-//! Messages that are too large for a single request or answer. Their content is sent and read in chunks.
+//! Messages that are too large for a single request or response. Their content is sent and read in chunks.
 
 use std::{
     pin::Pin,
@@ -28,11 +28,11 @@ use tonic::{Status, Streaming, codegen::tokio_stream::Stream};
 use crate::{
     Client, Message, Messages, Stored, Written,
     transport::{
-        call::{Call, attempt_time},
+        call::{Call, attempt_timeout},
         endpoints::Preference,
-        liveness::{Life, Work},
-        multiplex::Line,
-        requests::Attempts,
+        liveness::{LivenessProbe, Work},
+        multiplex::Connection,
+        requests::RetryableWrite,
         rpc::Kind,
     },
 };
@@ -40,11 +40,11 @@ use crate::{
 /// The size of a chunk; the last one may be smaller.
 const CHUNK_BYTES: usize = 512 << 10;
 /// Additional time per MiB of content.
-const PER_MIB: Duration = Duration::from_secs(1);
-/// An attempt fails if the connection takes no chunk, and no answer comes, for this long.
-const SILENCE: Duration = Duration::from_secs(10);
-/// How often `watched` checks that.
-const LOOK: Duration = Duration::from_millis(250);
+const TIME_PER_MIB: Duration = Duration::from_secs(1);
+/// An attempt fails if the connection takes no chunk, and no response comes, for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often an upload is checked for progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A callback that receives the number of bytes sent so far. The number restarts from 0 if the message has to be sent again.
 pub type Progress = Arc<dyn Fn(u64) + Send + Sync>;
@@ -78,13 +78,13 @@ impl Messages {
             crc32c: Some(crc32c::crc32c(&content)),
         };
         let client = self.client();
-        let more = PER_MIB * u32::try_from(content.len() >> 20).unwrap_or(u32::MAX);
-        let allowed = (client.deadline + more).min(Duration::from_millis(limits::DEADLINE_MAX_MS));
-        let call = Call::new(client, "store_large_message", Preference::Leader).within(allowed);
+        let extra_time = TIME_PER_MIB * u32::try_from(content.len() >> 20).unwrap_or(u32::MAX);
+        let budget = (client.deadline + extra_time).min(Duration::from_millis(limits::DEADLINE_MAX_MS));
+        let call = Call::new(client, "store_large_message", Preference::Leader).with_budget(budget);
         let upload = Upload { announced, content, progress };
-        let v1::WriteResponse { revision, leader_id } = client.execute_by(call, &upload).await?;
+        let v1::WriteResponse { revision, leader_id } = client.retry_write(call, &upload).await?;
         let written = Written { revision, leader_id };
-        client.note_written(written);
+        client.observe_write(written);
         Ok(written)
     }
 
@@ -107,23 +107,23 @@ impl Messages {
     pub async fn read_large(&self, id: &str) -> Result<LargeMessage> {
         let client = self.client();
         let request = v1::ReadLargeMessageRequest { read: Some(client.mode.into()), id: id.into() };
-        let (mut frames, line) = client.ask(client.read_preference(), request).await?;
-        let first = next_frame(client, &line, &mut frames).await?;
-        let (header, mut message) = large::first_frame(first.ok_or_else(|| broken_off("the node sent no answer"))?)?;
-        client.shared.seen(header.revision);
+        let (mut frames, connection) = client.call(client.read_preference(), request).await?;
+        let first = next_frame(client, &connection, &mut frames).await?;
+        let (header, mut message) = large::first_frame(first.ok_or_else(|| interrupted("the node sent no answer"))?)?;
+        client.shared.observe_revision(header.revision);
         let content = message.value.large.ok_or_else(|| Error::Unexpected("a stream of an unknown length".into()))?;
         if content.size <= limits::VALUE_BYTES as u64 {
             message.value.large = None;
         }
         let client = client.clone();
-        Ok(LargeMessage { message, content, client, line, frames, next: 0, read: 0, crc32c: 0 })
+        Ok(LargeMessage { message, content, client, connection, frames, next_chunk: 0, bytes_read: 0, crc32c: 0 })
     }
 
     /// Reads a message of any size, with all of its content.
     ///
     /// Errors: as for [`get`](Self::get).
     pub async fn get_large(&self, id: &str) -> Result<Stored<Message>> {
-        let until = Instant::now() + self.client().deadline;
+        let deadline = Instant::now() + self.client().deadline;
         let mut failures = 0;
         loop {
             let error = match self.read_large(id).await?.whole().await {
@@ -131,12 +131,12 @@ impl Messages {
                 Err(error) => error,
             };
             // The message may have been overwritten in the meantime, or the node may have stopped. Both can be retried.
-            if !error.is_retryable() || Instant::now() >= until {
+            if !error.is_retryable() || Instant::now() >= deadline {
                 return Err(error);
             }
             failures += 1;
             let pause = self.client().shared.jitter.backoff(failures);
-            tokio::time::sleep_until(until.min(Instant::now() + pause)).await;
+            tokio::time::sleep_until(deadline.min(Instant::now() + pause)).await;
         }
     }
 }
@@ -148,39 +148,39 @@ struct Upload {
     progress: Progress,
 }
 
-impl Attempts for Upload {
-    type Reply = v1::WriteResponse;
+impl RetryableWrite for Upload {
+    type Response = v1::WriteResponse;
 
-    async fn attempt(&self, call: &mut Call<'_>, place: Option<Attempt>) -> Result<v1::WriteResponse> {
-        let left = call.deadline().saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(call.too_late("the deadline leaves no time for another attempt"));
+    async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<v1::WriteResponse> {
+        let remaining = call.deadline().saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
+            return Err(call.deadline_exceeded("the deadline leaves no time for another attempt"));
         }
-        let header = v1::LargeMessageHeader { attempt: place.map(Into::into), ..self.announced.clone().into() };
-        let sent = Arc::new(AtomicU64::new(0));
+        let header = v1::LargeMessageHeader { attempt: attempt.map(Into::into), ..self.announced.clone().into() };
+        let frames_sent = Arc::new(AtomicU64::new(0));
         let frames = Frames {
             header: Some(header),
             content: self.content.clone(),
-            next: 0,
-            taken: 0,
-            sent: Arc::clone(&sent),
+            next_chunk: 0,
+            bytes_sent: 0,
+            frames_sent: Arc::clone(&frames_sent),
             progress: Arc::clone(&self.progress),
         };
         let caller = call.client();
-        let time = call.attempt_time();
-        call.attempt_by(Kind::WRITE, frames, left, |request, line| async move {
-            let mut client = v1::mesh_client::MeshClient::new(line.channel.clone());
-            let life = Life { client: caller, line: &line, work: Work::Read { least: 0 } };
-            watched(client.store_large_message(request), &sent, (life, time)).await
+        let timeout = call.attempt_timeout();
+        call.attempt_via(Kind::WRITE, frames, remaining, |request, connection| async move {
+            let mut client = v1::mesh_client::MeshClient::new(connection.channel.clone());
+            let probe = LivenessProbe { client: caller, connection: &connection, work: Work::Read { min_revision: 0 } };
+            await_upload(client.store_large_message(request), &frames_sent, probe, timeout).await
         })
         .await
-        .map_err(damaged)
+        .map_err(retryable_if_damaged)
     }
 }
 
 /// This client computes the chunks and their checksums. So if one is refused, it was damaged on its way, nothing was stored,
 /// and the call can be retried.
-pub(crate) fn damaged(error: Error) -> Error {
+pub(crate) fn retryable_if_damaged(error: Error) -> Error {
     match error {
         Error::InvalidArgument { field, rule, .. } if field == "request" || field.starts_with("chunk.") => {
             Error::Unavailable { reason: format!("the message was damaged in transit: {field} {rule}"), leader: None }
@@ -189,40 +189,43 @@ pub(crate) fn damaged(error: Error) -> Error {
     }
 }
 
-/// Waits for the answer for as long as the connection takes frames. If it has taken none for `time`, the node must show that it
-/// is alive.
-async fn watched<T>(
-    answer: impl Future<Output = Result<T, Status>>,
-    sent: &AtomicU64,
-    (life, time): (Life<'_>, Duration),
+/// Waits for the response for as long as the connection takes frames. If it has taken none for `timeout`, the node must show that
+/// it is alive.
+async fn await_upload<T>(
+    response: impl Future<Output = Result<T, Status>>,
+    frames_sent: &AtomicU64,
+    probe: LivenessProbe<'_>,
+    timeout: Duration,
 ) -> Result<T, Status> {
-    tokio::pin!(answer);
-    let mut before = 0;
-    let mut heard = Instant::now();
-    let mut alive = heard;
+    tokio::pin!(response);
+    let mut frames_before = 0;
+    let mut last_progress = Instant::now();
+    let mut last_alive = last_progress;
     loop {
-        if let Ok(answer) = tokio::time::timeout(LOOK, &mut answer).await {
-            return answer;
+        if let Ok(response) = tokio::time::timeout(POLL_INTERVAL, &mut response).await {
+            return response;
         }
-        let now = sent.load(Ordering::Relaxed);
-        if now != before {
-            (before, heard) = (now, Instant::now());
-            alive = heard;
+        let frames_now = frames_sent.load(Ordering::Relaxed);
+        if frames_now != frames_before {
+            frames_before = frames_now;
+            last_progress = Instant::now();
+            last_alive = last_progress;
         }
-        if alive.elapsed() >= time {
+        if last_alive.elapsed() >= timeout {
             tokio::select! {
                 biased;
-                answer = &mut answer => return answer,
-                lives = life.is_shown(time) => if lives { alive = Instant::now() },
+                response = &mut response => return response,
+                alive = probe.is_alive(timeout) => if alive { last_alive = Instant::now() },
             }
         }
-        if heard.elapsed() >= SILENCE || alive.elapsed() >= time {
+        if last_progress.elapsed() >= STALL_TIMEOUT || last_alive.elapsed() >= timeout {
             // With a source the status counts as an unanswered call, so another attempt finds out whether the message was
             // stored.
-            let text = format!("the node took no chunk and gave no answer for {} ms", heard.elapsed().as_millis());
-            let silence = Error::Unknown(text);
-            let mut status = Status::from(silence.clone());
-            status.set_source(Arc::new(silence));
+            let text =
+                format!("the node took no chunk and gave no answer for {} ms", last_progress.elapsed().as_millis());
+            let error = Error::Unknown(text);
+            let mut status = Status::from(error.clone());
+            status.set_source(Arc::new(error));
             return Err(status);
         }
     }
@@ -232,10 +235,10 @@ async fn watched<T>(
 struct Frames {
     header: Option<v1::LargeMessageHeader>,
     content: Bytes,
-    next: u32,
-    taken: u64,
-    /// How many frames the connection has taken. `watched` uses it to see that the upload goes on.
-    sent: Arc<AtomicU64>,
+    next_chunk: u32,
+    bytes_sent: u64,
+    /// How many frames the connection has taken. `await_upload` uses it to see that the upload goes on.
+    frames_sent: Arc<AtomicU64>,
     progress: Progress,
 }
 
@@ -243,8 +246,8 @@ impl Stream for Frames {
     type Item = v1::StoreLargeMessageRequest;
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.sent.fetch_add(1, Ordering::Relaxed);
-        (self.progress)(self.taken);
+        self.frames_sent.fetch_add(1, Ordering::Relaxed);
+        (self.progress)(self.bytes_sent);
         if let Some(header) = self.header.take() {
             return Poll::Ready(Some(header.into()));
         }
@@ -253,23 +256,23 @@ impl Stream for Frames {
         }
         let length = CHUNK_BYTES.min(self.content.len());
         let data = self.content.split_to(length);
-        let chunk = Chunk { number: self.next, crc32c: crc32c::crc32c(&data), data };
-        self.next += 1;
-        self.taken += length as u64;
+        let chunk = Chunk { number: self.next_chunk, crc32c: crc32c::crc32c(&data), data };
+        self.next_chunk += 1;
+        self.bytes_sent += length as u64;
         Poll::Ready(Some(chunk.into()))
     }
 }
 
-/// A message whose content is being read.
+/// A message whose content is being streamed; see [`Messages::read_large`].
 #[derive(Debug)]
 pub struct LargeMessage {
     message: Stored<Message>,
     content: LargeContent,
     client: Client,
-    line: Line,
+    connection: Connection,
     frames: Streaming<v1::ReadLargeMessageResponse>,
-    next: u32,
-    read: u64,
+    next_chunk: u32,
+    bytes_read: u64,
     crc32c: u32,
 }
 
@@ -294,30 +297,32 @@ impl LargeMessage {
     /// Errors: `Conflict` if the message was overwritten or deleted in the meantime; `Unavailable` or `Unknown` if the stream
     /// broke off; `Unexpected` if the content is damaged.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
-        let wrong = |what: &str| Err(Error::Unexpected(format!("the content is damaged: {what}")));
-        let Some(frame) = next_frame(&self.client, &self.line, &mut self.frames).await? else {
-            if self.next != self.content.chunks || self.read != self.content.size {
-                return Err(broken_off("it ended too early"));
+        let damaged = |reason: &str| Err(Error::Unexpected(format!("the content is damaged: {reason}")));
+        let Some(frame) = next_frame(&self.client, &self.connection, &mut self.frames).await? else {
+            if self.next_chunk != self.content.chunks || self.bytes_read != self.content.size {
+                return Err(interrupted("it ended too early"));
             }
-            return if self.crc32c == self.content.crc32c { Ok(None) } else { wrong("the checksum of the whole") };
+            return if self.crc32c == self.content.crc32c { Ok(None) } else { damaged("the checksum of the whole") };
         };
         let Chunk { number, data, crc32c } = large::next_chunk(frame)?;
-        if number != self.next || number >= self.content.chunks {
-            return wrong(&format!("chunk {number} came instead of chunk {}", self.next));
+        if number != self.next_chunk || number >= self.content.chunks {
+            return damaged(&format!("chunk {number} came instead of chunk {}", self.next_chunk));
         }
         if crc32c::crc32c(&data) != crc32c {
-            return wrong(&format!("the checksum of chunk {number}"));
+            return damaged(&format!("the checksum of chunk {number}"));
         }
-        self.next += 1;
-        self.read += data.len() as u64;
+        self.next_chunk += 1;
+        self.bytes_read += data.len() as u64;
         self.crc32c = crc32c::crc32c_append(self.crc32c, &data);
         Ok(Some(data))
     }
 
-    /// Reads all of the content. Errors: as for [`next`](Self::next).
+    /// Reads all of the content.
+    ///
+    /// Errors: as for [`next`](Self::next).
     pub async fn whole(mut self) -> Result<Stored<Message>> {
-        let most = usize::try_from(self.content.size).unwrap_or(usize::MAX).min(limits::LARGE_MESSAGE_BYTES);
-        let mut content = BytesMut::with_capacity(most);
+        let capacity = usize::try_from(self.content.size).unwrap_or(usize::MAX).min(limits::LARGE_MESSAGE_BYTES);
+        let mut content = BytesMut::with_capacity(capacity);
         while let Some(data) = self.next().await? {
             content.extend_from_slice(&data);
         }
@@ -328,15 +333,15 @@ impl LargeMessage {
 }
 
 /// Waits for the next frame for as long as the node is alive, but no longer than the client's deadline.
-async fn next_frame<T>(client: &Client, line: &Line, frames: &mut Streaming<T>) -> Result<Option<T>> {
-    let life = Life { client, line, work: Work::Read { least: 0 } };
-    let frame = life.wait_for(frames.message(), attempt_time(client.deadline, 0));
+async fn next_frame<T>(client: &Client, connection: &Connection, frames: &mut Streaming<T>) -> Result<Option<T>> {
+    let probe = LivenessProbe { client, connection, work: Work::Read { min_revision: 0 } };
+    let frame = probe.wait_for(frames.message(), attempt_timeout(client.deadline, 0));
     match tokio::time::timeout(client.deadline, frame).await.ok().flatten() {
         Some(frame) => frame.map_err(|status| error_from_status(&status)),
-        None => Err(broken_off("the node sends no more data")),
+        None => Err(interrupted("the node sends no more data")),
     }
 }
 
-fn broken_off(what: &str) -> Error {
-    Error::Unavailable { reason: format!("the stream of the message was interrupted: {what}"), leader: None }
+fn interrupted(reason: &str) -> Error {
+    Error::Unavailable { reason: format!("the stream of the message was interrupted: {reason}"), leader: None }
 }

@@ -14,7 +14,7 @@ pub struct Messages {
 }
 
 impl Messages {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 

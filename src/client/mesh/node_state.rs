@@ -12,7 +12,7 @@ pub struct NodeStates {
 }
 
 impl NodeStates {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
@@ -26,15 +26,15 @@ impl NodeStates {
     ///
     /// Errors: `InvalidArgument` if the id is empty or longer than 255 bytes, or the state longer than 1 MiB as JSON.
     pub async fn save(&self, node_id: &str, state: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.save_json(node_id, &self.client.json_to_write("state_json", state)?).await
+        self.save_json(node_id, &self.client.serialize_for_write("state_json", state)?).await
     }
 
     /// Like [`save`](Self::save), with the state as JSON text, which is stored byte for byte.
     ///
     /// Errors: also `InvalidArgument` if it is not JSON.
-    pub async fn save_json(&self, node_id: &str, raw: &str) -> Result<Written> {
+    pub async fn save_json(&self, node_id: &str, json_text: &str) -> Result<Written> {
         let node_id = node_id.into();
-        let state_json = raw.into();
+        let state_json = json_text.into();
         let lease = self.client.lease;
         self.client.write(v1::SaveNodeStateRequest { attempt: None, node_id, state_json, lease }).await
     }
@@ -43,8 +43,8 @@ impl NodeStates {
     ///
     /// Errors: `NotFound` if there is none; `TooStale` if no node is as fresh as the read mode demands.
     pub async fn get(&self, node_id: &str) -> Result<Stored<Json>> {
-        let reply = self.client.read(v1::GetNodeStateRequest { read: None, node_id: node_id.into() }).await?;
-        <(String, Stored<String>)>::try_from(reply).map(|(_, stored)| json::stored(stored))
+        let response = self.client.read(v1::GetNodeStateRequest { read: None, node_id: node_id.into() }).await?;
+        <(String, Stored<String>)>::try_from(response).map(|(_, stored)| json::stored(stored))
     }
 
     /// Deletes the state of a node.

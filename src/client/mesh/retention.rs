@@ -12,7 +12,7 @@ pub struct Retentions {
 }
 
 impl Retentions {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
@@ -26,20 +26,24 @@ impl Retentions {
     ///
     /// Errors: `InvalidArgument` if the rule limits nothing, has an age of less than a second, or would keep no messages.
     pub async fn set(&self, mailbox: Option<&str>, retention: Retention) -> Result<Written> {
-        let mailbox = name(mailbox);
+        let mailbox = mailbox_name(mailbox);
         let retention = Some(retention.into());
         self.client.write(v1::SetRetentionRequest { attempt: None, mailbox, retention }).await
     }
 
-    /// The rule of a mailbox. Errors: `NotFound` if it has none of its own.
+    /// The rule of a mailbox.
+    ///
+    /// Errors: `NotFound` if it has none of its own.
     pub async fn get(&self, mailbox: Option<&str>) -> Result<Stored<Retention>> {
-        let answer = self.client.read(v1::GetRetentionRequest { read: None, mailbox: name(mailbox) }).await?;
-        <(String, Stored<Retention>)>::try_from(answer).map(|(_, stored)| stored)
+        let response = self.client.read(v1::GetRetentionRequest { read: None, mailbox: mailbox_name(mailbox) }).await?;
+        <(String, Stored<Retention>)>::try_from(response).map(|(_, stored)| stored)
     }
 
-    /// Deletes the rule of a mailbox. Errors: `NotFound` if there is none.
+    /// Deletes the rule of a mailbox.
+    ///
+    /// Errors: `NotFound` if there is none.
     pub async fn delete(&self, mailbox: Option<&str>) -> Result<Written> {
-        self.client.write(v1::DeleteRetentionRequest { attempt: None, mailbox: name(mailbox) }).await
+        self.client.write(v1::DeleteRetentionRequest { attempt: None, mailbox: mailbox_name(mailbox) }).await
     }
 
     /// One page of the rules, in order of the mailboxes' names. The rule for all other mailboxes has the empty name and comes
@@ -50,12 +54,14 @@ impl Retentions {
         self.client.read(v1::ListRetentionRequest { read: None, page: Some(page.into()) }).await?.try_into()
     }
 
-    /// All rules, at one revision. Errors: as for [`list`](Self::list).
+    /// All rules, at one revision.
+    ///
+    /// Errors: as for [`list`](Self::list).
     pub async fn list_all(&self) -> Result<Vec<(String, Stored<Retention>)>> {
         pages::all(|page| self.list(page)).await
     }
 }
 
-fn name(mailbox: Option<&str>) -> String {
+fn mailbox_name(mailbox: Option<&str>) -> String {
     mailbox.unwrap_or_default().to_owned()
 }

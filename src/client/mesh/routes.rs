@@ -12,7 +12,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
@@ -27,15 +27,15 @@ impl Routes {
     /// Errors: `InvalidArgument` if the destination is empty or longer than 1,024 bytes, or the route larger than 1 MiB as
     /// JSON.
     pub async fn save(&self, destination: &str, route: &(impl Serialize + ?Sized)) -> Result<Written> {
-        self.save_json(destination, &self.client.json_to_write("route_json", route)?).await
+        self.save_json(destination, &self.client.serialize_for_write("route_json", route)?).await
     }
 
     /// Like [`save`](Self::save), with the route as JSON text, which is stored byte for byte.
     ///
     /// Errors: also `InvalidArgument` if it is not JSON.
-    pub async fn save_json(&self, destination: &str, raw: &str) -> Result<Written> {
+    pub async fn save_json(&self, destination: &str, json_text: &str) -> Result<Written> {
         let destination = destination.into();
-        let route_json = raw.into();
+        let route_json = json_text.into();
         let lease = self.client.lease;
         self.client.write(v1::SaveRouteRequest { attempt: None, destination, route_json, lease }).await
     }
@@ -44,8 +44,8 @@ impl Routes {
     ///
     /// Errors: `NotFound` if there is none; `TooStale` if no node is as fresh as the read mode demands.
     pub async fn get(&self, destination: &str) -> Result<Stored<Json>> {
-        let reply = self.client.read(v1::GetRouteRequest { read: None, destination: destination.into() }).await?;
-        <(String, Stored<String>)>::try_from(reply).map(|(_, stored)| json::stored(stored))
+        let response = self.client.read(v1::GetRouteRequest { read: None, destination: destination.into() }).await?;
+        <(String, Stored<String>)>::try_from(response).map(|(_, stored)| json::stored(stored))
     }
 
     /// Deletes the route to a destination.

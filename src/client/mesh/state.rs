@@ -12,7 +12,7 @@ pub struct State {
 }
 
 impl State {
-    pub(crate) fn of(client: Client) -> Self {
+    pub(crate) fn new(client: Client) -> Self {
         Self { client }
     }
 
@@ -40,8 +40,8 @@ impl State {
     ///
     /// Errors: `NotFound` if there is none; `TooStale` if no node is as fresh as the read mode demands.
     pub async fn get(&self, key: &str) -> Result<Stored<Bytes>> {
-        let reply = self.client.read(v1::GetStateRequest { read: None, key: key.into() }).await?;
-        <(String, Stored<Bytes>)>::try_from(reply).map(|(_, stored)| stored)
+        let response = self.client.read(v1::GetStateRequest { read: None, key: key.into() }).await?;
+        <(String, Stored<Bytes>)>::try_from(response).map(|(_, stored)| stored)
     }
 
     /// Deletes a value.

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::{Client, Page, PageRequest, ReadMode, Stored, Written, pages, transport::endpoints::Preference};
 
 /// Upper limit for waiting until nodes have applied a change.
-const LONGEST: Duration = Duration::from_secs(300);
+const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// The definition of meshes: nodes, routes and regions, with their history; see [`Client::topology`].
 ///
@@ -28,7 +28,7 @@ const LONGEST: Duration = Duration::from_secs(300);
 pub struct Topology {
     client: Client,
     note: Note,
-    kept: Kept,
+    keep: Kept,
 }
 
 /// The outcome of a change of many items.
@@ -52,15 +52,15 @@ pub struct Convergence {
 }
 
 impl From<v1::ShowAppliedResponse> for Convergence {
-    fn from(shown: v1::ShowAppliedResponse) -> Self {
-        let nodes = shown.nodes.into_iter().map(Into::into).collect();
-        Self { revision: shown.revision, converged: shown.converged, nodes }
+    fn from(response: v1::ShowAppliedResponse) -> Self {
+        let nodes = response.nodes.into_iter().map(Into::into).collect();
+        Self { revision: response.revision, converged: response.converged, nodes }
     }
 }
 
 impl Topology {
-    pub(crate) fn of(client: Client) -> Self {
-        Self { client, note: Note::default(), kept: Kept::default() }
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client, note: Note::default(), keep: Kept::default() }
     }
 
     /// Returns this handle with another read mode.
@@ -78,22 +78,23 @@ impl Topology {
     /// Makes [`apply`](Self::apply) keep existing nodes or routes that a specification does not contain, instead of deleting
     /// them.
     #[must_use]
-    pub fn keeping(self, kept: Kept) -> Self {
-        Self { kept, ..self }
+    pub fn keeping(self, keep: Kept) -> Self {
+        Self { keep, ..self }
     }
 
     fn note(&self) -> Option<v1::Note> {
         Some(self.note.clone().into())
     }
 
-    /// Creates a mesh with its first node, and returns the ids of both. Unless the join policy says otherwise, a join key is
+    /// Creates a mesh with its first node, and returns `(mesh_id, node_id)`. Unless the join policy says otherwise, a join key is
     /// required.
     ///
     /// Errors: `InvalidArgument`; `Refused` if a name is taken, or while another change waits for its confirmation.
-    pub async fn seed_mesh(
+    pub async fn create_mesh(
         &self,
         mesh_name: &str,
-        (mesh, join_key): (MeshChange, Option<String>),
+        mesh: MeshChange,
+        join_key: Option<String>,
         node: NodeChange,
     ) -> Result<(String, String)> {
         let mesh = MeshChange { name: Some(mesh_name.into()), ..mesh };
@@ -106,7 +107,8 @@ impl Topology {
 
     /// Adds a node to a mesh, and returns its id.
     ///
-    /// Errors: as for [`seed_mesh`](Self::seed_mesh); `NotFound`; `PermissionDenied` if the mesh is closed or the key is wrong.
+    /// Errors: as for [`create_mesh`](Self::create_mesh); `NotFound`; `PermissionDenied` if the mesh is closed or the key is
+    /// wrong.
     pub async fn join_mesh(&self, mesh_id: &str, join_key: Option<&str>, node: NodeChange) -> Result<String> {
         let request = v1::JoinMeshRequest {
             attempt: None,
@@ -118,7 +120,9 @@ impl Topology {
         Ok(self.client.execute(request).await?.id)
     }
 
-    /// Removes a node from its mesh, together with the routes from and to it. Errors: `NotFound`.
+    /// Removes a node from its mesh, together with the routes from and to it.
+    ///
+    /// Errors: `NotFound`.
     pub async fn leave_mesh(&self, mesh_id: &str, node_id: &str) -> Result<Written> {
         let note = self.note();
         let mesh_id = mesh_id.into();
@@ -126,7 +130,9 @@ impl Topology {
         self.client.write(v1::LeaveMeshRequest { attempt: None, note, mesh_id, node_id }).await
     }
 
-    /// Removes a node by decision of others; a reason is required. Errors: `NotFound`.
+    /// Forcibly removes a node. It needs a reason, which is set with [`by`](Self::by).
+    ///
+    /// Errors: `NotFound`.
     pub async fn evict_node(&self, mesh_id: &str, node_id: &str) -> Result<Written> {
         let note = self.note();
         let mesh_id = mesh_id.into();
@@ -134,21 +140,25 @@ impl Topology {
         self.client.write(v1::EvictNodeRequest { attempt: None, note, mesh_id, node_id }).await
     }
 
-    /// Changes a mesh; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is
-    /// taken.
+    /// Changes a mesh; fields that are `None` stay as they are.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is taken.
     pub async fn modify_mesh(&self, mesh_id: &str, change: MeshChange, join_key: Option<String>) -> Result<Written> {
         let note = self.note();
         let fields = Some(mesh_fields(change, join_key));
         self.client.write(v1::ModifyMeshRequest { attempt: None, note, mesh_id: mesh_id.into(), fields }).await
     }
 
-    /// Deletes a mesh, its nodes and their routes. Errors: `NotFound`.
+    /// Deletes a mesh, its nodes and their routes.
+    ///
+    /// Errors: `NotFound`.
     pub async fn delete_mesh(&self, mesh_id: &str) -> Result<Written> {
         self.client.write(v1::DeleteMeshRequest { attempt: None, note: self.note(), mesh_id: mesh_id.into() }).await
     }
 
-    /// Changes a node; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is
-    /// taken.
+    /// Changes a node; fields that are `None` stay as they are.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is taken.
     pub async fn modify_node(&self, mesh_id: &str, node_id: &str, change: NodeChange) -> Result<Written> {
         let mesh_id = mesh_id.into();
         let node_id = node_id.into();
@@ -156,8 +166,9 @@ impl Topology {
         self.client.write(v1::ModifyNodeRequest { attempt: None, note: self.note(), mesh_id, node_id, fields }).await
     }
 
-    /// Adds a route between two nodes of a mesh, and returns its id. Errors: `InvalidArgument`; `NotFound`; `Refused` if it
-    /// exists.
+    /// Adds a route between two nodes of a mesh, and returns its id.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`; `Refused` if it exists.
     pub async fn add_route(&self, mesh_id: &str, source: &str, target: &str, route: RouteChange) -> Result<String> {
         let request = v1::AddRouteRequest {
             attempt: None,
@@ -170,7 +181,9 @@ impl Topology {
         Ok(self.client.execute(request).await?.id)
     }
 
-    /// Changes the route between two nodes; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`.
+    /// Changes the route between two nodes; fields that are `None` stay as they are.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn modify_route(&self, mesh_id: &str, source: &str, target: &str, route: RouteChange) -> Result<Written> {
         let request = v1::ModifyRouteRequest {
             attempt: None,
@@ -183,7 +196,9 @@ impl Topology {
         self.client.write(request).await
     }
 
-    /// Deletes the route between two nodes. Errors: `NotFound`.
+    /// Deletes the route between two nodes.
+    ///
+    /// Errors: `NotFound`.
     pub async fn delete_route(&self, mesh_id: &str, source: &str, target: &str) -> Result<Written> {
         let request = v1::DeleteMeshRouteRequest {
             attempt: None,
@@ -195,14 +210,17 @@ impl Topology {
         self.client.write(request).await
     }
 
-    /// Adds a region, and returns its id. Errors: `InvalidArgument`; `Refused` if the name is taken.
+    /// Adds a region, and returns its id.
+    ///
+    /// Errors: `InvalidArgument`; `Refused` if the name is taken.
     pub async fn add_region(&self, name: &str, region: RegionChange) -> Result<String> {
         let fields = Some(RegionChange { name: Some(name.into()), ..region }.into());
         Ok(self.client.execute(v1::AddRegionRequest { attempt: None, note: self.note(), fields }).await?.id)
     }
 
-    /// Changes a region; fields that are `None` stay as they are. Errors: `InvalidArgument`; `NotFound`; `Refused` if the name
-    /// is taken.
+    /// Changes a region; fields that are `None` stay as they are.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`; `Refused` if the name is taken.
     pub async fn modify_region(&self, region_id: &str, region: RegionChange) -> Result<Written> {
         let note = self.note();
         let region_id = region_id.into();
@@ -210,7 +228,9 @@ impl Topology {
         self.client.write(v1::ModifyRegionRequest { attempt: None, note, region_id, fields }).await
     }
 
-    /// Deletes a region. Its nodes then belong to no region. Errors: `NotFound`.
+    /// Deletes a region. Its nodes then belong to no region.
+    ///
+    /// Errors: `NotFound`.
     pub async fn delete_region(&self, region_id: &str) -> Result<Written> {
         let request = v1::DeleteRegionRequest { attempt: None, note: self.note(), region_id: region_id.into() };
         self.client.write(request).await
@@ -218,43 +238,51 @@ impl Topology {
 
     /// Changes a whole mesh to match a specification, in one transaction.
     ///
-    /// Errors: `InvalidArgument`, which names the place, such as `nodes[3].port`; `Refused` if a name belongs to another mesh,
+    /// Errors: `InvalidArgument`, which names the field, such as `nodes[3].port`; `Refused` if a name belongs to another mesh,
     /// or while another change waits for its confirmation.
     pub async fn apply(&self, spec: Spec, join_key: Option<String>) -> Result<Changed> {
-        self.apply_as(spec, join_key, (false, Duration::ZERO)).await
+        self.send_apply(spec, join_key, false, Duration::ZERO).await
     }
 
     /// Like [`apply`](Self::apply), but the change is rolled back unless it is confirmed in time. Other changes are refused
-    /// until then. `within` is a second to a day, in the cluster's own time, which stands still while there is no leader.
+    /// until then. `confirm_within` is a second to a day, in log time, which stands still while there is no leader.
     ///
     /// Errors: as for [`apply`](Self::apply).
-    pub async fn apply_to_confirm(&self, spec: Spec, join_key: Option<String>, within: Duration) -> Result<Changed> {
-        self.apply_as(spec, join_key, (false, within)).await
-    }
-
-    /// Returns the changes that applying the specification would make. Errors: as for [`apply`](Self::apply).
-    pub async fn plan(&self, spec: Spec, join_key: Option<String>) -> Result<Vec<Edit>> {
-        Ok(self.apply_as(spec, join_key, (true, Duration::ZERO)).await?.edits)
-    }
-
-    async fn apply_as(
+    pub async fn apply_to_confirm(
         &self,
         spec: Spec,
         join_key: Option<String>,
-        (dry_run, within): (bool, Duration),
+        confirm_within: Duration,
+    ) -> Result<Changed> {
+        self.send_apply(spec, join_key, false, confirm_within).await
+    }
+
+    /// Returns the changes that applying the specification would make.
+    ///
+    /// Errors: as for [`apply`](Self::apply).
+    pub async fn plan(&self, spec: Spec, join_key: Option<String>) -> Result<Vec<Edit>> {
+        Ok(self.send_apply(spec, join_key, true, Duration::ZERO).await?.edits)
+    }
+
+    async fn send_apply(
+        &self,
+        spec: Spec,
+        join_key: Option<String>,
+        dry_run: bool,
+        confirm_within: Duration,
     ) -> Result<Changed> {
         let spec = Some(spec_message(spec, join_key));
-        let confirm_within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
-        let Kept { nodes: keep_nodes, routes: keep_routes } = self.kept;
+        let confirm_within_ms = u64::try_from(confirm_within.as_millis()).unwrap_or(u64::MAX);
+        let Kept { nodes: keep_nodes, routes: keep_routes } = self.keep;
         let note = self.note();
         let request =
             v1::ApplyRequest { attempt: None, note, spec, dry_run, confirm_within_ms, keep_nodes, keep_routes };
-        if self.kept != Kept::default() {
+        if self.keep != Kept::default() {
             // An older node ignores the fields `keep_nodes` and `keep_routes`, and would delete those nodes and routes. So the
             // plan is checked first.
             let plan = v1::ApplyRequest { dry_run: true, confirm_within_ms: 0, ..request.clone() };
             let planned = Changed::try_from(self.client.execute(plan).await?)?;
-            self.kept.check(&planned.edits)?;
+            self.keep.check(&planned.edits)?;
             if dry_run {
                 return Ok(planned);
             }
@@ -278,24 +306,32 @@ impl Topology {
         self.client.execute(request).await?.try_into()
     }
 
-    /// Returns the changes that a rollback would make. Errors: as for [`rollback`](Self::rollback).
+    /// Returns the changes that a rollback would make.
+    ///
+    /// Errors: as for [`rollback`](Self::rollback).
     pub async fn plan_rollback(&self, revision: u64) -> Result<Vec<Edit>> {
         let request = v1::RollbackRequest { attempt: None, note: self.note(), revision, dry_run: true };
         Changed::try_from(self.client.execute(request).await?).map(|changed| changed.edits)
     }
 
-    /// A mesh by id. Errors: `InvalidArgument`; `NotFound`.
+    /// A mesh by id.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn mesh(&self, mesh_id: &str) -> Result<Stored<Mesh>> {
         self.show_mesh(mesh_id, "").await.map(|(mesh, _)| mesh)
     }
 
-    /// A mesh by name. Errors: `NotFound`.
+    /// A mesh by name.
+    ///
+    /// Errors: `NotFound`.
     pub async fn mesh_by_name(&self, name: &str) -> Result<Stored<Mesh>> {
         self.show_mesh("", name).await.map(|(mesh, _)| mesh)
     }
 
     /// A mesh by name, and the change that waits for its confirmation, if any, with its revision. That change may concern
-    /// another mesh. Errors: `NotFound`.
+    /// another mesh.
+    ///
+    /// Errors: `NotFound`.
     pub async fn mesh_and_pending(&self, name: &str) -> Result<(Stored<Mesh>, Option<(u64, Pending)>)> {
         self.show_mesh("", name).await
     }
@@ -303,26 +339,33 @@ impl Topology {
     async fn show_mesh(&self, mesh_id: &str, mesh_name: &str) -> Result<(Stored<Mesh>, Option<(u64, Pending)>)> {
         let mesh_id = mesh_id.into();
         let mesh_name = mesh_name.into();
-        let shown = self.client.read(v1::ShowMeshRequest { read: None, mesh_id, mesh_name }).await?;
-        Ok((stored_mesh(expected("mesh", shown.mesh)?)?, shown.pending.map(Into::into)))
+        let response = self.client.read(v1::ShowMeshRequest { read: None, mesh_id, mesh_name }).await?;
+        Ok((stored_mesh(expected("mesh", response.mesh)?)?, response.pending.map(Into::into)))
     }
 
-    /// All meshes, in the order in which they were created. Errors: as for any read.
+    /// All meshes, in the order in which they were created.
+    ///
+    /// Errors: as for [any read](crate#errors).
     pub async fn meshes(&self) -> Result<Vec<Stored<Mesh>>> {
-        pages::all(async |wanted| {
-            let shown = self.client.read(v1::ListMeshesRequest { read: None, page: Some(wanted.into()) }).await?;
-            let meshes = shown.meshes.into_iter().map(stored_mesh).collect::<Result<_>>()?;
-            page(meshes, shown.next_cursor, shown.header)
+        pages::all(async |page_request| {
+            let response =
+                self.client.read(v1::ListMeshesRequest { read: None, page: Some(page_request.into()) }).await?;
+            let meshes = response.meshes.into_iter().map(stored_mesh).collect::<Result<_>>()?;
+            page(meshes, response.next_cursor, response.header)
         })
         .await
     }
 
-    /// A node by id. Errors: `InvalidArgument`; `NotFound`.
+    /// A node by id.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn node(&self, node_id: &str) -> Result<Stored<Node>> {
         self.show_node(node_id, "").await
     }
 
-    /// A node by name. Errors: `NotFound`.
+    /// A node by name.
+    ///
+    /// Errors: `NotFound`.
     pub async fn node_by_name(&self, name: &str) -> Result<Stored<Node>> {
         self.show_node("", name).await
     }
@@ -330,85 +373,104 @@ impl Topology {
     async fn show_node(&self, node_id: &str, node_name: &str) -> Result<Stored<Node>> {
         let node_id = node_id.into();
         let node_name = node_name.into();
-        let shown = self.client.read(v1::ShowNodeRequest { read: None, node_id, node_name }).await?;
-        stored_node(expected("node", shown.node)?)
+        let response = self.client.read(v1::ShowNodeRequest { read: None, node_id, node_name }).await?;
+        stored_node(expected("node", response.node)?)
     }
 
-    /// The nodes of a mesh, in order of their names. Errors: `InvalidArgument`.
+    /// The nodes of a mesh, in order of their names.
+    ///
+    /// Errors: `InvalidArgument`.
     pub async fn nodes(&self, mesh_id: &str) -> Result<Vec<Stored<Node>>> {
-        pages::all(async |wanted| {
-            let request = v1::ListNodesRequest { read: None, mesh_id: mesh_id.into(), page: Some(wanted.into()) };
-            let shown = self.client.read(request).await?;
-            let nodes = shown.nodes.into_iter().map(stored_node).collect::<Result<_>>()?;
-            page(nodes, shown.next_cursor, shown.header)
+        pages::all(async |page_request| {
+            let request = v1::ListNodesRequest { read: None, mesh_id: mesh_id.into(), page: Some(page_request.into()) };
+            let response = self.client.read(request).await?;
+            let nodes = response.nodes.into_iter().map(stored_node).collect::<Result<_>>()?;
+            page(nodes, response.next_cursor, response.header)
         })
         .await
     }
 
-    /// All regions, in the order in which they were created. Errors: as for any read.
+    /// All regions, in the order in which they were created.
+    ///
+    /// Errors: as for [any read](crate#errors).
     pub async fn regions(&self) -> Result<Vec<Stored<Region>>> {
-        pages::all(async |wanted| {
-            let shown = self.client.read(v1::ListRegionsRequest { read: None, page: Some(wanted.into()) }).await?;
-            let regions = shown.regions.into_iter().map(stored_region).collect::<Result<_>>()?;
-            page(regions, shown.next_cursor, shown.header)
+        pages::all(async |page_request| {
+            let response =
+                self.client.read(v1::ListRegionsRequest { read: None, page: Some(page_request.into()) }).await?;
+            let regions = response.regions.into_iter().map(stored_region).collect::<Result<_>>()?;
+            page(regions, response.next_cursor, response.header)
         })
         .await
     }
 
-    /// A mesh with all its nodes and routes, at one revision. Errors: `InvalidArgument`; `NotFound`.
+    /// A mesh with all its nodes and routes, at one revision.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn show(&self, mesh_id: &str) -> Result<MeshTopology> {
         self.client.read(v1::ShowTopologyRequest { read: None, mesh_id: mesh_id.into() }).await?.try_into()
     }
 
     /// The routes that begin at a node, without those that end there, even if these are bidirectional. Empty if the node does
-    /// not exist. Errors: `InvalidArgument`.
+    /// not exist.
+    ///
+    /// Errors: `InvalidArgument`.
     pub async fn routes_for_node(&self, node_id: &str) -> Result<Vec<Stored<Route>>> {
         let request = v1::GetRoutesForNodeRequest { read: None, node_id: node_id.into() };
-        let shown = self.client.read(request).await?;
-        shown.routes.into_iter().map(stored_route).collect()
+        let response = self.client.read(request).await?;
+        response.routes.into_iter().map(stored_route).collect()
     }
 
-    /// A page of the changes after a revision, the oldest first. Errors: `InvalidArgument`; `ViewTooOld`.
-    pub async fn history(&self, since_revision: u64, wanted: PageRequest) -> Result<Page<HistoryEntry>> {
-        let read = async |wanted: PageRequest| {
-            let request = v1::HistoryRequest { read: None, since_revision, page: Some(wanted.into()) };
-            let shown = self.client.read(request).await?;
-            let entries = shown.entries.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-            page(entries, shown.next_cursor, shown.header)
-        };
-        pages::whole(wanted, read).await
-    }
-
-    /// The differences between two revisions; 0 as the second means the current one. Errors: `InvalidArgument`.
-    pub async fn diff(&self, from_revision: u64, to_revision: u64) -> Result<Vec<Edit>> {
-        let shown = self.client.read(v1::DiffRequest { read: None, from_revision, to_revision }).await?;
-        edits(shown.edits)
-    }
-
-    /// The mesh node to which a storage node belongs. Returns the ids of both; `None` if it belongs to none, which is a valid
-    /// state. 0 means the storage node that answers.
+    /// A page of the changes after a revision, the oldest first.
     ///
-    /// Errors: as for any read.
-    pub async fn local_identity(&self, storage_node_id: u64) -> Result<(u64, Option<String>)> {
-        let shown = self.client.read(v1::GetLocalIdentityRequest { read: None, storage_node_id }).await?;
-        Ok((shown.storage_node_id, Some(shown.identity_id).filter(|id| !id.is_empty())))
+    /// Errors: `InvalidArgument`; `ViewTooOld`.
+    pub async fn history(&self, since_revision: u64, page_request: PageRequest) -> Result<Page<HistoryEntry>> {
+        let read = async |page_request: PageRequest| {
+            let request = v1::HistoryRequest { read: None, since_revision, page: Some(page_request.into()) };
+            let response = self.client.read(request).await?;
+            let entries = response.entries.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
+            page(entries, response.next_cursor, response.header)
+        };
+        pages::whole(page_request, read).await
     }
 
-    /// Sets the mesh node to which a storage node belongs. Errors: `InvalidArgument`; `NotFound`.
+    /// The differences between two revisions; 0 as the second means the current one.
+    ///
+    /// Errors: `InvalidArgument`.
+    pub async fn diff(&self, from_revision: u64, to_revision: u64) -> Result<Vec<Edit>> {
+        let response = self.client.read(v1::DiffRequest { read: None, from_revision, to_revision }).await?;
+        edits(response.edits)
+    }
+
+    /// The mesh node to which a storage node belongs. Returns the storage node's id, and the mesh node's id or `None` if it
+    /// belongs to none, which is a valid state. 0 means the storage node that answers.
+    ///
+    /// Errors: as for [any read](crate#errors).
+    pub async fn local_identity(&self, storage_node_id: u64) -> Result<(u64, Option<String>)> {
+        let response = self.client.read(v1::GetLocalIdentityRequest { read: None, storage_node_id }).await?;
+        Ok((response.storage_node_id, Some(response.identity_id).filter(|id| !id.is_empty())))
+    }
+
+    /// Sets the mesh node to which a storage node belongs.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn set_local_identity(&self, storage_node_id: u64, node_id: &str) -> Result<Written> {
         let node_id = node_id.into();
         self.client.write(v1::SetLocalIdentityRequest { attempt: None, storage_node_id, node_id }).await
     }
 
-    /// Reports the revision that a mesh node has applied. Errors: `InvalidArgument`; `NotFound`.
+    /// Reports the revision that a mesh node has applied.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn report_applied(&self, node_id: &str, revision: u64) -> Result<Written> {
         self.client.write(v1::ReportAppliedRequest { attempt: None, node_id: node_id.into(), revision }).await
     }
 
-    /// Which nodes have applied the last change of their mesh. Errors: `InvalidArgument`; `NotFound`.
+    /// Which nodes have applied the last change of their mesh.
+    ///
+    /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn applied(&self, nodes: Selector) -> Result<Convergence> {
-        let shown = self.client.read(v1::ShowAppliedRequest { read: None, nodes: Some(nodes.into()) }).await?;
-        Ok(shown.into())
+        let response = self.client.read(v1::ShowAppliedRequest { read: None, nodes: Some(nodes.into()) }).await?;
+        Ok(response.into())
     }
 
     /// Waits until the nodes have applied a revision (0: the last change of their mesh), or the time is over. The result says
@@ -416,19 +478,19 @@ impl Topology {
     ///
     /// Errors: `InvalidArgument`; `NotFound`.
     pub async fn wait_until_applied(&self, nodes: Selector, revision: u64, timeout: Duration) -> Result<Convergence> {
-        let until = Instant::now() + timeout.min(LONGEST);
+        let deadline = Instant::now() + timeout.min(MAX_WAIT);
         let mut revision = revision;
         loop {
             // The server answers after a while even if the nodes have not applied the revision; then ask again.
-            let left = until.saturating_duration_since(Instant::now());
-            let timeout_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1);
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let timeout_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX).max(1);
             let request = v1::WaitUntilAppliedRequest { nodes: Some(nodes.clone().into()), revision, timeout_ms };
-            let patient = self.client.clone().with_deadline(left + self.client.deadline);
-            let shown: Convergence = patient.ask(Preference::Leader, request).await?.into();
-            if shown.converged || Instant::now() >= until {
-                return Ok(shown);
+            let client = self.client.clone().with_deadline(remaining + self.client.deadline);
+            let response: Convergence = client.call(Preference::Leader, request).await?.into();
+            if response.converged || Instant::now() >= deadline {
+                return Ok(response);
             }
-            revision = shown.revision;
+            revision = response.revision;
         }
     }
 }

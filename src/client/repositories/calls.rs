@@ -1,4 +1,4 @@
-//! The gRPC calls of the contract registry, as commands and questions. `crate::repositories` builds the repositories on them.
+//! The gRPC calls of the contract registry, for commands (writes) and questions (reads). The repositories are built on them.
 
 use meshstore_api::{
     Result,
@@ -12,13 +12,13 @@ use meshstore_api::{
 use crate::Client;
 
 impl Client {
-    /// Executes a command in the name of `by`, or of the caller if that is empty. Returns the answer as JSON.
+    /// Executes a command in the name of `by`, or of the caller if that is empty. Returns the response as JSON.
     ///
     /// Errors: those of the repository concerned.
     pub async fn execute_in_registry(&self, by: &str, command: Command) -> Result<String> {
         let attempt = None;
         let by = by.to_owned();
-        let answer = match command {
+        let response = match command {
             Command::Push { contract, how } => {
                 self.execute(v1::PushContractRequest { attempt, by, contract, how_json: written(&how)? }).await
             }
@@ -43,7 +43,7 @@ impl Client {
             }
             Command::Rebuild => self.execute(v1::RebuildCatalogRequest { attempt, by }).await,
         };
-        Ok(answer?.item_json)
+        Ok(response?.item_json)
     }
 
     /// Answers a question about the contents of the registry.
@@ -51,7 +51,7 @@ impl Client {
     /// Errors: those of the repository concerned.
     pub async fn ask_registry(&self, question: Question) -> Result<Items> {
         let read = None;
-        let answer = match question {
+        let response = match question {
             Question::Get { repository, id } => {
                 self.read(v1::GetRegistryItemRequest { read, repository: repository.to_string(), id }).await
             }
@@ -69,6 +69,6 @@ impl Client {
             }
             Question::Settings => self.read(v1::GetRegistrySettingsRequest { read }).await,
         };
-        Ok(answer?.into())
+        Ok(response?.into())
     }
 }

@@ -7,7 +7,7 @@ use meshstore_api::{Error, Result, model::kind};
 use super::{
     Bump, Command, Contract, ContractAction, ContractFilter, ContractHit, ContractRepository, ContractVersion,
     Defaults, Difference, Items, Part, Push, PushMode, Pushed, Question, Registry, Repository, SchemaCatalogRepository,
-    SchemaEntry, SchemaFilter, Settings, if_there, read,
+    SchemaEntry, SchemaFilter, Settings, none_if_not_found, parse_item,
 };
 use crate::storage::async_trait;
 
@@ -16,7 +16,7 @@ impl Registry {
     pub async fn defaults(&self) -> Result<Defaults> {
         let Items { items, .. } = self.calls.ask(Question::Settings).await?;
         // Older nodes do not return any; for them the built-in defaults apply.
-        items.get(1).map_or_else(|| Ok(Defaults::default()), |item| read(item))
+        items.get(1).map_or_else(|| Ok(Defaults::default()), |item| parse_item(item))
     }
 
     /// Changes the default values. They apply to new contracts, and to existing ones that have the previous defaults.
@@ -24,7 +24,7 @@ impl Registry {
         self.execute::<Defaults>(Command::SetDefaults(defaults)).await.map(drop)
     }
 
-    async fn pushed(&self, contract: &str, how: Push) -> Result<Contract> {
+    async fn push_and_get(&self, contract: &str, how: Push) -> Result<Contract> {
         let Pushed { id, .. } = self.push(contract, how).await?;
         let found = ContractRepository::get(self, &id).await?;
         found.ok_or(Error::NotFound { kind: kind::CONTRACT, name: id })
@@ -38,12 +38,12 @@ impl ContractRepository for Registry {
     }
 
     async fn create(&self, contract: &str) -> Result<Contract> {
-        self.pushed(contract, Push { mode: PushMode::Create, ..Push::default() }).await
+        self.push_and_get(contract, Push { mode: PushMode::Create, ..Push::default() }).await
     }
 
     async fn update(&self, contract: &str, bump: Bump, notes: &str) -> Result<Contract> {
         let how = Push { mode: PushMode::Update, bump: Some(bump), notes: notes.into(), ..Push::default() };
-        self.pushed(contract, how).await
+        self.push_and_get(contract, how).await
     }
 
     async fn get(&self, id: &str) -> Result<Option<Contract>> {
@@ -55,7 +55,7 @@ impl ContractRepository for Registry {
     }
 
     async fn delete(&self, id: &str) -> Result<bool> {
-        Ok(if_there(ContractRepository::act(self, id, ContractAction::Delete).await)?.is_some())
+        Ok(none_if_not_found(ContractRepository::act(self, id, ContractAction::Delete).await)?.is_some())
     }
 
     async fn list(&self, filter: ContractFilter, part: Part) -> Result<(Vec<Contract>, u64)> {
@@ -64,7 +64,7 @@ impl ContractRepository for Registry {
 
     async fn search(&self, words: &str, filter: ContractFilter, limit: u32) -> Result<Vec<ContractHit>> {
         let Items { items, .. } = self.calls.ask(Question::Search { words: words.into(), filter, limit }).await?;
-        items.iter().map(|item| read(item)).collect()
+        items.iter().map(|item| parse_item(item)).collect()
     }
 
     async fn exists(&self, id: &str) -> Result<bool> {
@@ -76,7 +76,7 @@ impl ContractRepository for Registry {
     }
 
     async fn diff(&self, id: &str, from: &str, to: &str) -> Result<Difference> {
-        self.one(Question::Diff { id: id.into(), from: from.into(), to: to.into() }).await
+        self.fetch_one(Question::Diff { id: id.into(), from: from.into(), to: to.into() }).await
     }
 
     async fn act(&self, id: &str, action: ContractAction) -> Result<Contract> {
@@ -84,7 +84,7 @@ impl ContractRepository for Registry {
     }
 
     async fn settings(&self) -> Result<Settings> {
-        self.one(Question::Settings).await
+        self.fetch_one(Question::Settings).await
     }
 
     async fn set_settings(&self, settings: Settings) -> Result<()> {

@@ -8,7 +8,7 @@ use super::{
     ApprovalAction, ApprovalFilter, ApprovalRepository, ApprovalRequest, Command, Comment, CommentAction,
     CommentFilter, CommentRepository, Issue, IssueAction, IssueFilter, IssueRepository, Part, Question, Registry,
     Repository, Resolution, Run, RunAction, RunFilter, RunRepository, RunStatus, Statistics, ValidationFilter,
-    ValidationRecord, ValidationRecordRepository, if_there,
+    ValidationRecord, ValidationRecordRepository, none_if_not_found,
 };
 use crate::storage::async_trait;
 
@@ -23,7 +23,7 @@ impl ValidationRecordRepository for Registry {
     }
 
     async fn get_stats(&self, contract_id: &str, days: u32) -> Result<Statistics> {
-        self.one(Question::Statistics { contract_id: contract_id.into(), days }).await
+        self.fetch_one(Question::Statistics { contract_id: contract_id.into(), days }).await
     }
 }
 
@@ -85,7 +85,7 @@ impl CommentRepository for Registry {
 
     async fn delete(&self, id: &str) -> Result<bool> {
         let delete = Command::Delete { repository: Repository::Comments, id: id.into() };
-        Ok(if_there(self.execute::<Value>(delete).await)?.is_some())
+        Ok(none_if_not_found(self.execute::<Value>(delete).await)?.is_some())
     }
 
     async fn list(&self, filter: CommentFilter, part: Part) -> Result<(Vec<Comment>, u64)> {

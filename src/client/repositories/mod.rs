@@ -49,7 +49,7 @@ use crate::{Client, storage::async_trait};
 /// Executes the registry's calls.
 #[async_trait]
 pub trait Calls: Send + Sync + 'static {
-    /// Executes a command in the name of `by`, or of the caller if that is empty. Returns the answer as JSON.
+    /// Executes a command in the name of `by`, or of the caller if that is empty. Returns the response as JSON.
     async fn execute(&self, by: &str, command: Command) -> Result<String>;
     /// Answers a question with items as JSON.
     async fn ask(&self, question: Question) -> Result<Items>;
@@ -226,15 +226,15 @@ impl Registry {
         Self { calls: Arc::new(calls), by: String::new() }
     }
 
-    /// Returns this registry with calls made in the name of somebody else. Where nodes authenticate their callers, this
-    /// requires the right to administer the registry.
+    /// Returns this registry with calls made on behalf of another user. If the nodes authenticate their callers, this
+    /// requires the permission to administer the registry.
     #[must_use]
     pub fn acting_as(self, by: impl Into<String>) -> Self {
         Self { by: by.into(), ..self }
     }
 
     async fn execute<T: DeserializeOwned>(&self, command: Command) -> Result<T> {
-        read(&self.calls.execute(&self.by, command).await?)
+        parse_item(&self.calls.execute(&self.by, command).await?)
     }
 
     async fn create<T: Serialize + DeserializeOwned>(&self, repository: Repository, item: &T) -> Result<T> {
@@ -250,14 +250,16 @@ impl Registry {
         self.execute(Command::Act { repository, id: id.into(), action: written(action)? }).await
     }
 
-    /// The single item in the answer to a question.
-    async fn one<T: DeserializeOwned>(&self, question: Question) -> Result<T> {
+    /// The single item in the response to a question.
+    async fn fetch_one<T: DeserializeOwned>(&self, question: Question) -> Result<T> {
         let items = self.calls.ask(question).await?.items;
-        read(items.first().ok_or_else(|| Error::Unexpected("the answer does not contain the requested item".into()))?)
+        parse_item(
+            items.first().ok_or_else(|| Error::Unexpected("the answer does not contain the requested item".into()))?,
+        )
     }
 
     async fn get<T: DeserializeOwned>(&self, repository: Repository, id: &str) -> Result<Option<T>> {
-        if_there(self.one(Question::Get { repository, id: id.into() }).await)
+        none_if_not_found(self.fetch_one(Question::Get { repository, id: id.into() }).await)
     }
 
     /// Reads the requested part of a list, with as many calls as necessary.
@@ -270,28 +272,28 @@ impl Registry {
         let filter = written(filter)?;
         let mut found = Vec::new();
         loop {
-            let so_far = u32::try_from(found.len()).unwrap_or(u32::MAX);
-            let rest = Part { limit: part.limit - so_far, offset: part.offset + u64::from(so_far) };
+            let fetched = u32::try_from(found.len()).unwrap_or(u32::MAX);
+            let rest = Part { limit: part.limit - fetched, offset: part.offset + u64::from(fetched) };
             let question = Question::List { repository, filter: filter.clone(), part: rest };
             let Items { items, total } = self.calls.ask(question).await?;
-            let more = items.len();
+            let received = items.len();
             for item in &items {
-                found.push(read(item)?);
+                found.push(parse_item(item)?);
             }
-            if more == 0 || found.len() >= part.limit as usize || part.offset + found.len() as u64 >= total {
+            if received == 0 || found.len() >= part.limit as usize || part.offset + found.len() as u64 >= total {
                 return Ok((found, total));
             }
         }
     }
 }
 
-fn read<T: DeserializeOwned>(json: &str) -> Result<T> {
+fn parse_item<T: DeserializeOwned>(json: &str) -> Result<T> {
     serde_json::from_str(json)
         .map_err(|error| Error::Unexpected(format!("the answer of the registry cannot be read: {error}")))
 }
 
 /// Converts `NotFound` to `None`.
-fn if_there<T>(found: Result<T>) -> Result<Option<T>> {
+fn none_if_not_found<T>(found: Result<T>) -> Result<Option<T>> {
     match found {
         Ok(found) => Ok(Some(found)),
         Err(Error::NotFound { .. }) => Ok(None),

@@ -10,7 +10,7 @@ macro_rules! cluster {
         #[tonic::async_trait]
         impl v1::cluster_server::Cluster for Node {
             async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-                self.thaw().await;
+                self.hang_if_frozen().await;
                 let world = self.network.0.lock().unwrap();
                 world.status.notify_waiters();
                 let member = |id| v1::Member { node_id: id, client_address: format!("node{id}:7401"), ..Default::default() };

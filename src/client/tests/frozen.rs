@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshstore_api::Error;
 
 use super::{
-    network::{Act, Network},
+    network::{Action, Network},
     put,
 };
 use crate::{Client, Keys, Message, Target};
@@ -15,8 +15,8 @@ fn freeze(network: &Network, nodes: impl IntoIterator<Item = u64>) {
 }
 
 /// The nodes that received this call.
-fn asked(network: &Network, what: &str) -> Vec<u64> {
-    network.asked().iter().filter(|asked| asked.what == what).map(|asked| asked.node).collect()
+fn received(network: &Network, method: &str) -> Vec<u64> {
+    network.received().iter().filter(|call| call.method == method).map(|call| call.node).collect()
 }
 
 async fn watch(client: Client) -> meshstore_api::Result<()> {
@@ -29,19 +29,19 @@ async fn a_watch_begins_at_a_node_that_answers() {
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     freeze(&network, [2]);
     let watches: Vec<_> = (0..8).map(|_| tokio::spawn(watch(client.clone()))).collect();
-    for begun in watches {
-        begun.await.unwrap().unwrap();
+    for started in watches {
+        started.await.unwrap().unwrap();
     }
-    assert!(asked(&network, "watch").contains(&2), "which node is asked is chance");
+    assert!(received(&network, "watch").contains(&2), "which node is asked is chance");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_read_goes_on_while_its_node_lives() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).deadline(Duration::from_secs(10)).connect().await.unwrap();
-    network.script(1, [Act::Late(Duration::from_secs(8))]);
+    network.script(1, [Action::Delay(Duration::from_secs(8))]);
     client.state().get("key").await.unwrap();
-    assert_eq!(asked(&network, "get"), [1], "it was not begun anew");
+    assert_eq!(received(&network, "get"), [1], "it was not begun anew");
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,9 +51,9 @@ async fn a_read_leaves_a_node_that_does_not_live() {
     client.state().get("key").await.unwrap();
     freeze(&network, [1]);
     client.state().get("key").await.unwrap();
-    let asked = asked(&network, "get");
-    assert_eq!(asked[..2], [1, 1]);
-    assert!(asked.len() == 3 && asked[2] != 1, "{asked:?}");
+    let received = received(&network, "get");
+    assert_eq!(received[..2], [1, 1]);
+    assert!(received.len() == 3 && received[2] != 1, "{received:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,15 +64,15 @@ async fn a_large_message_goes_to_a_node_that_takes_it() {
     freeze(&network, [1]);
     let message = Message { content: vec![7; 3 << 20].into(), ..Message::default() };
     client.messages().store_large(message).await.unwrap();
-    assert!(!asked(&network, "large").contains(&1));
+    assert!(!received(&network, "large").contains(&1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_finds_no_node_is_told_of_each_why() {
+async fn the_error_names_the_failure_of_each_node() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     freeze(&network, [1]);
-    let refused = || Act::Tell(Error::Unavailable { reason: "no leader is known".into(), leader: None });
+    let refused = || Action::Fail(Error::Unavailable { reason: "no leader is known".into(), leader: None });
     [2, 3].iter().for_each(|node| network.script(*node, std::iter::repeat_with(refused).take(1_000)));
     for error in [client.state().get("key").await.map(drop).unwrap_err(), watch(client).await.unwrap_err()] {
         let text = error.to_string();

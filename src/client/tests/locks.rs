@@ -15,41 +15,44 @@ use meshstore_api::{
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::network::{Act, Network, Node};
+use super::network::{Action, Network, Node};
 
 const LEASE: u64 = 7;
 
 /// The calls that taking a lock made, in order.
-fn asked(network: &Network) -> Vec<&'static str> {
-    network.asked().iter().map(|asked| asked.what).filter(|what| *what != "open").collect()
+fn received(network: &Network) -> Vec<&'static str> {
+    network.received().iter().map(|call| call.method).filter(|method| *method != "open").collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_is_revoked_before_it_is_said_that_there_is_no_lock() {
+async fn a_failed_acquire_revokes_its_lease_before_it_returns() {
     for (answer, at_once) in [
-        (Act::Hang, false),
-        (Act::Tell(Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "".into(), may_have_applied: false }), false),
-        (Act::Tell(Error::PermissionDenied("no".into())), true),
+        (Action::Hang, false),
+        (
+            Action::Fail(Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "".into(), may_have_applied: false }),
+            false,
+        ),
+        (Action::Fail(Error::PermissionDenied("no".into())), true),
     ] {
         let network = Network::with(1, 1);
         let client = network.client(&[1]).connect().await.unwrap();
         let lock = client.lock("name");
-        network.script(1, [Act::Answer(1), answer]);
+        network.script(1, [Action::Answer(1), answer]);
         let late = lock.acquire(Duration::from_millis(50)).await.unwrap_err();
         assert_eq!(matches!(late, Error::PermissionDenied(_)), at_once, "{late}");
         assert_eq!(matches!(late, Error::DeadlineExceeded { may_have_applied: false, .. }), !at_once, "{late}");
-        let calls = asked(&network);
+        let calls = received(&network);
         assert_eq!((calls[0], *calls.last().unwrap()), ("grant", "revoke"), "{calls:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn also_if_it_was_only_tried() {
+async fn a_failed_try_acquire_revokes_its_lease() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    network.script(1, [Act::Answer(1), Act::Tell(Error::PermissionDenied("no".into()))]);
+    network.script(1, [Action::Answer(1), Action::Fail(Error::PermissionDenied("no".into()))]);
     assert!(client.lock("name").try_acquire().await.is_err());
-    assert_eq!(asked(&network), ["grant", "acquire", "revoke"]);
+    assert_eq!(received(&network), ["grant", "acquire", "revoke"]);
 }
 
 /// While a machine is suspended its timers stand still, but leases go on expiring.
@@ -58,8 +61,8 @@ async fn a_lease_is_lost_that_expired_while_the_machine_slept() {
     let network = Network::with(1, 1);
     let slept_s = Arc::new(AtomicU64::new(0));
     let slept = Arc::clone(&slept_s);
-    let begun = Instant::now();
-    let clock = move || begun.elapsed() + Duration::from_secs(slept.load(Relaxed));
+    let started = Instant::now();
+    let clock = move || started.elapsed() + Duration::from_secs(slept.load(Relaxed));
     let client = network.client(&[1]).clock(clock).connect().await.unwrap();
     let lease = client.leases().grant(Duration::from_secs(10)).await.unwrap();
     slept_s.store(5, Relaxed);
@@ -67,7 +70,7 @@ async fn a_lease_is_lost_that_expired_while_the_machine_slept() {
     slept_s.store(3_600, Relaxed);
     assert!(lease.is_lost());
     lease.lost().await;
-    assert!(!asked(&network).contains(&"keep alive"), "a lease that was told to be lost is not kept alive");
+    assert!(!received(&network).contains(&"keep alive"), "a lease that was told to be lost is not kept alive");
     assert!(lease.is_lost(), "it does not live again");
 }
 

@@ -1,4 +1,4 @@
-//! How the client handles leader changes, lost answers, deadlines and sessions, tested with scripted nodes.
+//! How the client handles leader changes, lost responses, deadlines and sessions, tested with scripted nodes.
 
 mod cluster;
 mod frozen;
@@ -10,13 +10,13 @@ mod streams;
 use std::time::Duration;
 
 use meshstore_api::Error;
-use network::{Act, Network};
+use network::{Action, Network};
 use tokio::time::Instant;
 
 use crate::{Client, ReadMode, mesh::large_messages};
 
-fn unavailable(leader: Option<&str>) -> Act {
-    Act::Tell(Error::Unavailable { reason: "not the leader".into(), leader: leader.map(Into::into) })
+fn unavailable(leader: Option<&str>) -> Action {
+    Action::Fail(Error::Unavailable { reason: "not the leader".into(), leader: leader.map(Into::into) })
 }
 
 async fn put(client: &Client) -> meshstore_api::Result<u64> {
@@ -47,7 +47,7 @@ async fn the_leader_is_found_at_the_start_and_followed_by_its_successor_s_hint()
     network.script(2, [unavailable(Some("node3:7401"))]);
     put(&client).await.unwrap();
     put(&client).await.unwrap();
-    let seen: Vec<_> = network.asked().iter().map(|asked| (asked.node, asked.what)).collect();
+    let seen: Vec<_> = network.received().iter().map(|call| (call.node, call.method)).collect();
     assert_eq!(seen, [(2, "open"), (2, "put"), (2, "put"), (3, "put"), (3, "put")]);
 }
 
@@ -68,9 +68,9 @@ async fn a_lazy_client_learns_the_leader_from_the_first_answer() {
 async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
-    network.script(1, [Act::Answer(5), Act::Break, Act::Hang]);
-    network.script(2, [Act::Break]);
-    network.script(3, [Act::Break]);
+    network.script(1, [Action::Answer(5), Action::Disconnect, Action::Hang]);
+    network.script(2, [Action::Disconnect]);
+    network.script(3, [Action::Disconnect]);
     assert_eq!(put(&client).await, Ok(5));
     put(&client).await.unwrap();
     let attempts = network.attempts();
@@ -80,15 +80,15 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_sequence() {
         let (_, session, sequence, count, answered_below) = *attempt;
         assert_eq!((session, sequence, count, answered_below), (100, 2, number as u32 + 1, 2));
     }
-    assert_eq!(network.0.lock().unwrap().opened, 1);
+    assert_eq!(network.0.lock().unwrap().sessions_opened, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_large_message_is_sent_again_wholly_with_the_same_sequence() {
     let network = Network::with(2, 1);
     let client = network.client(&[1, 2]).connect().await.unwrap();
-    network.script(1, [unavailable(None), Act::Break, Act::Hang]);
-    network.script(2, [unavailable(None), Act::Hang, Act::Break]);
+    network.script(1, [unavailable(None), Action::Disconnect, Action::Hang]);
+    network.script(2, [unavailable(None), Action::Hang, Action::Disconnect]);
     // The scripted nodes answer with the number of chunks.
     let message = super::Message { content: vec![7; 3 << 20].into(), ..Default::default() };
     let client = client.with_deadline(Duration::from_secs(60));
@@ -108,7 +108,7 @@ async fn an_expired_session_is_replaced_if_nothing_can_have_happened() {
     network.0.lock().unwrap().expired.push(100);
     assert_eq!(put(&client).await, Ok(1));
     assert_eq!(network.attempts(), [(1, 100, 1, 1, 1), (1, 100, 2, 1, 2), (1, 200, 1, 1, 1)]);
-    // The same if an earlier attempt of the write was refused.
+    // The session is also replaced if an earlier attempt of the write was refused.
     network.script(1, [unavailable(None)]);
     let expire = tokio::spawn({
         let network = network.clone();
@@ -125,11 +125,11 @@ async fn an_expired_session_is_replaced_if_nothing_can_have_happened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_session_after_a_lost_answer_is_the_caller_s_to_judge() {
+async fn an_expired_session_after_a_lost_response_is_an_unknown_outcome() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
-    network.script(1, [Act::Hang]);
+    network.script(1, [Action::Hang]);
     let call = tokio::spawn({
         let client = client.clone();
         async move { put(&client).await }
@@ -147,7 +147,7 @@ async fn an_expired_session_after_a_lost_answer_is_the_caller_s_to_judge() {
 
 /// If the cluster had a single node when the client connected, that node may leave after others have joined.
 #[tokio::test(start_paused = true)]
-async fn who_joins_is_known_before_who_was_there_goes() {
+async fn new_members_are_discovered_before_the_old_ones_leave() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
@@ -163,41 +163,42 @@ async fn who_joins_is_known_before_who_was_there_goes() {
     assert_ne!(network.attempts().pop().unwrap().0, 1);
 }
 
-/// When an attempt's answer was lost, the refusal of a later attempt does not say whether the first was executed.
+/// When an attempt's response was lost, the refusal of a later attempt does not say whether the first was executed.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_is_no_longer_permitted_may_have_been_made() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    network.script(1, [Act::Hang, Act::Tell(Error::PermissionDenied("revoked".into()))]);
+    network.script(1, [Action::Hang, Action::Fail(Error::PermissionDenied("revoked".into()))]);
     let error = put(&client).await.unwrap_err();
     assert!(matches!(&error, Error::Unknown(why) if why.contains("revoked")), "{error}");
-    network.script(1, [Act::Tell(Error::PermissionDenied("revoked".into()))]);
+    network.script(1, [Action::Fail(Error::PermissionDenied("revoked".into()))]);
     assert_eq!(put(&client).await, Err(Error::PermissionDenied("revoked".into())));
 }
 
-/// The same holds if a later attempt was damaged on its way.
+/// After a lost response, a retry that is refused as damaged does not say whether the first attempt was executed.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_is_invalid_by_now_may_have_been_made() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     let unreadable = Error::invalid("request", "", "OutOfRange: too large");
     for invalid in [unreadable, Error::invalid("chunk.crc32c", "1", "must be that of the data")] {
-        network.script(1, [Act::Hang, Act::Tell(invalid.clone())]);
+        network.script(1, [Action::Hang, Action::Fail(invalid.clone())]);
         let error = put(&client).await.unwrap_err();
         assert!(matches!(&error, Error::Unknown(why) if why.contains(&invalid.to_string())), "{error}");
-        network.script(1, [Act::Tell(invalid.clone())]);
+        network.script(1, [Action::Fail(invalid.clone())]);
         assert_eq!(put(&client).await, Err(invalid));
     }
     // Callers split a change when they get this error, and it already counts what earlier attempts did.
     let too_many = Error::invalid("documents", "20000", "must be fewer");
-    network.script(1, [Act::Hang, Act::Tell(too_many.clone())]);
+    network.script(1, [Action::Hang, Action::Fail(too_many.clone())]);
     assert_eq!(put(&client).await, Err(too_many));
 }
 
 /// The client computes the checksums itself, so a wrong one means damage on the way.
 #[test]
 fn a_large_message_with_a_damaged_chunk_is_sent_again() {
-    let invalid = |field: &str| large_messages::damaged(Error::invalid(field, "1", "must be something else"));
+    let invalid =
+        |field: &str| large_messages::retryable_if_damaged(Error::invalid(field, "1", "must be something else"));
     assert!(invalid("chunk.crc32c").is_retryable() && !invalid("chunk.crc32c").may_have_applied());
     assert!(!invalid("message.receiver").is_retryable(), "it is the caller's");
 }
@@ -208,8 +209,9 @@ async fn the_deadline_holds_and_says_what_may_have_happened() {
     let deadline = Duration::from_secs(3);
     let client = network.client(&[1, 2]).deadline(deadline).connect().await.unwrap();
     put(&client).await.unwrap();
-    for (act, may_have_applied) in
-        [(|| Act::Hang) as fn() -> Act, || Act::Break, || unavailable(None)].into_iter().zip([true, true, false])
+    for (act, may_have_applied) in [(|| Action::Hang) as fn() -> Action, || Action::Disconnect, || unavailable(None)]
+        .into_iter()
+        .zip([true, true, false])
     {
         for node in [1, 2] {
             network.0.lock().unwrap().scripts.remove(&node);
@@ -241,7 +243,7 @@ async fn a_frozen_leader_does_not_use_up_the_call() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     put(&client).await.unwrap();
-    network.script(1, [Act::Hang]);
+    network.script(1, [Action::Hang]);
     put(&client).await.unwrap();
     let nodes: Vec<_> = network.attempts().iter().map(|attempt| attempt.0).collect();
     assert_eq!(nodes[..2], [1, 1]);
@@ -254,7 +256,7 @@ async fn a_leader_that_finishes_nothing_is_not_asked_for_ever() {
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     put(&client).await.unwrap();
     let late = || Error::DeadlineExceeded { deadline_ms: 1, waiting_for: "a quorum".into(), may_have_applied: true };
-    network.script(1, std::iter::repeat_with(|| Act::Tell(late())).take(100));
+    network.script(1, std::iter::repeat_with(|| Action::Fail(late())).take(100));
     put(&client).await.unwrap();
     let attempts = network.attempts();
     assert_eq!(attempts.len(), 3);
@@ -265,7 +267,7 @@ async fn a_leader_that_finishes_nothing_is_not_asked_for_ever() {
 async fn a_busy_node_is_given_the_time_that_it_asks_for() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    let busy = |retry_after_ms| Act::Tell(Error::ResourceExhausted { reason: "queue".into(), retry_after_ms });
+    let busy = |retry_after_ms| Action::Fail(Error::ResourceExhausted { reason: "queue".into(), retry_after_ms });
     network.script(1, [busy(700)]);
     let began = Instant::now();
     put(&client).await.unwrap();
@@ -275,11 +277,11 @@ async fn a_busy_node_is_given_the_time_that_it_asks_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_goes_away_leaves_its_sequence_behind() {
+async fn a_cancelled_write_releases_its_sequence() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
-    network.script(1, [Act::Hang]);
+    network.script(1, [Action::Hang]);
     tokio::time::timeout(Duration::from_millis(100), put(&client)).await.unwrap_err();
     put(&client).await.unwrap();
     assert_eq!(network.attempts(), [(1, 100, 1, 1, 1), (1, 100, 2, 1, 2), (1, 100, 3, 1, 3)]);
@@ -289,11 +291,11 @@ async fn a_caller_that_goes_away_leaves_its_sequence_behind() {
 async fn without_a_session_an_unknown_outcome_is_the_answer() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).exactly_once(false).connect().await.unwrap();
-    network.script(1, [unavailable(None), Act::Break]);
+    network.script(1, [unavailable(None), Action::Disconnect]);
     let error = put(&client).await.unwrap_err();
     assert!(matches!(error, Error::Unknown(_)), "{error}");
-    let asked: Vec<_> = network.asked().iter().map(|asked| asked.what).collect();
-    assert_eq!(asked, ["put", "put"], "a refusal is retried, a lost answer is not");
+    let received: Vec<_> = network.received().iter().map(|call| call.method).collect();
+    assert_eq!(received, ["put", "put"], "a refusal is retried, a lost answer is not");
 }
 
 #[tokio::test(start_paused = true)]
@@ -306,10 +308,10 @@ async fn definite_answers_are_not_retried() {
         Error::Refused("full".into()),
         Error::PermissionDenied("no".into()),
     ] {
-        network.script(1, [Act::Tell(error.clone())]);
-        let before = network.asked().len();
+        network.script(1, [Action::Fail(error.clone())]);
+        let before = network.received().len();
         assert_eq!(client.state().get("key").await.unwrap_err(), error);
-        assert_eq!(network.asked().len(), before + 1);
+        assert_eq!(network.received().len(), before + 1);
     }
     let huge = vec![0; 5 << 20];
     assert!(matches!(client.state().put("key", huge).await, Err(Error::InvalidArgument { .. })));
@@ -320,7 +322,7 @@ async fn stale_reads_go_round_and_a_pinned_one_stays() {
     let network = Network::with(3, 1);
     let client = network.client(&[1, 2, 3]).connect().await.unwrap();
     let read = async |client: &Client| client.state().get("key").await;
-    let nodes = || network.asked().iter().map(|asked| asked.node).collect::<Vec<_>>();
+    let nodes = || network.received().iter().map(|call| call.node).collect::<Vec<_>>();
     for _ in 0..3 {
         read(&client).await.unwrap();
     }
@@ -337,7 +339,7 @@ async fn stale_reads_go_round_and_a_pinned_one_stays() {
         read(&pinned).await.unwrap();
     }
     assert_eq!(nodes()[6..], [2, 2]);
-    let old = || Act::Tell(Error::TooStale { age_ms: 5_000, max_age_ms: 1_000 });
+    let old = || Action::Fail(Error::TooStale { age_ms: 5_000, max_age_ms: 1_000 });
     network.script(2, [old()]);
     assert!(matches!(read(&pinned).await, Err(Error::TooStale { .. })));
     (1..=3).for_each(|node| network.script(node, [old()]));
@@ -349,7 +351,7 @@ async fn stale_reads_go_round_and_a_pinned_one_stays() {
 async fn the_highest_revision_is_remembered_by_all_clones() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
-    network.script(1, [Act::Answer(7), Act::Answer(5), Act::Answer(9)]);
+    network.script(1, [Action::Answer(7), Action::Answer(5), Action::Answer(9)]);
     put(&client.clone()).await.unwrap();
     put(&client).await.unwrap();
     assert_eq!(client.last_seen_revision(), 7);
@@ -363,7 +365,7 @@ async fn an_idle_session_is_kept_until_the_last_clone_goes() {
     let ttl = Duration::from_secs(30);
     let client = network.client(&[1]).session_ttl(ttl).connect().await.unwrap();
     put(&client).await.unwrap();
-    let kept = || network.asked().iter().filter(|asked| asked.what == "keep").count();
+    let kept = || network.received().iter().filter(|call| call.method == "keep").count();
     tokio::time::sleep(3 * ttl).await;
     let count = kept();
     assert!((8..=9).contains(&count), "{count} times in 9 thirds");
@@ -380,8 +382,8 @@ async fn a_closed_session_is_not_used_again() {
     put(&client).await.unwrap();
     client.close_session().await.unwrap();
     put(&client).await.unwrap();
-    let asked: Vec<_> = network.asked().iter().map(|asked| asked.what).collect();
-    assert_eq!(asked, ["open", "put", "close", "open", "put"]);
+    let received: Vec<_> = network.received().iter().map(|call| call.method).collect();
+    assert_eq!(received, ["open", "put", "close", "open", "put"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -389,7 +391,7 @@ async fn an_unanswered_write_holds_back_the_ones_too_far_ahead_of_it() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     put(&client).await.unwrap();
-    network.script(1, [Act::Hang]);
+    network.script(1, [Action::Hang]);
     let stuck = tokio::spawn({
         let client = client.clone();
         async move { client.with_deadline(Duration::from_secs(5)).state().put("stuck", "").await }
@@ -418,7 +420,7 @@ async fn an_unanswered_write_holds_back_the_ones_too_far_ahead_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_says_who_does_not_answer() {
+async fn unreachable_endpoints_are_reported() {
     let network = Network::with(1, 1);
     network.stop(1);
     let client = network.client(&[1, 2]).deadline(Duration::from_millis(500));
@@ -431,17 +433,17 @@ async fn a_client_says_who_does_not_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_is_begun_anew_when_its_revision_is_gone() {
+async fn a_list_restarts_when_its_revision_expires() {
     let network = Network::with(1, 1);
     let client = network.client(&[1]).connect().await.unwrap();
     network.script(
         1,
         [
-            Act::Answer(1),
-            Act::Tell(Error::ViewTooOld { revision: 1, oldest: 2 }),
-            Act::Answer(2),
-            Act::Answer(1),
-            Act::Answer(0),
+            Action::Answer(1),
+            Action::Fail(Error::ViewTooOld { revision: 1, oldest: 2 }),
+            Action::Answer(2),
+            Action::Answer(1),
+            Action::Answer(0),
         ],
     );
     assert_eq!(client.config().list_all_keys("").await.unwrap(), ["key", "key+", "key++"]);

@@ -31,33 +31,33 @@ use crate::{Builder, Client};
 
 /// What a node does with the next write or read.
 #[derive(Debug)]
-pub(super) enum Act {
+pub(super) enum Action {
     /// Answers, with the revision.
     Answer(u64),
     /// Answers with an error.
-    Tell(Error),
+    Fail(Error),
     /// Breaks the connection, so that the outcome is unknown.
-    Break,
+    Disconnect,
     /// Never answers.
     Hang,
     /// Answers after this time.
-    Late(Duration),
+    Delay(Duration),
 }
 
 /// A call that a node received.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Asked {
+pub(super) struct ReceivedCall {
     pub(super) node: u64,
-    pub(super) what: &'static str,
+    pub(super) method: &'static str,
     pub(super) attempt: Option<v1::Attempt>,
 }
 
 /// The state that all nodes share.
 #[derive(Default)]
 pub(super) struct World {
-    pub(super) asked: Vec<Asked>,
-    pub(super) scripts: HashMap<u64, VecDeque<Act>>,
-    pub(super) opened: u64,
+    pub(super) received: Vec<ReceivedCall>,
+    pub(super) scripts: HashMap<u64, VecDeque<Action>>,
+    pub(super) sessions_opened: u64,
     pub(super) leader: u64,
     pub(super) expired: Vec<u64>,
     /// Nodes that accept connections but answer nothing.
@@ -94,7 +94,8 @@ impl Network {
         let network = Self::default();
         {
             let mut world = network.0.lock().unwrap();
-            (world.leader, world.level) = (leader, features::LEVEL);
+            world.leader = leader;
+            world.level = features::LEVEL;
         }
         (1..=nodes).for_each(|id| network.start(id));
         network
@@ -133,7 +134,7 @@ impl Network {
         self.0.lock().unwrap().listeners.remove(&format!("node{id}:7401"));
     }
 
-    pub(super) fn script(&self, id: u64, acts: impl IntoIterator<Item = Act>) {
+    pub(super) fn script(&self, id: u64, acts: impl IntoIterator<Item = Action>) {
         self.0.lock().unwrap().scripts.entry(id).or_default().extend(acts);
     }
 
@@ -156,23 +157,23 @@ impl Network {
     }
 
     /// The calls that the nodes received, except for their status.
-    pub(super) fn asked(&self) -> Vec<Asked> {
-        self.0.lock().unwrap().asked.clone()
+    pub(super) fn received(&self) -> Vec<ReceivedCall> {
+        self.0.lock().unwrap().received.clone()
     }
 
     /// The attempts at writes, as (node, session, sequence, attempt, answered below).
     pub(super) fn attempts(&self) -> Vec<(u64, u64, u64, u32, u64)> {
-        let place = |asked: &Asked| {
-            let v1::Attempt { session, sequence, answered_below, attempt } = asked.attempt?;
-            Some((asked.node, session, sequence, attempt, answered_below))
+        let fields = |call: &ReceivedCall| {
+            let v1::Attempt { session, sequence, answered_below, attempt } = call.attempt?;
+            Some((call.node, session, sequence, attempt, answered_below))
         };
-        self.asked().iter().filter_map(place).collect()
+        self.received().iter().filter_map(fields).collect()
     }
 }
 
 impl Node {
     /// Waits for ever if the node is frozen.
-    pub(super) async fn thaw(&self) {
+    pub(super) async fn hang_if_frozen(&self) {
         let frozen = self.network.0.lock().unwrap().frozen.contains(&self.id);
         if frozen {
             std::future::pending::<()>().await;
@@ -181,28 +182,28 @@ impl Node {
 
     pub(super) async fn act(
         &self,
-        what: &'static str,
+        method: &'static str,
         metadata: &tonic::metadata::MetadataMap,
         attempt: Option<v1::Attempt>,
     ) -> Result<u64, Status> {
         let act = {
             let mut world = self.network.0.lock().unwrap();
-            world.asked.push(Asked { node: self.id, what, attempt });
+            world.received.push(ReceivedCall { node: self.id, method, attempt });
             world.timeout = metadata.get("grpc-timeout").map(|value| value.to_str().unwrap().to_owned());
             if let Some(attempt) = attempt
                 && world.expired.contains(&attempt.session)
             {
                 return Err(Error::SessionExpired { session: attempt.session }.into());
             }
-            world.scripts.get_mut(&self.id).and_then(VecDeque::pop_front).unwrap_or(Act::Answer(1))
+            world.scripts.get_mut(&self.id).and_then(VecDeque::pop_front).unwrap_or(Action::Answer(1))
         };
-        self.thaw().await;
+        self.hang_if_frozen().await;
         match act {
-            Act::Answer(revision) => Ok(revision),
-            Act::Tell(error) => Err(error.into()),
-            Act::Break => Err(Status::unavailable("connection reset")),
-            Act::Hang => std::future::pending().await,
-            Act::Late(time) => {
+            Action::Answer(revision) => Ok(revision),
+            Action::Fail(error) => Err(error.into()),
+            Action::Disconnect => Err(Status::unavailable("connection reset")),
+            Action::Hang => std::future::pending().await,
+            Action::Delay(time) => {
                 tokio::time::sleep(time).await;
                 Ok(1)
             }
@@ -211,11 +212,11 @@ impl Node {
 
     pub(super) async fn write(
         &self,
-        what: &'static str,
+        method: &'static str,
         metadata: &tonic::metadata::MetadataMap,
         attempt: Option<v1::Attempt>,
     ) -> Result<Response<v1::WriteResponse>, Status> {
-        let revision = self.act(what, metadata, attempt).await?;
+        let revision = self.act(method, metadata, attempt).await?;
         let leader_id = self.network.0.lock().unwrap().leader;
         Ok(Response::new(v1::WriteResponse { revision, leader_id }))
     }
@@ -264,7 +265,7 @@ macro_rules! mesh {
                 &self,
                 request: Request<Streaming<v1::StoreLargeMessageRequest>>,
             ) -> Result<Response<v1::WriteResponse>, Status> {
-                self.thaw().await;
+                self.hang_if_frozen().await;
                 let (metadata, _, mut frames) = request.into_parts();
                 let Some(v1::store_large_message_request::Frame::Header(header)) =
                     frames.message().await?.and_then(|frame| frame.frame)
@@ -327,9 +328,9 @@ impl v1::session_server::Session for Node {
         request: Request<v1::OpenSessionRequest>,
     ) -> Result<Response<v1::OpenSessionResponse>, Status> {
         let mut world = self.network.0.lock().unwrap();
-        world.opened += 1;
-        let session = 100 * world.opened;
-        world.asked.push(Asked { node: self.id, what: "open", attempt: None });
+        world.sessions_opened += 1;
+        let session = 100 * world.sessions_opened;
+        world.received.push(ReceivedCall { node: self.id, method: "open", attempt: None });
         Ok(Response::new(v1::OpenSessionResponse { session, ttl_ms: request.get_ref().ttl_ms }))
     }
 
@@ -338,7 +339,7 @@ impl v1::session_server::Session for Node {
         request: Request<v1::KeepSessionRequest>,
     ) -> Result<Response<v1::KeepSessionResponse>, Status> {
         let mut world = self.network.0.lock().unwrap();
-        world.asked.push(Asked { node: self.id, what: "keep", attempt: None });
+        world.received.push(ReceivedCall { node: self.id, method: "keep", attempt: None });
         let session = request.get_ref().session;
         if world.expired.contains(&session) {
             return Err(Error::SessionExpired { session }.into());
@@ -351,7 +352,7 @@ impl v1::session_server::Session for Node {
         request: Request<v1::CloseSessionRequest>,
     ) -> Result<Response<v1::CloseSessionResponse>, Status> {
         let mut world = self.network.0.lock().unwrap();
-        world.asked.push(Asked { node: self.id, what: "close", attempt: None });
+        world.received.push(ReceivedCall { node: self.id, method: "close", attempt: None });
         world.expired.push(request.get_ref().session);
         Ok(Response::new(v1::CloseSessionResponse {}))
     }

@@ -1,4 +1,4 @@
-//! Changes that search for what they change, and queries within a transaction: only the leader can make them, and they may take
+//! Writes by filter, and queries within a transaction: only the leader can make them, and they may take
 //! as long as any query.
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use meshstore_api::{Result, model::features, proto::v1};
 use serde_json::{Value, json};
 use tonic::{Request, Response, Status};
 
-use super::network::{Act, Network, Node, World};
+use super::network::{Action, Network, Node, World};
 use crate::{Client, Modified};
 
 /// Longer than the first two attempts of a call with a deadline of ten seconds.
@@ -80,7 +80,7 @@ fn updates(network: &Network) -> Vec<(u64, u64, u32)> {
 async fn a_long_change_is_not_begun_anew_while_its_node_leads() {
     let network = Network::with(3, 1);
     let client = client(&network).await;
-    network.script(1, [Act::Late(LONG)]);
+    network.script(1, [Action::Delay(LONG)]);
     update(&client).await.unwrap();
     assert_eq!(updates(&network), [(1, 1, 1)]);
 }
@@ -96,14 +96,14 @@ async fn a_long_change_leaves_a_node_that_may_not_be_able_to_finish_it() {
     for (why, becomes) in cases {
         let network = Network::with(3, 1);
         let client = client(&network).await;
-        network.script(1, [Act::Hang]);
+        network.script(1, [Action::Hang]);
         change(&network, becomes);
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         update(&client).await.unwrap();
         let updates = updates(&network);
         assert_eq!(updates[0], (1, 1, 1), "{why}");
         assert_eq!((updates.len(), updates[1].1, updates[1].2), (2, 1, 2), "{why}: sent again in its place");
-        let waited = begun.elapsed();
+        let waited = started.elapsed();
         assert!((2_000..3_000).contains(&waited.as_millis()), "{why}: given up after the usual time, not {waited:?}");
     }
 }
@@ -112,13 +112,13 @@ async fn a_long_change_leaves_a_node_that_may_not_be_able_to_finish_it() {
 async fn a_long_change_is_given_up_when_its_node_loses_the_quorum_meanwhile() {
     let network = Network::with(3, 1);
     let client = client(&network).await;
-    network.script(1, [Act::Hang]);
+    network.script(1, [Action::Hang]);
     let cut = network.clone();
-    let asked = network.0.lock().unwrap().status.clone();
+    let status_requests = network.0.lock().unwrap().status.clone();
     let cut = async move {
         // The node has said twice that it has its quorum.
-        asked.notified().await;
-        asked.notified().await;
+        status_requests.notified().await;
+        status_requests.notified().await;
         change(&cut, |world| world.without_quorum = true);
     };
     let (updated, ()) = tokio::join!(update(&client), cut);
@@ -131,24 +131,24 @@ async fn a_long_read_in_a_transaction_is_not_begun_anew_while_its_node_leads() {
     let network = Network::with(3, 1);
     let client = Client { transaction: Some("1-1".parse().unwrap()), ..client(&network).await };
     let read = async || client.state().get("key").await.map(drop);
-    network.script(1, [Act::Late(LONG)]);
+    network.script(1, [Action::Delay(LONG)]);
     read().await.unwrap();
-    assert_eq!(network.asked().len(), 1);
+    assert_eq!(network.received().len(), 1);
     change(&network, |world| world.without_quorum = true);
-    network.script(1, [Act::Late(LONG)]);
+    network.script(1, [Action::Delay(LONG)]);
     read().await.unwrap();
-    assert_eq!(network.asked().len(), 3, "a leader without a quorum may have lost the transaction");
+    assert_eq!(network.received().len(), 3, "a leader without a quorum may have lost the transaction");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_short_write_is_sent_again_although_its_node_leads() {
     let network = Network::with(3, 1);
     let client = client(&network).await;
-    network.script(1, [Act::Hang]);
+    network.script(1, [Action::Hang]);
     assert_eq!(super::put(&client).await, Ok(1));
     assert_eq!(updates(&network).len(), 2);
     let client = self::client(&network).await;
-    network.script(1, [Act::Hang]);
+    network.script(1, [Action::Hang]);
     update_where(&client, json!({"_id": "a"})).await.unwrap();
     assert_eq!(updates(&network).len(), 4, "also a change that needs no search");
 }

@@ -1,4 +1,4 @@
-//! The writes that failed in transactions which a store keeps, so that a commit does not write only the rest.
+//! Tracks failed writes in interactive transactions, so that a commit cannot silently apply only the successful ones.
 //!
 //! The caller's side has to remember them. The store never hears of a value that could not be serialized, and does not know
 //! whether a caller gave up on a call that timed out.
@@ -15,10 +15,10 @@ use std::{
 use meshstore_api::{Error, Result, limits};
 use tokio::time::Instant;
 
-/// No transaction is open for longer, so older records are of transactions that nobody has ended.
-const KEPT: Duration = Duration::from_millis(limits::TRANSACTION_TIMEOUT_MAX_MS);
+/// How long a record is kept. No transaction stays open for longer, so older records belong to abandoned ones.
+const RECORD_TTL: Duration = Duration::from_millis(limits::TRANSACTION_TIMEOUT_MAX_MS);
 
-/// What went wrong in open transactions, by their ids. For those who implement [`Storage`](crate::storage::Storage).
+/// The failed writes of open transactions, by transaction id. For implementations of [`Storage`](crate::storage::Storage).
 #[derive(Debug, Default)]
 pub struct FailedWrites(Mutex<HashMap<String, Record>>);
 
@@ -39,12 +39,14 @@ pub struct PendingWrite<'a> {
 }
 
 impl FailedWrites {
-    /// Begins a write, which error messages name `call`. Without a transaction nothing is recorded.
+    /// Begins a write; `call` is its name in error messages. Without a transaction nothing is recorded.
     pub fn begin(&self, transaction: Option<&str>, call: &'static str) -> PendingWrite<'_> {
         PendingWrite { failed_writes: self, transaction: transaction.map(str::to_owned), call }
     }
 
-    /// Checks that no write of the transaction has failed. Errors: `Refused`, which names the first that did.
+    /// Checks that no write of the transaction has failed.
+    ///
+    /// Errors: `Refused`, which names the first that did.
     pub fn check(&self, transaction: &str) -> Result<()> {
         let failure = self.records().get(transaction).and_then(|record| record.failure.clone());
         failure.map_or(Ok(()), |failure| Err(not_committed(&failure)))
@@ -55,18 +57,18 @@ impl FailedWrites {
         self.records().get(transaction).is_some_and(|record| record.has_unmet_condition)
     }
 
-    /// Takes the answer to a commit or a rollback, and forgets the transaction unless it may still be open.
-    pub fn end<T>(&self, transaction: &str, answer: Result<T>) -> Result<T> {
-        if matches!(answer, Ok(_) | Err(Error::TransactionAborted(_))) {
+    /// Takes the response to a commit or a rollback, and forgets the transaction unless it may still be open.
+    pub fn end<T>(&self, transaction: &str, result: Result<T>) -> Result<T> {
+        if matches!(result, Ok(_) | Err(Error::TransactionAborted(_))) {
             self.records().remove(transaction);
         }
-        answer
+        result
     }
 
     fn record(&self, transaction: String, change: impl FnOnce(&mut Record)) {
         let since = Instant::now();
         let mut records = self.records();
-        records.retain(|_, record| since.duration_since(record.since) < KEPT);
+        records.retain(|_, record| since.duration_since(record.since) < RECORD_TTL);
         change(records.entry(transaction).or_insert(Record { since, failure: None, has_unmet_condition: false }));
     }
 

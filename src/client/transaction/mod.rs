@@ -1,9 +1,9 @@
 //! Transactions that read before they write. There are two kinds:
 //!
-//! | | [`OpenTransaction`] (optimistic) | [`HeldTransaction`] |
+//! | | [`OpenTransaction`] (optimistic) | [`InteractiveTransaction`] |
 //! |---|---|---|
-//! | begin with | [`begin`](crate::Client::begin) | [`begin_held`](crate::Client::begin_held) |
-//! | with retries | [`transact`](crate::Client::transact) | [`transact_held`](crate::Client::transact_held) |
+//! | begin with | [`begin`](crate::Client::begin) | [`begin_interactive`](crate::Client::begin_interactive) |
+//! | with retries | [`transact`](crate::Client::transact) | [`transact_interactive`](crate::Client::transact_interactive) |
 //! | writes are buffered | in the client | on the leader |
 //! | covers | mesh storage and group logs | also key-value namespaces, documents and topology |
 //! | isolation | serializable | the chosen [`Isolation`](crate::Isolation) |
@@ -16,9 +16,11 @@ mod interactive;
 mod optimistic;
 mod preconditions;
 
+#[doc(hidden)] // Released name.
+pub use self::UnmetPrecondition as Unmet;
 pub use self::{
     failed_writes::{FailedWrites, PendingWrite},
-    interactive::HeldTransaction,
+    interactive::InteractiveTransaction,
     optimistic::OpenTransaction,
-    preconditions::Unmet,
+    preconditions::UnmetPrecondition,
 };

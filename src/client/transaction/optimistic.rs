@@ -3,7 +3,7 @@
 //! An [`OpenTransaction`] lives in the client. All its reads see one revision, that of the first read; the node that answered
 //! keeps it readable for ten seconds after each. Its writes are buffered in the client, and later reads of the transaction
 //! include them. `commit` sends everything as one compare-and-write transaction: the writes are applied if no record that was
-//! read has changed since, and every list would still have the same content. Otherwise nothing is changed, and the answer is
+//! read has changed since, and every list would still have the same content. Otherwise nothing is changed, and the response is
 //! `Conflict`. So transactions are serializable, in the order of their commits.
 //!
 //! The transaction is kept by the client so that the server has no locks, no forgotten transactions and nothing to recover: one
@@ -36,7 +36,11 @@ use crate::{
     transport::{endpoints::Preference, rpc::Read},
 };
 
-/// A transaction that reads and writes; see [`Client::begin`]. Clones are handles on the same transaction.
+/// An optimistic, serializable transaction; see [`Client::begin`]. Clones are handles on the same transaction.
+///
+/// All reads see the revision of the first one, which stays readable for ten seconds after each read, and the transaction's own
+/// writes. Writes are buffered in the client. The commit fails with `Conflict` if anything that was read has changed; a list of
+/// messages conflicts with a change of any message.
 ///
 /// If it is dropped without [`commit`](Self::commit), nothing is changed.
 #[derive(Clone)]
@@ -50,16 +54,17 @@ struct Shared {
     /// one.
     revision: tokio::sync::Mutex<Option<u64>>,
     /// `None` once the transaction has ended.
-    noted: Mutex<Option<Noted>>,
+    state: Mutex<Option<State>>,
 }
 
 /// The read set and the buffered writes.
 #[derive(Default)]
-struct Noted {
+struct State {
     /// The revision of the last write of each record that was read; 0 if the record did not exist.
-    read: BTreeMap<RecordId, u64>,
-    listed: BTreeMap<Extent, Listed>,
-    written: BTreeMap<RecordId, Change>,
+    reads: BTreeMap<RecordId, u64>,
+    /// The size and revision of each list that was read.
+    lists: BTreeMap<Extent, Listed>,
+    writes: BTreeMap<RecordId, Change>,
     /// The error of the first write that failed.
     failure: Option<Error>,
 }
@@ -82,7 +87,7 @@ impl Client {
     /// ```
     pub fn begin(&self) -> OpenTransaction {
         let shared =
-            Shared { client: self.clone(), revision: Default::default(), noted: Mutex::new(Some(Noted::default())) };
+            Shared { client: self.clone(), revision: Default::default(), state: Mutex::new(Some(State::default())) };
         OpenTransaction { shared: Arc::new(shared) }
     }
 
@@ -112,24 +117,24 @@ impl Client {
     where
         F: Future<Output = Result<T>>,
     {
-        let until = Instant::now() + self.deadline;
-        let mut races = 0;
+        let deadline = Instant::now() + self.deadline;
+        let mut attempts = 0;
         loop {
             let transaction = self.begin();
-            let ended = match body(transaction.clone()).await {
+            let result = match body(transaction.clone()).await {
                 Ok(value) => transaction.commit().await.map(|_| value),
                 Err(error) => {
                     transaction.rollback();
                     Err(error)
                 }
             };
-            races += 1;
-            let pause = self.shared.jitter.backoff(races);
-            match ended {
-                Err(Error::Conflict(_) | Error::ViewTooOld { .. }) if Instant::now() + pause < until => {
+            attempts += 1;
+            let pause = self.shared.jitter.backoff(attempts);
+            match result {
+                Err(Error::Conflict(_) | Error::ViewTooOld { .. }) if Instant::now() + pause < deadline => {
                     tokio::time::sleep(pause).await;
                 }
-                ended => return ended,
+                result => return result,
             }
         }
     }
@@ -144,24 +149,27 @@ impl OpenTransaction {
     /// than 1,024 writes or has read more than 4,096 records and lists; `Refused` if one of its writes has failed. Nothing
     /// was changed in these cases.
     pub async fn commit(self) -> Result<u64> {
-        let Noted { read, listed, written, failure } = self.ended().take().ok_or_else(over)?;
+        let State { reads, lists, writes, failure } = self.lock_state().take().ok_or_else(already_ended)?;
         match failure {
             // `transact` begins again after this error.
             Some(error @ Error::ViewTooOld { .. }) => return Err(error),
             Some(error) => return Err(failed_writes::not_committed(&error.to_string())),
             None => {}
         }
-        if written.is_empty() {
+        if writes.is_empty() {
             return Ok(self.shared.revision.lock().await.unwrap_or_default());
         }
         let transaction = Transaction {
-            preconditions: read.into_iter().map(|(record, at)| (record, Condition::ModRevision(at))).collect(),
-            unchanged: listed.into_iter().collect(),
-            changes: written.into_values().collect(),
+            preconditions: reads
+                .into_iter()
+                .map(|(record, revision)| (record, Condition::ModRevision(revision)))
+                .collect(),
+            unchanged: lists.into_iter().collect(),
+            changes: writes.into_values().collect(),
         };
-        let done = self.shared.client.commit(transaction).await?;
-        if done.succeeded {
-            Ok(done.revision)
+        let outcome = self.shared.client.commit(transaction).await?;
+        if outcome.succeeded {
+            Ok(outcome.revision)
         } else {
             Err(Error::Conflict("data that the transaction had read".into()))
         }
@@ -169,13 +177,15 @@ impl OpenTransaction {
 
     /// Ends the transaction without changing anything. Its clones cannot be used any more, either.
     pub fn rollback(self) {
-        self.ended().take();
+        self.lock_state().take();
     }
 }
 
 /// Messages.
 impl OpenTransaction {
-    /// Stores a message, and overwrites one with the same id. Errors: `Refused` if the transaction has ended.
+    /// Stores a message, and overwrites one with the same id.
+    ///
+    /// Errors: `Refused` if the transaction has ended.
     pub fn store_message(&self, message: Message) -> Result<()> {
         self.write(RecordId::Message(message.id.clone()), Change::StoreMessage(message))
     }
@@ -186,17 +196,19 @@ impl OpenTransaction {
     /// as for any read.
     pub async fn get_message(&self, id: &str) -> Result<Option<Message>> {
         let record = RecordId::Message(id.into());
-        match self.written(&record)? {
+        match self.buffered_write(&record)? {
             Some(Change::StoreMessage(message)) => Ok(Some(message)),
             Some(_) => Ok(None),
             None => self.fetch(record, v1::GetMessageRequest { read: None, id: id.into() }, TryFrom::try_from).await,
         }
     }
 
-    /// Deletes a message, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
+    /// Deletes a message, and returns whether it existed.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_message(&self, id: &str) -> Result<bool> {
-        let there = self.for_write(self.get_message(id).await)?.is_some();
-        self.delete(RecordId::Message(id.into()), there)
+        let exists = self.record_failure(self.get_message(id).await)?.is_some();
+        self.delete(RecordId::Message(id.into()), exists)
     }
 
     /// All messages that match the filter, in order of time, then id. They must fit into memory.
@@ -206,9 +218,9 @@ impl OpenTransaction {
         let request = |page| convert::list_messages_request(ReadMode::default(), filter.clone(), page);
         let stored = self.fetch_all(Extent::Messages, request, Page::<Stored<Message>>::try_from).await?;
         let mut messages: Vec<Message> = stored.into_iter().map(|stored| stored.value).collect();
-        self.noted(|noted| {
-            messages.retain(|message| !noted.written.contains_key(&RecordId::Message(message.id.clone())));
-            for change in noted.written.values() {
+        self.with_state(|state| {
+            messages.retain(|message| !state.writes.contains_key(&RecordId::Message(message.id.clone())));
+            for change in state.writes.values() {
                 if let Change::StoreMessage(message) = change
                     && filter.selects(message)
                 {
@@ -223,27 +235,33 @@ impl OpenTransaction {
 
 /// Shared state.
 impl OpenTransaction {
-    /// Creates or overwrites a state value. Errors: `Refused` if the transaction has ended.
+    /// Creates or overwrites a state value.
+    ///
+    /// Errors: `Refused` if the transaction has ended.
     pub fn put_state(&self, key: &str, value: impl Into<Bytes>) -> Result<()> {
         let key = key.to_owned();
         let value = value.into();
         self.write(RecordId::State(key.clone()), Change::PutState { key, value })
     }
 
-    /// Reads a state value; `None` if there is none. Errors: as for [`get_message`](Self::get_message).
+    /// Reads a state value; `None` if there is none.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn get_state(&self, key: &str) -> Result<Option<Bytes>> {
         let record = RecordId::State(key.into());
-        match self.written(&record)? {
+        match self.buffered_write(&record)? {
             Some(Change::PutState { value, .. }) => Ok(Some(value)),
             Some(_) => Ok(None),
-            None => self.fetch(record, v1::GetStateRequest { read: None, key: key.into() }, keyed).await,
+            None => self.fetch(record, v1::GetStateRequest { read: None, key: key.into() }, without_key).await,
         }
     }
 
-    /// Deletes a state value, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
+    /// Deletes a state value, and returns whether it existed.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_state(&self, key: &str) -> Result<bool> {
-        let there = self.for_write(self.get_state(key).await)?.is_some();
-        self.delete(RecordId::State(key.into()), there)
+        let exists = self.record_failure(self.get_state(key).await)?.is_some();
+        self.delete(RecordId::State(key.into()), exists)
     }
 
     /// All state keys that begin with `prefix` and their values, in order. They must fit into memory.
@@ -253,7 +271,7 @@ impl OpenTransaction {
         let request = |page| v1::ListStateRequest { read: None, prefix: prefix.into(), page };
         let items = self.fetch_all(Extent::State(prefix.into()), paged(request), Page::try_from).await?;
         let items = items.into_iter().map(|(key, stored): (String, Stored<Bytes>)| (key, stored.value));
-        self.with_written(items, prefix, |change| match change {
+        self.merge_writes(items, prefix, |change| match change {
             Change::PutState { key, value } => Some((key.clone(), Some(value.clone()))),
             Change::Delete(RecordId::State(key)) => Some((key.clone(), None)),
             _ => None,
@@ -263,55 +281,67 @@ impl OpenTransaction {
 
 /// Node states, routes and configuration.
 impl OpenTransaction {
-    /// Creates or overwrites the state of a node. Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the
-    /// transaction has ended.
+    /// Creates or overwrites the state of a node.
+    ///
+    /// Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the transaction has ended.
     pub fn save_node_state(&self, node_id: &str, state: &(impl Serialize + ?Sized)) -> Result<()> {
         let node_id = node_id.to_owned();
-        let state_json = self.for_write(json::text("state_json", state))?;
+        let state_json = self.record_failure(json::text("state_json", state))?;
         self.write(RecordId::NodeState(node_id.clone()), Change::SaveNodeState { node_id, state_json })
     }
 
-    /// Reads the state of a node; `None` if there is none. Errors: as for [`get_message`](Self::get_message).
+    /// Reads the state of a node; `None` if there is none.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn get_node_state(&self, node_id: &str) -> Result<Option<Json>> {
         let request = v1::GetNodeStateRequest { read: None, node_id: node_id.into() };
-        self.get_json(RecordId::NodeState(node_id.into()), request, keyed).await
+        self.get_json(RecordId::NodeState(node_id.into()), request, without_key).await
     }
 
-    /// Deletes the state of a node, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
+    /// Deletes the state of a node, and returns whether it existed.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_node_state(&self, node_id: &str) -> Result<bool> {
-        let there = self.for_write(self.get_node_state(node_id).await)?.is_some();
-        self.delete(RecordId::NodeState(node_id.into()), there)
+        let exists = self.record_failure(self.get_node_state(node_id).await)?.is_some();
+        self.delete(RecordId::NodeState(node_id.into()), exists)
     }
 
-    /// All node states, in order of their ids. They must fit into memory. Errors: as for [`get_message`](Self::get_message).
+    /// All node states, in order of their ids. They must fit into memory.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn list_node_states(&self) -> Result<Vec<(String, Json)>> {
         let request = |page| v1::ListNodeStatesRequest { read: None, page };
         let items = self.fetch_all(Extent::NodeStates, paged(request), Page::try_from).await?;
-        self.with_written(items.into_iter().map(json_item), "", |change| match change {
+        self.merge_writes(json_items(items), "", |change| match change {
             Change::SaveNodeState { node_id, state_json } => Some((node_id.clone(), Some(Json::of(state_json)))),
             Change::Delete(RecordId::NodeState(node_id)) => Some((node_id.clone(), None)),
             _ => None,
         })
     }
 
-    /// Creates or overwrites a route. Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the transaction
-    /// has ended.
+    /// Creates or overwrites a route.
+    ///
+    /// Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the transaction has ended.
     pub fn save_route(&self, destination: &str, route: &(impl Serialize + ?Sized)) -> Result<()> {
         let destination = destination.to_owned();
-        let route_json = self.for_write(json::text("route_json", route))?;
+        let route_json = self.record_failure(json::text("route_json", route))?;
         self.write(RecordId::Route(destination.clone()), Change::SaveRoute { destination, route_json })
     }
 
-    /// Reads a route; `None` if there is none. Errors: as for [`get_message`](Self::get_message).
+    /// Reads a route; `None` if there is none.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn get_route(&self, destination: &str) -> Result<Option<Json>> {
         let request = v1::GetRouteRequest { read: None, destination: destination.into() };
-        self.get_json(RecordId::Route(destination.into()), request, keyed).await
+        self.get_json(RecordId::Route(destination.into()), request, without_key).await
     }
 
-    /// Deletes a route, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
+    /// Deletes a route, and returns whether it existed.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_route(&self, destination: &str) -> Result<bool> {
-        let there = self.for_write(self.get_route(destination).await)?.is_some();
-        self.delete(RecordId::Route(destination.into()), there)
+        let exists = self.record_failure(self.get_route(destination).await)?.is_some();
+        self.delete(RecordId::Route(destination.into()), exists)
     }
 
     /// All routes whose destinations begin with `prefix`, in order. They must fit into memory.
@@ -320,31 +350,36 @@ impl OpenTransaction {
     pub async fn list_routes(&self, prefix: &str) -> Result<Vec<(String, Json)>> {
         let request = |page| v1::ListRoutesRequest { read: None, prefix: prefix.into(), page };
         let items = self.fetch_all(Extent::Routes(prefix.into()), paged(request), Page::try_from).await?;
-        self.with_written(items.into_iter().map(json_item), prefix, |change| match change {
+        self.merge_writes(json_items(items), prefix, |change| match change {
             Change::SaveRoute { destination, route_json } => Some((destination.clone(), Some(Json::of(route_json)))),
             Change::Delete(RecordId::Route(destination)) => Some((destination.clone(), None)),
             _ => None,
         })
     }
 
-    /// Creates or overwrites a configuration value. Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the
-    /// transaction has ended.
+    /// Creates or overwrites a configuration value.
+    ///
+    /// Errors: `InvalidArgument` if it cannot be written as JSON; `Refused` if the transaction has ended.
     pub fn save_config(&self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<()> {
         let key = key.to_owned();
-        let value_json = self.for_write(json::text("value_json", value))?;
+        let value_json = self.record_failure(json::text("value_json", value))?;
         self.write(RecordId::Config(key.clone()), Change::SaveConfig { key, value_json })
     }
 
-    /// Reads a configuration value; `None` if there is none. Errors: as for [`get_message`](Self::get_message).
+    /// Reads a configuration value; `None` if there is none.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn get_config(&self, key: &str) -> Result<Option<Json>> {
         let request = v1::GetConfigRequest { read: None, key: key.into() };
-        self.get_json(RecordId::Config(key.into()), request, keyed).await
+        self.get_json(RecordId::Config(key.into()), request, without_key).await
     }
 
-    /// Deletes a configuration value, and returns whether it existed. Errors: as for [`get_message`](Self::get_message).
+    /// Deletes a configuration value, and returns whether it existed.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_config(&self, key: &str) -> Result<bool> {
-        let there = self.for_write(self.get_config(key).await)?.is_some();
-        self.delete(RecordId::Config(key.into()), there)
+        let exists = self.record_failure(self.get_config(key).await)?.is_some();
+        self.delete(RecordId::Config(key.into()), exists)
     }
 
     /// All configuration keys that begin with `prefix`, in order. They must fit into memory.
@@ -353,7 +388,7 @@ impl OpenTransaction {
     pub async fn list_config_keys(&self, prefix: &str) -> Result<Vec<String>> {
         let request = |page| v1::ListConfigKeysRequest { read: None, prefix: prefix.into(), page };
         let keys = self.fetch_all(Extent::Config(prefix.into()), paged(request), Page::<String>::try_from).await?;
-        let items = self.with_written(keys.into_iter().map(|key| (key, ())), prefix, |change| match change {
+        let items = self.merge_writes(keys.into_iter().map(|key| (key, ())), prefix, |change| match change {
             Change::SaveConfig { key, .. } => Some((key.clone(), Some(()))),
             Change::Delete(RecordId::Config(key)) => Some((key.clone(), None)),
             _ => None,
@@ -370,15 +405,15 @@ impl OpenTransaction {
     /// for [`get_message`](Self::get_message).
     pub async fn append_entry(&self, group: &str, term: u64, index: u64, entry_json: &str) -> Result<()> {
         let id = EntryId { group: group.into(), index, term };
-        let place = || format!("an entry with term {term} and index {index} of group {group:?}");
-        if let Some(Change::Delete(_)) = self.written(&RecordId::LogEntry(id.clone()))? {
+        let describe = || format!("an entry with term {term} and index {index} of group {group:?}");
+        if let Some(Change::Delete(_)) = self.buffered_write(&RecordId::LogEntry(id.clone()))? {
             return Err(Error::Refused(format!(
                 "the transaction deletes {}; append it in another transaction",
-                place()
+                describe()
             )));
         }
-        if self.for_write(self.entry(id.clone()).await)?.is_some() {
-            return Err(Error::Refused(format!("there is {} already; delete it first to replace it", place())));
+        if self.record_failure(self.entry(id.clone()).await)?.is_some() {
+            return Err(Error::Refused(format!("there is {} already; delete it first to replace it", describe())));
         }
         let entry = LogEntry { term, index, entry_json: entry_json.into() };
         self.write(RecordId::LogEntry(id), Change::AppendEntry { group: group.into(), entry })
@@ -411,10 +446,10 @@ impl OpenTransaction {
         let entries = stored.into_iter().map(|stored| ((stored.value.index, stored.value.term), stored.value));
         let mut entries: BTreeMap<(u64, u64), LogEntry> = entries.collect();
         entries.retain(|(index, _), _| indexes.contains(*index));
-        self.noted(|noted| {
-            for (record, change) in &noted.written {
-                let RecordId::LogEntry(EntryId { group: of, index, term }) = record else { continue };
-                if of != group || !indexes.contains(*index) {
+        self.with_state(|state| {
+            for (record, change) in &state.writes {
+                let RecordId::LogEntry(EntryId { group: entry_group, index, term }) = record else { continue };
+                if entry_group != group || !indexes.contains(*index) {
                     continue;
                 }
                 match change {
@@ -426,10 +461,11 @@ impl OpenTransaction {
         Ok(entries.into_values().collect())
     }
 
-    /// Deletes the entries in this range of indexes, and returns how many there were. Errors: as for
-    /// [`get_message`](Self::get_message).
+    /// Deletes the entries in this range of indexes, and returns how many there were.
+    ///
+    /// Errors: as for [`get_message`](Self::get_message).
     pub async fn delete_entries(&self, group: &str, indexes: impl Into<IndexRange>) -> Result<usize> {
-        let entries = self.for_write(self.list_entries(group, indexes).await)?;
+        let entries = self.record_failure(self.list_entries(group, indexes).await)?;
         for LogEntry { term, index, .. } in &entries {
             let record = RecordId::LogEntry(EntryId { group: group.into(), index: *index, term: *term });
             self.delete(record, true)?;
@@ -440,7 +476,7 @@ impl OpenTransaction {
     async fn entry(&self, id: EntryId) -> Result<Option<LogEntry>> {
         let EntryId { group, index, term } = id.clone();
         let record = RecordId::LogEntry(id);
-        match self.written(&record)? {
+        match self.buffered_write(&record)? {
             Some(Change::AppendEntry { entry, .. }) => Ok(Some(entry)),
             Some(_) => Ok(None),
             None => {
@@ -453,35 +489,38 @@ impl OpenTransaction {
 
 // The read set and the write buffer.
 impl OpenTransaction {
-    fn ended(&self) -> MutexGuard<'_, Option<Noted>> {
-        self.shared.noted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, Option<State>> {
+        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn noted<T>(&self, note: impl FnOnce(&mut Noted) -> T) -> Result<T> {
-        self.ended().as_mut().map(note).ok_or_else(over)
+    /// Runs `access` on the state. Errors: `Refused` if the transaction has ended.
+    fn with_state<T>(&self, access: impl FnOnce(&mut State) -> T) -> Result<T> {
+        self.lock_state().as_mut().map(access).ok_or_else(already_ended)
     }
 
-    fn written(&self, record: &RecordId) -> Result<Option<Change>> {
-        self.noted(|noted| noted.written.get(record).cloned())
+    fn buffered_write(&self, record: &RecordId) -> Result<Option<Change>> {
+        self.with_state(|state| state.writes.get(record).cloned())
     }
 
     fn write(&self, record: RecordId, change: Change) -> Result<()> {
-        self.noted(|noted| noted.written.insert(record, change)).map(drop)
+        self.with_state(|state| state.writes.insert(record, change)).map(drop)
     }
 
-    /// Takes the outcome of what a write must do first, such as a read. After an error the transaction cannot be committed.
-    fn for_write<T>(&self, outcome: Result<T>) -> Result<T> {
-        if let (Err(error), Some(noted)) = (&outcome, self.ended().as_mut()) {
-            noted.failure.get_or_insert_with(|| error.clone());
+    /// Passes on the outcome of a step that a write depends on, such as a read. An error is recorded, and prevents the commit.
+    fn record_failure<T>(&self, outcome: Result<T>) -> Result<T> {
+        if let Some(state) = self.lock_state().as_mut()
+            && let Err(error) = &outcome
+        {
+            state.failure.get_or_insert_with(|| error.clone());
         }
         outcome
     }
 
-    fn delete(&self, record: RecordId, there: bool) -> Result<bool> {
-        if there {
+    fn delete(&self, record: RecordId, exists: bool) -> Result<bool> {
+        if exists {
             self.write(record.clone(), Change::Delete(record))?;
         }
-        Ok(there)
+        Ok(exists)
     }
 
     /// Reads a record and adds it to the read set.
@@ -489,15 +528,15 @@ impl OpenTransaction {
         &self,
         record: RecordId,
         request: R,
-        open: impl Fn(R::Reply) -> Result<Stored<T>>,
+        decode: impl Fn(R::Response) -> Result<Stored<T>>,
     ) -> Result<Option<T>> {
         let stored = match self.read(request).await {
-            Ok(reply) => Some(open(reply)?),
+            Ok(response) => Some(decode(response)?),
             Err(Error::NotFound { .. }) => None,
             Err(error) => return Err(error),
         };
         let mod_revision = stored.as_ref().map_or(0, |stored| stored.mod_revision);
-        self.noted(|noted| noted.read.insert(record, mod_revision))?;
+        self.with_state(|state| state.reads.insert(record, mod_revision))?;
         Ok(stored.map(|stored| stored.value))
     }
 
@@ -505,16 +544,16 @@ impl OpenTransaction {
         &self,
         record: RecordId,
         request: R,
-        open: impl Fn(R::Reply) -> Result<Stored<String>>,
+        decode: impl Fn(R::Response) -> Result<Stored<String>>,
     ) -> Result<Option<Json>> {
-        match self.written(&record)? {
+        match self.buffered_write(&record)? {
             Some(
                 Change::SaveNodeState { state_json: text, .. }
                 | Change::SaveRoute { route_json: text, .. }
                 | Change::SaveConfig { value_json: text, .. },
             ) => Ok(Some(Json::of(text))),
             Some(_) => Ok(None),
-            None => Ok(self.fetch(record, request, open).await?.map(Json::of)),
+            None => Ok(self.fetch(record, request, decode).await?.map(Json::of)),
         }
     }
 
@@ -523,33 +562,33 @@ impl OpenTransaction {
         &self,
         extent: Extent,
         request: impl Fn(PageRequest) -> R,
-        open: impl Fn(R::Reply) -> Result<Page<T>>,
+        decode: impl Fn(R::Response) -> Result<Page<T>>,
     ) -> Result<Vec<T>> {
         let limit = u32::try_from(limits::PAGE_MAX).unwrap_or(u32::MAX);
         let mut items = Vec::new();
         let mut cursor = String::new();
         loop {
-            let mut page = open(self.read(request(PageRequest { limit, cursor })).await?)?;
+            let mut page = decode(self.read(request(PageRequest { limit, cursor })).await?)?;
             items.append(&mut page.items);
             cursor = page.next_cursor;
             if cursor.is_empty() {
                 let listed = Listed { count: items.len() as u64, since_revision: page.revision };
-                self.noted(|noted| noted.listed.insert(extent, listed))?;
+                self.with_state(|state| state.lists.insert(extent, listed))?;
                 return Ok(items);
             }
         }
     }
 
     /// Merges the transaction's buffered writes into a list that was read.
-    fn with_written<T>(
+    fn merge_writes<T>(
         &self,
         items: impl Iterator<Item = (String, T)>,
         prefix: &str,
-        written: impl Fn(&Change) -> Option<(String, Option<T>)>,
+        to_item: impl Fn(&Change) -> Option<(String, Option<T>)>,
     ) -> Result<Vec<(String, T)>> {
         let mut items: BTreeMap<String, T> = items.collect();
-        self.noted(|noted| {
-            for (key, value) in noted.written.values().filter_map(written).filter(|(key, _)| key.starts_with(prefix)) {
+        self.with_state(|state| {
+            for (key, value) in state.writes.values().filter_map(to_item).filter(|(key, _)| key.starts_with(prefix)) {
                 match value {
                     Some(value) => items.insert(key, value),
                     None => items.remove(&key),
@@ -560,38 +599,38 @@ impl OpenTransaction {
     }
 
     /// Reads at the transaction's revision, which the first read determines.
-    async fn read<R: Read>(&self, request: R) -> Result<R::Reply> {
-        self.noted(|_| ())?;
+    async fn read<R: Read>(&self, request: R) -> Result<R::Response> {
+        self.with_state(|_| ())?;
         let client = &self.shared.client;
-        let mut first = self.shared.revision.lock().await;
-        let revision = match *first {
+        let mut snapshot = self.shared.revision.lock().await;
+        let revision = match *snapshot {
             Some(revision) => revision,
             None => {
-                let (revision, reply) = self.read_first(request.clone()).await?;
-                *first = Some(revision);
-                if let Some(reply) = reply {
-                    return Ok(reply);
+                let (revision, response) = self.read_first(request.clone()).await?;
+                *snapshot = Some(revision);
+                if let Some(response) = response {
+                    return Ok(response);
                 }
                 revision
             }
         };
-        drop(first);
+        drop(snapshot);
         client.read_at(revision, request).await
     }
 
     /// Makes the first read, and returns its revision. `NotFound` does not say which revision was read, so in this case another
     /// read determines the revision, and the caller reads again there.
-    async fn read_first<R: Read>(&self, request: R) -> Result<(u64, Option<R::Reply>)> {
+    async fn read_first<R: Read>(&self, request: R) -> Result<(u64, Option<R::Response>)> {
         let client = &self.shared.client;
         let options = v1::ReadOptions { keep: true, ..client.mode.into() };
         let no_revision = || Error::Unexpected("the answer to a read names no revision".into());
         match client.read_from(Preference::Leader, options, request).await {
-            Ok(reply) => Ok((R::revision(&reply).ok_or_else(no_revision)?, Some(reply))),
+            Ok(response) => Ok((R::revision(&response).ok_or_else(no_revision)?, Some(response))),
             Err(Error::NotFound { .. }) => {
                 let page = Some(PageRequest { limit: 1, cursor: String::new() }.into());
                 let any = v1::ListConfigKeysRequest { read: None, prefix: String::new(), page };
-                let reply = client.read_from(Preference::Leader, options, any).await?;
-                Ok((v1::ListConfigKeysRequest::revision(&reply).ok_or_else(no_revision)?, None))
+                let response = client.read_from(Preference::Leader, options, any).await?;
+                Ok((v1::ListConfigKeysRequest::revision(&response).ok_or_else(no_revision)?, None))
             }
             Err(error) => Err(error),
         }
@@ -600,23 +639,24 @@ impl OpenTransaction {
 
 impl std::fmt::Debug for OpenTransaction {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OpenTransaction").field("ended", &self.ended().is_none()).finish_non_exhaustive()
+        f.debug_struct("OpenTransaction").field("ended", &self.lock_state().is_none()).finish_non_exhaustive()
     }
 }
 
-fn over() -> Error {
+fn already_ended() -> Error {
     Error::Refused("the transaction has ended; begin another".into())
 }
 
-pub(super) fn keyed<A, T>(reply: A) -> Result<Stored<T>>
+/// Converts the response to a read by key into the record alone.
+pub(super) fn without_key<A, T>(response: A) -> Result<Stored<T>>
 where
     (String, Stored<T>): TryFrom<A, Error = Error>,
 {
-    <(String, Stored<T>)>::try_from(reply).map(|(_, stored)| stored)
+    <(String, Stored<T>)>::try_from(response).map(|(_, stored)| stored)
 }
 
-fn json_item((key, stored): (String, Stored<String>)) -> (String, Json) {
-    (key, Json::of(stored.value))
+fn json_items(items: Vec<(String, Stored<String>)>) -> impl Iterator<Item = (String, Json)> {
+    items.into_iter().map(|(key, stored)| (key, Json::of(stored.value)))
 }
 
 fn paged<R>(request: impl Fn(Option<v1::PageRequest>) -> R) -> impl Fn(PageRequest) -> R {

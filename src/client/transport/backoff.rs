@@ -11,8 +11,8 @@ use std::{
 
 use meshstore_api::{model::trace::TraceParent, telemetry};
 
-const FIRST: Duration = Duration::from_millis(20);
-const LONGEST: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A source of jitter.
 pub(crate) struct Jitter(AtomicU64);
@@ -34,14 +34,14 @@ impl Jitter {
 
     /// The trace of a new call: that of the caller's span, or else a new one.
     pub(crate) fn trace(&self) -> TraceParent {
-        let callers = telemetry::current().and_then(|context| telemetry::header_of(&context));
-        callers.unwrap_or_else(|| TraceParent::without_span(u128::from(self.next()) << 64 | u128::from(self.next())))
+        let inherited = telemetry::current().and_then(|context| telemetry::header_of(&context));
+        inherited.unwrap_or_else(|| TraceParent::without_span(u128::from(self.next()) << 64 | u128::from(self.next())))
     }
 
     /// The wait after `failures` failed attempts (at least 1): between half of a step and the whole, and the step doubles each
     /// time.
     pub(crate) fn backoff(&self, failures: u32) -> Duration {
-        let step = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(LONGEST);
+        let step = INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(MAX_BACKOFF);
         self.spread(step / 2)
     }
 
@@ -74,7 +74,7 @@ mod tests {
         };
         assert_eq!(waits(1), waits(1));
         assert_ne!(waits(1), waits(2));
-        assert!(waits(1).iter().all(|wait| (FIRST / 2..=LONGEST).contains(wait)));
-        assert!(waits(1)[6..].iter().all(|wait| *wait >= LONGEST / 2));
+        assert!(waits(1).iter().all(|wait| (INITIAL_BACKOFF / 2..=MAX_BACKOFF).contains(wait)));
+        assert!(waits(1)[6..].iter().all(|wait| *wait >= MAX_BACKOFF / 2));
     }
 }

@@ -1,7 +1,7 @@
 //! Calls by their path, with encoded messages: what bindings for other languages are built on.
 //!
-//! Such a call goes the same way as a typed one. A write gets its place in the session, and a read this client's read mode.
-//! Both are added to the encoded request without decoding it: protobuf merges a field that occurs twice.
+//! Such a call goes the same way as a typed one. A write gets a sequence number of the session, and a read this client's read
+//! mode. Both are added to the encoded request without decoding it: protobuf merges a field that occurs twice.
 
 use std::{collections::HashMap, sync::LazyLock};
 
@@ -16,10 +16,10 @@ use prost::Message;
 use super::{
     call::Call,
     endpoints::Preference,
-    requests::{Attempts, least},
+    requests::{RetryableWrite, min_revision},
     rpc::Kind,
 };
-use crate::{Client, Watching, Written};
+use crate::{Client, WatchBuilder, Written};
 
 /// A unary call.
 struct Method {
@@ -29,14 +29,14 @@ struct Method {
     way: Way,
 }
 
-/// How a call is made.
+/// Which field the client adds to a request.
 #[derive(Clone, Copy)]
 enum Way {
-    /// In the session. With the number of the field `attempt`.
+    /// A write in the session. Holds the protobuf field number of the request's `attempt`.
     Write(u32),
-    /// In the client's read mode. With the number of the field `read`.
+    /// A read in the client's read mode. Holds the protobuf field number of the request's `read`.
     Read(u32),
-    /// As it is; it may be repeated.
+    /// The request is sent unchanged.
     Ask,
 }
 
@@ -45,7 +45,7 @@ static METHODS: &[Method] = include!(concat!(env!("GENERATED"), "/paths.rs"));
 static BY_PATH: LazyLock<HashMap<&str, &Method>> =
     LazyLock::new(|| METHODS.iter().map(|method| (method.path, method)).collect());
 
-/// The first field of the answer to each read. The build checks that, and that answers to writes begin like a `WriteResponse`.
+/// The first field of the response to each read. The build checks that, and that answers to writes begin like a `WriteResponse`.
 #[derive(Message)]
 struct ReadResponse {
     #[prost(message, optional, tag = "1")]
@@ -53,19 +53,19 @@ struct ReadResponse {
 }
 
 /// An encoded request, and its method.
-struct Encoded {
+struct EncodedRequest {
     method: &'static Method,
     message: Bytes,
 }
 
-impl Attempts for Encoded {
-    type Reply = Bytes;
+impl RetryableWrite for EncodedRequest {
+    type Response = Bytes;
 
-    async fn attempt(&self, call: &mut Call<'_>, place: Option<Attempt>) -> Result<Bytes> {
+    async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<Bytes> {
         let Self { method, message } = self;
-        let message = match (method.way, place) {
-            (Way::Write(number), Some(place)) => {
-                [message.as_ref(), &field(number, &v1::Attempt::from(place))].concat().into()
+        let message = match (method.way, attempt) {
+            (Way::Write(number), Some(attempt)) => {
+                [message.as_ref(), &encode_field(number, &v1::Attempt::from(attempt))].concat().into()
             }
             _ => message.clone(),
         };
@@ -73,14 +73,14 @@ impl Attempts for Encoded {
     }
 }
 
-impl Encoded {
-    async fn until_answered(&self, mut call: Call<'_>) -> Result<Bytes> {
-        // A change that has no place in a session is not sent again once it may have been executed.
+impl EncodedRequest {
+    async fn run(&self, mut call: Call<'_>) -> Result<Bytes> {
+        // A change without a sequence number is not sent again once it may have been executed.
         call.repeatable = !self.method.kind.changes;
         loop {
             match self.attempt(&mut call, None).await {
-                Ok(reply) => return Ok(reply),
-                Err(error) => call.again(error).await?,
+                Ok(response) => return Ok(response),
+                Err(error) => call.wait_to_retry(error).await?,
             }
         }
     }
@@ -90,7 +90,7 @@ impl Client {
     /// Makes the unary call with this path, for example `/meshstore.v1.Storage/Get`. Takes and returns encoded protobuf messages.
     ///
     /// Deadline, retries, fence and transaction are those of any call, and a write is executed once. Leave the field `attempt`
-    /// empty; what the field `read` says wins over the client's read mode.
+    /// empty; the field `read`, if set, overrides the client's read mode.
     ///
     /// Errors: `InvalidArgument` if there is no such call, if it is a stream, or if this client has a [lease](Self::with_lease);
     /// those of the call.
@@ -107,44 +107,44 @@ impl Client {
         let call = |preference| Call::new(self, method.name, preference);
         match method.way {
             Way::Write(_) => {
-                let reply = self.execute_by(call(Preference::Leader), &Encoded { method, message }).await?;
-                let v1::WriteResponse { revision, leader_id } = decoded(&reply)?;
-                self.note_written(Written { revision, leader_id });
-                Ok(reply)
+                let response = self.retry_write(call(Preference::Leader), &EncodedRequest { method, message }).await?;
+                let v1::WriteResponse { revision, leader_id } = decode_common_fields(&response)?;
+                self.observe_write(Written { revision, leader_id });
+                Ok(response)
             }
             Way::Read(number) => {
                 let options = v1::ReadOptions::from(self.mode);
-                let message = [field(number, &options).as_slice(), &message].concat().into();
-                let call = call(self.read_preference()).reading(least(&options));
-                let reply = Encoded { method, message }.until_answered(call).await?;
-                if let ReadResponse { header: Some(header) } = decoded(&reply)? {
-                    self.shared.seen(header.revision);
+                let message = [encode_field(number, &options).as_slice(), &message].concat().into();
+                let call = call(self.read_preference()).with_min_revision(min_revision(&options));
+                let response = EncodedRequest { method, message }.run(call).await?;
+                if let ReadResponse { header: Some(header) } = decode_common_fields(&response)? {
+                    self.shared.observe_revision(header.revision);
                 }
-                Ok(reply)
+                Ok(response)
             }
-            Way::Ask => Encoded { method, message }.until_answered(call(Preference::Leader)).await,
+            Way::Ask => EncodedRequest { method, message }.run(call(Preference::Leader)).await,
         }
     }
 
     /// Like [`watch`](Self::watch), with the settings of an encoded `WatchRequest`.
     ///
     /// Errors: `InvalidArgument`.
-    pub fn watch_encoded(&self, message: Bytes) -> Result<Watching> {
+    pub fn watch_encoded(&self, message: Bytes) -> Result<WatchBuilder> {
         let request = v1::WatchRequest::decode(message);
         let mut request = request.map_err(|error| Error::invalid("request", "", error.to_string()))?;
         request.read.get_or_insert_with(|| self.mode.into());
-        Ok(Watching::requested(self.clone(), WatchRequest::try_from(request)?))
+        Ok(WatchBuilder::from_request(self.clone(), WatchRequest::try_from(request)?))
     }
 }
 
 /// Encodes a message as the field with this number.
-fn field(number: u32, message: &impl Message) -> Vec<u8> {
+fn encode_field(number: u32, message: &impl Message) -> Vec<u8> {
     let mut encoded = Vec::new();
     prost::encoding::message::encode(number, message, &mut encoded);
     encoded
 }
 
-/// Decodes the fields that all answers of a kind have, and skips the others.
-fn decoded<M: Message + Default>(reply: &Bytes) -> Result<M> {
-    M::decode(reply.clone()).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
+/// Decodes the fields that all responses of a kind have, and skips the others.
+fn decode_common_fields<M: Message + Default>(response: &Bytes) -> Result<M> {
+    M::decode(response.clone()).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
 }

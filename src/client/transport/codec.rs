@@ -1,4 +1,4 @@
-//! A codec of gRPC messages that are encoded before they are sent, and decoded after they have arrived.
+//! A pass-through gRPC codec. Callers encode and decode messages themselves, so the transport handles only bytes.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::{
@@ -8,14 +8,14 @@ use tonic::{
 
 /// A codec for messages that are already encoded.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Encoded;
+pub(crate) struct BytesCodec;
 
 /// tonic would allocate 8 KiB for each message, which a small value in it would then keep in memory.
 fn small_buffer() -> BufferSettings {
     BufferSettings::new(512, meshstore_api::limits::PIECE_BYTES)
 }
 
-impl Codec for Encoded {
+impl Codec for BytesCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -30,7 +30,7 @@ impl Codec for Encoded {
     }
 }
 
-impl Encoder for Encoded {
+impl Encoder for BytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -38,13 +38,13 @@ impl Encoder for Encoded {
         small_buffer()
     }
 
-    fn encode(&mut self, message: Bytes, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        into.put(message);
+    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put(message);
         Ok(())
     }
 }
 
-impl Decoder for Encoded {
+impl Decoder for BytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -52,7 +52,7 @@ impl Decoder for Encoded {
         small_buffer()
     }
 
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(from.copy_to_bytes(from.remaining())))
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }

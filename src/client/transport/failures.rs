@@ -10,57 +10,63 @@ use super::endpoints::Endpoint;
 
 /// The failed attempts of one call, by address.
 #[derive(Debug, Default)]
-pub(crate) struct Tried {
-    addresses: Vec<Failures>,
-    late: u32,
+pub(crate) struct FailedAttempts {
+    addresses: Vec<AddressFailures>,
+    timeouts: u32,
 }
 
 /// How a failed attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum FailureKind {
     /// A node answered with an error.
-    Told,
+    Rejected,
     /// There was no connection, or it broke.
-    Broken,
-    /// No answer came in time.
-    Silent,
+    Disconnected,
+    /// No response came in time.
+    TimedOut,
 }
 
 /// The failures of one address.
 #[derive(Debug)]
-struct Failures {
+struct AddressFailures {
     address: String,
-    times: usize,
+    count: usize,
     last: Error,
     /// The last error that a node answered. Kept beside `last`, since a timeout gives no reason.
-    told: Option<Error>,
+    rejection: Option<Error>,
 }
 
-impl Tried {
-    /// Notes that an attempt failed at this address.
-    pub(crate) fn note(&mut self, address: &str, error: &Error, ended: Ended) {
-        self.late += u32::from(ended == Ended::Silent || matches!(error, Error::DeadlineExceeded { .. }));
-        let told = (ended == Ended::Told).then(|| error.clone());
+impl FailedAttempts {
+    /// Records a failed attempt at this address.
+    pub(crate) fn record(&mut self, address: &str, error: &Error, kind: FailureKind) {
+        self.timeouts += u32::from(kind == FailureKind::TimedOut || matches!(error, Error::DeadlineExceeded { .. }));
+        let rejection = (kind == FailureKind::Rejected).then(|| error.clone());
         match self.addresses.iter_mut().find(|failures| failures.address == address) {
             Some(failures) => {
-                failures.times += 1;
+                failures.count += 1;
                 failures.last = error.clone();
-                failures.told = told.or(failures.told.take());
+                failures.rejection = rejection.or(failures.rejection.take());
             }
-            None => self.addresses.push(Failures { address: address.to_owned(), times: 1, last: error.clone(), told }),
+            None => self.addresses.push(AddressFailures {
+                address: address.to_owned(),
+                count: 1,
+                last: error.clone(),
+                rejection,
+            }),
         }
     }
 
     /// How often attempts at this address failed.
-    pub(crate) fn times(&self, address: &str) -> usize {
-        self.addresses.iter().find(|failures| failures.address == address).map_or(0, |failures| failures.times)
+    pub(crate) fn count_at(&self, address: &str) -> usize {
+        self.addresses.iter().find(|failures| failures.address == address).map_or(0, |failures| failures.count)
     }
 
-    /// Whether every one of these addresses was refused for a reason that lies in the address (such as TLS): then waiting does
-    /// not help.
-    pub(crate) fn rules_out(&self, all: &[Arc<Endpoint>]) -> bool {
-        let is_wrong = |failures: &Failures| is_of_address(&failures.last);
-        all.iter().all(|known| self.addresses.iter().any(|tried| tried.address == known.address && is_wrong(tried)))
+    /// Whether every one of these endpoints failed because of its address or its TLS settings, so that retrying cannot help.
+    pub(crate) fn all_misconfigured(&self, all: &[Arc<Endpoint>]) -> bool {
+        let is_misconfigured = |failures: &AddressFailures| is_of_address(&failures.last);
+        all.iter().all(|endpoint| {
+            self.addresses.iter().any(|failed| failed.address == endpoint.address && is_misconfigured(failed))
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -68,21 +74,21 @@ impl Tried {
     }
 
     /// How many attempts ran out of time, here or at a node: each one makes the next timeout longer.
-    pub(crate) fn late(&self) -> u32 {
-        self.late
+    pub(crate) fn timeouts(&self) -> u32 {
+        self.timeouts
     }
 }
 
-impl fmt::Display for Tried {
+impl fmt::Display for FailedAttempts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, Failures { address, times, last, told }) in self.addresses.iter().enumerate() {
-            let between = if number == 0 { "" } else { "; " };
-            write!(f, "{between}{address}: {}", reason(last))?;
-            if let Some(told) = told.as_ref().filter(|told| *told != last) {
-                write!(f, ", before that: {}", reason(told))?;
+        for (number, AddressFailures { address, count, last, rejection }) in self.addresses.iter().enumerate() {
+            let separator = if number == 0 { "" } else { "; " };
+            write!(f, "{separator}{address}: {}", reason(last))?;
+            if let Some(rejection) = rejection.as_ref().filter(|rejection| *rejection != last) {
+                write!(f, ", before that: {}", reason(rejection))?;
             }
-            if *times > 1 {
-                write!(f, " ({times} times)")?;
+            if *count > 1 {
+                write!(f, " ({count} times)")?;
             }
         }
         Ok(())
@@ -104,17 +110,17 @@ mod tests {
 
     #[test]
     fn each_address_is_named_once_with_its_reasons() {
-        let mut tried = Tried::default();
-        assert!(tried.is_empty());
+        let mut failed = FailedAttempts::default();
+        assert!(failed.is_empty());
         let no_leader = Error::Unavailable { reason: "no leader is known".into(), leader: None };
         let silent = Error::Unknown("it did not answer within 500 ms".into());
-        tried.note("a:1", &no_leader, Ended::Told);
-        tried.note("b:1", &silent, Ended::Silent);
-        tried.note("a:1", &silent, Ended::Silent);
-        assert_eq!(tried.late(), 2);
-        assert_eq!((tried.times("a:1"), tried.times("b:1"), tried.times("c:1")), (2, 1, 0));
+        failed.record("a:1", &no_leader, FailureKind::Rejected);
+        failed.record("b:1", &silent, FailureKind::TimedOut);
+        failed.record("a:1", &silent, FailureKind::TimedOut);
+        assert_eq!(failed.timeouts(), 2);
+        assert_eq!((failed.count_at("a:1"), failed.count_at("b:1"), failed.count_at("c:1")), (2, 1, 0));
         assert_eq!(
-            tried.to_string(),
+            failed.to_string(),
             "a:1: it did not answer within 500 ms, before that: no leader is known (2 times); b:1: it did not answer \
              within 500 ms"
         );

@@ -1,4 +1,4 @@
-//! Tells a node that is still working on a call from one that is gone.
+//! Liveness probes, which distinguish a slow node from a dead one.
 //!
 //! A query may take longer than the timeout of an attempt. Started again at another node it would take as long again, and never
 //! finish. So the client keeps waiting as long as the node answers requests for its status over the same connection. The status
@@ -9,39 +9,39 @@ use std::time::Duration;
 use bytes::Bytes;
 use meshstore_api::{model::features, proto::v1::StatusResponse};
 use prost::Message;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Response, Status};
 
-use super::multiplex::Line;
+use super::multiplex::Connection;
 use crate::Client;
 
-/// The method that is asked; its request is empty.
-const STATUS: &str = "/meshstore.v1.Cluster/Status";
-/// Programs of this feature level report whether they lead without a majority. Older ones may not.
+/// The method that a probe calls; its request is empty.
+const STATUS_METHOD: &str = "/meshstore.v1.Cluster/Status";
+/// From this feature level on, nodes report whether they lead without a majority. Older ones may not.
 const REPORTS_QUORUM: u32 = features::REQUESTS;
 
 /// What a node is working on.
 #[derive(Clone, Copy)]
 pub(crate) enum Work {
-    /// It reads its own data, which must contain the revision `least`, and must know a leader.
-    Read { least: u64 },
-    /// It does what only the leader can do, so it must lead, and a majority must follow it.
+    /// A local read. The node must have applied `min_revision`, and must know a leader.
+    Read { min_revision: u64 },
+    /// Work that only the leader can do. The node must be the leader, and have a quorum.
     Lead,
 }
 
 /// Checks whether the node at the other end of a connection is alive.
-pub(crate) struct Life<'a> {
+pub(crate) struct LivenessProbe<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) line: &'a Line,
+    pub(crate) connection: &'a Connection,
     pub(crate) work: Work,
 }
 
-impl Life<'_> {
-    /// Whether the node answers within `time` that it can finish its work.
-    pub(crate) async fn is_shown(&self, time: Duration) -> bool {
-        match (timeout(time, self.ask(time)).await, self.work) {
-            (Ok(Ok(answer)), work) => {
-                StatusResponse::decode(answer.into_inner()).is_ok_and(|status| work.can_be_done_by(&status))
+impl LivenessProbe<'_> {
+    /// Whether the node answers within `timeout` that it can finish its work.
+    pub(crate) async fn is_alive(&self, timeout: Duration) -> bool {
+        match (tokio::time::timeout(timeout, self.request_status(timeout)).await, self.work) {
+            (Ok(Ok(response)), work) => {
+                StatusResponse::decode(response.into_inner()).is_ok_and(|status| work.can_be_done_by(&status))
             }
             // A node that refuses the request is alive. A status without a source was sent by the node.
             (Ok(Err(status)), Work::Read { .. }) => std::error::Error::source(&status).is_none(),
@@ -49,37 +49,37 @@ impl Life<'_> {
         }
     }
 
-    async fn ask(&self, time: Duration) -> Result<Response<Bytes>, Status> {
-        let mut request = self.client.request(Bytes::new(), &self.client.shared.names.trace());
-        request.set_timeout(time);
-        let line = self.line.clone();
+    async fn request_status(&self, timeout: Duration) -> Result<Response<Bytes>, Status> {
+        let mut request = self.client.new_request(Bytes::new(), &self.client.shared.trace_ids.trace());
+        request.set_timeout(timeout);
+        let connection = self.connection.clone();
         match self.work {
-            Work::Read { .. } => line.call(STATUS, request).await,
-            // The shared stream may be held up by another call, and the leader is asked about this one.
-            Work::Lead => line.call_apart(STATUS, request).await,
+            Work::Read { .. } => connection.call(STATUS_METHOD, request).await,
+            // Bypass the shared stream: another call may be blocking it, which would make a healthy leader look dead.
+            Work::Lead => connection.call_unary(STATUS_METHOD, request).await,
         }
     }
 
-    /// Waits for `answer`. Returns `None` as soon as the node has shown no sign of life for `time`.
-    pub(crate) async fn wait_for<T>(&self, answer: impl Future<Output = T>, time: Duration) -> Option<T> {
-        tokio::pin!(answer);
+    /// Waits for `response`. Returns `None` as soon as the node has shown no sign of life for `timeout`.
+    pub(crate) async fn wait_for<T>(&self, response: impl Future<Output = T>, timeout: Duration) -> Option<T> {
+        tokio::pin!(response);
         loop {
-            let look = async {
-                let end = Instant::now() + time;
-                // Nearly every answer arrives within this time, and then the node need not be asked.
-                sleep(time / 2).await;
+            let probe = async {
+                let end = Instant::now() + timeout;
+                // Nearly every response arrives within this time, and then the node need not be asked.
+                sleep(timeout / 2).await;
                 // Boxed, since this is rarely reached and would otherwise make the future of every call larger.
-                let lives = Box::pin(self.is_shown(time / 2)).await;
-                if !lives && matches!(self.work, Work::Lead) {
-                    // The outcome of a change that is given up is unknown, so its answer has until the end to arrive.
+                let alive = Box::pin(self.is_alive(timeout / 2)).await;
+                if !alive && matches!(self.work, Work::Lead) {
+                    // An abandoned write has an unknown outcome, so wait the full timeout for its response.
                     sleep_until(end).await;
                 }
-                lives
+                alive
             };
             tokio::select! {
                 biased;
-                answer = &mut answer => return Some(answer),
-                lives = look => if !lives { return None },
+                response = &mut response => return Some(response),
+                alive = probe => if !alive { return None },
             }
         }
     }
@@ -89,7 +89,7 @@ impl Work {
     /// Whether a node with this status is able to finish the work.
     fn can_be_done_by(self, status: &StatusResponse) -> bool {
         match self {
-            Self::Read { least } => status.leader_id != 0 && status.revision >= least,
+            Self::Read { min_revision } => status.leader_id != 0 && status.revision >= min_revision,
             Self::Lead => {
                 status.leader_id == status.node_id
                     && status.leader_id != 0

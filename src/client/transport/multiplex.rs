@@ -1,7 +1,7 @@
 //! Many small calls over one HTTP/2 stream of a connection: the client's side of the gRPC service `Calls`.
 //!
 //! A separate stream for each small call would be most of its cost, on both sides. So calls that wait to be sent go together in
-//! one message, answers come back together, and each answer is matched to its call by a number. The first call opens the
+//! one message, answers come back together, and each response is matched to its call by a number. The first call opens the
 //! stream; after it broke, the next call opens another. A node that does not know this service (an older one) is called by
 //! ordinary gRPC calls.
 //!
@@ -38,26 +38,26 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{codec::Encoded, endpoints::lock};
+use super::{codec::BytesCodec, endpoints::lock};
 
 /// No further call is added to a message that has this many bytes of requests.
-const MESSAGE_BYTES: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 /// How long ordinary calls are made to a node that does not know the service. It may be upgraded in the meantime.
-const ORDINARY: Duration = Duration::from_secs(60);
-/// How many streams may break before a call was sent, until it is made as an ordinary call.
-const MOST_STREAMS: u32 = 3;
+const FALLBACK_PERIOD: Duration = Duration::from_secs(60);
+/// A call falls back to an ordinary gRPC call after this many streams broke before it was sent.
+const MAX_STREAM_ATTEMPTS: u32 = 3;
 /// The header with the client's token.
 pub(crate) const AUTHORIZATION: &str = "authorization";
 
 /// A connection, and the stream for small calls on it.
 #[derive(Clone)]
-pub(crate) struct Line {
+pub(crate) struct Connection {
     pub(crate) channel: Channel,
     /// `None` if every call is made as an ordinary call.
-    place: Option<Arc<Mutex<Place>>>,
+    slot: Option<Arc<Mutex<StreamSlot>>>,
 }
 
-impl fmt::Debug for Line {
+impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Line").finish_non_exhaustive()
     }
@@ -65,16 +65,16 @@ impl fmt::Debug for Line {
 
 /// The current stream, if there is one.
 #[derive(Default)]
-struct Place {
-    open: Option<Open>,
+struct StreamSlot {
+    open: Option<OpenStream>,
     /// Until when only ordinary calls are made.
-    ordinary: Option<Instant>,
+    fallback_until: Option<Instant>,
 }
 
 /// The open stream. When this is dropped, the stream takes no more calls, and ends once all of them are answered.
-struct Open(Arc<Calls>);
+struct OpenStream(Arc<Calls>);
 
-impl Drop for Open {
+impl Drop for OpenStream {
     fn drop(&mut self) {
         lock(&self.0.0).close();
     }
@@ -87,25 +87,25 @@ enum Outcome {
     /// The stream broke before the call was sent.
     NotSent,
     /// The node does not know this service.
-    Unknown,
+    Unsupported,
 }
 
-impl Line {
+impl Connection {
     /// With `streaming`, small calls share a stream of the connection.
     pub(crate) fn new(channel: Channel, streaming: bool) -> Self {
-        Self { channel, place: streaming.then(Arc::default) }
+        Self { channel, slot: streaming.then(Arc::default) }
     }
 
     /// Makes a unary call, in the shared stream or as an ordinary call.
     pub(crate) async fn call(self, method: &'static str, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
-        if let Some(answer) = self.call_in_stream(method, &request).await {
-            return answer;
+        if let Some(response) = self.call_in_stream(method, &request).await {
+            return response;
         }
-        self.call_apart(method, request).await
+        self.call_unary(method, request).await
     }
 
     /// Makes a unary call as an ordinary call, which does not wait for the others on this connection.
-    pub(crate) async fn call_apart(
+    pub(crate) async fn call_unary(
         self,
         method: &'static str,
         request: Request<Bytes>,
@@ -114,7 +114,7 @@ impl Line {
         Box::pin(async move {
             let mut client = Grpc::new(self.channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
             client.ready().await.map_err(|error| Status::unknown(format!("the connection is not ready: {error}")))?;
-            client.unary(request, PathAndQuery::from_static(method), Encoded).await
+            client.unary(request, PathAndQuery::from_static(method), BytesCodec).await
         })
         .await
     }
@@ -125,18 +125,18 @@ impl Line {
         method: &'static str,
         request: &Request<Bytes>,
     ) -> Option<Result<Response<Bytes>, Status>> {
-        let place = self.place.as_ref()?;
+        let slot = self.slot.as_ref()?;
         if request.get_ref().len() > limits::MULTIPLEXED_BYTES {
             return None;
         }
-        for _ in 0..MOST_STREAMS {
-            let waiting = self.send(place, method, request)?;
+        for _ in 0..MAX_STREAM_ATTEMPTS {
+            let waiting = self.send(slot, method, request)?;
             match waiting.outcome().await {
-                Outcome::Answered(answer) => return Some(Ok(Response::new(answer))),
+                Outcome::Answered(response) => return Some(Ok(Response::new(response))),
                 Outcome::Failed(status) => return Some(Err(status)),
                 Outcome::NotSent => {}
-                Outcome::Unknown => {
-                    lock(place).ordinary = Some(Instant::now() + ORDINARY);
+                Outcome::Unsupported => {
+                    lock(slot).fallback_until = Some(Instant::now() + FALLBACK_PERIOD);
                     return None;
                 }
             }
@@ -145,14 +145,15 @@ impl Line {
     }
 
     /// Puts a call into the stream, and opens one if necessary. Returns `None` if the call must be made as an ordinary call.
-    fn send(&self, place: &Mutex<Place>, method: &str, request: &Request<Bytes>) -> Option<Waiting> {
-        let (request, metadata) = (request.get_ref().clone(), request.metadata());
+    fn send(&self, slot: &Mutex<StreamSlot>, method: &str, request: &Request<Bytes>) -> Option<PendingCall> {
+        let metadata = request.metadata();
+        let request = request.get_ref().clone();
         let mut call = MultiplexedCall { number: 0, method: method.to_owned(), request, headers: headers(metadata) };
-        let mut place = lock(place);
-        if place.ordinary.is_some_and(|until| until > Instant::now()) {
+        let mut slot = lock(slot);
+        if slot.fallback_until.is_some_and(|until| until > Instant::now()) {
             return None;
         }
-        if let Some(Open(calls)) = &place.open {
+        if let Some(OpenStream(calls)) = &slot.open {
             match Calls::add(calls, call) {
                 Ok(waiting) => return Some(waiting),
                 Err(refused) => call = refused,
@@ -160,7 +161,7 @@ impl Line {
         }
         let calls = Arc::<Calls>::default();
         let waiting = Calls::add(&calls, call).ok();
-        place.open = Some(Open(calls.clone()));
+        slot.open = Some(OpenStream(calls.clone()));
         tokio::spawn(calls.run(self.channel.clone(), metadata.get(AUTHORIZATION).cloned()));
         waiting
     }
@@ -188,14 +189,15 @@ struct Calls(Mutex<State>);
 #[derive(Default)]
 struct State {
     /// The number of the last call.
-    last: u64,
+    last_number: u64,
     /// The calls that have not been sent yet, in the order of their numbers.
     queue: Vec<MultiplexedCall>,
+    /// The numbers of sent calls that their callers have cancelled, and that the node has yet to be told about.
     given_up: Vec<u64>,
-    /// The callers that wait for an answer, by the number of their call.
+    /// The callers that wait for a response, by the number of their call.
     waiting: BTreeMap<u64, oneshot::Sender<Outcome>>,
     /// Wakes the stream when there is something to send.
-    sender: Option<Waker>,
+    waker: Option<Waker>,
     /// No more calls are accepted.
     closed: bool,
     /// The stream has ended.
@@ -209,29 +211,29 @@ impl State {
     }
 
     fn wake(&mut self) {
-        if let Some(sender) = self.sender.take() {
-            sender.wake();
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
         }
     }
 }
 
 impl Calls {
     /// Numbers a call and adds it. Gives it back if the stream takes no more.
-    fn add(calls: &Arc<Self>, call: MultiplexedCall) -> Result<Waiting, MultiplexedCall> {
+    fn add(calls: &Arc<Self>, call: MultiplexedCall) -> Result<PendingCall, MultiplexedCall> {
         let mut state = lock(&calls.0);
         if state.ended || state.closed {
             return Err(call);
         }
-        state.last += 1;
-        let number = state.last;
+        state.last_number += 1;
+        let number = state.last_number;
         state.queue.push(MultiplexedCall { number, ..call });
         let (sender, outcome) = oneshot::channel();
         state.waiting.insert(number, sender);
         state.wake();
-        Ok(Waiting { number, outcome, calls: calls.clone() })
+        Ok(PendingCall { number, outcome, calls: calls.clone() })
     }
 
-    /// Opens the stream and passes answers to the callers, until the stream ends.
+    /// Opens the stream and passes responses to the callers, until the stream ends.
     async fn run(self: Arc<Self>, channel: Channel, authorization: Option<AsciiMetadataValue>) {
         let mut request = Request::new(Outgoing(self.clone()));
         if let Some(authorization) = authorization {
@@ -244,14 +246,15 @@ impl Calls {
         };
         loop {
             match answers.message().await {
-                Ok(Some(message)) => self.answer(message),
-                Ok(None) => return self.end(&ended(), true),
+                Ok(Some(message)) => self.dispatch(message),
+                Ok(None) => return self.end(&stream_closed(), true),
                 Err(status) => return self.end(&status, true),
             }
         }
     }
 
-    fn answer(&self, MultiplexResponse { answers, closing }: MultiplexResponse) {
+    /// Hands each response to its caller.
+    fn dispatch(&self, MultiplexResponse { answers, closing }: MultiplexResponse) {
         let mut state = lock(&self.0);
         if closing {
             state.close();
@@ -261,7 +264,7 @@ impl Calls {
                 // The caller may have given up in the meantime.
                 let _ = waiting.send(match status {
                     None => Outcome::Answered(response),
-                    Some(status) => Outcome::Failed(told(status)),
+                    Some(status) => Outcome::Failed(to_status(status)),
                 });
             }
         }
@@ -272,64 +275,64 @@ impl Calls {
     fn end(&self, status: &Status, opened: bool) {
         let mut state = lock(&self.0);
         state.ended = true;
-        let unsent = state.queue.first().map(|call| call.number).filter(|_| opened).unwrap_or(u64::MAX);
+        let first_unsent = state.queue.first().map(|call| call.number).filter(|_| opened).unwrap_or(u64::MAX);
         state.queue.clear();
         for (number, waiting) in std::mem::take(&mut state.waiting) {
             let _ = waiting.send(match status.code() {
-                Code::Unimplemented => Outcome::Unknown,
-                _ if number >= unsent => Outcome::NotSent,
+                Code::Unimplemented => Outcome::Unsupported,
+                _ if number >= first_unsent => Outcome::NotSent,
                 _ => Outcome::Failed(status.clone()),
             });
         }
     }
 }
 
-/// Converts the status in an answer.
-fn told(CallStatus { code, message, details }: CallStatus) -> Status {
+/// Converts the status in a response.
+fn to_status(CallStatus { code, message, details }: CallStatus) -> Status {
     Status::with_details(Code::from(code), message, details)
 }
 
 /// The source of the status when the node ended the stream, as it does before it stops.
 #[derive(Debug)]
-struct Ended;
+struct StreamClosed;
 
-impl fmt::Display for Ended {
+impl fmt::Display for StreamClosed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the node closed the stream of calls")
     }
 }
 
-impl error::Error for Ended {}
+impl error::Error for StreamClosed {}
 
-fn ended() -> Status {
-    let mut status = Status::unknown(Ended.to_string());
-    // With a source the status counts as a broken connection, and not as an answer of the node.
-    status.set_source(Arc::new(Ended));
+fn stream_closed() -> Status {
+    let mut status = Status::unknown(StreamClosed.to_string());
+    // With a source the status counts as a broken connection, and not as a response of the node.
+    status.set_source(Arc::new(StreamClosed));
     status
 }
 
-/// A call that waits for its answer. Dropping it gives the call up.
-struct Waiting {
+/// A call that waits for its response. Dropping it cancels the call.
+struct PendingCall {
     number: u64,
     outcome: oneshot::Receiver<Outcome>,
     calls: Arc<Calls>,
 }
 
-impl Waiting {
+impl PendingCall {
     async fn outcome(mut self) -> Outcome {
         // Whoever ends the stream answers all its calls, except when the runtime is shut down.
-        (&mut self.outcome).await.unwrap_or_else(|_| Outcome::Failed(ended()))
+        (&mut self.outcome).await.unwrap_or_else(|_| Outcome::Failed(stream_closed()))
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         let mut state = lock(&self.calls.0);
         if state.waiting.remove(&self.number).is_none() {
             return;
         }
         match state.queue.iter().position(|call| call.number == self.number) {
-            Some(place) => drop(state.queue.remove(place)),
+            Some(index) => drop(state.queue.remove(index)),
             None => {
                 state.given_up.push(self.number);
                 state.wake();
@@ -350,12 +353,12 @@ impl Stream for Outgoing {
             if state.closed {
                 return Poll::Ready(None);
             }
-            state.sender = Some(cx.waker().clone());
+            state.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
         let mut bytes = 0;
         let fit = state.queue.iter().take(limits::MULTIPLEXED_CALLS).take_while(|call| {
-            let fits = bytes < MESSAGE_BYTES;
+            let fits = bytes < BATCH_BYTES;
             bytes += call.encoded_len();
             fits
         });

@@ -1,4 +1,7 @@
-//! What all parts of the client's API call through: reads, writes, and other calls that are safe to repeat.
+//! The entry points through which every part of the API sends its requests.
+//!
+//! `read` adds the client's read mode. `write` and `execute` add a sequence number of the session, which makes retries safe.
+//! `call` sends an idempotent request unchanged. All of them retry until the deadline.
 
 use std::sync::Arc;
 
@@ -23,26 +26,30 @@ use super::{
 };
 use crate::{Client, Written};
 
-/// How many sessions a write may lose before anything was executed, until it gives up.
-const MOST_SESSIONS: u32 = 4;
+/// How many sessions a write tries. An expired session is replaced only if no attempt can have been executed in it.
+const MAX_SESSIONS: u32 = 4;
 
-/// A write that makes its own attempts. [`Client::execute_by`] repeats them until one succeeds.
-pub(crate) trait Attempts: Sync {
-    type Reply: Send;
-    /// Makes one attempt. `place` is its number in the session; `None` without a session.
-    fn attempt(&self, call: &mut Call<'_>, place: Option<Attempt>) -> impl Future<Output = Result<Self::Reply>> + Send;
+/// A write that [`Client::retry_write`] can send repeatedly: a single message, or a streamed upload.
+pub(crate) trait RetryableWrite: Sync {
+    type Response: Send;
+    /// Makes one attempt. `attempt` identifies it within the session; `None` without a session.
+    fn attempt(
+        &self,
+        call: &mut Call<'_>,
+        attempt: Option<Attempt>,
+    ) -> impl Future<Output = Result<Self::Response>> + Send;
 }
 
 /// A write that consists of one request message.
 struct Unary<R>(R);
 
-impl<R: Write> Attempts for Unary<R> {
-    type Reply = R::Reply;
+impl<R: Write> RetryableWrite for Unary<R> {
+    type Response = R::Response;
 
-    async fn attempt(&self, call: &mut Call<'_>, place: Option<Attempt>) -> Result<R::Reply> {
+    async fn attempt(&self, call: &mut Call<'_>, attempt: Option<Attempt>) -> Result<R::Response> {
         let mut request = self.0.clone();
-        if let Some(place) = place {
-            request.set_attempt(place);
+        if let Some(attempt) = attempt {
+            request.set_attempt(attempt);
         }
         call.attempt(request).await
     }
@@ -50,7 +57,7 @@ impl<R: Write> Attempts for Unary<R> {
 
 impl Client {
     /// A request with the headers for authentication and tracing.
-    pub(crate) fn request<T>(&self, message: T, trace: &TraceParent) -> Request<T> {
+    pub(crate) fn new_request<T>(&self, message: T, trace: &TraceParent) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(authorization) = &self.shared.authorization {
             request.metadata_mut().insert(AUTHORIZATION, authorization.clone());
@@ -65,35 +72,35 @@ impl Client {
     }
 
     /// Makes a call that is safe to repeat.
-    pub(crate) async fn ask<R: Rpc>(&self, preference: Preference, request: R) -> Result<R::Reply> {
-        Call::new(self, R::NAME, preference).until_answered(request).await
+    pub(crate) async fn call<R: Rpc>(&self, preference: Preference, request: R) -> Result<R::Response> {
+        Call::new(self, R::NAME, preference).run(request).await
     }
 
-    /// Like [`ask`](Self::ask), with the deadline of another call that waits for it.
-    pub(crate) async fn ask_until<R: Rpc>(
+    /// Like [`call`](Self::call), with the deadline of another call that waits for it.
+    pub(crate) async fn call_until<R: Rpc>(
         &self,
         deadline: Instant,
         preference: Preference,
         request: R,
-    ) -> Result<R::Reply> {
-        let left = deadline.saturating_duration_since(Instant::now());
-        Call::new(self, R::NAME, preference).within(left).until_answered(request).await
+    ) -> Result<R::Response> {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        Call::new(self, R::NAME, preference).with_budget(remaining).run(request).await
     }
 
     /// Makes one attempt at one endpoint, without retries.
-    pub(crate) async fn ask_once<R: Rpc>(&self, endpoint: Arc<Endpoint>, request: R) -> Result<R::Reply> {
+    pub(crate) async fn call_once<R: Rpc>(&self, endpoint: Arc<Endpoint>, request: R) -> Result<R::Response> {
         let mut call = Call::new(self, R::NAME, Preference::Any);
         call.preference = Preference::Only(endpoint);
         call.attempt(request).await
     }
 
     /// Reads in this client's read mode.
-    pub(crate) async fn read<R: Read>(&self, request: R) -> Result<R::Reply> {
+    pub(crate) async fn read<R: Read>(&self, request: R) -> Result<R::Response> {
         self.read_as(request, false).await
     }
 
     /// Like [`read`](Self::read). With `keep`, the node that answers keeps the revision readable for the next request.
-    pub(crate) async fn read_as<R: Read>(&self, request: R, keep: bool) -> Result<R::Reply> {
+    pub(crate) async fn read_as<R: Read>(&self, request: R, keep: bool) -> Result<R::Response> {
         self.read_from(self.read_preference(), v1::ReadOptions { keep, ..self.mode.into() }, request).await
     }
 
@@ -106,8 +113,8 @@ impl Client {
         }
     }
 
-    /// Reads at a revision that an earlier answer has shown. The node that answers keeps it readable for the next request.
-    pub(crate) async fn read_at<R: Read>(&self, revision: u64, request: R) -> Result<R::Reply> {
+    /// Reads at a revision that an earlier response has shown. The node that answers keeps it readable for the next request.
+    pub(crate) async fn read_at<R: Read>(&self, revision: u64, request: R) -> Result<R::Response> {
         let options = v1::ReadOptions { revision: Some(revision), keep: true, ..ReadMode::AtLeast(revision).into() };
         self.read_from(Preference::Leader, options, request).await
     }
@@ -118,50 +125,51 @@ impl Client {
         preference: Preference,
         options: v1::ReadOptions,
         mut request: R,
-    ) -> Result<R::Reply> {
+    ) -> Result<R::Response> {
         request.set_options(options);
-        let reply = Call::new(self, R::NAME, preference).reading(least(&options)).until_answered(request).await?;
-        if let Some(revision) = R::revision(&reply) {
-            self.shared.seen(revision);
+        let response =
+            Call::new(self, R::NAME, preference).with_min_revision(min_revision(&options)).run(request).await?;
+        if let Some(revision) = R::revision(&response) {
+            self.shared.observe_revision(revision);
         }
-        Ok(reply)
+        Ok(response)
     }
 
     /// Makes a write, which is executed once however many attempts it takes.
     pub(crate) async fn write<R: Write>(&self, request: R) -> Result<Written> {
-        self.execute(request).await.map(|reply| R::written(&reply))
+        self.execute(request).await.map(|response| R::written(&response))
     }
 
     /// Like [`write`](Self::write), and returns the whole reply.
-    pub(crate) async fn execute<R: Write>(&self, request: R) -> Result<R::Reply> {
+    pub(crate) async fn execute<R: Write>(&self, request: R) -> Result<R::Response> {
         let write = self.begin_write(R::PATH.trim_start_matches("/meshstore.v1."));
-        let reply = self.execute_by(Call::new(self, R::NAME, Preference::Leader), &Unary(request)).await;
-        let reply = write.finish(reply)?;
-        self.note_written(R::written(&reply));
-        Ok(reply)
+        let response = self.retry_write(Call::new(self, R::NAME, Preference::Leader), &Unary(request)).await;
+        let response = write.finish(response)?;
+        self.observe_write(R::written(&response));
+        Ok(response)
     }
 
     /// Repeats the attempts of a write until one is answered. Without a session it gives up after the first unknown outcome.
-    pub(crate) async fn execute_by<A: Attempts>(&self, mut call: Call<'_>, write: &A) -> Result<A::Reply> {
+    pub(crate) async fn retry_write<A: RetryableWrite>(&self, mut call: Call<'_>, write: &A) -> Result<A::Response> {
         if !self.shared.exactly_once {
             call.repeatable = false;
             loop {
                 match write.attempt(&mut call, None).await {
-                    Ok(reply) => return Ok(reply),
-                    Err(error) => call.again(error).await?,
+                    Ok(response) => return Ok(response),
+                    Err(error) => call.wait_to_retry(error).await?,
                 }
             }
         }
-        for _ in 0..MOST_SESSIONS {
-            let mut place = self.shared.session.place(self, &call).await?;
+        for _ in 0..MAX_SESSIONS {
+            let mut sequence = self.shared.session.next_sequence(self, &call).await?;
             let session = loop {
-                match write.attempt(&mut call, Some(place.next_attempt())).await {
-                    Ok(reply) => {
-                        place.answered();
-                        return Ok(reply);
+                match write.attempt(&mut call, Some(sequence.next_attempt())).await {
+                    Ok(response) => {
+                        sequence.mark_answered();
+                        return Ok(response);
                     }
-                    Err(Error::SessionExpired { .. }) => break place.session(),
-                    Err(error) => call.again(error).await?,
+                    Err(Error::SessionExpired { .. }) => break sequence.session(),
+                    Err(error) => call.wait_to_retry(error).await?,
                 }
             };
             self.shared.session.forget(session);
@@ -172,20 +180,20 @@ impl Client {
         Err(Error::Unavailable { reason: "every new session expired immediately".into(), leader: None })
     }
 
-    /// Notes the revision of a write. If the leader that made it is not known, refreshes the list of members.
-    pub(crate) fn note_written(&self, Written { revision, leader_id }: Written) {
-        self.shared.seen(revision);
-        if !self.shared.endpoints.leader_is(leader_id) && leader_id != 0 {
-            self.shared.learn_later();
+    /// Records the revision of a write. If the leader that made it is not known, refreshes the list of members.
+    pub(crate) fn observe_write(&self, Written { revision, leader_id }: Written) {
+        self.shared.observe_revision(revision);
+        if !self.shared.endpoints.set_leader_id(leader_id) && leader_id != 0 {
+            self.shared.spawn_member_refresh();
         }
     }
 }
 
 /// The revision that a node must have applied to answer this read.
-pub(crate) fn least(options: &v1::ReadOptions) -> u64 {
-    let of_mode = match options.mode {
+pub(crate) fn min_revision(options: &v1::ReadOptions) -> u64 {
+    let from_mode = match options.mode {
         Some(Mode::AtLeastRevision(revision)) => revision,
         _ => 0,
     };
-    options.revision.unwrap_or_default().max(of_mode)
+    options.revision.unwrap_or_default().max(from_mode)
 }

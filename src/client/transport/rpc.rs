@@ -1,4 +1,4 @@
-//! The gRPC calls that the client makes, as types: the method for each request, and what its reply says.
+//! The gRPC calls that the client makes, as types: the method for each request, and what its response says.
 //!
 //! One function makes all calls (`call.rs`), so deadlines, retries and the choice of an endpoint exist once. What it must know
 //! about each call is declared in `proto/` (`options.proto`), from which the build generates the implementations of the traits
@@ -14,23 +14,23 @@ use meshstore_api::{
 };
 use tonic::{Request, Streaming};
 
-use super::{call::Call, multiplex::Line};
+use super::{call::Call, multiplex::Connection};
 use crate::Written;
 
 /// A request, together with the method that takes it.
 pub(crate) trait Rpc: prost::Message + Clone + 'static {
-    /// The answer.
-    type Reply: Send;
+    /// The response.
+    type Response: Send;
     /// The method's name, for error messages.
     const NAME: &'static str;
     /// The method's path, if it is a unary call.
     const PATH: &'static str = Self::NAME;
     const KIND: Kind;
-    /// Makes one attempt, which may take `time`.
-    fn attempt(self, call: &mut Call<'_>, time: Duration) -> impl Future<Output = Result<Self::Reply>> + Send;
+    /// Makes one attempt, which may take `timeout`.
+    fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> impl Future<Output = Result<Self::Response>> + Send;
 }
 
-/// What an attempt must know about its call.
+/// The properties of a method that decide how it is retried and which headers it gets.
 #[derive(Clone, Copy)]
 pub(crate) struct Kind {
     /// Whether the call changes something, so that executing it twice may differ from executing it once.
@@ -48,60 +48,60 @@ impl Kind {
     pub(crate) const READ: Self = Self { changes: false, fenced: false, reads: true };
 }
 
-/// A request that changes the store, and therefore has a place in the session.
+/// A request that changes the store, and therefore gets a sequence number of the session.
 pub(crate) trait Write: Rpc {
     /// Sets the session, the sequence and the number of the attempt.
     fn set_attempt(&mut self, attempt: Attempt);
-    /// The revision and the leader that the reply names.
-    fn written(reply: &Self::Reply) -> Written;
+    /// The revision and the leader that the response names.
+    fn written(response: &Self::Response) -> Written;
 }
 
 /// A request that reads.
 pub(crate) trait Read: Rpc {
-    /// Sets how fresh the answer must be, and which revision to read.
+    /// Sets how fresh the response must be, and which revision to read.
     fn set_options(&mut self, options: v1::ReadOptions);
     /// The revision that was read.
-    fn revision(reply: &Self::Reply) -> Option<u64>;
+    fn revision(response: &Self::Response) -> Option<u64>;
 }
 
 macro_rules! rpc {
-    ($path:literal, $name:ident($request:ident) -> $reply:ident, $kind:expr) => {
+    ($path:literal, $name:ident($request:ident) -> $response:ident, $kind:expr) => {
         impl Rpc for v1::$request {
-            type Reply = v1::$reply;
+            type Response = v1::$response;
             const NAME: &'static str = stringify!($name);
             const PATH: &'static str = $path;
             const KIND: Kind = $kind;
 
-            async fn attempt(self, call: &mut Call<'_>, time: Duration) -> Result<v1::$reply> {
-                call.exchange($path, self, time).await
+            async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<v1::$response> {
+                call.exchange($path, self, timeout).await
             }
         }
     };
 }
 
 macro_rules! write {
-    ($request:ident -> $reply:ident) => {
+    ($request:ident -> $response:ident) => {
         impl Write for v1::$request {
             fn set_attempt(&mut self, attempt: Attempt) {
                 self.attempt = Some(attempt.into());
             }
 
-            fn written(reply: &v1::$reply) -> Written {
-                Written { revision: reply.revision, leader_id: reply.leader_id }
+            fn written(response: &v1::$response) -> Written {
+                Written { revision: response.revision, leader_id: response.leader_id }
             }
         }
     };
 }
 
 macro_rules! read {
-    ($request:ident -> $reply:ident) => {
+    ($request:ident -> $response:ident) => {
         impl Read for v1::$request {
             fn set_options(&mut self, options: v1::ReadOptions) {
                 self.read = Some(options);
             }
 
-            fn revision(reply: &v1::$reply) -> Option<u64> {
-                reply.header.map(|header| header.revision)
+            fn revision(response: &v1::$response) -> Option<u64> {
+                response.header.map(|header| header.revision)
             }
         }
     };
@@ -111,28 +111,28 @@ include!(concat!(env!("GENERATED"), "/requests.rs"));
 
 impl Rpc for v1::ReadLargeMessageRequest {
     /// The content, and the connection over which it arrives.
-    type Reply = (Streaming<v1::ReadLargeMessageResponse>, Line);
+    type Response = (Streaming<v1::ReadLargeMessageResponse>, Connection);
     const NAME: &'static str = "read_large_message";
     const KIND: Kind = Kind::READ;
 
-    async fn attempt(self, call: &mut Call<'_>, time: Duration) -> Result<Self::Reply> {
-        let send = |request: Request<Self>, line: Line| async {
-            let answer = MeshClient::new(line.channel.clone()).read_large_message(request).await;
-            answer.map(|answer| answer.map(|frames| (frames, line)))
+    async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<Self::Response> {
+        let send = |request: Request<Self>, connection: Connection| async {
+            let response = MeshClient::new(connection.channel.clone()).read_large_message(request).await;
+            response.map(|response| response.map(|frames| (frames, connection)))
         };
-        call.attempt_by(Self::KIND, self, time, send).await
+        call.attempt_via(Self::KIND, self, timeout, send).await
     }
 }
 
 impl Rpc for v1::BackupRequest {
-    type Reply = Streaming<v1::BackupPart>;
+    type Response = Streaming<v1::BackupPart>;
     const NAME: &'static str = "backup";
     const KIND: Kind = Kind::READ;
 
-    async fn attempt(self, call: &mut Call<'_>, time: Duration) -> Result<Self::Reply> {
-        let send = |request, Line { channel, .. }| async {
+    async fn attempt(self, call: &mut Call<'_>, timeout: Duration) -> Result<Self::Response> {
+        let send = |request, Connection { channel, .. }| async {
             ClusterClient::new(channel).max_decoding_message_size(limits::PEER_DECODE_BYTES).backup(request).await
         };
-        call.attempt_by(Self::KIND, self, time, send).await
+        call.attempt_via(Self::KIND, self, timeout, send).await
     }
 }

@@ -5,13 +5,13 @@
 //! limited number of outcomes, so at most [`WINDOW`] sequences may lie between the lowest unanswered one and the next; further
 //! writes wait.
 //!
-//! A sequence is released when its caller has the answer or has given up. No further attempt is made with it, and one that is
+//! A sequence is released when its caller has the response or has given up. No further attempt is made with it, and one that is
 //! still on its way is refused when it arrives late, because later calls say that everything below their `answered_below` is
 //! finished.
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -22,47 +22,48 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{call::Call, endpoints::Preference};
+use super::{
+    call::Call,
+    endpoints::{Preference, lock},
+};
 use crate::{Client, Shared};
 
-/// Most sequences between the lowest unanswered one and the next. It must stay below the 1,024 outcomes that the store keeps.
+/// The maximum distance between the lowest unanswered sequence and the next. It must stay below the 1,024 outcomes that the
+/// store keeps.
 const WINDOW: u64 = 1_000;
 
 /// The session of a client. It is opened by the first write.
 pub(crate) struct Session {
     ttl: Duration,
-    open: Mutex<Option<Arc<Open>>>,
+    open: Mutex<Option<Arc<OpenSession>>>,
+    /// Held by the one caller that opens the session.
     opening: tokio::sync::Mutex<()>,
 }
 
 /// An open session.
-struct Open {
+struct OpenSession {
     id: u64,
-    calls: Mutex<Calls>,
-    room: Notify,
+    window: Mutex<SequenceWindow>,
+    /// Wakes a write that waits for room in the window.
+    room_available: Notify,
     _keep_alive: KeepAlive,
 }
 
 /// The sequences of a session.
-struct Calls {
+struct SequenceWindow {
     next: u64,
     unanswered: BTreeSet<u64>,
-    used: Instant,
+    last_used: Instant,
 }
 
 /// The task that keeps a session alive; it ends with the session.
 struct KeepAlive(AbortHandle);
 
 /// The sequence number of one call, released when this is dropped.
-pub(crate) struct Place {
-    open: Arc<Open>,
+pub(crate) struct SequenceGuard {
+    open: Arc<OpenSession>,
     sequence: u64,
     attempts: u32,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A poisoned lock is safe to use: no code panics while it holds one of these locks, so no change is left half done.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Session {
@@ -71,16 +72,16 @@ impl Session {
     }
 
     /// Takes a sequence number for a call. Waits while too many are unanswered.
-    pub(crate) async fn place(&self, client: &Client, call: &Call<'_>) -> Result<Place> {
+    pub(crate) async fn next_sequence(&self, client: &Client, call: &Call<'_>) -> Result<SequenceGuard> {
         let deadline = call.deadline();
-        let too_late = |_| call.too_late("waiting for a place in the session");
+        let deadline_exceeded = |_| call.deadline_exceeded("waiting for a place in the session");
         loop {
             let open = lock(&self.open).clone();
             if let Some(open) = open {
-                return timeout_at(deadline, open.place()).await.map_err(too_late);
+                return timeout_at(deadline, open.next_sequence()).await.map_err(deadline_exceeded);
             }
             // One caller opens the session while the others wait. If it gives up, the next one tries.
-            let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(too_late)?;
+            let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(deadline_exceeded)?;
             if lock(&self.open).is_none() {
                 // No timeout here: the call has the same deadline, and its own error says more.
                 Box::pin(self.start(client, deadline)).await?;
@@ -90,13 +91,13 @@ impl Session {
 
     async fn start(&self, client: &Client, deadline: Instant) -> Result<()> {
         let request = v1::OpenSessionRequest { ttl_ms: u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX) };
-        let reply = client.outside().ask_until(deadline, Preference::Leader, request).await?;
-        let ttl = Duration::from_millis(reply.ttl_ms).max(Duration::from_secs(1));
-        *lock(&self.open) = Some(Open::start(reply.session, ttl, Arc::downgrade(&client.shared)));
+        let response = client.outside().call_until(deadline, Preference::Leader, request).await?;
+        let ttl = Duration::from_millis(response.ttl_ms).max(Duration::from_secs(1));
+        *lock(&self.open) = Some(OpenSession::start(response.session, ttl, Arc::downgrade(&client.shared)));
         Ok(())
     }
 
-    /// Stops using a session, if it is still the current one. Calls that already have a place in it can finish.
+    /// Stops using a session, if it is still the current one. Calls that already have a sequence in it can finish.
     pub(crate) fn forget(&self, session: u64) {
         let mut open = lock(&self.open);
         if open.as_ref().is_some_and(|open| open.id == session) {
@@ -110,62 +111,67 @@ impl Session {
     }
 }
 
-impl Open {
+impl OpenSession {
     fn start(id: u64, ttl: Duration, client: Weak<Shared>) -> Arc<Self> {
-        let calls = Calls { next: 1, unanswered: BTreeSet::new(), used: Instant::now() };
+        let window = SequenceWindow { next: 1, unanswered: BTreeSet::new(), last_used: Instant::now() };
         Arc::new_cyclic(|open| {
             let task = tokio::spawn(keep_alive(open.clone(), ttl / 3, client));
-            Self { id, calls: Mutex::new(calls), room: Notify::new(), _keep_alive: KeepAlive(task.abort_handle()) }
+            Self {
+                id,
+                window: Mutex::new(window),
+                room_available: Notify::new(),
+                _keep_alive: KeepAlive(task.abort_handle()),
+            }
         })
     }
 
-    async fn place(self: &Arc<Self>) -> Place {
+    async fn next_sequence(self: &Arc<Self>) -> SequenceGuard {
         loop {
             // Registers for the notification before looking, so that a release in between is not missed.
-            let room = self.room.notified();
-            if let Some(sequence) = self.take() {
-                return Place { open: self.clone(), sequence, attempts: 0 };
+            let room_available = self.room_available.notified();
+            if let Some(sequence) = self.try_reserve() {
+                return SequenceGuard { open: self.clone(), sequence, attempts: 0 };
             }
-            room.await;
+            room_available.await;
         }
     }
 
-    fn take(&self) -> Option<u64> {
-        let mut calls = lock(&self.calls);
-        if !calls.has_room() {
+    fn try_reserve(&self) -> Option<u64> {
+        let mut window = lock(&self.window);
+        if !window.has_room() {
             return None;
         }
-        let sequence = calls.next;
-        calls.next += 1;
-        calls.unanswered.insert(sequence);
-        if calls.has_room() {
+        let sequence = window.next;
+        window.next += 1;
+        window.unanswered.insert(sequence);
+        if window.has_room() {
             // A release wakes only one waiting call but may make room for several, so each one that finds more room wakes the
             // next.
-            self.room.notify_one();
+            self.room_available.notify_one();
         }
         Some(sequence)
     }
 
     fn release(&self, sequence: u64) {
-        let mut calls = lock(&self.calls);
-        calls.unanswered.remove(&sequence);
-        if calls.has_room() {
-            self.room.notify_one();
+        let mut window = lock(&self.window);
+        window.unanswered.remove(&sequence);
+        if window.has_room() {
+            self.room_available.notify_one();
         }
     }
 }
 
-impl Calls {
-    fn lowest(&self) -> u64 {
+impl SequenceWindow {
+    fn lowest_unanswered(&self) -> u64 {
         self.unanswered.first().copied().unwrap_or(self.next)
     }
 
     fn has_room(&self) -> bool {
-        self.next - self.lowest() < WINDOW
+        self.next - self.lowest_unanswered() < WINDOW
     }
 }
 
-impl Place {
+impl SequenceGuard {
     pub(crate) fn session(&self) -> u64 {
         self.open.id
     }
@@ -173,7 +179,7 @@ impl Place {
     /// The session fields of the next attempt.
     pub(crate) fn next_attempt(&mut self) -> Attempt {
         self.attempts = self.attempts.saturating_add(1);
-        let answered_below = lock(&self.open.calls).lowest();
+        let answered_below = lock(&self.open.window).lowest_unanswered();
         Attempt {
             session: self.open.id,
             sequence: self.sequence,
@@ -183,13 +189,13 @@ impl Place {
         }
     }
 
-    /// Notes an answer: the call has kept the session alive, so the next keep-alive can be later.
-    pub(crate) fn answered(&self) {
-        lock(&self.open.calls).used = Instant::now();
+    /// Records a response: the call has kept the session alive, so the next keep-alive can be later.
+    pub(crate) fn mark_answered(&self) {
+        lock(&self.open.window).last_used = Instant::now();
     }
 }
 
-impl Drop for Place {
+impl Drop for SequenceGuard {
     fn drop(&mut self) {
         self.open.release(self.sequence);
     }
@@ -201,19 +207,21 @@ impl Drop for KeepAlive {
     }
 }
 
-async fn keep_alive(open: Weak<Open>, interval: Duration, client: Weak<Shared>) {
+/// Renews the session whenever it was idle for `interval`, until it expires or the client is dropped.
+async fn keep_alive(open: Weak<OpenSession>, interval: Duration, client: Weak<Shared>) {
     loop {
         tokio::time::sleep(interval).await;
-        let (Some(open), Some(shared)) = (open.upgrade(), client.upgrade()) else { return };
+        let Some(open) = open.upgrade() else { return };
+        let Some(shared) = client.upgrade() else { return };
         let session = open.id;
-        let used = lock(&open.calls).used;
+        let last_used = lock(&open.window).last_used;
         drop(open);
-        if used.elapsed() < interval {
+        if last_used.elapsed() < interval {
             continue;
         }
-        let client = Client::of(shared);
-        let kept = client.ask(Preference::Leader, v1::KeepSessionRequest { session }).await;
-        if let Err(meshstore_api::Error::SessionExpired { .. }) = kept {
+        let client = Client::new(shared);
+        let renewal = client.call(Preference::Leader, v1::KeepSessionRequest { session }).await;
+        if let Err(meshstore_api::Error::SessionExpired { .. }) = renewal {
             client.shared.session.forget(session);
             return;
         }

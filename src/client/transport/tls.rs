@@ -17,19 +17,26 @@ use tonic::{
 #[derive(Clone)]
 pub struct Tls {
     ca: Vec<u8>,
-    identity: Option<(Vec<u8>, Vec<u8>)>,
+    identity: Option<ClientIdentity>,
+}
+
+/// A client certificate and its private key, in PEM.
+#[derive(Clone)]
+struct ClientIdentity {
+    cert: Vec<u8>,
+    key: Vec<u8>,
 }
 
 impl Tls {
     /// Trusts nodes whose certificates are signed by one of these authorities, in PEM (`ca.crt`).
     pub fn new(ca: impl Into<Vec<u8>>) -> Self {
-        Self { ca: pem(ca.into()), identity: None }
+        Self { ca: to_utf8(ca.into()), identity: None }
     }
 
     /// Authenticates the client by this certificate and its private key, both in PEM.
     #[must_use]
     pub fn identity(self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
-        Self { identity: Some((pem(cert.into()), pem(key.into()))), ..self }
+        Self { identity: Some(ClientIdentity { cert: to_utf8(cert.into()), key: to_utf8(key.into()) }), ..self }
     }
 
     /// Checks the certificates and the key. Errors: `InvalidArgument`.
@@ -51,7 +58,7 @@ impl Tls {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let mut config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&self.ca)).domain_name(host);
-        if let Some((cert, key)) = &self.identity {
+        if let Some(ClientIdentity { cert, key }) = &self.identity {
             if !is_chain(cert) {
                 return Err(Error::invalid("cert", "", "must be a certificate in PEM"));
             }
@@ -70,9 +77,9 @@ impl Tls {
     }
 }
 
-/// Converts a PEM file to plain UTF-8, whatever encoding it was saved in: behind a byte order mark the first certificate would
+/// Converts a PEM file to plain UTF-8, whatever encoding it was saved in: after a byte order mark the first certificate would
 /// be overlooked.
-fn pem(file: Vec<u8>) -> Vec<u8> {
+fn to_utf8(file: Vec<u8>) -> Vec<u8> {
     text_file::text(file.clone()).map_or(file, String::into_bytes)
 }
 
@@ -93,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_that_is_none_is_refused_and_not_shown() {
+    fn an_invalid_token_is_refused_and_never_printed() {
         for wrong in ["", " ", "a b", "a\nb", "ä"] {
             let error = bearer(wrong).unwrap_err();
             assert!(
@@ -106,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_is_refused() {
+    fn an_invalid_ca_is_refused() {
         assert!(matches!(Tls::new("x").check(), Err(Error::InvalidArgument { field, .. }) if field == "ca"));
     }
 }

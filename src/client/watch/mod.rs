@@ -1,13 +1,13 @@
-//! Watches: streams of changes.
+//! Watches: change streams that survive the failure of a node.
 //!
 //! A [`Watch`] receives changes from one node. When that node stops, is cut off or falls behind, the watch continues at another
-//! node, from the last revision that it has shown completely. So its events are in order, none is missing, and none comes
+//! node, from the last revision that it has delivered completely. So its events are in order, none is missing, and none comes
 //! twice.
 //!
 //! A node keeps changes only for a while. If one answers that it no longer has those after the revision, the others are asked,
 //! and nodes that do not answer are waited for as long as a call may take. If none has them, a watch that was already running
-//! reports [`Event::Reset`], reads the current content, and reports how that differs from what it had shown, marked as
-//! `resynced`. To be able to do so it remembers the keys that it has shown ([`Watching::remember`]).
+//! reports [`Event::Reset`], reads the current content, and reports how that differs from what it had delivered, marked as
+//! `resynced`. To be able to do so it remembers the keys that it has delivered ([`WatchBuilder::remember`]).
 
 mod resync;
 mod run;
@@ -24,7 +24,7 @@ pub use self::run::Watch;
 use crate::Client;
 
 /// Default limit for the keys that a watch remembers, in bytes.
-const REMEMBERED: usize = 64 << 20;
+const DEFAULT_REMEMBER_BYTES: usize = 64 << 20;
 
 /// The settings of a watch; see [`Client::watch`].
 ///
@@ -36,7 +36,7 @@ const REMEMBERED: usize = 64 << 20;
 /// let mut watch = client.watch(users).current().start().await?;
 /// loop {
 ///     match watch.next().await? {
-///         Event::Content { records, .. } => println!("{} are there", records.len()),
+///         Event::Content { records, .. } => println!("{} records exist", records.len()),
 ///         Event::Changes { revision, changes, .. } => println!("at {revision}: {changes:?}"),
 ///         Event::Current { .. } | Event::Progress { .. } | Event::Reset { .. } => {}
 ///     }
@@ -45,7 +45,7 @@ const REMEMBERED: usize = 64 << 20;
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "nothing is watched until start"]
-pub struct Watching {
+pub struct WatchBuilder {
     client: Client,
     target: Target,
     start: Start,
@@ -54,16 +54,16 @@ pub struct Watching {
     remember: usize,
 }
 
-impl Watching {
-    pub(super) fn of(client: Client, target: Target) -> Self {
+impl WatchBuilder {
+    pub(super) fn new(client: Client, target: Target) -> Self {
         let progress = Duration::from_millis(limits::WATCH_PROGRESS_DEFAULT_MS);
-        Self { client, target, start: Start::Now, progress, previous: true, remember: REMEMBERED }
+        Self { client, target, start: Start::Now, progress, previous: true, remember: DEFAULT_REMEMBER_BYTES }
     }
 
-    pub(super) fn requested(client: Client, request: WatchRequest) -> Self {
+    pub(super) fn from_request(client: Client, request: WatchRequest) -> Self {
         let WatchRequest { target, start, mode, progress_ms, previous } = request;
         let progress = Duration::from_millis(progress_ms);
-        Self { start, progress, previous, ..Self::of(client.with_read(mode), target) }
+        Self { start, progress, previous, ..Self::new(client.with_read(mode), target) }
     }
 
     /// Starts with the changes after this revision, instead of those from now on.
@@ -78,8 +78,8 @@ impl Watching {
     }
 
     /// How often the watch reports its progress, from 50 ms to a minute. Default: every 5 seconds.
-    pub fn progress(self, every: Duration) -> Self {
-        Self { progress: every, ..self }
+    pub fn progress(self, interval: Duration) -> Self {
+        Self { progress: interval, ..self }
     }
 
     /// Leaves out the previous value of each change.
@@ -87,8 +87,8 @@ impl Watching {
         Self { previous: false, ..self }
     }
 
-    /// How many bytes of shown keys the watch may remember. Default: 64 MiB, which is enough for about half a million keys. If
-    /// there are more, deletions can be missed when the watch has to resync; [`Event::Reset`] says whether that is the case.
+    /// How many bytes of delivered keys the watch may remember. Default: 64 MiB, which is enough for about half a million keys.
+    /// If there are more, deletions can be missed when the watch has to resync; [`Event::Reset`] says whether that is the case.
     pub fn remember(self, bytes: usize) -> Self {
         Self { remember: bytes, ..self }
     }
@@ -108,7 +108,7 @@ impl Watching {
 /// An event of a watch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A part of the current content, in the order of keys. Each record is shown as a change to its current value.
+    /// A part of the current content, in the order of keys. Each record is delivered as a change to its current value.
     Content {
         /// The revision of the content, which is the same for all parts.
         revision: u64,
@@ -126,19 +126,19 @@ pub enum Event {
         revision: u64,
         /// The changes, in the order of keys.
         changes: Vec<Change>,
-        /// Whether these changes were found by comparing the current content with what the watch had shown. Then several writes
-        /// of a record appear as one change, and previous values are missing.
+        /// Whether these changes were found by comparing the current content with what the watch had delivered. Then several
+        /// writes of a record appear as one change, and previous values are missing.
         resynced: bool,
     },
-    /// All changes up to this revision have been shown.
+    /// All changes up to this revision have been delivered.
     Progress {
         /// The revision.
         revision: u64,
     },
-    /// No node has all changes after this revision any more. The differences from what was shown follow, then
+    /// No node has all changes after this revision any more. The differences from what was delivered follow, then
     /// [`Event::Current`].
     Reset {
-        /// The last revision up to which all changes have been shown.
+        /// The last revision up to which all changes have been delivered.
         after: u64,
         /// Whether the differences include deletions. Otherwise they include only records that were written.
         complete: bool,

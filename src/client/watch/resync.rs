@@ -1,5 +1,5 @@
-//! What a watch has already shown: the key of each record and the revision of its last write. From this a resync computes the
-//! differences.
+//! Resync of a watch that has missed changes: compares the current content with what the watch has delivered. For that it
+//! remembers the key of each delivered record, and the revision of its last write.
 //!
 //! A watch that did not start with the current content does not know which keys its reader has from elsewhere. Until it has
 //! gone through the whole content once, a resync cannot report all deletions. It can always report writes, since each record
@@ -10,23 +10,23 @@ use std::collections::BTreeMap;
 use meshstore_api::model::watch::{Change, Changed, NamespaceEvent, Target};
 
 /// Estimated memory for a key in addition to its bytes.
-const AROUND: usize = 64;
+const KEY_OVERHEAD_BYTES: usize = 64;
 
-/// The records that a watch has shown; see the module's documentation.
+/// The keys and revisions of the records that a watch has delivered, up to a memory limit.
 #[derive(Debug)]
-pub(super) struct Shown {
+pub(super) struct DeliveredKeys {
     /// The revision of the last write by key. `None` if there were too many keys to remember.
     keys: Option<BTreeMap<Box<str>, u64>>,
     /// Whether `keys` includes every key that the reader may have.
     knows_all: bool,
     bytes: usize,
-    most: usize,
+    max_bytes: usize,
 }
 
-/// The state of a comparison of the current content with what was shown, both in order of keys.
+/// The state of a comparison of the current content with what was delivered, both in order of keys.
 #[derive(Debug, Default)]
 pub(super) struct Merge {
-    /// Records that were written after this revision have not been shown.
+    /// Records that were written after this revision have not been delivered.
     since: u64,
     /// The last key of the content that was compared so far.
     last: Option<Box<str>>,
@@ -38,27 +38,29 @@ impl Merge {
     }
 
     /// Restarts the comparison, since the content is read anew. Returns whether a part of it had already been compared.
-    pub(super) fn begin_again(&mut self) -> bool {
+    pub(super) fn restart(&mut self) -> bool {
         self.last.take().is_some()
     }
 }
 
-impl Shown {
-    /// `begins_whole` says that the watch starts with the whole current content.
-    pub(super) fn new(most: usize, begins_whole: bool) -> Self {
-        Self { keys: Some(BTreeMap::new()), knows_all: begins_whole, bytes: 0, most }
+impl DeliveredKeys {
+    /// `starts_with_content` says that the watch starts with the whole current content.
+    pub(super) fn new(max_bytes: usize, starts_with_content: bool) -> Self {
+        Self { keys: Some(BTreeMap::new()), knows_all: starts_with_content, bytes: 0, max_bytes }
     }
 
     /// Whether every key that the reader may have is known, so that all deletions can be reported.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.keys.is_some() && self.knows_all
     }
 
-    /// Records changes that are shown.
-    pub(super) fn note(&mut self, changes: &[Change]) {
+    /// Records changes that are delivered.
+    pub(super) fn track(&mut self, changes: &[Change]) {
         for change in changes {
             if let Change::Namespace(NamespaceEvent::Cleared | NamespaceEvent::Deleted) = change {
-                (self.keys, self.bytes, self.knows_all) = (Some(BTreeMap::new()), 0, true);
+                self.keys = Some(BTreeMap::new());
+                self.bytes = 0;
+                self.knows_all = true;
             }
             match (change.key(), change.mod_revision()) {
                 (Some(key), Some(revision)) => self.insert(key, revision),
@@ -75,58 +77,60 @@ impl Shown {
             return;
         }
         keys.insert(key.into(), revision);
-        self.bytes += key.len() + AROUND;
-        if self.bytes > self.most {
-            (self.keys, self.bytes, self.knows_all) = (None, 0, false);
+        self.bytes += key.len() + KEY_OVERHEAD_BYTES;
+        if self.bytes > self.max_bytes {
+            self.keys = None;
+            self.bytes = 0;
+            self.knows_all = false;
         }
     }
 
     fn remove(&mut self, key: &str) {
         if self.keys.as_mut().is_some_and(|keys| keys.remove(key).is_some()) {
-            self.bytes -= key.len() + AROUND;
+            self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
         }
     }
 
-    /// Compares a part of the current content with what was shown. Returns the records that differ, and deletions of the keys
-    /// that are missing from this part, and updates `self`. `whole` says that this is the last part.
+    /// Compares a part of the current content with what was delivered. Returns the records that differ, and deletions of the keys
+    /// that are missing from this part, and updates `self`. `is_last` says that this is the last part.
     pub(super) fn difference(
         &mut self,
         merge: &mut Merge,
         target: &Target,
-        (records, whole): (Vec<Change>, bool),
+        records: Vec<Change>,
+        is_last: bool,
     ) -> Vec<Change> {
-        let mut told = Vec::new();
+        let mut changes = Vec::new();
         for record in records {
-            let (Some(key), Some(revision)) = (record.key().map(Box::<str>::from), record.mod_revision()) else {
-                continue;
-            };
-            self.let_go((merge, Some(&key)), target, &mut told);
+            let Some(key) = record.key().map(Box::<str>::from) else { continue };
+            let Some(revision) = record.mod_revision() else { continue };
+            self.report_deletions(merge, Some(&key), target, &mut changes);
             let known = self.keys.as_ref().and_then(|keys| keys.get(&key).copied());
             // A known revision must be equal, not just lower: after a restore to another history a record may be older than the
-            // one that was shown.
+            // one that was delivered.
             if known.map_or(self.knows_all || revision > merge.since, |known| known != revision) {
-                told.push(record);
+                changes.push(record);
             }
             self.insert(&key, revision);
             merge.last = Some(key);
         }
-        if whole {
-            self.let_go((merge, None), target, &mut told);
+        if is_last {
+            self.report_deletions(merge, None, target, &mut changes);
             self.knows_all = self.keys.is_some();
         }
-        told
+        changes
     }
 
-    /// Reports and forgets the shown keys that the content skips before `next`.
-    fn let_go(&mut self, (merge, next): (&Merge, Option<&str>), target: &Target, told: &mut Vec<Change>) {
-        for key in self.gone(merge, next) {
+    /// Reports and forgets the delivered keys that the content skips before `next`.
+    fn report_deletions(&mut self, merge: &Merge, next: Option<&str>, target: &Target, changes: &mut Vec<Change>) {
+        for key in self.missing_keys(merge, next) {
             self.remove(&key);
-            told.push(deletion(target, key));
+            changes.push(deletion(target, key));
         }
     }
 
-    /// The shown keys between the last key that was compared and `next`. They are missing from the content.
-    fn gone(&self, merge: &Merge, next: Option<&str>) -> Vec<String> {
+    /// The delivered keys between the last key that was compared and `next`. They are missing from the content.
+    fn missing_keys(&self, merge: &Merge, next: Option<&str>) -> Vec<String> {
         use std::ops::Bound::{Excluded, Unbounded};
         let Some(keys) = &self.keys else { return Vec::new() };
         let from = merge.last.as_deref().map_or(Unbounded, Excluded);
@@ -140,15 +144,15 @@ impl Shown {
 
 /// The deletion of a key. Its previous value is not known.
 fn deletion(target: &Target, key: String) -> Change {
-    fn gone<T>(key: String) -> Changed<T> {
+    fn deleted<T>(key: String) -> Changed<T> {
         Changed { key, now: None, before: None }
     }
     match target {
-        Target::Messages(_) => Change::Message(gone(key)),
-        Target::State(_) => Change::State(gone(key)),
-        Target::NodeStates(_) => Change::NodeState(gone(key)),
-        Target::Routes(_) => Change::Route(gone(key)),
-        Target::Config(_) => Change::Config(gone(key)),
+        Target::Messages(_) => Change::Message(deleted(key)),
+        Target::State(_) => Change::State(deleted(key)),
+        Target::NodeStates(_) => Change::NodeState(deleted(key)),
+        Target::Routes(_) => Change::Route(deleted(key)),
+        Target::Config(_) => Change::Config(deleted(key)),
         Target::Documents { .. } => Change::Document { id: key, now: None, before: None },
         // The history of the topology has no keys and loses no entries, so there are no deletions in it.
         Target::Values { .. } | Target::Topology => Change::Value { key, now: None, before: None },
@@ -183,72 +187,73 @@ mod tests {
 
     const TARGET: Target = Target::Config(Keys::All);
 
-    fn told(changes: &[Change]) -> Vec<(&str, Option<u64>)> {
+    fn summary(changes: &[Change]) -> Vec<(&str, Option<u64>)> {
         changes.iter().map(|change| (change.key().unwrap(), change.mod_revision())).collect()
     }
 
     #[test]
-    fn a_difference_is_what_was_written_and_what_is_gone() {
-        let mut shown = Shown::new(1 << 20, false);
-        shown.note(&[record("a", 1), record("c", 2), record("d", 3), record("e", 4), record("z", 5)]);
-        shown.note(&[deletion(&TARGET, "e".into())]);
+    fn a_difference_has_writes_and_deletions() {
+        let mut delivered = DeliveredKeys::new(1 << 20, false);
+        delivered.track(&[record("a", 1), record("c", 2), record("d", 3), record("e", 4), record("z", 5)]);
+        delivered.track(&[deletion(&TARGET, "e".into())]);
         let mut merge = Merge::since(5);
         let part = vec![record("b", 6), record("c", 2)];
-        let first = shown.difference(&mut merge, &TARGET, (part, false));
-        assert_eq!(told(&first), [("a", None), ("b", Some(6))]);
-        let last = shown.difference(&mut merge, &TARGET, (vec![record("d", 7), record("f", 4)], true));
-        assert_eq!(told(&last), [("d", Some(7)), ("z", None)]);
+        let first = delivered.difference(&mut merge, &TARGET, part, false);
+        assert_eq!(summary(&first), [("a", None), ("b", Some(6))]);
+        let last = delivered.difference(&mut merge, &TARGET, vec![record("d", 7), record("f", 4)], true);
+        assert_eq!(summary(&last), [("d", Some(7)), ("z", None)]);
         // The same content again: differences that were reported are not reported again.
         let whole = || vec![record("b", 6), record("c", 2), record("d", 7), record("f", 4)];
-        let again = shown.difference(&mut Merge::since(5), &TARGET, (whole(), true));
-        assert_eq!(told(&again), []);
+        let again = delivered.difference(&mut Merge::since(5), &TARGET, whole(), true);
+        assert_eq!(summary(&again), []);
         // `f` existed before the watch began, but the comparisons went through the whole content, so its deletion is known.
-        let gone = shown.difference(&mut Merge::since(5), &TARGET, (vec![record("b", 6)], true));
-        assert_eq!(told(&gone), [("c", None), ("d", None), ("f", None)]);
+        let deleted = delivered.difference(&mut Merge::since(5), &TARGET, vec![record("b", 6)], true);
+        assert_eq!(summary(&deleted), [("c", None), ("d", None), ("f", None)]);
     }
 
     #[test]
-    fn what_is_gone_is_known_only_to_who_knows_all_that_there_was() {
-        let content = || (vec![record("a", 1)], true);
-        let mut from_now_on = Shown::new(1 << 20, false);
-        from_now_on.note(&[record("b", 7)]);
-        assert!(!from_now_on.is_whole(), "its reader may have others from a list");
-        assert_eq!(told(&from_now_on.difference(&mut Merge::since(7), &TARGET, content())), [("b", None)]);
-        assert!(from_now_on.is_whole(), "all was gone through");
-        let mut with_content = Shown::new(1 << 20, true);
-        with_content.difference(&mut Merge::default(), &TARGET, content());
-        assert!(with_content.is_whole());
+    fn deletions_are_complete_only_after_the_whole_content() {
+        let content = || vec![record("a", 1)];
+        let mut from_now_on = DeliveredKeys::new(1 << 20, false);
+        from_now_on.track(&[record("b", 7)]);
+        assert!(!from_now_on.is_complete(), "its reader may have others from a list");
+        assert_eq!(summary(&from_now_on.difference(&mut Merge::since(7), &TARGET, content(), true)), [("b", None)]);
+        assert!(from_now_on.is_complete(), "all was gone through");
+        let mut with_content = DeliveredKeys::new(1 << 20, true);
+        with_content.difference(&mut Merge::default(), &TARGET, content(), true);
+        assert!(with_content.is_complete());
     }
 
     #[test]
-    fn in_another_history_what_is_known_decides() {
-        let mut shown = Shown::new(1 << 20, true);
-        shown.difference(&mut Merge::default(), &TARGET, (vec![record("a", 1), record("k", 90)], true));
-        shown.note(&[record("k", 100), record("l", 101)]);
+    fn after_a_restore_older_revisions_count_as_changes() {
+        let mut delivered = DeliveredKeys::new(1 << 20, true);
+        delivered.difference(&mut Merge::default(), &TARGET, vec![record("a", 1), record("k", 90)], true);
+        delivered.track(&[record("k", 100), record("l", 101)]);
         // The cluster lost revisions 100 and 101.
-        let back = shown.difference(&mut Merge::since(101), &TARGET, (vec![record("a", 1), record("k", 90)], true));
-        assert_eq!(told(&back), [("k", Some(90)), ("l", None)]);
+        let back = delivered.difference(&mut Merge::since(101), &TARGET, vec![record("a", 1), record("k", 90)], true);
+        assert_eq!(summary(&back), [("k", Some(90)), ("l", None)]);
     }
 
     #[test]
     fn content_is_the_difference_to_nothing() {
-        let mut shown = Shown::new(1 << 20, false);
+        let mut delivered = DeliveredKeys::new(1 << 20, false);
         let records = vec![record("a", 1), record("b", 2)];
-        assert_eq!(shown.difference(&mut Merge::default(), &TARGET, (records.clone(), true)), records);
+        assert_eq!(delivered.difference(&mut Merge::default(), &TARGET, records.clone(), true), records);
     }
 
     #[test]
-    fn beyond_its_bound_it_knows_what_was_written_and_not_what_is_gone() {
-        let mut shown = Shown::new(3 * (AROUND + 1), true);
-        shown.note(&[record("a", 1), record("b", 2), record("c", 3)]);
-        shown.note(&[deletion(&TARGET, "a".into()), record("d", 4)]);
-        assert!(shown.is_whole());
-        shown.note(&[record("e", 5)]);
-        assert!(!shown.is_whole());
-        let difference = shown.difference(&mut Merge::since(5), &TARGET, (vec![record("b", 2), record("f", 6)], true));
-        assert_eq!(told(&difference), [("f", Some(6))]);
-        assert!(!shown.is_whole(), "it is let go for good");
-        shown.note(&[Change::Namespace(NamespaceEvent::Cleared)]);
-        assert!(shown.is_whole());
+    fn beyond_the_memory_limit_only_writes_are_reported() {
+        let mut delivered = DeliveredKeys::new(3 * (KEY_OVERHEAD_BYTES + 1), true);
+        delivered.track(&[record("a", 1), record("b", 2), record("c", 3)]);
+        delivered.track(&[deletion(&TARGET, "a".into()), record("d", 4)]);
+        assert!(delivered.is_complete());
+        delivered.track(&[record("e", 5)]);
+        assert!(!delivered.is_complete());
+        let difference =
+            delivered.difference(&mut Merge::since(5), &TARGET, vec![record("b", 2), record("f", 6)], true);
+        assert_eq!(summary(&difference), [("f", Some(6))]);
+        assert!(!delivered.is_complete(), "it is let go for good");
+        delivered.track(&[Change::Namespace(NamespaceEvent::Cleared)]);
+        assert!(delivered.is_complete());
     }
 }

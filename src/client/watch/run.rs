@@ -14,25 +14,25 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{
     Event,
-    resync::{Merge, Shown},
-    stream::{Opening, Stream, open},
+    resync::{DeliveredKeys, Merge},
+    stream::{OpenError, Opening, Stream, open},
 };
 use crate::{
     Client,
     transport::{
         endpoints::Endpoint,
-        failures::{Ended, Tried},
+        failures::{FailedAttempts, FailureKind},
     },
 };
 
-/// A node whose data is at least this old is left, if there are others.
+/// The watch switches to another node, if there is one, when its node's data is at least this old.
 const STALE_MS: u64 = 10_000;
-/// A node is left for old data only after this time.
-const STAY: Duration = Duration::from_secs(10);
-/// How late a progress message may be before the node is taken to be gone.
-const LATE: Duration = Duration::from_secs(5);
-/// How often in a row the current content is read anew because its revision became too old to read in the meantime.
-const MOST_STARTS: u32 = 10;
+/// How long a stream must have been open before the watch leaves it because of stale data.
+const MIN_STREAM_AGE: Duration = Duration::from_secs(10);
+/// How late a progress message may be before the node is considered dead.
+const PROGRESS_GRACE: Duration = Duration::from_secs(5);
+/// Limit on consecutive restarts of reading the current content after `ViewTooOld`.
+const MAX_RESTARTS: u32 = 10;
 
 /// What the watch is receiving at the moment.
 #[derive(Debug)]
@@ -40,50 +40,63 @@ enum Phase {
     /// The current content.
     Content {
         merge: Merge,
-        /// Whether it is compared with what was shown, and reported as differences.
+        /// Whether it is compared with what was delivered, and reported as differences.
         resync: bool,
     },
-    /// Changes.
+    /// Live changes.
     Changes,
 }
 
 /// The search for a node with which the watch can continue.
 #[derive(Default)]
-struct Search {
+struct Failover {
     failures: u32,
-    starts: u32,
+    /// How often reading the current content was restarted.
+    restarts: u32,
     /// The failed attempts, by address.
-    tried: Tried,
-    /// The addresses of nodes that no longer have the changes after `last`.
+    failed_attempts: FailedAttempts,
+    /// The addresses of nodes that no longer have the changes after the watch's revision.
     uncovered: Vec<String>,
-    since: Option<(Instant, Error)>,
-    /// When a node first said that its data is older than the read mode allows, and its error.
-    too_stale: Option<(Instant, Error)>,
+    /// The first `NoLongerCovered` error.
+    not_covered: Option<FirstError>,
+    /// The first `TooStale` error: a node's data was older than the read mode allows.
+    too_stale: Option<FirstError>,
+}
+
+/// The first error of its kind during a failover. From then on, other nodes are tried for as long as a call may take.
+struct FirstError {
+    at: Instant,
+    error: Error,
 }
 
 /// A running watch; see [`Client::watch`].
 pub struct Watch {
     client: Client,
     request: WatchRequest,
-    /// A node that has sent nothing for this long is taken to be gone.
-    silence: Duration,
-    /// All changes up to this revision have been shown.
-    last: u64,
-    shown: Shown,
+    /// A node that has sent nothing for this long is considered dead.
+    idle_timeout: Duration,
+    /// All changes up to this revision have been delivered.
+    revision: u64,
+    delivered: DeliveredKeys,
     started: bool,
     stream: Option<Stream>,
     opening: Option<Opening>,
     phase: Phase,
-    search: Search,
+    failover: Failover,
     /// The changes received so far of a transaction that comes in several messages.
-    parts: Vec<Change>,
+    partial_changes: Vec<Change>,
+    /// Events that `next` has yet to return.
     ready: VecDeque<Event>,
-    ended: Option<Error>,
+    /// The error that ended the watch.
+    fatal_error: Option<Error>,
 }
 
 impl std::fmt::Debug for Watch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Watch").field("target", &self.request.target).field("last", &self.last).finish_non_exhaustive()
+        f.debug_struct("Watch")
+            .field("target", &self.request.target)
+            .field("last", &self.revision)
+            .finish_non_exhaustive()
     }
 }
 
@@ -95,17 +108,17 @@ impl Watch {
             Start::Now | Start::After(_) => Phase::Changes,
         };
         Self {
-            silence: Duration::from_millis(request.progress_ms).saturating_mul(3).saturating_add(LATE),
-            shown: Shown::new(remember, request.start == Start::Current),
-            last: 0,
+            idle_timeout: Duration::from_millis(request.progress_ms).saturating_mul(3).saturating_add(PROGRESS_GRACE),
+            delivered: DeliveredKeys::new(remember, request.start == Start::Current),
+            revision: 0,
             started: false,
             stream: None,
             opening: None,
             phase,
-            search: Search::default(),
-            parts: Vec::new(),
+            failover: Failover::default(),
+            partial_changes: Vec::new(),
             ready: VecDeque::new(),
-            ended: None,
+            fatal_error: None,
             client,
             request,
         }
@@ -114,36 +127,37 @@ impl Watch {
     /// Starts a watch, and returns once a node has answered. `remember` is the limit for the keys that it remembers, in bytes.
     pub(super) async fn start(client: Client, request: WatchRequest, remember: usize) -> Result<Self> {
         let mut watch = Self::new(client, request, remember);
-        let allowed = watch.client.deadline;
-        let begun = Instant::now();
+        let budget = watch.client.deadline;
+        let deadline = Instant::now() + budget;
         while !watch.started {
-            if let Some(error) = watch.ended.take() {
+            if let Some(error) = watch.fatal_error.take() {
                 return Err(error);
             }
-            if timeout_at(begun + allowed, watch.step()).await.is_err() {
-                return Err(watch.too_late(allowed));
+            if timeout_at(deadline, watch.step()).await.is_err() {
+                return Err(watch.deadline_exceeded(budget));
             }
         }
         // Refreshes the list of members, so that the watch knows where to continue after a failure.
-        watch.client.shared.learn_later();
+        watch.client.shared.spawn_member_refresh();
         Ok(watch)
     }
 
-    /// The error if the watch could not start in time. That a node no longer has the changes says more than that others did not
-    /// answer.
-    fn too_late(self, allowed: Duration) -> Error {
-        if let Some((_, error)) = self.search.since {
+    /// The error if the watch could not start in time. `NoLongerCovered` from one node is more useful than the timeouts of
+    /// others, so it is preferred.
+    fn deadline_exceeded(self, budget: Duration) -> Error {
+        if let Some(FirstError { error, .. }) = self.failover.not_covered {
             return error;
         }
-        let waiting_for = match &self.search.tried {
-            tried if tried.is_empty() => "the watch to begin".into(),
-            tried => format!("the watch to begin ({} attempts: {tried})", self.search.failures),
+        let waiting_for = match &self.failover.failed_attempts {
+            failed_attempts if failed_attempts.is_empty() => "the watch to begin".into(),
+            failed_attempts => format!("the watch to begin ({} attempts: {failed_attempts})", self.failover.failures),
         };
-        let deadline_ms = u64::try_from(allowed.as_millis()).unwrap_or(u64::MAX);
+        let deadline_ms = u64::try_from(budget.as_millis()).unwrap_or(u64::MAX);
         Error::DeadlineExceeded { deadline_ms, waiting_for, may_have_applied: false }
     }
 
-    /// Waits for the next event, for as long as the cluster is unreachable. No event is lost if the future is dropped.
+    /// Waits for the next event, and keeps reconnecting while the cluster is unreachable. Cancel-safe: no event is lost if the
+    /// future is dropped.
     ///
     /// Errors: those that no other node can resolve, such as `PermissionDenied`; `TooStale` if the read mode has a maximum age, and
     /// no node was that fresh for as long as a call may take. The watch has then ended.
@@ -152,7 +166,7 @@ impl Watch {
             if let Some(event) = self.ready.pop_front() {
                 return Ok(event);
             }
-            if let Some(error) = &self.ended {
+            if let Some(error) = &self.fatal_error {
                 return Err(error.clone());
             }
             self.step().await;
@@ -161,25 +175,25 @@ impl Watch {
 
     /// All changes up to this revision have been returned or are ready to be. Another watch can continue after it.
     pub fn revision(&self) -> u64 {
-        self.last
+        self.revision
     }
 
     /// Connects, or processes one message.
     async fn step(&mut self) {
         let Some(stream) = &mut self.stream else { return self.connect().await };
-        let told = match timeout_at(stream.heard + self.silence, stream.messages.message()).await {
+        let message = match timeout_at(stream.last_message_at + self.idle_timeout, stream.messages.message()).await {
             Ok(Ok(Some(message))) => Told::try_from(message),
             Ok(Ok(None)) => Err(Error::Unknown("the node ended the watch".into())),
             Ok(Err(status)) => Err(error_from_status(&status)),
             Err(_) => Err(Error::Unknown(format!("{} sent nothing for too long", stream.endpoint.address))),
         };
-        stream.heard = Instant::now();
-        match told.and_then(|told| fresh(told, self.request.mode)) {
-            Ok(told) => self.take(told),
+        stream.last_message_at = Instant::now();
+        match message.and_then(|message| check_freshness(message, self.request.mode)) {
+            Ok(message) => self.on_message(message),
             Err(error) => {
                 let endpoint = Arc::clone(&stream.endpoint);
                 self.stream = None;
-                self.failed(&endpoint, error);
+                self.on_error(&endpoint, error);
             }
         }
     }
@@ -187,203 +201,210 @@ impl Watch {
     /// Waits for the stream that is being opened, or starts to open one.
     async fn connect(&mut self) {
         if self.opening.is_none() {
-            let Some(endpoint) = self.candidate() else { return self.none_covers() };
+            let Some(endpoint) = self.next_endpoint() else { return self.on_history_lost() };
             let start = match &self.phase {
                 Phase::Content { .. } => Start::Current,
-                Phase::Changes if self.started => Start::After(self.last),
+                Phase::Changes if self.started => Start::After(self.revision),
                 Phase::Changes => self.request.start,
             };
             let mut request = WatchRequest { start, ..self.request.clone() };
             if self.started && start == Start::Current {
-                // The content must not be older than what was already shown.
+                // The content must not be older than what was already delivered.
                 request.mode = ReadMode::Linearizable;
             }
-            let so_far = (self.search.failures, self.search.tried.late());
-            self.opening = Some(Box::pin(open(self.client.clone(), endpoint, request, so_far)));
+            let timeouts = self.failover.failed_attempts.timeouts();
+            self.opening =
+                Some(Box::pin(open(self.client.clone(), endpoint, request, self.failover.failures, timeouts)));
         }
         let Some(opening) = &mut self.opening else { return };
         let opened = opening.await;
         self.opening = None;
         match opened {
             Ok(stream) => self.stream = Some(stream),
-            Err((endpoint, error)) => self.failed(&endpoint, error),
+            Err(OpenError { endpoint, error }) => self.on_error(&endpoint, error),
         }
     }
 
     /// The endpoints at which the watch may continue.
-    fn known(&self) -> Vec<Arc<Endpoint>> {
+    fn endpoints(&self) -> Vec<Arc<Endpoint>> {
         self.client.pin.clone().map_or_else(|| self.client.shared.endpoints.all(), |only| vec![only])
     }
 
     /// The endpoint to try next. `None` if no node has the changes, or those that did not answer have been waited for long
     /// enough.
-    fn candidate(&self) -> Option<Arc<Endpoint>> {
-        let Search { tried, uncovered, since, .. } = &self.search;
-        if since.as_ref().is_some_and(|(since, _)| since.elapsed() >= self.client.deadline) {
+    fn next_endpoint(&self) -> Option<Arc<Endpoint>> {
+        let Failover { failed_attempts, uncovered, not_covered, .. } = &self.failover;
+        if not_covered.as_ref().is_some_and(|first| first.at.elapsed() >= self.client.deadline) {
             return None;
         }
-        let left: Vec<_> = self.known().into_iter().filter(|endpoint| !uncovered.contains(&endpoint.address)).collect();
-        let turn = usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default() % left.len().max(1);
-        let in_turn = left.iter().skip(turn).chain(left.iter().take(turn));
-        let best = in_turn.min_by_key(|endpoint| {
-            let rest = endpoint.rests_until();
-            (rest.is_some(), tried.times(&endpoint.address), rest)
+        let candidates: Vec<_> =
+            self.endpoints().into_iter().filter(|endpoint| !uncovered.contains(&endpoint.address)).collect();
+        let offset =
+            usize::try_from(self.client.shared.jitter.next() % 1_024).unwrap_or_default() % candidates.len().max(1);
+        let rotated = candidates.iter().skip(offset).chain(candidates.iter().take(offset));
+        let best = rotated.min_by_key(|endpoint| {
+            let cooldown = endpoint.cooldown_until();
+            (cooldown.is_some(), failed_attempts.count_at(&endpoint.address), cooldown)
         });
         best.cloned()
     }
 
     /// Decides after an error whether and how the watch continues.
-    fn failed(&mut self, endpoint: &Arc<Endpoint>, error: Error) {
+    fn on_error(&mut self, endpoint: &Arc<Endpoint>, error: Error) {
         tracing::debug!(endpoint = endpoint.address, %error, "a watch was interrupted; continuing on another node");
-        self.parts.clear();
-        let known = self.known();
-        let search = &mut self.search;
+        self.partial_changes.clear();
+        let endpoints = self.endpoints();
+        let failover = &mut self.failover;
         match &error {
             Error::NoLongerCovered { .. } => {
-                search.uncovered.push(endpoint.address.clone());
-                search.since.get_or_insert_with(|| (Instant::now(), error.clone()));
+                failover.uncovered.push(endpoint.address.clone());
+                failover.not_covered.get_or_insert_with(|| FirstError { at: Instant::now(), error: error.clone() });
             }
-            // The node says that a revision that was already shown is still to come. So the cluster was restored to another
+            // The node has not reached a revision that was already delivered, so the cluster was restored to another
             // history.
             Error::InvalidArgument { field, .. } if field == "after_revision" && self.started => return self.reset(),
-            Error::ViewTooOld { .. } if search.starts < MOST_STARTS => {
-                search.starts += 1;
-                search.failures += 1;
+            Error::ViewTooOld { .. } if failover.restarts < MAX_RESTARTS => {
+                failover.restarts += 1;
+                failover.failures += 1;
             }
             error if error.is_retryable() || is_of_address(error) => {
-                search.failures += 1;
+                failover.failures += 1;
                 // For an interrupted stream it is not known whether it ran out of time; it is counted as if it had.
-                let ended = if matches!(error, Error::Unknown(_)) { Ended::Silent } else { Ended::Told };
-                search.tried.note(&endpoint.address, error, ended);
-                if search.tried.rules_out(&known) {
-                    self.ended = Some(error.clone());
+                let kind =
+                    if matches!(error, Error::Unknown(_)) { FailureKind::TimedOut } else { FailureKind::Rejected };
+                failover.failed_attempts.record(&endpoint.address, error, kind);
+                if failover.failed_attempts.all_misconfigured(&endpoints) {
+                    self.fatal_error = Some(error.clone());
                 }
                 if matches!(error, Error::TooStale { .. }) {
-                    search.too_stale.get_or_insert_with(|| (Instant::now(), error.clone()));
+                    failover.too_stale.get_or_insert_with(|| FirstError { at: Instant::now(), error: error.clone() });
                 }
-                if let Some((_, too_stale)) =
-                    search.too_stale.take_if(|(since, _)| since.elapsed() >= self.client.deadline)
+                if let Some(too_stale) = failover.too_stale.take_if(|first| first.at.elapsed() >= self.client.deadline)
                 {
-                    self.ended = Some(too_stale);
+                    self.fatal_error = Some(too_stale.error);
                 }
             }
-            error => self.ended = Some(error.clone()),
+            error => self.fatal_error = Some(error.clone()),
         }
         if let Phase::Content { merge, resync } = &mut self.phase {
-            let begun = merge.begin_again();
-            // Part of the content has been shown. From here on only the differences from it are reported.
-            if begun && !std::mem::replace(resync, true) {
-                self.ready.push_back(Event::Reset { after: self.last, complete: self.shown.is_whole() });
+            let partly_delivered = merge.restart();
+            // Part of the content has been delivered. From here on only the differences from it are reported.
+            if partly_delivered && !std::mem::replace(resync, true) {
+                self.ready.push_back(Event::Reset { after: self.revision, complete: self.delivered.is_complete() });
             }
         }
     }
 
-    fn none_covers(&mut self) {
+    /// Handles the case that no node has the changes: a running watch resyncs, and one that has not started fails.
+    fn on_history_lost(&mut self) {
         if self.started {
             return self.reset();
         }
         let unknown = || Error::Unavailable { reason: "no endpoint is known".into(), leader: None };
-        self.ended = Some(self.search.since.take().map_or_else(unknown, |(_, error)| error));
+        self.fatal_error = Some(self.failover.not_covered.take().map_or_else(unknown, |first| first.error));
     }
 
-    /// Continues by comparing the current content with what was shown.
+    /// Continues by comparing the current content with what was delivered.
     fn reset(&mut self) {
         if self.request.target == Target::Topology {
-            // The topology keeps its whole history, so that is shown again from the beginning.
-            tracing::warn!(after = self.last, "restarting a watch of the topology: its history was replaced");
-            self.ready.push_back(Event::Reset { after: self.last, complete: true });
-            (self.last, self.search) = (0, Search::default());
+            // The topology keeps its whole history, so that is delivered again from the beginning.
+            tracing::warn!(after = self.revision, "restarting a watch of the topology: its history was replaced");
+            self.ready.push_back(Event::Reset { after: self.revision, complete: true });
+            self.revision = 0;
+            self.failover = Failover::default();
             return;
         }
         tracing::warn!(
-            after = self.last,
+            after = self.revision,
             "no node has all changes since this revision: a watch compares the current content instead"
         );
-        self.ready.push_back(Event::Reset { after: self.last, complete: self.shown.is_whole() });
-        self.phase = Phase::Content { merge: Merge::since(self.last), resync: true };
-        self.search = Search::default();
+        self.ready.push_back(Event::Reset { after: self.revision, complete: self.delivered.is_complete() });
+        self.phase = Phase::Content { merge: Merge::since(self.revision), resync: true };
+        self.failover = Failover::default();
     }
 
-    fn take(&mut self, told: Told) {
-        if !matches!(told, Told::Started { .. }) {
-            // A node that sends events works, so the search is over.
-            self.search = Search { starts: self.search.starts, ..Search::default() };
+    fn on_message(&mut self, message: Told) {
+        if !matches!(message, Told::Started { .. }) {
+            // A node that sends events works, so the failover is over.
+            self.failover = Failover { restarts: self.failover.restarts, ..Failover::default() };
         }
-        match told {
+        match message {
             Told::Started { revision, .. } => {
                 if !self.started && matches!(self.phase, Phase::Changes) {
-                    self.last = revision;
+                    self.revision = revision;
                 }
-                // That a stream was opened does not end the search yet: the node may still be unable to send anything.
+                // An open stream does not end the failover yet: the node may still be unable to send anything.
                 self.started = true;
             }
-            Told::Content { revision, records, last } => self.content(revision, records, last),
-            Told::Changes { revision, changes, more } => self.changes(revision, changes, more),
+            Told::Content { revision, records, last } => self.on_content(revision, records, last),
+            Told::Changes { revision, changes, more } => self.on_changes(revision, changes, more),
             Told::Progress { revision, age_ms } => {
-                self.last = self.last.max(revision);
-                self.ready.push_back(Event::Progress { revision: self.last });
+                self.revision = self.revision.max(revision);
+                self.ready.push_back(Event::Progress { revision: self.revision });
                 self.leave_if_stale(age_ms);
             }
         }
-        self.client.shared.seen(self.last);
+        self.client.shared.observe_revision(self.revision);
     }
 
-    fn content(&mut self, revision: u64, records: Vec<Change>, last: bool) {
+    fn on_content(&mut self, revision: u64, records: Vec<Change>, last: bool) {
         let Phase::Content { merge, resync } = &mut self.phase else { return };
         let resynced = *resync;
-        let shown = self.shown.difference(merge, &self.request.target, (records, last));
-        if !shown.is_empty() {
+        let changes = self.delivered.difference(merge, &self.request.target, records, last);
+        if !changes.is_empty() {
             self.ready.push_back(match resynced {
-                true => Event::Changes { revision, changes: shown, resynced },
-                false => Event::Content { revision, records: shown },
+                true => Event::Changes { revision, changes, resynced },
+                false => Event::Content { revision, records: changes },
             });
         }
         if last {
             self.phase = Phase::Changes;
-            self.last = revision;
-            self.search.starts = 0;
+            self.revision = revision;
+            self.failover.restarts = 0;
             self.ready.push_back(Event::Current { revision });
         }
     }
 
-    fn changes(&mut self, revision: u64, mut changes: Vec<Change>, more: bool) {
-        // Skips what was already shown, whatever the node sends.
-        if revision <= self.last {
+    fn on_changes(&mut self, revision: u64, mut changes: Vec<Change>, more: bool) {
+        // Skips what was already delivered, whatever the node sends.
+        if revision <= self.revision {
             return;
         }
-        self.parts.append(&mut changes);
+        self.partial_changes.append(&mut changes);
         if more {
             return;
         }
-        let changes = std::mem::take(&mut self.parts);
-        self.shown.note(&changes);
-        self.last = revision;
+        let changes = std::mem::take(&mut self.partial_changes);
+        self.delivered.track(&changes);
+        self.revision = revision;
         self.ready.push_back(Event::Changes { revision, changes, resynced: false });
     }
 
     /// Leaves a node with old data: one that is cut off from the others does not receive new changes, and may not notice.
     fn leave_if_stale(&mut self, age_ms: u64) {
-        let others = self.client.pin.is_none() && self.client.shared.endpoints.all().len() > 1;
-        if !others || age_ms < STALE_MS {
+        let has_alternatives = self.client.pin.is_none() && self.client.shared.endpoints.all().len() > 1;
+        if !has_alternatives || age_ms < STALE_MS {
             return;
         }
-        if let Some(stream) = self.stream.take_if(|stream| stream.since.elapsed() >= STAY) {
-            let old = Error::Unavailable { reason: "its data is too old".into(), leader: None };
-            self.search.tried.note(&stream.endpoint.address, &old, Ended::Told);
+        if let Some(stream) = self.stream.take_if(|stream| stream.opened_at.elapsed() >= MIN_STREAM_AGE) {
+            let error = Error::Unavailable { reason: "its data is too old".into(), leader: None };
+            self.failover.failed_attempts.record(&stream.endpoint.address, &error, FailureKind::Rejected);
         }
     }
 }
 
 /// Passes on a message, unless it says that the node's data is older than the read mode allows. The node does not check that if the
 /// stream was opened with a linearizable read of the content. Errors: `TooStale`.
-fn fresh(told: Told, mode: ReadMode) -> Result<Told> {
-    if let (Told::Progress { age_ms, .. }, ReadMode::Stale(max_age)) = (&told, mode) {
+fn check_freshness(message: Told, mode: ReadMode) -> Result<Told> {
+    if let Told::Progress { age_ms, .. } = &message
+        && let ReadMode::Stale(max_age) = mode
+    {
         let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
         if *age_ms > max_age_ms {
             return Err(Error::TooStale { age_ms: *age_ms, max_age_ms });
         }
     }
-    Ok(told)
+    Ok(message)
 }
 
 #[cfg(test)]
@@ -399,7 +420,7 @@ mod tests {
         Watch::new(client, request, 1 << 20)
     }
 
-    fn gone(key: &str) -> Change {
+    fn deletion(key: &str) -> Change {
         Change::Config(Changed { key: key.into(), now: None, before: None })
     }
 
@@ -412,9 +433,9 @@ mod tests {
     }
 
     /// Lets the next node that the watch tries fail with this error, and returns its address.
-    fn fails(watch: &mut Watch, error: Error) -> Option<String> {
-        let endpoint = watch.candidate()?;
-        watch.failed(&endpoint, error);
+    fn fail_next(watch: &mut Watch, error: Error) -> Option<String> {
+        let endpoint = watch.next_endpoint()?;
+        watch.on_error(&endpoint, error);
         Some(endpoint.address.clone())
     }
 
@@ -427,119 +448,119 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_transaction_that_breaks_off_is_told_anew_and_nothing_comes_twice() {
+    async fn an_interrupted_transaction_is_delivered_exactly_once() {
         let mut watch = watch(Start::Now);
-        watch.take(Told::Started { node_id: 1, revision: 4 });
-        watch.take(changes(5, &["a"], false));
-        watch.take(changes(6, &["b"], true));
-        fails(&mut watch, broken());
+        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(changes(5, &["a"], false));
+        watch.on_message(changes(6, &["b"], true));
+        fail_next(&mut watch, broken());
         assert_eq!(watch.revision(), 5);
-        watch.take(Told::Started { node_id: 2, revision: 5 });
-        watch.take(changes(5, &["a"], false));
-        watch.take(changes(6, &["b"], true));
-        watch.take(changes(6, &["c"], false));
-        let told = |revision, keys: &[&str]| Event::Changes {
+        watch.on_message(Told::Started { node_id: 2, revision: 5 });
+        watch.on_message(changes(5, &["a"], false));
+        watch.on_message(changes(6, &["b"], true));
+        watch.on_message(changes(6, &["c"], false));
+        let event = |revision, keys: &[&str]| Event::Changes {
             revision,
             changes: keys.iter().map(|key| record(key, revision)).collect(),
             resynced: false,
         };
-        assert_eq!(events(&mut watch), [told(5, &["a"]), told(6, &["b", "c"])]);
-        watch.take(Told::Progress { revision: 9, age_ms: 0 });
-        watch.take(Told::Progress { revision: 7, age_ms: 0 });
+        assert_eq!(events(&mut watch), [event(5, &["a"]), event(6, &["b", "c"])]);
+        watch.on_message(Told::Progress { revision: 9, age_ms: 0 });
+        watch.on_message(Told::Progress { revision: 7, age_ms: 0 });
         assert_eq!(events(&mut watch), [Event::Progress { revision: 9 }, Event::Progress { revision: 9 }]);
     }
 
     #[tokio::test]
-    async fn every_node_is_asked_before_what_there_is_is_compared() {
+    async fn every_node_is_tried_before_a_resync() {
         let mut watch = watch(Start::Now);
-        watch.take(Told::Started { node_id: 1, revision: 4 });
-        watch.take(changes(5, &["a", "b"], false));
+        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(changes(5, &["a", "b"], false));
         events(&mut watch);
         // A node that does not answer is tried again.
-        let down = fails(&mut watch, broken()).unwrap();
-        let mut asked = Vec::new();
-        while asked.len() < 2 {
-            asked.extend(fails(&mut watch, not_covered()));
+        let down = fail_next(&mut watch, broken()).unwrap();
+        let mut addresses = Vec::new();
+        while addresses.len() < 2 {
+            addresses.extend(fail_next(&mut watch, not_covered()));
         }
-        assert!(!asked.contains(&down) && asked[0] != asked[1], "{down} {asked:?}");
-        assert_eq!(fails(&mut watch, not_covered()), Some(down));
-        assert!(watch.candidate().is_none());
-        watch.none_covers();
+        assert!(!addresses.contains(&down) && addresses[0] != addresses[1], "{down} {addresses:?}");
+        assert_eq!(fail_next(&mut watch, not_covered()), Some(down));
+        assert!(watch.next_endpoint().is_none());
+        watch.on_history_lost();
         assert_eq!(
             events(&mut watch),
             [Event::Reset { after: 5, complete: false }],
             "its reader may have more from elsewhere"
         );
-        watch.take(Told::Started { node_id: 1, revision: 9 });
-        watch.take(Told::Content { revision: 9, records: vec![record("b", 5), record("c", 7)], last: true });
-        let difference = vec![gone("a"), record("c", 7)];
+        watch.on_message(Told::Started { node_id: 1, revision: 9 });
+        watch.on_message(Told::Content { revision: 9, records: vec![record("b", 5), record("c", 7)], last: true });
+        let difference = vec![deletion("a"), record("c", 7)];
         let expected =
             [Event::Changes { revision: 9, changes: difference, resynced: true }, Event::Current { revision: 9 }];
         assert_eq!(events(&mut watch), expected);
-        assert!(watch.candidate().is_some());
+        assert!(watch.next_endpoint().is_some());
     }
 
     #[tokio::test]
-    async fn who_begins_and_cannot_go_on_is_not_asked_again() {
+    async fn a_node_without_the_history_is_not_tried_again() {
         let mut watch = watch(Start::Now);
-        watch.take(Told::Started { node_id: 1, revision: 4 });
-        watch.take(changes(5, &["a"], false));
-        let mut asked = Vec::new();
-        while let Some(address) = fails(&mut watch, not_covered()) {
-            asked.push(address);
-            assert!(asked.len() <= 3, "{asked:?}");
-            watch.take(Told::Started { node_id: 1, revision: 5 });
+        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        watch.on_message(changes(5, &["a"], false));
+        let mut addresses = Vec::new();
+        while let Some(address) = fail_next(&mut watch, not_covered()) {
+            addresses.push(address);
+            assert!(addresses.len() <= 3, "{addresses:?}");
+            watch.on_message(Told::Started { node_id: 1, revision: 5 });
         }
-        asked.sort();
-        assert_eq!(asked, ["a:1", "b:1", "c:1"]);
+        addresses.sort();
+        assert_eq!(addresses, ["a:1", "b:1", "c:1"]);
     }
 
     #[tokio::test]
-    async fn a_watch_that_never_began_says_that_nobody_covers_it() {
+    async fn a_watch_fails_to_start_if_no_node_has_the_history() {
         let mut watch = watch(Start::After(5));
-        fails(&mut watch, broken());
+        fail_next(&mut watch, broken());
         for _ in 0..3 {
-            fails(&mut watch, not_covered());
+            fail_next(&mut watch, not_covered());
         }
-        watch.none_covers();
-        assert_eq!(watch.ended, Some(not_covered()));
+        watch.on_history_lost();
+        assert_eq!(watch.fatal_error, Some(not_covered()));
         assert_eq!(watch.next().await, Err(not_covered()));
     }
 
     #[tokio::test]
-    async fn a_node_that_is_away_for_good_does_not_hide_that_the_others_do_not_cover_it() {
+    async fn an_unreachable_node_does_not_hide_lost_history() {
         let mut watch = watch(Start::After(5));
-        fails(&mut watch, not_covered());
-        fails(&mut watch, not_covered());
-        fails(&mut watch, broken());
-        assert_eq!(watch.too_late(Duration::from_secs(5)), not_covered());
+        fail_next(&mut watch, not_covered());
+        fail_next(&mut watch, not_covered());
+        fail_next(&mut watch, broken());
+        assert_eq!(watch.deadline_exceeded(Duration::from_secs(5)), not_covered());
     }
 
     #[tokio::test]
-    async fn a_revision_that_nobody_has_come_to_is_of_another_history() {
+    async fn an_unknown_revision_resets_only_a_running_watch() {
         let unknown = || Error::invalid("after_revision", "5", "must be at most 2");
-        let mut begun = watch(Start::Now);
-        begun.take(Told::Started { node_id: 1, revision: 5 });
-        fails(&mut begun, unknown());
-        assert_eq!(events(&mut begun), [Event::Reset { after: 5, complete: false }]);
-        let mut never = watch(Start::After(5));
-        fails(&mut never, unknown());
-        assert_eq!(never.next().await, Err(unknown()));
+        let mut running = watch(Start::Now);
+        running.on_message(Told::Started { node_id: 1, revision: 5 });
+        fail_next(&mut running, unknown());
+        assert_eq!(events(&mut running), [Event::Reset { after: 5, complete: false }]);
+        let mut unstarted = watch(Start::After(5));
+        fail_next(&mut unstarted, unknown());
+        assert_eq!(unstarted.next().await, Err(unknown()));
     }
 
     #[tokio::test]
-    async fn content_that_breaks_off_goes_on_as_the_difference() {
+    async fn interrupted_content_continues_as_a_resync() {
         let mut watch = watch(Start::Current);
-        watch.take(Told::Started { node_id: 1, revision: 4 });
-        // Nothing has been shown yet, so this is not a reset.
-        fails(&mut watch, broken());
-        watch.take(Told::Started { node_id: 2, revision: 4 });
+        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        // Nothing has been delivered yet, so this is not a reset.
+        fail_next(&mut watch, broken());
+        watch.on_message(Told::Started { node_id: 2, revision: 4 });
         let page = vec![record("a", 1), record("b", 2)];
-        watch.take(Told::Content { revision: 4, records: page.clone(), last: false });
-        fails(&mut watch, Error::ViewTooOld { revision: 4, oldest: 5 });
-        watch.take(Told::Started { node_id: 2, revision: 6 });
-        watch.take(Told::Content { revision: 6, records: vec![record("b", 2), record("c", 6)], last: true });
-        let difference = vec![gone("a"), record("c", 6)];
+        watch.on_message(Told::Content { revision: 4, records: page.clone(), last: false });
+        fail_next(&mut watch, Error::ViewTooOld { revision: 4, oldest: 5 });
+        watch.on_message(Told::Started { node_id: 2, revision: 6 });
+        watch.on_message(Told::Content { revision: 6, records: vec![record("b", 2), record("c", 6)], last: true });
+        let difference = vec![deletion("a"), record("c", 6)];
         let expected = [
             Event::Content { revision: 4, records: page },
             Event::Reset { after: 0, complete: true },
@@ -551,10 +572,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_no_node_can_mend_ends_it() {
+    async fn a_permanent_error_ends_the_watch() {
         let mut watch = watch(Start::Now);
-        watch.take(Told::Started { node_id: 1, revision: 5 });
-        fails(&mut watch, Error::PermissionDenied("no".into()));
+        watch.on_message(Told::Started { node_id: 1, revision: 5 });
+        fail_next(&mut watch, Error::PermissionDenied("no".into()));
         assert_eq!(watch.next().await, Err(Error::PermissionDenied("no".into())));
         assert_eq!(watch.next().await, Err(Error::PermissionDenied("no".into())));
     }
@@ -562,19 +583,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn data_that_is_too_old_is_reported_once_no_node_has_had_fresher_for_a_deadline() {
         let mode = ReadMode::Stale(Duration::from_secs(2));
-        assert!(fresh(Told::Progress { revision: 5, age_ms: 2_000 }, mode).is_ok());
-        let too_stale = fresh(Told::Progress { revision: 5, age_ms: 2_001 }, mode).unwrap_err();
+        assert!(check_freshness(Told::Progress { revision: 5, age_ms: 2_000 }, mode).is_ok());
+        let too_stale = check_freshness(Told::Progress { revision: 5, age_ms: 2_001 }, mode).unwrap_err();
         let mut watch = watch(Start::Now);
-        watch.take(Told::Started { node_id: 1, revision: 4 });
-        let left = fails(&mut watch, too_stale.clone());
-        assert_ne!(watch.candidate().map(|next| next.address.clone()), left);
+        watch.on_message(Told::Started { node_id: 1, revision: 4 });
+        let stale_node = fail_next(&mut watch, too_stale.clone());
+        assert_ne!(watch.next_endpoint().map(|next| next.address.clone()), stale_node);
         // A fresh node ends the search.
-        watch.take(Told::Progress { revision: 5, age_ms: 0 });
+        watch.on_message(Told::Progress { revision: 5, age_ms: 0 });
         tokio::time::advance(watch.client.deadline).await;
-        fails(&mut watch, too_stale.clone());
-        assert_eq!(watch.ended, None);
+        fail_next(&mut watch, too_stale.clone());
+        assert_eq!(watch.fatal_error, None);
         tokio::time::advance(watch.client.deadline).await;
-        fails(&mut watch, broken());
-        assert_eq!(watch.ended, Some(too_stale));
+        fail_next(&mut watch, broken());
+        assert_eq!(watch.fatal_error, Some(too_stale));
     }
 }

@@ -16,9 +16,9 @@ use tonic::Streaming;
 use crate::{
     Client,
     transport::{
-        call::{attempt_time, of_address},
-        endpoints::Endpoint,
-        liveness::{Life, Work},
+        call::{attempt_timeout, with_address},
+        endpoints::{Endpoint, WatchChannel},
+        liveness::{LivenessProbe, Work},
     },
 };
 
@@ -26,62 +26,74 @@ use crate::{
 pub(super) struct Stream {
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) messages: Streaming<v1::WatchResponse>,
-    pub(super) since: Instant,
+    pub(super) opened_at: Instant,
     /// When the last message arrived.
-    pub(super) heard: Instant,
-    /// Reserves the watch's place on its connection.
-    _place: Arc<()>,
+    pub(super) last_message_at: Instant,
+    /// Reserves the watch's slot on its connection.
+    _slot: Arc<()>,
+}
+
+/// Why a stream could not be opened at an endpoint.
+pub(super) struct OpenError {
+    pub(super) endpoint: Arc<Endpoint>,
+    pub(super) error: Error,
 }
 
 /// A stream that is being opened. It is kept in the watch, so it goes on even if the future that waited for it was dropped.
-pub(super) type Opening = Pin<Box<dyn Future<Output = Result<Stream, (Arc<Endpoint>, Error)>> + Send>>;
+pub(super) type Opening = Pin<Box<dyn Future<Output = Result<Stream, OpenError>> + Send>>;
 
-/// Opens a stream after `failures` failed attempts, of which `late` ran out of time. Gives up when the node has shown no sign
-/// of life for as long as the timeout of a call's attempt would be then.
+/// Opens a stream after `failures` failed attempts, of which `timeouts` ran out of time. Gives up if the node fails its
+/// liveness probe within the attempt timeout, which grows with `timeouts` as it does for a call.
 pub(super) async fn open(
     client: Client,
     endpoint: Arc<Endpoint>,
     request: WatchRequest,
-    (failures, late): (u32, u32),
-) -> Result<Stream, (Arc<Endpoint>, Error)> {
+    failures: u32,
+    timeouts: u32,
+) -> Result<Stream, OpenError> {
     if failures > 0 {
         tokio::time::sleep(client.shared.jitter.backoff(failures)).await;
     }
-    match begin(&client, &endpoint, request, attempt_time(client.deadline, late).min(client.deadline)).await {
+    match connect(&client, &endpoint, request, attempt_timeout(client.deadline, timeouts).min(client.deadline)).await {
         Ok(stream) => Ok(stream),
-        Err(error) => Err((Arc::clone(&endpoint), of_address(error, &endpoint.address))),
+        Err(error) => Err(OpenError { error: with_address(error, &endpoint.address), endpoint }),
     }
 }
 
-async fn begin(client: &Client, endpoint: &Arc<Endpoint>, request: WatchRequest, time: Duration) -> Result<Stream> {
-    let least = match request.start {
+async fn connect(
+    client: &Client,
+    endpoint: &Arc<Endpoint>,
+    request: WatchRequest,
+    probe_timeout: Duration,
+) -> Result<Stream> {
+    let min_revision = match request.start {
         Start::After(revision) => revision,
         Start::Now | Start::Current => 0,
     };
     // No timeout header: it would limit the whole stream, not only its opening.
-    let request = client.request(v1::WatchRequest::from(request), &client.shared.names.trace());
-    let (channel, place) = endpoint.watching();
+    let request = client.new_request(v1::WatchRequest::from(request), &client.shared.trace_ids.trace());
+    let WatchChannel { channel, slot } = endpoint.watch_channel();
     let mut watches = WatchClient::new(channel).max_decoding_message_size(limits::PEER_DECODE_BYTES);
-    let line = endpoint.line()?;
-    let began = Instant::now();
-    let life = Life { client, line: &line, work: Work::Read { least } };
-    match timeout(client.deadline, life.wait_for(watches.watch(request), time)).await.ok().flatten() {
-        Some(Ok(answer)) => {
-            endpoint.answered();
-            let messages = answer.into_inner();
-            let since = Instant::now();
-            Ok(Stream { endpoint: Arc::clone(endpoint), messages, since, heard: since, _place: place })
+    let connection = endpoint.connection()?;
+    let started_at = Instant::now();
+    let probe = LivenessProbe { client, connection: &connection, work: Work::Read { min_revision } };
+    match timeout(client.deadline, probe.wait_for(watches.watch(request), probe_timeout)).await.ok().flatten() {
+        Some(Ok(response)) => {
+            endpoint.record_success();
+            let messages = response.into_inner();
+            let opened_at = Instant::now();
+            Ok(Stream { endpoint: Arc::clone(endpoint), messages, opened_at, last_message_at: opened_at, _slot: slot })
         }
         Some(Err(status)) => {
             // A status without a source was sent by the node, so the node is alive.
             if status.source().is_some() {
-                endpoint.failed();
+                endpoint.record_failure();
             }
             Err(error_from_status(&status))
         }
         None => {
-            endpoint.failed();
-            Err(Error::Unknown(format!("it did not answer within {} ms", began.elapsed().as_millis())))
+            endpoint.record_failure();
+            Err(Error::Unknown(format!("it did not answer within {} ms", started_at.elapsed().as_millis())))
         }
     }
 }

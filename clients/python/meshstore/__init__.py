@@ -130,5 +130,6 @@ def connect(
     `service` owns the collections that are named without a dot. With TLS give `ca`, and `token`, `token_file`, or `cert`
     and `key`. `env` replaces `os.environ` as the source of what is not given.
     """
-    settings, service = _connecting.settings(url, credentials, env), text("service", service)
+    settings = _connecting.settings(url, credentials, env)
+    service = text("service", service)
     return _client.Client(Link(Blocking(), _native.Connection.open(settings).wait(), service))

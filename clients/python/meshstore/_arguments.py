@@ -20,7 +20,7 @@ _DESCENDING = {"asc": False, "ascending": False, 1: False, "desc": True, "descen
 
 
 def milliseconds(name: str, time: Seconds) -> int:
-    """A duration in milliseconds. One that is not zero stays so, since zero often means "the default"."""
+    """A duration in milliseconds. A positive one is never rounded to 0, since zero often means "the default"."""
     seconds = time.total_seconds() if isinstance(time, timedelta) else time
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise wrong_type(name, "seconds or a timedelta", time)
@@ -29,8 +29,8 @@ def milliseconds(name: str, time: Seconds) -> int:
     return max(round(min(seconds * 1000, FOREVER_MS)), 1) if seconds else 0
 
 
-def lifetime(name: str, time: Seconds | None) -> int:
-    """A duration for a field in which 0 means that there is none."""
+def positive_milliseconds(name: str, time: Seconds | None) -> int:
+    """A positive duration in milliseconds, or 0 for None."""
     if time is None:
         return 0
     ms = milliseconds(name, time)
@@ -39,12 +39,12 @@ def lifetime(name: str, time: Seconds | None) -> int:
     return ms
 
 
-def patience(timeout: Seconds | None) -> int:
-    """How many milliseconds to wait; None means without end."""
+def timeout_ms(timeout: Seconds | None) -> int:
+    """How many milliseconds to wait; None means forever."""
     return FOREVER_MS if timeout is None else milliseconds("timeout", timeout)
 
 
-def natural(name: str, number: int) -> int:
+def non_negative(name: str, number: int) -> int:
     if isinstance(number, bool) or not isinstance(number, int):
         raise wrong_type(name, "an int", number)
     if number < 0:
@@ -71,7 +71,7 @@ def data(name: str, value: bytes | str) -> bytes:
         raise invalid(name, "must be Unicode without lone surrogates") from None
 
 
-def listed(name: str, items: Iterable[T]) -> list[T]:
+def as_list(name: str, items: Iterable[T]) -> list[T]:
     """The items of a collection. A str or a mapping is refused, since its letters or keys are never what was meant."""
     if isinstance(items, (str, bytes, Mapping)) or not isinstance(items, Iterable):
         raise wrong_type(name, "a list", items)
@@ -82,7 +82,7 @@ def sort_fields(sort: Sort | None) -> list[Fields]:
     if sort is None:
         return []
     if not isinstance(sort, Mapping):
-        names = [sort] if isinstance(sort, str) else [text("sort", name) for name in listed("sort", sort)]
+        names = [sort] if isinstance(sort, str) else [text("sort", name) for name in as_list("sort", sort)]
         return [{"field": name.removeprefix("-"), "descending": name.startswith("-")} for name in names]
     for name, direction in sort.items():
         if not isinstance(direction, (str, int)) or direction not in _DESCENDING:

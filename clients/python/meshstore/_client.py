@@ -12,9 +12,9 @@ from contextlib import suppress
 from typing import Any, Callable, Literal, TypeVar, overload
 
 from . import _json, _mesh, _native, _typed
-from ._arguments import Seconds, lifetime, milliseconds, text
+from ._arguments import Seconds, milliseconds, positive_milliseconds, text
 from ._documents import Collection
-from ._link import Fields, Link, Part
+from ._link import Fields, Handle, Link
 from ._locks import LeaseRequest, Lock
 from ._mesh import ListedRecords, Messages, Records
 from ._modes import Asyncio, Blocking, M, Scope, operation
@@ -22,18 +22,18 @@ from ._repositories import Registry
 from ._results import Pages
 from ._topology import Topology
 from ._values import Namespace
-from ._writes import Writes, write_operation
+from ._writes import WriteTracker, write_operation
 from .errors import Error, TransactionAborted, invalid, wrong_type
 
 T = TypeVar("T")
 
 Isolation = Literal["serializable", "read_committed"]
 
-_LONGEST_DEADLINE_MS = 300_000
-_CLOSING_MS = 2_000
+_MAX_DEADLINE_MS = 300_000
+_CLOSE_TIMEOUT_MS = 2_000
 
 
-class Data(Part[M]):
+class Data(Handle[M]):
     """The data that can be used both in a transaction and outside."""
 
     @overload
@@ -53,7 +53,7 @@ class Data(Part[M]):
         return Collection(self._link, name, model)
 
     def namespace(self, name: str = "default") -> Namespace[M]:
-        """Values by key."""
+        """The key-value store of a namespace."""
         return Namespace(self._link, name)
 
     @property
@@ -105,10 +105,14 @@ class TransactionRequest(Scope[M, Transaction[M]]):
     def __init__(self, link: Link[M], isolation: Isolation, timeout: Seconds, *, despite_failures: bool) -> None:
         if isolation not in ("serializable", "read_committed"):
             raise invalid("isolation", "must be serializable or read_committed")
-        self._link, self._mode = link, link.mode
-        self._request = {"isolation": f"ISOLATION_{isolation.upper()}", "timeout_ms": lifetime("timeout", timeout)}
+        self._link = link
+        self._mode = link.mode
+        self._request = {
+            "isolation": f"ISOLATION_{isolation.upper()}",
+            "timeout_ms": positive_milliseconds("timeout", timeout),
+        }
         self._despite_failures = despite_failures
-        self._writes = Writes()
+        self._writes = WriteTracker()
         self._used = False
 
     async def _enter(self) -> Transaction[M]:
@@ -116,20 +120,20 @@ class TransactionRequest(Scope[M, Transaction[M]]):
             raise invalid("transaction", "has been used; call client.transaction() for each `with`")
         self._used = True
         begin = self._link.prepare("Storage/BeginTransaction", self._request)
-        begun = await self._mode.obtain(begin, undo=lambda reply: self._rollback(reply["transaction"]))
-        self._id: str = begun["transaction"]
+        started = await self._mode.acquire(begin, undo=lambda response: self._rollback(response["transaction"]))
+        self._id: str = started["transaction"]
         self._transaction = Transaction(self._link.inside(self._id, self._writes))
         return self._transaction
 
     async def _exit(self, *, failed: bool) -> None:
         if failed:
-            await self._abandon()
+            await self._rollback_quietly()
             return
         try:
             if not self._despite_failures:
                 self._writes.check()
         except Error:
-            await self._abandon()
+            await self._rollback_quietly()
             raise
         try:
             # The node also counts unmet conditions as refusals. The block has handled those.
@@ -137,33 +141,33 @@ class TransactionRequest(Scope[M, Transaction[M]]):
             self._transaction.revision = await self._link.write("Storage/Commit", request)
         except asyncio.CancelledError:
             # The commit may not have been sent. If it was, the rollback changes nothing.
-            await self._abandon()
+            await self._rollback_quietly()
             raise
 
-    async def _abandon(self) -> None:
-        # The exception that is under way matters more, and the timeout ends the transaction anyway.
+    async def _rollback_quietly(self) -> None:
+        # Do not mask the exception that is propagating; the timeout ends the transaction anyway.
         with suppress(Error):
             await self._mode.finish(self._rollback(self._id))
 
     def _rollback(self, id: str) -> _native.Pending[Fields]:
-        """Also works after the client was closed."""
+        """Prepares a rollback. It uses the native connection directly, so that it works after the client was closed."""
         return self._link.native.call("Storage/Rollback", {"transaction": id})
 
 
 class Store(Data[M]):
-    """All that a cluster offers."""
+    """The whole API of a cluster: data, transactions, locks, leases and the registry."""
 
     def lock(
         self, name: str, *, ttl: Seconds = 10, timeout: Seconds | None = None, value: bytes | str = b""
     ) -> Lock[M]:
         """A lock for `with`, which waits up to `timeout`.
 
-        If its holder vanishes, it is free after `ttl`. Others see `value` with the holder, which makes it an election.
+        If its holder dies, it is released after `ttl`. `Lock.holder` shows `value` to others, for leader election.
         """
         return Lock(self._link, name, ttl=ttl, timeout=timeout, value=value)
 
     def lease(self, ttl: Seconds) -> LeaseRequest[M]:
-        """A lease for `with`. If this process vanishes, it ends after `ttl`, and its keys are deleted."""
+        """A lease for `with`. If this process dies, it ends after `ttl`, and its keys are deleted."""
         return LeaseRequest(self._link, ttl)
 
     def transaction(
@@ -186,13 +190,14 @@ class Store(Data[M]):
     @operation  # type: ignore[misc, operator]
     async def transact(self, body: Callable[[Any], object], *, timeout: Seconds = 30) -> Any:
         """Runs `body` in a serializable transaction, and again after each abort until `timeout`. Returns its result."""
-        until, pause = time.monotonic() + milliseconds("timeout", timeout) / 1000, 0.005
+        deadline = time.monotonic() + milliseconds("timeout", timeout) / 1000
+        pause = 0.005
         while True:
             try:
                 return await self._attempt(body, self.transaction(timeout=timeout))
             except TransactionAborted:
                 pause = min(2 * pause, 0.5)
-                if time.monotonic() + pause >= until:
+                if time.monotonic() + pause >= deadline:
                     raise
             await self._mode.sleep(random.uniform(0, pause))
 
@@ -240,14 +245,14 @@ class Store(Data[M]):
         return await self._link.call("Cluster/Status", {})
 
     def with_deadline(self, deadline: Seconds) -> Store[M]:
-        """The same client, with another time for each call, including its retries."""
-        ms = lifetime("deadline", deadline)
-        if not 0 < ms <= _LONGEST_DEADLINE_MS:
+        """Returns a handle on this connection with another deadline for each call, including its retries."""
+        ms = positive_milliseconds("deadline", deadline)
+        if not 0 < ms <= _MAX_DEADLINE_MS:
             raise invalid("deadline", "must be from 1 ms to 5 minutes")
-        return Store(self._link.through(self._link.connection.with_deadline(ms)))
+        return Store(self._link.with_connection(self._link.connection.with_deadline(ms)))
 
     def as_service(self, service: str) -> Store[M]:
-        """The same client, which uses collections on behalf of another service."""
+        """Returns a handle on this connection that uses collections on behalf of another service."""
         return Store(dataclasses.replace(self._link, service=text("service", service)))
 
 
@@ -265,15 +270,15 @@ class Client(Store[M], Scope[M, "Client[M]"]):
     async def _exit(self, *, failed: bool) -> None:
         resources = self._link.resources
         resources.closed = True
-        # What cannot be ended now expires by itself. A client that was inherited through `fork` ends nothing.
+        # Errors are ignored: leases and the session expire by themselves. A forked child must not release its parent's.
         with suppress(Error):
             for watch in list(resources.watches):
                 watch.close()
-            # All stop being renewed first, in case the cluster does not answer.
-            releases = [hold.release() for hold in list(resources.holds)]
-            resources.holds.clear()
+            # Stop renewing all leases first, in case the cluster does not answer.
+            releases = [guard.release() for guard in list(resources.guards)]
+            resources.guards.clear()
             await self._mode.finish(*releases)
-            await self._mode.finish(self._link.native.with_deadline(_CLOSING_MS).close_session())
+            await self._mode.finish(self._link.native.with_deadline(_CLOSE_TIMEOUT_MS).close_session())
 
     def __repr__(self) -> str:
         service = f" of {self._link.service!r}" if self._link.service else ""

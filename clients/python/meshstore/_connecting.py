@@ -21,7 +21,7 @@ _VARIABLES = ("ca", "cert", "key", "token", "token_file")
 
 
 class Credentials(TypedDict, total=False):
-    """Who the nodes are, and who you are. If none of it is given, the variables `MESHSTORE_CA` and so on are read."""
+    """TLS certificates and the client's credentials. If none is given, the variables `MESHSTORE_CA` and so on are read."""
 
     ca: Pem | None
     cert: Pem | None
@@ -32,7 +32,7 @@ class Credentials(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Settings:
-    """What the native module connects with."""
+    """The resolved settings of a connection, as the native module takes them."""
 
     url: str
     ca: bytes | None = field(repr=False)

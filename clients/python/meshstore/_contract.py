@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from ._results import time_of
+from ._results import datetime_from_ms
 
 _API_VERSION = "v3.1.0"
 
@@ -34,7 +34,7 @@ class Contract:
     def to_dict(self) -> dict[str, Any]:
         """The contract as the standard writes it."""
         document = {"apiVersion": _API_VERSION, "kind": "DataContract", **self.document}
-        id_member, name_member = _members(document)
+        id_member, name_member = _id_and_name_keys(document)
         document.update({id_member: self.id, "version": self.version, "status": self.status})
         return {**document, name_member: self.name} if self.name else document
 
@@ -42,20 +42,21 @@ class Contract:
     def from_dict(cls, document: dict[str, Any]) -> Contract:
         """The contract that a parsed file of the standard describes."""
         rest = dict(document)
-        id_member, name_member = _members(rest)
+        id_member, name_member = _id_and_name_keys(rest)
         members = {"id": id_member, "name": name_member, "version": "version", "status": "status"}
         return cls(**{name: rest.pop(member) for name, member in members.items() if member in rest}, document=rest)
 
 
-def _members(document: dict[str, Any]) -> tuple[str, str]:
-    """What the version of the standard calls the id and the name."""
+def _id_and_name_keys(document: dict[str, Any]) -> tuple[str, str]:
+    """The keys of the id and of the name, which differ between versions 2 and 3 of the standard."""
     return ("uuid", "datasetName") if str(document.get("apiVersion")).startswith("v2") else ("id", "name")
 
 
 def stored_contract(item: dict[str, Any]) -> Contract:
-    """The contract in an answer of the registry."""
+    """The contract in a response of the registry."""
     contract = Contract.from_dict(item["document"] or {})
     for name in ("id", "name", "version", "status", "owner", "compatibility", "review", "deprecation"):
         setattr(contract, name, item.get(name))
-    contract.created_at, contract.updated_at = time_of(item["created_at_ms"]), time_of(item["updated_at_ms"])
+    contract.created_at = datetime_from_ms(item["created_at_ms"])
+    contract.updated_at = datetime_from_ms(item["updated_at_ms"])
     return contract

@@ -11,8 +11,8 @@ from typing import Any, Callable, Generic, Literal, TypeVar, Union
 from uuid import UUID
 
 from . import _json, _typed
-from ._arguments import Seconds, Sort, lifetime, listed, milliseconds, sort_fields, text
-from ._link import Fields, Link, Part
+from ._arguments import Seconds, Sort, as_list, milliseconds, positive_milliseconds, sort_fields, text
+from ._link import Fields, Handle, Link
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
 from ._watch import Watch
@@ -37,7 +37,7 @@ class Index:
             "name": name,
             "fields": sort_fields(fields),
             "unique": unique,
-            "filter_json": _optional("filter", filter),
+            "filter_json": _optional_json("filter", filter),
             "text": {} if text else None,
         }
 
@@ -52,19 +52,20 @@ class Updated:
     upserted_id: str | None = None
 
 
-class Collection(Part[M], Generic[M, T]):
+class Collection(Handle[M], Generic[M, T]):
     """Documents. Filters and updates are MongoDB's, with the stored names of fields. The filter `{}` means all."""
 
     def __init__(self, link: Link[M], name: str, model: type[T] | None) -> None:
         super().__init__(link)
         self.name = text("collection", name)
-        self._place = {"service": link.service, "collection": name}
+        self._target = {"service": link.service, "collection": name}
         self._model = model
         self._dumps: Callable[[T], str] = partial(_json.dumps_object, "document")
         self._dumps_members = _json.dumps_object
         self._loads: Callable[[str], T] = _json.loads
         if model is not None:
-            self._dumps, self._loads = partial(_typed.dumps, model), partial(_typed.loads, model)
+            self._dumps = partial(_typed.dumps, model)
+            self._loads = partial(_typed.loads, model)
             self._dumps_members = _typed.dumps_members
 
     @write_operation
@@ -79,18 +80,18 @@ class Collection(Part[M], Generic[M, T]):
         max_documents: int | None = None,
         max_bytes: int | None = None,
     ) -> str:
-        """Creates the collection, or changes what is given, and returns its full name. A limit of 0 is none."""
+        """Creates the collection, or changes what is given, and returns its full name. A limit of 0 means unlimited."""
         ttl_ms = None if ttl is None else milliseconds("ttl", ttl)
         limits = {"ttl_ms": ttl_ms, "max_documents": max_documents, "max_bytes": max_bytes}
-        reply = await self._call(
+        response = await self._call(
             "RequestCollection",
             description=description,
-            schema_json=_optional("schema", schema),
-            schema_hint_json=_optional("schema_hint", schema_hint),
+            schema_json=_optional_json("schema", schema),
+            schema_hint_json=_optional_json("schema_hint", schema_hint),
             settings=await self._settings(limits),
-            indexes=None if indexes is None else {"indexes": [_index(one) for one in listed("indexes", indexes)]},
+            indexes=None if indexes is None else {"indexes": [_index(one) for one in as_list("indexes", indexes)]},
         )
-        return str(reply["collection_id"])
+        return str(response["collection_id"])
 
     @write_operation
     async def drop(self) -> None:
@@ -100,13 +101,13 @@ class Collection(Part[M], Generic[M, T]):
     @write_operation
     async def insert(self, document: T) -> str:
         """Inserts a document, and returns its id. Raises `DuplicateKey` if the id or a unique value is taken."""
-        reply = await self._call("Insert", documents_json=[self._dumps(document)])
-        return str(reply["results"][0]["id"])
+        response = await self._call("Insert", documents_json=[self._dumps(document)])
+        return str(response["results"][0]["id"])
 
     @write_operation
     async def insert_many(self, documents: Iterable[T]) -> list[str]:
         """Inserts up to 1,024 documents, all or none, and returns their ids."""
-        texts = [self._dumps(document) for document in listed("documents", documents)]
+        texts = [self._dumps(document) for document in as_list("documents", documents)]
         results = (await self._call("Insert", documents_json=texts))["results"] if texts else []
         return [result["id"] for result in results]
 
@@ -137,13 +138,14 @@ class Collection(Part[M], Generic[M, T]):
         With `fields` they have only these and `_id`. `related` names references to follow; they appear in `_related`.
         """
         request = {
-            **self._place,
+            **self._target,
             "filter_json": self._dumps_members("filter", filter),
             "sort": sort_fields(sort),
-            "projection": None if fields is None else {"include": listed("fields", fields) or ["_id"]},
-            "related": listed("related", related),
+            "projection": None if fields is None else {"include": as_list("fields", fields) or ["_id"]},
+            "related": as_list("related", related),
         }
-        read, first = self._read, {"skip": skip}
+        read = self._read
+        first = {"skip": skip}
         return Pages(
             self._link, "Broker/Find", request, items="documents", read=read, limit=limit, flat=True, first=first
         )
@@ -161,17 +163,17 @@ class Collection(Part[M], Generic[M, T]):
     @operation
     async def distinct(self, field: str, filter: Filter) -> list[Any]:
         """The different values of a field in the documents that match, as plain JSON: a time is a str."""
-        reply = await self._call("Distinct", field=field, filter_json=self._dumps_members("filter", filter))
-        return [_json.loads(value) for value in reply["values_json"]]
+        response = await self._call("Distinct", field=field, filter_json=self._dumps_members("filter", filter))
+        return [_json.loads(value) for value in response["values_json"]]
 
     @write_operation
     async def update(
         self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False, if_revision: int | None = None
     ) -> Updated:
         """Changes up to 4,000 documents that match, all or none. With `upsert` it inserts one if none matches."""
-        change = self._change(filter, update, upsert=upsert)
-        reply = await self._call("Update", **change, upsert=upsert, if_revision=if_revision)
-        return Updated(reply["matched"], reply["modified"], reply["upserted_id"] or None)
+        change = self._update_fields(filter, update, upsert=upsert)
+        response = await self._call("Update", **change, upsert=upsert, if_revision=if_revision)
+        return Updated(response["matched"], response["modified"], response["upserted_id"] or None)
 
     @write_operation
     async def find_and_update(
@@ -184,15 +186,15 @@ class Collection(Part[M], Generic[M, T]):
         before: bool = False,
     ) -> T | None:
         """Changes the first document that matches, and returns it as it is now, or as it was `before`."""
-        change = self._change(filter, update, upsert=upsert)
-        reply = await self._call("FindAndUpdate", **change, sort=sort_fields(sort), upsert=upsert, before=before)
-        return None if reply["document"] is None else self._read(reply["document"])
+        change = self._update_fields(filter, update, upsert=upsert)
+        response = await self._call("FindAndUpdate", **change, sort=sort_fields(sort), upsert=upsert, before=before)
+        return None if response["document"] is None else self._read(response["document"])
 
     @write_operation
     async def replace(self, id: Id, document: T, *, upsert: bool = False, if_revision: int | None = None) -> int:
         """Replaces a whole document, and returns the revision. Raises `NotFound` if there is none, unless `upsert`."""
         request = {"id": _id(id), "document_json": self._dumps(document), "upsert": upsert, "if_revision": if_revision}
-        return await self._link.write("Broker/Replace", {**self._place, **request})
+        return await self._link.write("Broker/Replace", {**self._target, **request})
 
     @write_operation
     async def delete(self, filter: Filter, *, if_revision: int | None = None) -> int:
@@ -203,7 +205,7 @@ class Collection(Part[M], Generic[M, T]):
     @write_operation
     async def update_in_batches(self, filter: Filter, update: Mapping[str, Any]) -> Updated:
         """Changes any number of documents, each once, but not atomically. An error says how far it got."""
-        change = self._change(filter, update)
+        change = self._update_fields(filter, update)
         return Updated(*await self._in_batches(change["filter_json"], change["update_json"]))
 
     @write_operation
@@ -219,55 +221,63 @@ class Collection(Part[M], Generic[M, T]):
         """Lets another service use the collection. It replaces an earlier grant."""
         if permission not in ("read", "write", "admin"):
             raise invalid("permission", "must be read, write or admin")
-        granted = {"permission": f"PERMISSION_{permission.upper()}", "reason": reason, "ttl_ms": lifetime("ttl", ttl)}
+        granted = {
+            "permission": f"PERMISSION_{permission.upper()}",
+            "reason": reason,
+            "ttl_ms": positive_milliseconds("ttl", ttl),
+        }
         await self._call("GrantAccess", target_service=service, **granted)
 
     @write_operation
     async def revoke(self, service: str) -> bool:
         """Ends the grant of a service, and returns whether it had one."""
-        request = {**self._place, "target_service": service}
+        request = {**self._target, "target_service": service}
         return await self._link.call_if_found("Broker/RevokeAccess", request, kind="grant") is not None
 
     def watch(self, filter: Filter, *, after: int | None = None, current: bool = False) -> Watch[M, T]:
         """The changes of documents that match. One that no longer matches appears as deleted."""
-        target = {"documents": {**self._place, "filter_json": self._dumps_members("filter", filter)}}
+        target = {"documents": {**self._target, "filter_json": self._dumps_members("filter", filter)}}
         return Watch(self._link, target, self._read, after=after, current=current)
 
     def __repr__(self) -> str:
         return f"<Collection {self.name!r}{'' if self._model is None else ' of ' + self._model.__name__}>"
 
     async def _call(self, method: str, **request: object) -> Fields:
-        return await self._link.call(f"Broker/{method}", {**self._place, **request})
+        return await self._link.call(f"Broker/{method}", {**self._target, **request})
 
     async def _settings(self, limits: Fields) -> Fields | None:
         """A request has all limits or none, so those that are None are filled in with the present ones."""
         given = {name: limit for name, limit in limits.items() if limit is not None}
         if len(given) in (0, len(limits)):
             return given or None
-        request = {**self._place, "read": {"linearizable": True}}
-        shown = await self._link.call_if_found("Broker/ShowCollection", request, kind="collection")
-        return given if shown is None else {**shown["collection"]["settings"], **given}
+        request = {**self._target, "read": {"linearizable": True}}
+        response = await self._link.call_if_found("Broker/ShowCollection", request, kind="collection")
+        return given if response is None else {**response["collection"]["settings"], **given}
 
     async def _get(self, id: Id) -> Fields | None:
-        reply = await self._link.call_if_found("Broker/GetDocument", {**self._place, "id": _id(id)}, kind="document")
-        return None if reply is None else reply["document"]
+        response = await self._link.call_if_found(
+            "Broker/GetDocument", {**self._target, "id": _id(id)}, kind="document"
+        )
+        return None if response is None else response["document"]
 
     async def _in_batches(self, filter: str, update: str | None) -> tuple[int, int]:
         return await self._mode.wait(self._link.connection.in_batches(self._link.service, self.name, filter, update))
 
-    def _change(self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False) -> dict[str, str]:
-        filter_json, update_json = self._dumps_members("filter", filter), self._dumps_members("update", update)
+    def _update_fields(self, filter: Filter, update: Mapping[str, Any], *, upsert: bool = False) -> dict[str, str]:
+        filter_json = self._dumps_members("filter", filter)
+        update_json = self._dumps_members("update", update)
         if upsert:
-            update_json = _keeping_types(filter_json, update_json)
+            update_json = _preserve_filter_types(filter_json, update_json)
         return {"filter_json": filter_json, "update_json": update_json}
 
     def _read(self, document: Fields) -> T:
         return self._loads(document["json"])
 
 
-def _keeping_types(filter_json: str, update_json: str) -> str:
-    """Makes an upsert set the typed values of its filter itself. The node would copy them without their spelling."""
-    filter, update = _json.loads(filter_json), _json.loads(update_json)
+def _preserve_filter_types(filter_json: str, update_json: str) -> str:
+    """Makes an upsert set the typed values of its filter itself. The node would copy them without their type marks."""
+    filter = _json.loads(filter_json)
+    update = _json.loads(update_json)
     operators = update if any(name.startswith("$") for name in update) else {"$set": update}
     if not update or not all(isinstance(fields, dict) for fields in operators.values()):
         return update_json  # The node refuses it, and says why.
@@ -295,5 +305,5 @@ def _index(index: Index) -> Fields:
     return index._fields
 
 
-def _optional(name: str, value: Mapping[str, Any] | None) -> str | None:
+def _optional_json(name: str, value: Mapping[str, Any] | None) -> str | None:
     return None if value is None else _json.dumps_object(name, value)

@@ -25,26 +25,28 @@ from .errors import InvalidArgument, UnsupportedType, invalid, wrong_type
 
 _HYPHEN = r"\u002d"
 _EXPONENT = "E-0"
-_MOST_DIGITS = 1000
+_MAX_DIGITS = 1000
 _STORABLE = "dict, list, tuple, str, int, float, bool, None, datetime, date, Decimal or UUID"
 # Matches every string, so that a search never begins inside one. The group is set for marked strings that are not names.
 _STRING = re.compile(r'"([0-9a-f]{4,8}\\u002d[0-9a-fTZ:.-]{5,27})"(?!\s*:)|"[^"\\]*(?:\\.[^"\\]*)*"')
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(?:\.(\d+))?(?:[Zz]|([+-]\d\d:\d\d))")
 
 
-class _Unfit(Exception):
-    """A value that cannot be written. Its place grows while the exception leaves the containers."""
+class _EncodeError(Exception):
+    """A value that cannot be encoded. Each enclosing container prepends its key or index to `path`."""
 
     def __init__(self, rule: str, kind: type[InvalidArgument] = InvalidArgument) -> None:
-        self.rule, self.kind, self.place = rule, kind, ""
+        self.rule = rule
+        self.kind = kind
+        self.path = ""
 
 
 def dumps(name: str, value: object) -> str:
-    """Writes a value as JSON. An error calls it `name`, and gives the place in it."""
+    """Writes a value as JSON. An error gives the path of the offending part, starting with `name`."""
     try:
         return _write(value)
-    except _Unfit as unfit:
-        raise invalid(name + unfit.place, unfit.rule, unfit.kind) from None
+    except _EncodeError as error:
+        raise invalid(name + error.path, error.rule, error.kind) from None
     except RecursionError:
         raise invalid(name, "is nested too deeply, or contains itself") from None
 
@@ -61,64 +63,64 @@ def _write(value: Any) -> str:
     if write is None:
         write = next((write for kind, write in _WRITERS.items() if isinstance(value, kind)), None)
     if write is None:
-        raise _Unfit(f"JSON has no {type(value).__name__}; use {_STORABLE}", UnsupportedType)
+        raise _EncodeError(f"JSON has no {type(value).__name__}; use {_STORABLE}", UnsupportedType)
     return write(value)
 
 
 def _object(members: Mapping[object, object]) -> str:
-    written = []
+    parts = []
     for name, value in members.items():
         if not isinstance(name, str):
-            raise _Unfit(f"keys must be str, not {type(name).__name__}", UnsupportedType)
+            raise _EncodeError(f"keys must be str, not {type(name).__name__}", UnsupportedType)
         try:
-            written.append(f"{encode_basestring(name)}:{_write(value)}")
-        except _Unfit as unfit:
-            unfit.place = f".{name}{unfit.place}"
+            parts.append(f"{encode_basestring(name)}:{_write(value)}")
+        except _EncodeError as error:
+            error.path = f".{name}{error.path}"
             raise
-    return "{" + ",".join(written) + "}"
+    return "{" + ",".join(parts) + "}"
 
 
 def _array(items: list[object]) -> str:
-    written: list[str] = []
+    parts: list[str] = []
     try:
         for item in items:
-            written.append(_write(item))
-    except _Unfit as unfit:
-        unfit.place = f"[{len(written)}]{unfit.place}"
+            parts.append(_write(item))
+    except _EncodeError as error:
+        error.path = f"[{len(parts)}]{error.path}"
         raise
-    return "[" + ",".join(written) + "]"
+    return "[" + ",".join(parts) + "]"
 
 
 def _integer(number: int) -> str:
-    if number.bit_length() > 3 * _MOST_DIGITS:
-        raise _Unfit(f"an int must have at most {3 * _MOST_DIGITS} bits")
+    if number.bit_length() > 3 * _MAX_DIGITS:
+        raise _EncodeError(f"an int must have at most {3 * _MAX_DIGITS} bits")
     return int.__repr__(number)
 
 
 def _float(number: float) -> str:
     if not math.isfinite(number):
-        raise _Unfit(f"JSON has no {number}")
+        raise _EncodeError(f"JSON has no {number}")
     return float.__repr__(number)
 
 
 def _decimal(number: Decimal) -> str:
     if not number.is_finite():
-        raise _Unfit(f"JSON has no {number}")
-    if abs(number.adjusted()) > _MOST_DIGITS:
-        raise _Unfit(f"a Decimal must have an exponent from -{_MOST_DIGITS} to {_MOST_DIGITS}")
+        raise _EncodeError(f"JSON has no {number}")
+    if abs(number.adjusted()) > _MAX_DIGITS:
+        raise _EncodeError(f"a Decimal must have an exponent from -{_MAX_DIGITS} to {_MAX_DIGITS}")
     return f"{number:f}{_EXPONENT}"
 
 
 def _datetime(time: datetime) -> str:
     if time.utcoffset() is None:
-        raise _Unfit(
+        raise _EncodeError(
             "a naive datetime is no point in time, since its zone is unknown; "
             "use datetime.now(timezone.utc), or set tzinfo"
         )
     try:
         in_utc = time.astimezone(timezone.utc).replace(tzinfo=None)
     except OverflowError:
-        raise _Unfit("a datetime must be in the years 1 to 9999 in UTC") from None
+        raise _EncodeError("a datetime must be in the years 1 to 9999 in UTC") from None
     # One zone and one length, so that times are also in order where they are compared as strings.
     return _marked(in_utc.isoformat(timespec="microseconds") + "Z")
 
@@ -154,13 +156,13 @@ def loads(text: str, parse_float: Callable[[str], object] | None = None) -> Any:
     # The parser does not show escapes. So each marked string is replaced by NaN, which JSON cannot contain otherwise.
     marked: list[object] = []
 
-    def take_out(string: re.Match[str]) -> str:
+    def replace_marked(string: re.Match[str]) -> str:
         if string[1] is None:
             return string[0]
         marked.append(_unmarked(string[1].replace(_HYPHEN, "-")))
         return "NaN"
 
-    plain = _STRING.sub(take_out, text)
+    plain = _STRING.sub(replace_marked, text)
     marked.reverse()
     return json.loads(plain, parse_float=parse_float, parse_constant=lambda _: marked.pop())
 

@@ -1,4 +1,4 @@
-"""What every part of the API calls through."""
+"""The link to the native connection, through which every handle of the API sends its calls."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Generic
 
 from . import _native
-from ._modes import Driven, M
-from ._writes import Writes
+from ._modes import M, ModeAware
+from ._writes import WriteTracker
 from .errors import Closed, NotFound
 
 Fields = dict[str, Any]
@@ -34,23 +34,23 @@ def _trace_headers() -> dict[str, str]:
 
 @dataclass
 class Resources:
-    """What a client and the clients derived from it must end when they are closed."""
+    """The leases, locks and watches of a client and its derived handles. Closing the client releases them."""
 
     closed: bool = False
     # Strong references: a lock must not be released because a variable went out of scope.
-    holds: set[_native.Hold] = field(default_factory=set)
+    guards: set[_native.LeaseGuard] = field(default_factory=set)
     watches: weakref.WeakSet[Any] = field(default_factory=weakref.WeakSet)
 
 
 @dataclass(frozen=True)
 class Link(Generic[M]):
-    """A connection, and how it is used."""
+    """A native connection with its mode (blocking or asyncio), the calling service, and any transaction."""
 
     mode: M
     native: _native.Connection
     service: str
     resources: Resources = field(default_factory=Resources)
-    writes: Writes | None = None
+    writes: WriteTracker | None = None
     """Set inside a transaction."""
 
     @property
@@ -59,10 +59,10 @@ class Link(Generic[M]):
             raise Closed("the client is closed; connect again")
         return self.native
 
-    def through(self, native: _native.Connection) -> Link[M]:
+    def with_connection(self, native: _native.Connection) -> Link[M]:
         return replace(self, native=native)
 
-    def inside(self, transaction: str, writes: Writes) -> Link[M]:
+    def inside(self, transaction: str, writes: WriteTracker) -> Link[M]:
         return replace(self, native=self.connection.inside(transaction), writes=writes)
 
     def prepare(self, method: str, request: Fields) -> _native.Pending[Fields]:
@@ -87,8 +87,8 @@ class Link(Generic[M]):
         return revision
 
 
-class Part(Driven[M]):
-    """A part of the API."""
+class Handle(ModeAware[M]):
+    """The base of the objects that make calls, such as a collection or a namespace."""
 
     def __init__(self, link: Link[M]) -> None:
         self._link = link

@@ -9,45 +9,45 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from . import _native
-from ._arguments import Seconds, data, milliseconds, patience, text
-from ._link import Link, Part
+from ._arguments import Seconds, data, milliseconds, text, timeout_ms
+from ._link import Handle, Link
 from ._modes import M, Scope, operation
-from ._results import time_of
+from ._results import datetime_from_ms
 from .errors import Closed, DeadlineExceeded, Error, invalid
 
 if TYPE_CHECKING:
     from ._client import Store
 
 
-class Lease(Part[M]):
+class Lease(Handle[M]):
     """A lease that is kept alive until it is released. Keys that are written with `lease=` are deleted when it ends."""
 
-    def __init__(self, link: Link[M], hold: _native.Hold) -> None:
+    def __init__(self, link: Link[M], guard: _native.LeaseGuard) -> None:
         super().__init__(link)
-        self._hold = hold
-        self.id = hold.lease
-        link.resources.holds.add(hold)
+        self._guard = guard
+        self.id = guard.lease
+        link.resources.guards.add(guard)
 
     @property
     def lost(self) -> bool:
-        """Whether it may have ended. It does not come back."""
-        return self._hold.is_lost()
+        """Whether the lease may have expired or was released. Once true, it stays true."""
+        return self._guard.is_lost()
 
     @operation
     async def wait_lost(self, timeout: Seconds | None = None) -> bool:
-        """Waits until it may have ended, and returns whether that happened within `timeout`."""
-        return await self._mode.wait(self._hold.lost(patience(timeout)))
+        """Waits until the lease may have expired, and returns whether that happened within `timeout`."""
+        return await self._mode.wait(self._guard.lost(timeout_ms(timeout)))
 
     @operation
     async def release(self) -> None:
-        """Ends it now. It is no error if it has ended already."""
+        """Revokes the lease, which releases its lock and deletes its keys. It is not an error if it has ended already."""
         await self._release()
 
     async def _release(self, *, quietly: bool = False) -> None:
-        """`quietly`: another exception is under way, and matters more. The lease then expires by itself."""
-        self._link.resources.holds.discard(self._hold)
+        """Revokes the lease. `quietly` suppresses errors, which would mask another exception; the lease then expires."""
+        self._link.resources.guards.discard(self._guard)
         with suppress(*([Error] if quietly else [])):
-            await self._mode.finish(self._hold.release())
+            await self._mode.finish(self._guard.release())
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id}>"
@@ -61,7 +61,9 @@ class LeaseRequest(Scope[M, Lease[M]]):
     """A lease that is granted by `with`, or by `acquire`."""
 
     def __init__(self, link: Link[M], ttl: Seconds) -> None:
-        self._link, self._mode, self._ttl_ms = link, link.mode, milliseconds("ttl", ttl)
+        self._link = link
+        self._mode = link.mode
+        self._ttl_ms = milliseconds("ttl", ttl)
         self._entered: deque[Lease[M]] = deque()
 
     @operation
@@ -70,8 +72,8 @@ class LeaseRequest(Scope[M, Lease[M]]):
         return await self._grant()
 
     async def _grant(self) -> Lease[M]:
-        hold = await self._mode.obtain(self._link.connection.lease(self._ttl_ms), undo=_native.Hold.release)
-        return Lease(self._link, hold)
+        guard = await self._mode.acquire(self._link.connection.lease(self._ttl_ms), undo=_native.LeaseGuard.release)
+        return Lease(self._link, guard)
 
     async def _enter(self) -> Lease[M]:
         if self._entered:
@@ -86,19 +88,19 @@ class LeaseRequest(Scope[M, Lease[M]]):
 class HeldLock(Lease[M]):
     """A lock that you hold, with the lease that holds it."""
 
-    def __init__(self, link: Link[M], hold: _native.Hold) -> None:
+    def __init__(self, link: Link[M], guard: _native.LeaseGuard) -> None:
         from ._client import Store  # noqa: PLC0415 (a store has locks, and a lock has a store)
 
-        super().__init__(link, hold)
-        self.token = hold.token
+        super().__init__(link, guard)
+        self.token = guard.token
         """The fencing token, which is greater than those of all earlier holders."""
-        self.client: Store[M] = Store(link.through(hold.fenced()))
-        """Its writes raise `LockLost` once the lock is no longer yours. Make the protected writes through it."""
+        self.client: Store[M] = Store(link.with_connection(guard.fenced()))
+        """A client whose writes raise `LockLost` once the lock is no longer yours. Make the protected writes through it."""
 
 
 @dataclass(frozen=True)
 class Holder:
-    """Who holds a lock."""
+    """The current holder of a lock."""
 
     token: int
     lease: int
@@ -108,13 +110,16 @@ class Holder:
 
 
 class Lock(Scope[M, HeldLock[M]]):
-    """A lock of the cluster. Those who wait get it in the order in which they came. It is not reentrant."""
+    """A distributed lock. Waiters are served first come, first served. It is not reentrant."""
 
     def __init__(self, link: Link[M], name: str, *, ttl: Seconds, timeout: Seconds | None, value: bytes | str) -> None:
-        self._link, self._mode = link, link.mode
+        self._link = link
+        self._mode = link.mode
         self.name = text("name", name)
-        self._value, self._ttl_ms, self._wait_ms = data("value", value), milliseconds("ttl", ttl), patience(timeout)
-        # Threads may share this object. There are several holds only if all but the newest are lost, so each `with` ends
+        self._value = data("value", value)
+        self._ttl_ms = milliseconds("ttl", ttl)
+        self._wait_ms = timeout_ms(timeout)
+        # Threads may share this object. There are several entries only if all but the newest are lost, so each `with` ends
         # the oldest.
         self._entered: deque[HeldLock[M]] = deque()
 
@@ -132,14 +137,14 @@ class Lock(Scope[M, HeldLock[M]]):
     async def holder(self) -> Holder | None:
         """Who holds the lock; None if it is free."""
         holder = (await self._link.call("Lock/Show", {"name": self.name}))["holder"]
-        return None if holder is None else Holder(since=time_of(holder.pop("since_ms")), **holder)
+        return None if holder is None else Holder(since=datetime_from_ms(holder.pop("since_ms")), **holder)
 
     async def _take(self, *, wait_ms: int) -> HeldLock[M] | None:
-        hold = await self._mode.wait(self._link.connection.lock(self.name, self._value, self._ttl_ms, wait_ms))
-        if hold is not None and self._link.resources.closed:
-            await self._mode.finish(hold.release())
+        guard = await self._mode.wait(self._link.connection.lock(self.name, self._value, self._ttl_ms, wait_ms))
+        if guard is not None and self._link.resources.closed:
+            await self._mode.finish(guard.release())
             raise Closed(f"the client was closed while it waited for the lock {self.name}")
-        return None if hold is None else HeldLock(self._link, hold)
+        return None if guard is None else HeldLock(self._link, guard)
 
     async def _acquire(self) -> HeldLock[M]:
         held = await self._take(wait_ms=self._wait_ms)

@@ -7,11 +7,11 @@ from typing import Any, Callable, Generic, NamedTuple, TypeVar
 
 from . import _json
 from ._arguments import data, text
-from ._link import Fields, Link, Part
+from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
-from ._watch import Watch, selected
+from ._watch import Watch, watch_keys
 from ._writes import write_operation
 from .errors import NotFound, invalid, wrong_type
 
@@ -23,7 +23,7 @@ _SMALL_MESSAGE_BYTES = 1 << 20
 
 
 class Table(NamedTuple):
-    """How the protos call one kind of records, and how its values are converted."""
+    """The method and field names that the protos use for one kind of record, and the codec of its values."""
 
     noun: str
     put: str
@@ -54,7 +54,7 @@ CONFIG = Table(
 )  # fmt: skip
 
 
-class Records(Part[M], Generic[M, T, W]):
+class Records(Handle[M], Generic[M, T, W]):
     """Values by key, which are read as `T` and written as `W`."""
 
     def __init__(self, link: Link[M], table: Table) -> None:
@@ -64,13 +64,13 @@ class Records(Part[M], Generic[M, T, W]):
     @operation
     async def get(self, key: str, default: T | None = None) -> T | None:
         """The value, or `default` if there is none."""
-        record = await self._about("Get", key)
+        record = await self._call_for_key("Get", key)
         return default if record is None else self._value(record)
 
     @operation
     async def entry(self, key: str) -> Entry[T] | None:
         """The value with its revision and times."""
-        record = await self._about("Get", key)
+        record = await self._call_for_key("Get", key)
         return None if record is None else self._entry(record)
 
     @write_operation
@@ -83,7 +83,7 @@ class Records(Part[M], Generic[M, T, W]):
     @write_operation
     async def delete(self, key: str) -> bool:
         """Deletes a value, and returns whether there was one."""
-        return await self._about("Delete", key) is not None
+        return await self._call_for_key("Delete", key) is not None
 
     def keys(self, prefix: str = "") -> Pages[M, str]:
         """The keys that begin with `prefix`, in order."""
@@ -93,9 +93,11 @@ class Records(Part[M], Generic[M, T, W]):
         self, key: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
     ) -> Watch[M, T]:
         """The changes from now on, or `after` a revision, or the `current` content and then its changes."""
-        return Watch(self._link, {self._table.watch: selected(key, prefix)}, self._value, after=after, current=current)
+        return Watch(
+            self._link, {self._table.watch: watch_keys(key, prefix)}, self._value, after=after, current=current
+        )
 
-    async def _about(self, verb: str, key: str) -> Fields | None:
+    async def _call_for_key(self, verb: str, key: str) -> Fields | None:
         return await self._link.call_if_found(f"Mesh/{verb}{self._table.noun}", {self._table.key: key})
 
     def _list(self, prefix: str, read: Callable[[Any], R]) -> Pages[M, R]:
@@ -133,7 +135,7 @@ class Message:
     """In whatever unit the senders use. Lists are ordered by it."""
 
 
-class Messages(Part[M]):
+class Messages(Handle[M]):
     """Messages by id."""
 
     @write_operation
@@ -158,9 +160,9 @@ class Messages(Part[M]):
     @operation
     async def get(self, id: str) -> Message | None:
         """The message, with its content of any size."""
-        reply = await self._link.call_if_found("Mesh/GetMessage", {"id": text("id", id)})
-        if reply is None or reply["message"]["large"] is None:
-            return None if reply is None else _message(reply)
+        response = await self._link.call_if_found("Mesh/GetMessage", {"id": text("id", id)})
+        if response is None or response["message"]["large"] is None:
+            return None if response is None else _message(response)
         try:
             whole = await self._mode.wait(self._link.connection.get_large(id))
         except NotFound:
@@ -190,7 +192,7 @@ class Messages(Part[M]):
         self, id: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
     ) -> Watch[M, Message]:
         """The changes from now on, or `after` a revision, or the `current` content and then its changes."""
-        return Watch(self._link, {"messages": selected(id, prefix)}, _message, after=after, current=current)
+        return Watch(self._link, {"messages": watch_keys(id, prefix)}, _message, after=after, current=current)
 
 
 def _message(stored: Fields) -> Message:

@@ -45,7 +45,7 @@ class Blocking:
         return pending.wait()
 
     @staticmethod
-    async def obtain(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
+    async def acquire(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
         return pending.wait()
 
     @staticmethod
@@ -63,7 +63,7 @@ class Asyncio:
 
     @staticmethod
     async def wait(pending: Pending[R]) -> R:
-        """Does the work. Cancelling the task cancels it."""
+        """Runs a native call. Cancelling the task cancels it."""
         loop = asyncio.get_running_loop()
         mailbox = _mailbox_of(loop)
         future: asyncio.Future[R] = loop.create_future()
@@ -76,7 +76,7 @@ class Asyncio:
             del future
 
     @staticmethod
-    async def obtain(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
+    async def acquire(pending: Pending[R], undo: Callable[[R], Pending[Any]]) -> R:
         """Makes a call that opens something on the cluster. If the task is cancelled, `undo` ends that once it is open."""
 
         def undo_when_done(done: asyncio.Future[R]) -> None:
@@ -132,14 +132,14 @@ def _deliver(mailbox: Mailbox) -> None:
 M = TypeVar("M", bound="Blocking | Asyncio")
 
 
-class Driven(Generic[M]):
-    """Something whose operations run in a mode."""
+class ModeAware(Generic[M]):
+    """The base of all classes whose operations either block or are coroutines, depending on their mode."""
 
     _mode: M
 
     if not TYPE_CHECKING:
 
-        def __new__(cls, link: Link[M] | None = None, *args: object, **kwargs: object) -> Driven[M]:
+        def __new__(cls, link: Link[M] | None = None, *args: object, **kwargs: object) -> ModeAware[M]:
             is_asyncio = link is not None and isinstance(link.mode, Asyncio)
             return super().__new__(asyncio_class(cls) if is_asyncio else cls)
 
@@ -160,16 +160,16 @@ if TYPE_CHECKING:
         """How a type checker sees a method with `@operation`."""
 
         @overload
-        def __get__(self, of: Driven[Blocking], owner: object, /) -> Callable[P, R_co]: ...
+        def __get__(self, instance: ModeAware[Blocking], owner: object, /) -> Callable[P, R_co]: ...
         @overload
-        def __get__(self, of: Driven[Asyncio], owner: object, /) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
+        def __get__(self, instance: ModeAware[Asyncio], owner: object, /) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
 
 
 def operation(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> Operation[P, R]:
     """Makes a coroutine method block. `asyncio_class` puts the original back."""
 
     @functools.wraps(method)
-    def blocking(self: Driven[Any], /, *args: P.args, **kwargs: P.kwargs) -> object:
+    def blocking(self: ModeAware[Any], /, *args: P.args, **kwargs: P.kwargs) -> object:
         return Blocking.run(method(self, *args, **kwargs))
 
     # Tools follow `__wrapped__`, and would take this for a coroutine function.
@@ -180,7 +180,7 @@ def operation(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> 
 
 @functools.cache
 def asyncio_class(cls: type) -> type:
-    """The subclass of a `Driven` class in which the operations are coroutine functions."""
+    """The subclass of a `ModeAware` class in which the operations are coroutine functions."""
     if "_is_asyncio" in vars(cls):
         return cls
     members = {
@@ -189,11 +189,11 @@ def asyncio_class(cls: type) -> type:
     members.update(_is_asyncio=True, __module__=cls.__module__, __doc__=cls.__doc__)
     # The mode is no longer a parameter, so `Generic` would count the others wrongly.
     members["__class_getitem__"] = classmethod(types.GenericAlias)
-    bases = [asyncio_class(base) for base in cls.__bases__ if Driven in base.__mro__]
+    bases = [asyncio_class(base) for base in cls.__bases__ if ModeAware in base.__mro__]
     return type(cls.__name__, (cls, *bases), members)
 
 
-class Scope(Driven[M], Generic[M, R]):
+class Scope(ModeAware[M], Generic[M, R]):
     """A context manager for `with` or `async with`, as its mode says."""
 
     async def _enter(self) -> R:
@@ -217,7 +217,7 @@ class Scope(Driven[M], Generic[M, R]):
         await self._exit(failed=kind is not None)
 
 
-class Stream(Driven[M], Generic[M, R]):
+class Stream(ModeAware[M], Generic[M, R]):
     """An iterator for `for` or `async for`, as its mode says."""
 
     async def _next(self) -> R:

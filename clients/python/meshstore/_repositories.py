@@ -11,9 +11,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, Literal
 
 from . import _json
-from ._arguments import listed, natural, text
+from ._arguments import as_list, non_negative, text
 from ._contract import Contract, stored_contract
-from ._link import Link, Part
+from ._link import Handle, Link
 from ._modes import M, operation
 from .errors import NotFound, wrong_type
 
@@ -21,10 +21,10 @@ Item = dict[str, Any]
 Items = tuple[list[Item], int]
 Bump = Literal["patch", "minor", "major"]
 
-_PAGE = 100
+_PAGE_SIZE = 100
 
 
-class Repository(Part[M]):
+class Repository(Handle[M]):
     """The calls that all repositories share."""
 
     _name: ClassVar[str]
@@ -36,12 +36,12 @@ class Repository(Part[M]):
     async def _execute(self, method: str, **request: object) -> Any:
         return _json.loads((await self._link.call(f"Registry/{method}", {"by": self._by, **request}))["item_json"])
 
-    async def _ask(self, method: str, **request: object) -> Items:
-        reply = await self._link.call(f"Registry/{method}", request)
-        return [_json.loads(item) for item in reply["items_json"]], reply["total"]
+    async def _query(self, method: str, **request: object) -> Items:
+        response = await self._link.call(f"Registry/{method}", request)
+        return [_json.loads(item) for item in response["items_json"]], response["total"]
 
-    async def _one(self, method: str, **request: object) -> Item:
-        items, _ = await self._ask(method, **request)
+    async def _query_one(self, method: str, **request: object) -> Item:
+        items, _ = await self._query(method, **request)
         return items[0]
 
     async def _create(self, item: Mapping[str, Any]) -> Item:
@@ -54,19 +54,20 @@ class Repository(Part[M]):
 
     async def _get(self, id: str, repository: str | None = None) -> Item | None:
         try:
-            return await self._one("GetRegistryItem", repository=repository or self._name, id=id)
+            return await self._query_one("GetRegistryItem", repository=repository or self._name, id=id)
         except NotFound:
             return None
 
     async def _list(self, filter: Item, limit: int, offset: int, repository: str | None = None) -> Items:
         filter_json = _json.dumps("filter", {name: value for name, value in filter.items() if value is not None})
         request = {"repository": repository or self._name, "filter_json": filter_json}
-        limit, offset = natural("limit", limit), natural("offset", offset)
+        limit = non_negative("limit", limit)
+        offset = non_negative("offset", offset)
         found: list[Item] = []
         while True:
             # At least one item is asked for, since 0 means the default.
-            size = max(min(limit - len(found), _PAGE), 1)
-            items, total = await self._ask("ListRegistryItems", **request, limit=size, offset=offset + len(found))
+            size = max(min(limit - len(found), _PAGE_SIZE), 1)
+            items, total = await self._query("ListRegistryItems", **request, limit=size, offset=offset + len(found))
             found += items
             if not items or len(found) >= min(limit, total - offset):
                 return found[:limit], total
@@ -98,8 +99,8 @@ class Contracts(Repository[M]):
         if bump is None and isinstance(contract, Contract):
             stored = await self._get(contract.id)
             bump = "patch" if stored is not None and stored["version"] == contract.version else None
-        how = {"mode": "update", "bump": bump, "notes": notes, "allow_breaking": allow_breaking}
-        return await self._store(contract, how)
+        options = {"mode": "update", "bump": bump, "notes": notes, "allow_breaking": allow_breaking}
+        return await self._store(contract, options)
 
     @operation
     async def push(
@@ -112,8 +113,8 @@ class Contracts(Repository[M]):
         dry_run: bool = False,
     ) -> Item:
         """Creates a contract or its next version, and returns `id`, `version`, `changes` and `findings`."""
-        how = {"bump": bump, "notes": notes, "allow_breaking": allow_breaking, "dry_run": dry_run}
-        return await self._push(contract, how)
+        options = {"bump": bump, "notes": notes, "allow_breaking": allow_breaking, "dry_run": dry_run}
+        return await self._push(contract, options)
 
     @operation
     async def get(self, contract_id: str) -> Contract | None:
@@ -148,7 +149,7 @@ class Contracts(Repository[M]):
     @operation
     async def search(self, query: str, limit: int = 50) -> builtins.list[Item]:
         """Up to 100 contracts that contain any of the words, the best matches first."""
-        hits, _ = await self._ask("SearchContracts", words=query, limit=natural("limit", limit))
+        hits, _ = await self._query("SearchContracts", words=query, limit=non_negative("limit", limit))
         return hits[:limit]
 
     @operation
@@ -164,25 +165,29 @@ class Contracts(Repository[M]):
     @operation
     async def diff(self, contract_id: str, earlier: str, later: str = "") -> Item:
         """The differences between two versions. Without `later`: the current one."""
-        return await self._one("DiffContract", **{"id": contract_id, "from": earlier, "to": later})
+        return await self._query_one("DiffContract", **{"id": contract_id, "from": earlier, "to": later})
 
     @operation
     async def act(self, contract_id: str, action: Mapping[str, Any]) -> Contract:
         """Changes status or review, or rolls back: for example `{"set_status": "active"}`."""
         return stored_contract(await self._act(contract_id, action))
 
-    async def _push(self, contract: object, how: Item) -> Item:
+    async def _push(self, contract: object, options: Item) -> Item:
         if isinstance(contract, Contract):
             contract = contract.to_dict()
         if not isinstance(contract, (str, Mapping)):
             raise wrong_type("contract", "a Contract, a dict or a str", contract)
-        written = contract if isinstance(contract, str) else _json.dumps("contract", contract)
-        return dict(await self._execute("PushContract", contract=written, how_json=_json.dumps("options", how)))
+        contract_text = contract if isinstance(contract, str) else _json.dumps("contract", contract)
+        return dict(
+            await self._execute("PushContract", contract=contract_text, how_json=_json.dumps("options", options))
+        )
 
-    async def _store(self, contract: object, how: Item) -> Contract:
-        pushed = await self._push(contract, how)
+    async def _store(self, contract: object, options: Item) -> Contract:
+        pushed = await self._push(contract, options)
         fresh = {"linearizable": True}
-        return stored_contract(await self._one("GetRegistryItem", repository=self._name, id=pushed["id"], read=fresh))
+        return stored_contract(
+            await self._query_one("GetRegistryItem", repository=self._name, id=pushed["id"], read=fresh)
+        )
 
 
 class SchemaCatalog(Repository[M]):
@@ -207,16 +212,16 @@ class SchemaCatalog(Repository[M]):
         return int(await self._execute("RebuildCatalog"))
 
 
-class Listed(Repository[M]):
+class ListableRepository(Repository[M]):
     """A repository whose items are listed by their members."""
 
     @operation
     async def list(self, /, limit: int = 50, offset: int = 0, **filter: Any) -> Items:
-        """The newest items first, of comments the oldest. The filter names members, such as `contract_id`."""
+        """Lists items, newest first (comments: oldest first). The filter names members, such as `contract_id`."""
         return await self._list(filter, limit, offset)
 
 
-class Created(Listed[M]):
+class ItemRepository(ListableRepository[M]):
     """A repository whose items are created from dicts, and read by their ids."""
 
     @operation
@@ -230,7 +235,7 @@ class Created(Listed[M]):
         return await self._get(id)
 
 
-class Validations(Listed[M]):
+class Validations(ListableRepository[M]):
     """The results of validating data against contracts."""
 
     _name = "validations"
@@ -243,10 +248,10 @@ class Validations(Listed[M]):
     @operation
     async def get_stats(self, contract_id: str, days: int = 30) -> Item:
         """Statistics of the results of the last days."""
-        return await self._one("GetValidationStatistics", contract_id=contract_id, days=days)
+        return await self._query_one("GetValidationStatistics", contract_id=contract_id, days=days)
 
 
-class Runs(Created[M]):
+class Runs(ItemRepository[M]):
     """Runs of pipelines."""
 
     _name = "runs"
@@ -257,7 +262,7 @@ class Runs(Created[M]):
         return await self._act(id, {"set_status": {"status": status, "result": result}})
 
 
-class Issues(Created[M]):
+class Issues(ItemRepository[M]):
     """Problems with data."""
 
     _name = "issues"
@@ -273,7 +278,7 @@ class Issues(Created[M]):
         return await self._act(id, {"resolve": {"resolution": resolution, "notes": notes}})
 
 
-class Comments(Created[M]):
+class Comments(ItemRepository[M]):
     """Comments on contracts."""
 
     _name = "comments"
@@ -290,12 +295,12 @@ class Comments(Created[M]):
 
     @operation
     async def delete(self, id: str) -> bool:
-        """Deletes a comment for good, and returns whether it existed."""
+        """Deletes a comment permanently, and returns whether it existed."""
         request = {"by": self._by, "repository": self._name, "id": id}
         return await self._link.call_if_found("Registry/DeleteRegistryItem", request) is not None
 
 
-class Approvals(Listed[M]):
+class Approvals(ListableRepository[M]):
     """Requests to approve contracts."""
 
     _name = "approvals"
@@ -304,7 +309,7 @@ class Approvals(Listed[M]):
     async def create_request(self, contract_id: str, approvers: Iterable[str], notes: str = "") -> Item:
         """Asks for approval. The contract becomes active when all approvers have approved."""
         return await self._create(
-            {"contract_id": contract_id, "approvers": listed("approvers", approvers), "notes": notes}
+            {"contract_id": contract_id, "approvers": as_list("approvers", approvers), "notes": notes}
         )
 
     @operation
@@ -323,7 +328,7 @@ class Approvals(Listed[M]):
         return await self._act(id, {"reject": {"reason": reason}})
 
 
-class Registry(Part[M]):
+class Registry(Handle[M]):
     """All repositories."""
 
     def __init__(self, link: Link[M], by: str = "") -> None:
@@ -337,5 +342,5 @@ class Registry(Part[M]):
         self.approvals = Approvals(link, by)
 
     def acting_as(self, name: str) -> Registry[M]:
-        """The registry, with changes made in the name of somebody else. With TLS that needs `admin registry`."""
+        """Returns a handle that makes changes on behalf of another user. With TLS that needs `admin registry`."""
         return Registry(self._link, text("name", name))

@@ -7,17 +7,17 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, Callable, Generic, TypeVar
 
-from ._arguments import natural
+from ._arguments import non_negative
 from ._link import Fields, Link
 from ._modes import M, Stream, operation
 
 T = TypeVar("T")
 
-_PAGE = 1000
+_PAGE_SIZE = 1000
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
 
-def time_of(ms: int) -> datetime:
+def datetime_from_ms(ms: int) -> datetime:
     return _EPOCH + timedelta(milliseconds=ms)
 
 
@@ -41,8 +41,8 @@ def entry_of(key: str, value: T, version: Fields) -> Entry[T]:
         value=value,
         revision=version["mod_revision"] if "mod_revision" in version else version["revision"],
         version=version["version"],
-        created_at=time_of(version["created_at_ms"]),
-        updated_at=time_of(version["updated_at_ms"]),
+        created_at=datetime_from_ms(version["created_at_ms"]),
+        updated_at=datetime_from_ms(version["updated_at_ms"]),
     )
 
 
@@ -62,14 +62,19 @@ class Pages(Stream[M, T]):
         optional: bool = False,
         first: Fields | None = None,
     ) -> None:
-        """`items` is the field of the answer that has them, and `read` converts one.
+        """`items` is the field of the response that holds the items, and `read` converts one item.
 
         `flat`: limit and cursor are fields of the request, not of its `page`. `optional`: a list that does not exist is
         empty. `first`: fields that only the request for the first page has.
         """
-        self._mode, self._call = link.mode, link.call_if_found if optional else link.call
-        self._method, self._request, self._field, self._read, self._flat = method, request, items, read, flat
-        self._left = float("inf") if limit is None else natural("limit", limit)
+        self._mode = link.mode
+        self._call = link.call_if_found if optional else link.call
+        self._method = method
+        self._request = request
+        self._field = items
+        self._read = read
+        self._flat = flat
+        self._remaining = float("inf") if limit is None else non_negative("limit", limit)
         self._first = first or {}
         self._cursor: str | None = ""
         self._items: deque[object] = deque()
@@ -91,12 +96,13 @@ class Pages(Stream[M, T]):
         return self._read(self._items.popleft())
 
     async def _fetch(self) -> bool:
-        """Reads pages until one has items, and returns whether one had."""
-        while not self._items and self._cursor is not None and self._left > 0:
-            page: Fields = {"limit": min(self._left, _PAGE), "cursor": self._cursor}
+        """Reads pages until one has items, and returns False at the end of the list."""
+        while not self._items and self._cursor is not None and self._remaining > 0:
+            page: Fields = {"limit": min(self._remaining, _PAGE_SIZE), "cursor": self._cursor}
             request = {**self._request, **self._first, **(page if self._flat else {"page": page})}
-            reply = await self._call(self._method, request) or {self._field: [], "next_cursor": ""}
-            self._items.extend(reply[self._field])
-            self._left -= len(self._items)
-            self._first, self._cursor = {}, reply["next_cursor"] or None
+            response = await self._call(self._method, request) or {self._field: [], "next_cursor": ""}
+            self._items.extend(response[self._field])
+            self._remaining -= len(self._items)
+            self._first = {}
+            self._cursor = response["next_cursor"] or None
         return bool(self._items)

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
-from ._arguments import Seconds, lifetime, listed, natural
-from ._link import Fields, Link, Part
+from ._arguments import Seconds, as_list, non_negative, positive_milliseconds
+from ._link import Fields, Handle, Link
 from ._modes import M, operation
 from ._results import Pages
 from ._watch import Watch
@@ -58,7 +58,7 @@ class RegionFields(TypedDict, total=False):
     status: str
 
 
-class Topology(Part[M]):
+class Topology(Handle[M]):
     """The definition of meshes. Changes return the id of what they create, or else their revision."""
 
     def __init__(self, link: Link[M], note: Fields | None = None) -> None:
@@ -66,14 +66,14 @@ class Topology(Part[M]):
         self._note = note
 
     def because(self, reason: str, *, author: str = "") -> Topology[M]:
-        """The topology, with this reason in the history of each change that is made through it."""
+        """Returns a handle that records this reason and author in the history of each change."""
         return Topology(self._link, {"reason": reason, "author": author})
 
     @write_operation
     async def seed_mesh(self, mesh: MeshFields, node: NodeFields) -> tuple[str, str]:
         """Creates a mesh with its first node, and returns both ids."""
-        reply = await self._change("SeedMesh", mesh=mesh, node=node)
-        return reply["mesh_id"], reply["node_id"]
+        response = await self._change("SeedMesh", mesh=mesh, node=node)
+        return response["mesh_id"], response["node_id"]
 
     @write_operation
     async def modify_mesh(self, mesh_id: str, **fields: Unpack[MeshFields]) -> int:
@@ -102,7 +102,7 @@ class Topology(Part[M]):
 
     @write_operation
     async def evict_node(self, mesh_id: str, node_id: str, *, reason: str) -> int:
-        """Removes a node against its will."""
+        """Forcibly removes a node with its routes."""
         note = {**(self._note or {}), "reason": reason}
         return await self._write("EvictNode", mesh_id=mesh_id, node_id=node_id, note=note)
 
@@ -151,30 +151,30 @@ class Topology(Part[M]):
         With `confirm_within` the change is rolled back unless you `confirm` it in time.
         """
         keep = {"keep_nodes": keep_nodes, "keep_routes": keep_routes}
-        confirm_within_ms = lifetime("confirm_within", confirm_within)
+        confirm_within_ms = positive_milliseconds("confirm_within", confirm_within)
         return await self._change("Apply", spec=spec, dry_run=dry_run, confirm_within_ms=confirm_within_ms, **keep)
 
     @write_operation
     async def confirm(self, revision: int) -> int:
-        """Keeps the change with this revision."""
-        return await self._write("Confirm", revision=natural("revision", revision))
+        """Confirms the change with this revision, so that it is not rolled back."""
+        return await self._write("Confirm", revision=non_negative("revision", revision))
 
     @write_operation
     async def rollback(self, revision: int, *, dry_run: bool = False) -> Fields:
         """Restores all meshes as they were at a revision, and returns `revision` and `edits`."""
-        return await self._change("Rollback", revision=natural("revision", revision), dry_run=dry_run)
+        return await self._change("Rollback", revision=non_negative("revision", revision), dry_run=dry_run)
 
     @operation
     async def mesh(self, mesh_id: str = "", *, name: str = "") -> Fields | None:
         """A mesh, by its id or its name."""
-        reply = await self._link.call_if_found("Topology/ShowMesh", {"mesh_id": mesh_id, "mesh_name": name})
-        return None if reply is None else reply["mesh"]
+        response = await self._link.call_if_found("Topology/ShowMesh", {"mesh_id": mesh_id, "mesh_name": name})
+        return None if response is None else response["mesh"]
 
     @operation
     async def node(self, node_id: str = "", *, name: str = "") -> Fields | None:
         """A node, by its id or its name."""
-        reply = await self._link.call_if_found("Topology/ShowNode", {"node_id": node_id, "node_name": name})
-        return None if reply is None else reply["node"]
+        response = await self._link.call_if_found("Topology/ShowNode", {"node_id": node_id, "node_name": name})
+        return None if response is None else response["node"]
 
     @operation
     async def show(self, mesh_id: str) -> Fields:
@@ -205,8 +205,8 @@ class Topology(Part[M]):
     @operation
     async def diff(self, earlier: int, later: int | None = None) -> list[Fields]:
         """Each item that differs between two revisions, `before` and `after`. Without `later`: the current one."""
-        reply = await self._link.call("Topology/Diff", {"from_revision": earlier, "to_revision": later})
-        return list(reply["edits"])
+        response = await self._link.call("Topology/Diff", {"from_revision": earlier, "to_revision": later})
+        return list(response["edits"])
 
     @write_operation
     async def report_applied(self, node_id: str, revision: int) -> int:
@@ -216,7 +216,7 @@ class Topology(Part[M]):
     @operation
     async def applied(self, mesh_id: str, *, node_ids: Iterable[str] = ()) -> Fields:
         """Which revision the `nodes` have applied, and whether they have `converged` on the last change."""
-        nodes = {"mesh_id": mesh_id, "node_ids": listed("node_ids", node_ids)}
+        nodes = {"mesh_id": mesh_id, "node_ids": as_list("node_ids", node_ids)}
         return await self._link.call("Topology/ShowApplied", {"nodes": nodes})
 
     def watch(self, *, after: int | None = None) -> Watch[M, Fields]:

@@ -46,7 +46,8 @@ def shape_of(model: type) -> _Shape:
         hints = typing.get_type_hints(model, localns={model.__name__: model})
     except (NameError, TypeError) as error:
         raise invalid("collection", f"the annotations of {model.__name__} cannot be resolved: {error}") from None
-    fields, rest = [], None
+    fields = []
+    rest = None
     for field in dataclasses.fields(model):
         if field.metadata.get("rest"):
             rest = field.name
@@ -108,7 +109,7 @@ class _Number:
         self.text = text
 
 
-class _Wrong(Exception):
+class _DecodeError(Exception):
     """A value that does not fit its field."""
 
 
@@ -116,51 +117,53 @@ def loads(model: type[T], text: str) -> T:
     document = _json.loads(text, parse_float=_Number)
     try:
         instance: T = _read(model, document, model.__name__)
-    except _Wrong as wrong:
-        raise Misfit(f"the document {document.get('_id')!r} does not fit its class: {wrong}") from None
+    except _DecodeError as error:
+        raise Misfit(f"the document {document.get('_id')!r} does not fit its class: {error}") from None
     return instance
 
 
-def _read(hint: Any, value: Any, place: str) -> Any:
-    origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
+def _read(hint: Any, value: Any, path: str) -> Any:
+    origin = typing.get_origin(hint) or hint
+    arguments = typing.get_args(hint)
     if origin in _UNIONS:
-        return _read_union(arguments, value, place)
+        return _read_union(arguments, value, path)
     if origin in (list, tuple) and isinstance(value, list):
-        each = arguments[0] if arguments and (origin is list or arguments[-1] is ...) else Any
-        return origin(_read(each, item, f"{place}[{at}]") for at, item in enumerate(value))
+        item_hint = arguments[0] if arguments and (origin is list or arguments[-1] is ...) else Any
+        return origin(_read(item_hint, item, f"{path}[{index}]") for index, item in enumerate(value))
     if origin is dict and isinstance(value, dict):
-        each = arguments[1] if arguments else Any
-        return {name: _read(each, member, f"{place}.{name}") for name, member in value.items()}
+        item_hint = arguments[1] if arguments else Any
+        return {name: _read(item_hint, member, f"{path}.{name}") for name, member in value.items()}
     if isinstance(origin, type) and dataclasses.is_dataclass(origin) and isinstance(value, dict):
-        return _read_instance(origin, value, place)
+        return _read_instance(origin, value, path)
     try:
         return _read_scalar(origin, arguments, value)
     except (ValueError, ArithmeticError):
-        wanted = f"one of {list(arguments)}" if origin is Literal else origin.__name__
-        raise _Wrong(f"{place} must be {wanted}, but is {_untyped(value)!r:.80}") from None
+        expected = f"one of {list(arguments)}" if origin is Literal else origin.__name__
+        raise _DecodeError(f"{path} must be {expected}, but is {_untyped(value)!r:.80}") from None
 
 
-def _read_union(options: tuple[Any, ...], value: object, place: str) -> Any:
+def _read_union(options: tuple[Any, ...], value: object, path: str) -> Any:
     if value is None and type(None) in options:
         return None
     # The type that was written wins, so that a str stays one in `Union[date, str]`.
-    written = type(_untyped(value))
+    stored_type = type(_untyped(value))
     reasons = []
-    for option in sorted(options, key=lambda option: option is not written):
+    for option in sorted(options, key=lambda option: option is not stored_type):
         try:
-            return _read(option, value, place)
-        except _Wrong as wrong:
-            reasons.append(wrong)
+            return _read(option, value, path)
+        except _DecodeError as error:
+            reasons.append(error)
     raise reasons[0]
 
 
-def _read_instance(model: type, members: dict[str, Any], place: str) -> object:
+def _read_instance(model: type, members: dict[str, Any], path: str) -> object:
     fields, rest = shape_of(model)
-    others, arguments = dict(members), {}
+    others = dict(members)
+    arguments = {}
     for field in fields:
         value = others.pop(field.member, None)
         if field.init and (field.member in members or field.required):
-            arguments[field.attribute] = _read(field.hint, value, f"{place}.{field.attribute}")
+            arguments[field.attribute] = _read(field.hint, value, f"{path}.{field.attribute}")
     if rest:
         arguments[rest] = _untyped(others)
     return model(**arguments)
@@ -185,14 +188,14 @@ def _read_scalar(kind: Any, choices: tuple[Any, ...], value: object) -> object:
     return value
 
 
-def _whole(text: str) -> int:
+def _parse_integer(text: str) -> int:
     number = float(text)
     if not number.is_integer():
         raise ValueError
     return int(Decimal(text))
 
 
-_FROM_NUMBER: dict[type, Callable[[str], object]] = {float: float, Decimal: Decimal, int: _whole}
+_FROM_NUMBER: dict[type, Callable[[str], object]] = {float: float, Decimal: Decimal, int: _parse_integer}
 _FROM_TEXT: dict[type, Callable[[str], object]] = {datetime: _json.read_datetime, date: date.fromisoformat, UUID: UUID}
 _CHECKED = (str, bool, list, tuple, dict, type(None), *_FROM_NUMBER, *_FROM_TEXT)
 

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from . import _json
-from ._arguments import Sort, listed, sort_fields, text
-from ._link import Fields, Link, Part
+from ._arguments import Sort, as_list, sort_fields, text
+from ._link import Fields, Handle, Link
 from ._locks import Lease, lease_id
 from ._modes import M, operation
 from ._results import Entry, Pages, entry_of
-from ._watch import Watch, selected
+from ._watch import Watch, watch_keys
 from ._writes import write_operation
 from .errors import invalid, wrong_type
 
@@ -23,7 +23,7 @@ _OPERATORS = {
 _FILTER_DEPTH = 16
 
 
-class Namespace(Part[M]):
+class Namespace(Handle[M]):
     """Values by key. A value is bytes, or anything that JSON can hold. The first write creates the namespace."""
 
     def __init__(self, link: Link[M], name: str) -> None:
@@ -33,20 +33,20 @@ class Namespace(Part[M]):
     @operation
     async def get(self, key: str, default: Any = None) -> Any:
         """The value, or `default` if there is none."""
-        reply = await self._link.call_if_found("Storage/Get", {"namespace": self.name, "key": key})
-        return default if reply is None else _value(reply["entry"])
+        response = await self._link.call_if_found("Storage/Get", {"namespace": self.name, "key": key})
+        return default if response is None else _value(response["entry"])
 
     @operation
     async def entry(self, key: str) -> Entry[Any] | None:
         """The value with its revision and times."""
-        reply = await self._link.call_if_found("Storage/Get", {"namespace": self.name, "key": key})
-        return None if reply is None else _entry(reply["entry"])
+        response = await self._link.call_if_found("Storage/Get", {"namespace": self.name, "key": key})
+        return None if response is None else _entry(response["entry"])
 
     @operation
     async def has(self, key: str) -> bool:
         """Whether there is a value."""
-        reply = await self._link.call_if_found("Storage/Has", {"namespace": self.name, "key": key})
-        return reply is not None and reply["exists"]
+        response = await self._link.call_if_found("Storage/Has", {"namespace": self.name, "key": key})
+        return response is not None and response["exists"]
 
     @write_operation
     async def put(
@@ -64,7 +64,7 @@ class Namespace(Part[M]):
         """
         change = {
             "key": key,
-            "value": _stored("value", value),
+            "value": _encode_value("value", value),
             "overwrite": overwrite,
             "condition": _condition(if_revision),
             "lease": lease_id(lease),
@@ -75,30 +75,30 @@ class Namespace(Part[M]):
     async def delete(self, key: str, *, if_revision: int | None = None) -> bool:
         """Deletes a value, and returns whether there was one."""
         request = {"namespace": self.name, "key": key, "condition": _condition(if_revision)}
-        reply = await self._link.call_if_found("Storage/Delete", request)
-        return reply is not None and reply["deleted"]
+        response = await self._link.call_if_found("Storage/Delete", request)
+        return response is not None and response["deleted"]
 
     @operation
     async def get_many(self, keys: Iterable[str]) -> dict[str, Any]:
-        """Those of up to 1,000 values that exist, as of one revision."""
-        request = {"namespace": self.name, "keys": listed("keys", keys)}
-        reply = await self._link.call_if_found("Storage/GetMany", request)
-        return {} if reply is None else {entry["key"]: _value(entry) for entry in reply["entries"]}
+        """Reads up to 1,000 keys at one revision. Missing keys are left out of the result."""
+        request = {"namespace": self.name, "keys": as_list("keys", keys)}
+        response = await self._link.call_if_found("Storage/GetMany", request)
+        return {} if response is None else {entry["key"]: _value(entry) for entry in response["entries"]}
 
     @write_operation
     async def put_many(self, values: Mapping[str, object]) -> int:
         """Writes 1 to 1,024 values, all or none, and returns the revision."""
         if not isinstance(values, Mapping):
             raise wrong_type("values", "a dict", values)
-        sets = [{"key": key, "value": _stored(f"values.{key}", value)} for key, value in values.items()]
+        sets = [{"key": key, "value": _encode_value(f"values.{key}", value)} for key, value in values.items()]
         return await self._link.write("Storage/SetMany", {"namespace": self.name, "sets": sets})
 
     @write_operation
     async def delete_many(self, keys: Iterable[str]) -> int:
         """Deletes 1 to 1,024 values at once, and returns how many existed."""
-        request = {"namespace": self.name, "keys": listed("keys", keys)}
-        reply = await self._link.call_if_found("Storage/DeleteMany", request)
-        return 0 if reply is None else sum(result["deleted"] for result in reply["results"])
+        request = {"namespace": self.name, "keys": as_list("keys", keys)}
+        response = await self._link.call_if_found("Storage/DeleteMany", request)
+        return 0 if response is None else sum(result["deleted"] for result in response["results"])
 
     def keys(self, prefix: str = "") -> Pages[M, str]:
         """The keys that begin with `prefix`, in order."""
@@ -119,8 +119,8 @@ class Namespace(Part[M]):
     async def count(self, filter: Mapping[str, Any]) -> int:
         """How many values match. `{}` counts all."""
         request = {"namespace": self.name, "filter": None if filter == {} else _filter(filter)}
-        reply = await self._link.call_if_found("Storage/Count", request)
-        return 0 if reply is None else int(reply["count"])
+        response = await self._link.call_if_found("Storage/Count", request)
+        return 0 if response is None else int(response["count"])
 
     @write_operation
     async def clear(self) -> int:
@@ -131,14 +131,14 @@ class Namespace(Part[M]):
         self, key: str | None = None, *, prefix: str | None = None, after: int | None = None, current: bool = False
     ) -> Watch[M, Any]:
         """The changes from now on, or `after` a revision, or the `current` content and then its changes."""
-        target = {"values": {"namespace": self.name, "keys": selected(key, prefix)}}
+        target = {"values": {"namespace": self.name, "keys": watch_keys(key, prefix)}}
         return Watch(self._link, target, _value, after=after, current=current)
 
     def __repr__(self) -> str:
         return f"<Namespace {self.name!r}>"
 
 
-def _stored(name: str, value: object) -> Fields:
+def _encode_value(name: str, value: object) -> Fields:
     if isinstance(value, (bytes, bytearray, memoryview)):
         return {"data": bytes(value)}
     return {"json": _json.dumps(name, value)}
@@ -164,16 +164,16 @@ def _filter(filter: Mapping[str, Any], depth: int = 0) -> Fields:
     if depth > _FILTER_DEPTH:
         raise invalid("filter", "is nested too deeply, or contains itself")
     parts: list[Fields] = []
-    for name, wanted in filter.items():
+    for name, condition in filter.items():
         if name in ("$and", "$or"):
-            filters = [_filter(part, depth + 1) for part in listed(f"filter.{name}", wanted)]
+            filters = [_filter(part, depth + 1) for part in as_list(f"filter.{name}", condition)]
             parts.append({"all" if name == "$and" else "any": {"filters": filters}})
         elif name == "$not":
-            parts.append({"not": _filter(wanted, depth + 1)})
-        elif isinstance(wanted, Mapping) and any(str(operator).startswith("$") for operator in wanted):
-            parts.extend(_comparison(name, operator, value) for operator, value in wanted.items())
+            parts.append({"not": _filter(condition, depth + 1)})
+        elif isinstance(condition, Mapping) and any(str(operator).startswith("$") for operator in condition):
+            parts.extend(_comparison(name, operator, value) for operator, value in condition.items())
         else:
-            parts.append(_comparison(name, "$eq", wanted))
+            parts.append(_comparison(name, "$eq", condition))
     return parts[0] if len(parts) == 1 else {"all": {"filters": parts}}
 
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Callable, Generic, Literal, TypeVar
 
 from . import _native
-from ._arguments import Seconds, patience
+from ._arguments import Seconds, timeout_ms
 from ._link import Fields, Link
 from ._modes import Asyncio, Blocking, M, Scope, Stream, operation
 from .errors import invalid
@@ -23,7 +23,7 @@ class Change(Generic[T]):
     """A change of one record, or a mark in the stream, which has no key.
 
     `put` and `delete` concern a record. `current`: the current content is complete. `clear`: all records are gone.
-    `reset`: deletions were missed; forget what you know, and read it again.
+    `reset`: deletions were missed; discard any cached records, and read them again.
     """
 
     kind: Literal["put", "delete", "current", "clear", "reset"]
@@ -34,7 +34,7 @@ class Change(Generic[T]):
     """None if the record is new, or its previous value is not known."""
 
 
-def selected(key: str | None, prefix: str | None) -> Fields:
+def watch_keys(key: str | None, prefix: str | None) -> Fields:
     """The `WatchKeys` for the arguments of a watch."""
     if key is not None and prefix is not None:
         raise invalid("prefix", "cannot be combined with key")
@@ -42,7 +42,7 @@ def selected(key: str | None, prefix: str | None) -> Fields:
 
 
 class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
-    """The changes of something, in order, each once, also when nodes fail.
+    """A change stream. It delivers each change once and in order, even when nodes fail.
 
     A blocking watch has started when it is returned. In asyncio it starts with `await`, `async with` or `async for`.
     """
@@ -52,24 +52,26 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
     ) -> None:
         if current and after is not None:
             raise invalid("after", "cannot be combined with current")
-        self._link, self._mode, self._read = link, link.mode, read
+        self._link = link
+        self._mode = link.mode
+        self._read = read
         self._request = {**target, "after_revision": after, "current": current or None}
         self._stream: _native.Watch | None = None
         self._closed = False
         self._changes: deque[Callable[[], Change[T]]] = deque()
-        self._revision = self._upcoming = after
+        self._revision = self._next_revision = after
         if isinstance(self._mode, Blocking):
             Blocking.run(self._start())
 
     @property
     def revision(self) -> int | None:
         """All changes up to this revision have been returned; continue with `after=`. None while there is no such revision."""
-        return self._revision if self._changes else self._upcoming
+        return self._revision if self._changes else self._next_revision
 
     @operation
     async def next(self, timeout: Seconds | None = None) -> Change[T] | None:
         """The next change; None if none comes within `timeout`, or the watch is closed."""
-        return await self._wait(patience(timeout))
+        return await self._wait(timeout_ms(timeout))
 
     def close(self) -> None:
         """Ends the watch, and every loop over it. Any thread may call it."""
@@ -88,7 +90,7 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
                 started.close()
             self._link.resources.watches.add(self)
             if not self._request["current"]:
-                self._revision = self._upcoming = started.revision
+                self._revision = self._next_revision = started.revision
         return self._stream
 
     async def _enter(self) -> Watch[M, T]:
@@ -99,21 +101,22 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         self.close()
 
     async def _next(self) -> Change[T]:
-        change = await self._wait(patience(None))
+        change = await self._wait(timeout_ms(None))
         if change is None:
             raise StopAsyncIteration
         return change
 
     async def _wait(self, wait_ms: int) -> Change[T] | None:
         stream = await self._start()
-        until, has_waited = time.monotonic() + wait_ms / 1000, False
+        deadline = time.monotonic() + wait_ms / 1000
+        has_waited = False
         while not self._closed:
             if self._changes:
                 return self._changes.popleft()()
             if event := stream.take():
                 self._unpack(*event)
                 continue
-            left_ms = round((until - time.monotonic()) * 1000)
+            left_ms = round((deadline - time.monotonic()) * 1000)
             if has_waited and left_ms <= 0:
                 break
             await self._mode.wait(stream.ready(max(left_ms, 0)))
@@ -121,16 +124,16 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         return None
 
     def _unpack(self, kind: str, revision: int, changes: list[Fields]) -> None:
-        self._revision = self._upcoming
+        self._revision = self._next_revision
         if kind in ("changes", "current", "progress"):
-            self._upcoming = revision
+            self._next_revision = revision
         if kind == "current" and self._request["current"]:
             self._changes.append(partial(Change, "current", revision))
         if kind == "reset":
             self._changes.append(partial(Change, "reset", revision))
         for change in changes:
             if change["namespace"] is None:
-                # Values are read when their turn comes, so that one misfit does not take the others with it.
+                # Decode lazily, so that a `Misfit` in one change does not discard the others.
                 self._changes.append(partial(self._change, revision, change))
             elif change["namespace"]["kind"] != "CREATED":
                 self._changes.append(partial(Change, "clear", revision))
@@ -139,7 +142,8 @@ class Watch(Stream[M, Change[T]], Scope[M, "Watch[M, T]"]):
         if change["topology"] is not None:
             return Change("put", revision, value=self._read(change["topology"]))
         record = next(record for record in change.values() if record is not None)
-        now, before = record.pop("now"), record.pop("before")
+        now = record.pop("now")
+        before = record.pop("before")
         [key] = record.values()
         return Change(
             kind="delete" if now is None else "put",

@@ -17,7 +17,7 @@ from .errors import AlreadyExists, ConditionFailed, NotFound, Refused, Transacti
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec
 
-    from ._link import Part
+    from ._link import Handle
     from ._modes import Operation
 
     P = ParamSpec("P")
@@ -28,18 +28,18 @@ R = TypeVar("R")
 _UNMET_CONDITIONS = (AlreadyExists, ConditionFailed, NotFound)
 
 
-class Writes:
-    """The writes of one transaction."""
+class WriteTracker:
+    """Tracks the failed and unfinished writes of one transaction."""
 
     def __init__(self) -> None:
         self._failure: BaseException | None = None
-        self._under_way: set[object] = set()
+        self._in_flight: set[object] = set()
 
     @contextmanager
     def tracking(self) -> Iterator[None]:
-        """Surrounds one write."""
+        """Tracks one write while it is in flight, and records its failure."""
         write = object()
-        self._under_way.add(write)
+        self._in_flight.add(write)
         try:
             yield
         except BaseException as error:
@@ -47,7 +47,7 @@ class Writes:
                 self._failure = error
             raise
         finally:
-            self._under_way.remove(write)
+            self._in_flight.remove(write)
 
     def check(self) -> None:
         """Raises an exception unless all writes have succeeded, or met with a condition that does not hold."""
@@ -56,7 +56,7 @@ class Writes:
         if self._failure is not None:
             why = str(self._failure) or type(self._failure).__name__
             raise _not_committed(f"one of its writes has failed: {why}") from self._failure
-        if self._under_way:
+        if self._in_flight:
             raise _not_committed("one of its writes is still under way; wait for each inside the transaction")
 
 
@@ -68,7 +68,7 @@ def write_operation(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]
     """Like `operation`, for a method that changes data and can be called in a transaction."""
 
     @functools.wraps(method)
-    async def tracked(self: Part[Any], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    async def tracked(self: Handle[Any], /, *args: P.args, **kwargs: P.kwargs) -> R:
         if self._link.writes is None:
             return await method(self, *args, **kwargs)
         with self._link.writes.tracking():

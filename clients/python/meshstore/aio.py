@@ -131,7 +131,8 @@ class Connecting:
     """A client that `await` or `async with` connects."""
 
     def __init__(self, settings: _connecting.Settings, service: str) -> None:
-        self._settings, self._service = settings, service
+        self._settings = settings
+        self._service = service
 
     def __await__(self) -> Generator[Any, None, Client]:
         return self.__aenter__().__await__()

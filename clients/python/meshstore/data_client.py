@@ -1,4 +1,4 @@
-"""`AOLDataClient`, for services that were written for AOL's data broker. New code has more in `meshstore.aio`."""
+"""`AOLDataClient`, for services that were written for AOL's data broker. New code should use `meshstore.aio`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from . import _connecting, _native, aio, errors
-from ._arguments import Sort, listed, text
+from ._arguments import Sort, as_list, text
 from ._documents import Filter, Index, Permission
 from ._link import Link
 from ._modes import Asyncio
@@ -43,10 +43,11 @@ class AOLDataClient:
         self, aol_core_endpoint: str, service_name: str, **credentials: Unpack[_connecting.Credentials]
     ) -> None:
         """`aol_core_endpoint` is `host:port`, several of them with commas, or a `meshstore://` URL."""
-        with _translated(""):
+        with _translate_errors(""):
             connection = _native.Connection.lazy(_connecting.settings(aol_core_endpoint, credentials))
             self._client = aio.Client(Link(Asyncio(), connection, text("service_name", service_name)))
-        self.aol_core_endpoint, self.service_name = aol_core_endpoint, service_name
+        self.aol_core_endpoint = aol_core_endpoint
+        self.service_name = service_name
         self._calls = self._client.with_deadline(_TIMEOUT_S)
         self._queries = self._client.with_deadline(_QUERY_TIMEOUT_S)
         self._stub = _Stub(self._calls)
@@ -58,13 +59,13 @@ class AOLDataClient:
         indexes: Iterable[Mapping[str, Any]] | None = None,
     ) -> str:
         """Creates a collection, or adds indexes to it, and returns its full name. Indexes are as in a manifest."""
-        with _translated(name):
-            declared = None if indexes is None else [_index(index) for index in listed("indexes", indexes)]
+        with _translate_errors(name):
+            declared = None if indexes is None else [_index(index) for index in as_list("indexes", indexes)]
             return await self._calls.collection(name).declare(schema_hint=schema_hint, indexes=declared)
 
     async def insert(self, collection: str, document: Document) -> str:
         """Inserts a document, and returns its id."""
-        with _translated(collection):
+        with _translate_errors(collection):
             return (await self._stub.StoreData(collection, document)).document_id
 
     async def query(
@@ -77,40 +78,41 @@ class AOLDataClient:
         sort: Sort | None = None,
     ) -> list[Document]:
         """Finds documents. Each has its id in `_id`."""
-        with _translated(collection):
-            documents, filters = self._queries.collection(collection), {} if filters is None else filters
+        with _translate_errors(collection):
+            documents = self._queries.collection(collection)
+            filters = {} if filters is None else filters
             return await documents.find(filters, fields=projection or None, limit=limit, skip=skip, sort=sort).to_list()
 
     async def update(self, collection: str, filters: Filter, update_data: Mapping[str, Any]) -> int:
         """Sets fields of all documents that match, and returns how many did. Beyond 4,000 it is not atomic."""
-        with _translated(collection):
+        with _translate_errors(collection):
             documents = self._calls.collection(collection)
             try:
                 return (await documents.update(filters, update_data)).matched
             except errors.InvalidArgument as error:
-                if not _is_too_much(error):
+                if not _is_too_large(error):
                     raise
             return (await documents.update_in_batches(filters, update_data)).matched
 
     async def delete(self, collection: str, filters: Filter) -> int:
         """Deletes all documents that match, and returns how many. Beyond 4,000 it is not atomic."""
-        with _translated(collection):
+        with _translate_errors(collection):
             documents = self._calls.collection(collection)
             try:
                 return await documents.delete(filters)
             except errors.InvalidArgument as error:
-                if not _is_too_much(error):
+                if not _is_too_large(error):
                     raise
             return await documents.delete_in_batches(filters)
 
     async def grant_access(self, collection: str, target_service: str, permission: Permission = "read") -> None:
         """Lets another service read, write or administer a collection."""
-        with _translated(collection):
+        with _translate_errors(collection):
             await self._calls.collection(collection).grant(target_service, permission)
 
     async def revoke_access(self, collection: str, target_service: str) -> None:
-        """Ends the access of another service. It is no error if it had none."""
-        with _translated(collection):
+        """Ends the access of another service. It is not an error if it had none."""
+        with _translate_errors(collection):
             await self._calls.collection(collection).revoke(target_service)
 
     async def close(self) -> None:
@@ -127,7 +129,7 @@ class AOLDataClient:
         return f"AOLDataClient({self.aol_core_endpoint!r}, {self.service_name!r})"
 
 
-class _Stored(NamedTuple):
+class _StoreDataResponse(NamedTuple):
     document_id: str
 
 
@@ -137,12 +139,12 @@ class _Stub:
     def __init__(self, store: aio.Store) -> None:
         self._store = store
 
-    async def StoreData(self, collection: str, document: Document) -> _Stored:  # noqa: N802
-        return _Stored(await self._store.collection(collection).insert(document))
+    async def StoreData(self, collection: str, document: Document) -> _StoreDataResponse:  # noqa: N802
+        return _StoreDataResponse(await self._store.collection(collection).insert(document))
 
 
 @contextmanager
-def _translated(collection: str) -> Iterator[None]:
+def _translate_errors(collection: str) -> Iterator[None]:
     try:
         yield
     except errors.PermissionDenied as error:
@@ -154,7 +156,7 @@ def _translated(collection: str) -> Iterator[None]:
         raise DataClientError(f"Database operation failed: {error}") from error
 
 
-def _is_too_much(error: errors.InvalidArgument) -> bool:
+def _is_too_large(error: errors.InvalidArgument) -> bool:
     """Whether a change was refused only because it does not fit into one transaction."""
     return error.field in ("documents", "transaction")
 
@@ -168,6 +170,6 @@ def _index(spec: Mapping[str, Any]) -> Index:
     if kind not in _INDEX_TYPES:
         raise errors.invalid("indexes.type", f"must be one of {', '.join(_INDEX_TYPES)}")
     sign = "-" if kind == "descending" else ""
-    fields = [sign + text("indexes.fields", field) for field in listed("indexes.fields", spec.get("fields", ()))]
+    fields = [sign + text("indexes.fields", field) for field in as_list("indexes.fields", spec.get("fields", ()))]
     unique = kind == "unique" or spec.get("unique", False)
     return Index(*fields, unique=unique, text=kind == "text", name=spec.get("name", ""))

@@ -11,10 +11,10 @@ class Error(Exception):
 
 
 class InvalidArgument(Error, ValueError):
-    """The call breaks a rule, and will do so again. Correct it."""
+    """An argument is invalid. Retrying does not help; correct it."""
 
     field: str = ""
-    """The argument, or the place in it."""
+    """The argument, or the path of a field in it."""
 
 
 class UnsupportedType(InvalidArgument, TypeError):
@@ -88,7 +88,7 @@ class Unavailable(Error):
 
 
 class DeadlineExceeded(Unavailable, TimeoutError):
-    """The time was over before the call was executed, or before the lock was free. Try again later."""
+    """The deadline passed before the call was executed, or before the lock was free. Try again later."""
 
 
 class OutcomeUnknown(Error):

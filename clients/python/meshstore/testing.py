@@ -17,9 +17,9 @@ import meshstore
 
 __all__ = ["LocalCluster", "command"]
 
-_START_S = 60
+_START_TIMEOUT_S = 60
 # A single node has nobody to wait for, so it may elect itself at once.
-_ALONE = "[raft]\nheartbeat_ms = 10\nelection_min_ms = 25\nelection_max_ms = 30\n"
+_SINGLE_NODE_CONFIG = "[raft]\nheartbeat_ms = 10\nelection_min_ms = 25\nelection_max_ms = 30\n"
 
 
 def command() -> str:
@@ -52,7 +52,7 @@ class LocalCluster:
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         tables = [f'[cluster]\nname = "test"\n[storage]\nengine = "{engine}"\nreserve_mib = 16\n', config]
         if size == 1 and "[raft]" not in config:
-            tables.append(_ALONE)
+            tables.append(_SINGLE_NODE_CONFIG)
         for id, ports_of_node in self._ports.items():
             addresses = "".join(f'{name} = "127.0.0.1:{port}"\n' for name, port in ports_of_node.items())
             tables.append(f"[[node]]\nid = {id}\n{addresses}")
@@ -88,7 +88,7 @@ class LocalCluster:
                     env=env,
                     start_new_session=True,
                 )
-        until = time.monotonic() + _START_S
+        until = time.monotonic() + _START_TIMEOUT_S
         for id, process in self._processes.items():
             while not _is_ready(self._ports[id]["http"]):
                 if process.poll() is not None or time.monotonic() > until:

@@ -1,4 +1,4 @@
-//! The Rust client as Python sees it: any unary call by its name, and what takes more than one message.
+//! The Rust client as Python sees it: any unary call by its name, and the operations that need streams or several calls.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use prost::Message as _;
 use pyo3::prelude::*;
 
 use crate::{
-    failure::{self, Failure},
-    hold::Hold,
+    errors::{self, Failure},
+    lease::LeaseGuard,
     message::{self, Decoded, text},
     pending::Pending,
-    process::{Home, Owned},
+    runtime::{ProcessLocal, ProcessRuntime},
     watch::Watch,
 };
 
 /// A handle on a cluster.
 #[pyclass(frozen, module = "meshstore._native")]
-pub(crate) struct Connection(pub(crate) Owned<Client>);
+pub(crate) struct Connection(pub(crate) ProcessLocal<Client>);
 
 /// A connection string with credentials. Certificates and the key are in PEM.
 #[derive(FromPyObject)]
@@ -31,7 +31,7 @@ struct Settings {
 
 impl Settings {
     fn builder(self) -> PyResult<Builder> {
-        let mut builder = Builder::parse(&self.url).map_err(failure::of)?;
+        let mut builder = Builder::parse(&self.url).map_err(errors::to_exception)?;
         if let Some(tls) = self.ca.map(Tls::new) {
             builder = builder.tls(match self.identity {
                 Some((cert, key)) => tls.identity(cert, key),
@@ -47,29 +47,29 @@ impl Settings {
 
 #[pymethods]
 impl Connection {
-    /// Connects, and is done once a node has answered.
+    /// Connects, and completes once a node has answered.
     #[staticmethod]
     fn open(settings: Settings) -> PyResult<Pending> {
-        let home = Home::current()?;
+        let runtime = ProcessRuntime::current()?;
         let builder = settings.builder()?;
-        Ok(Pending::of(home, async move { Ok(Self(home.own(builder.connect().await?))) }))
+        Ok(Pending::new(runtime, async move { Ok(Self(runtime.bind(builder.connect().await?))) }))
     }
 
     /// A handle that connects when it is first used.
     #[staticmethod]
     fn lazy(settings: Settings) -> PyResult<Self> {
-        let home = Home::current()?;
-        let _runtime = home.runtime.enter();
-        Ok(Self(home.own(settings.builder()?.connect_lazy().map_err(failure::of)?)))
+        let runtime = ProcessRuntime::current()?;
+        let _context = runtime.tokio.enter();
+        Ok(Self(runtime.bind(settings.builder()?.connect_lazy().map_err(errors::to_exception)?)))
     }
 
     fn with_deadline(&self, ms: u64) -> PyResult<Self> {
-        Ok(Self(self.0.home.own(self.0.get()?.clone().with_deadline(Duration::from_millis(ms)))))
+        Ok(Self(self.0.runtime.bind(self.0.get()?.clone().with_deadline(Duration::from_millis(ms)))))
     }
 
-    /// A handle whose calls are part of a transaction that the leader keeps.
+    /// A handle whose calls are part of an interactive transaction.
     fn inside(&self, transaction: &str) -> PyResult<Self> {
-        Ok(Self(self.0.home.own(self.0.get()?.inside(transaction).map_err(failure::of)?)))
+        Ok(Self(self.0.runtime.bind(self.0.get()?.inside(transaction).map_err(errors::to_exception)?)))
     }
 
     /// Makes a unary call, such as `Storage/Get`, within the caller's span if it has one.
@@ -91,21 +91,21 @@ impl Connection {
 
     /// Starts the watch that a `WatchRequest` describes.
     fn watch(&self, request: &Bound<'_, PyAny>) -> PyResult<Pending> {
-        let home = self.0.home;
-        let request = encoded("WatchRequest", request)?;
-        self.pending(|client| async move { Ok(Watch::of(home, client.watch_encoded(request)?.start().await?)) })
+        let runtime = self.0.runtime;
+        let request = encode_as("WatchRequest", request)?;
+        self.pending(|client| async move { Ok(Watch::new(runtime, client.watch_encoded(request)?.start().await?)) })
     }
 
     /// Grants a lease, and keeps it alive.
     fn lease(&self, ttl_ms: u64) -> PyResult<Pending> {
-        let home = self.0.home;
+        let runtime = self.0.runtime;
         let ttl = Duration::from_millis(ttl_ms);
-        self.pending(|client| async move { Ok(Hold::of_lease(home, client.leases().grant(ttl).await?)) })
+        self.pending(|client| async move { Ok(LeaseGuard::from_lease(runtime, client.leases().grant(ttl).await?)) })
     }
 
     /// Takes a lock. With `wait_ms` 0 it does not wait, and the outcome is `None` if the lock is taken.
     fn lock(&self, name: &Bound<'_, PyAny>, value: Vec<u8>, ttl_ms: u64, wait_ms: u64) -> PyResult<Pending> {
-        let home = self.0.home;
+        let runtime = self.0.runtime;
         let name = text("name", name)?;
         self.pending(|client| async move {
             let lock = client.election(name).with_ttl(Duration::from_millis(ttl_ms)).candidate(value);
@@ -113,14 +113,15 @@ impl Connection {
                 0 => lock.try_acquire().await?,
                 _ => Some(lock.acquire(Duration::from_millis(wait_ms)).await?),
             };
-            Ok(guard.map(|guard| Hold::of_lock(home, guard)))
+            Ok(guard.map(|guard| LeaseGuard::from_lock(runtime, guard)))
         })
     }
 
     /// Stores a `Message` in chunks, and returns the revision.
     fn store_large(&self, message: &Bound<'_, PyAny>) -> PyResult<Pending> {
-        let message = v1::Message::decode(encoded("Message", message)?);
-        let message = message.map_err(|error| failure::of(Error::invalid("message", "", error.to_string())))?;
+        let message = v1::Message::decode(encode_as("Message", message)?);
+        let message =
+            message.map_err(|error| errors::to_exception(Error::invalid("message", "", error.to_string())))?;
         self.pending(|client| async move { Ok(client.messages().store_large(message.into()).await?.revision) })
     }
 
@@ -128,7 +129,7 @@ impl Connection {
     fn get_large(&self, id: String) -> PyResult<Pending> {
         self.pending(|client| async move {
             let stored = client.messages().get_large(&id).await?;
-            Ok(Decoded::of("GetMessageResponse", &v1::GetMessageResponse::from(stored))?)
+            Ok(Decoded::from_typed("GetMessageResponse", &v1::GetMessageResponse::from(stored))?)
         })
     }
 
@@ -142,11 +143,11 @@ impl Connection {
     ) -> PyResult<Pending> {
         self.pending(|client| async move {
             let batches = client.broker(service).collection(collection).in_batches_text(&filter)?;
-            let done = match update {
+            let progress = match update {
                 Some(update) => batches.update_text(&update, |_| {}).await?,
                 None => batches.delete(|_| {}).await?,
             };
-            Ok((done.matched, done.modified))
+            Ok((progress.matched, progress.modified))
         })
     }
 
@@ -161,10 +162,10 @@ impl Connection {
         T: for<'py> IntoPyObject<'py> + Send + 'static,
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        Ok(Pending::of(self.0.home, work(self.0.get()?.clone())))
+        Ok(Pending::new(self.0.runtime, work(self.0.get()?.clone())))
     }
 }
 
-fn encoded(kind: &str, fields: &Bound<'_, PyAny>) -> PyResult<bytes::Bytes> {
-    message::encode(message::kind(kind).map_err(failure::of)?, fields)
+fn encode_as(message_name: &str, fields: &Bound<'_, PyAny>) -> PyResult<bytes::Bytes> {
+    message::encode(message::descriptor(message_name).map_err(errors::to_exception)?, fields)
 }

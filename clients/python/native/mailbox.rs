@@ -1,7 +1,7 @@
 //! Brings the outcomes of calls to an event loop of asyncio.
 //!
 //! The runtime puts outcomes into a list, and makes a socket readable, which the loop watches. So one wake-up of the loop
-//! delivers all outcomes that have arrived meanwhile, and the runtime never waits for the interpreter's lock.
+//! delivers all outcomes that have arrived meanwhile, and the runtime never waits for the GIL.
 
 use std::{
     collections::HashMap,
@@ -18,9 +18,9 @@ use pyo3::prelude::*;
 use tokio::task::AbortHandle;
 
 use crate::{
-    failure,
+    errors,
     pending::{Outcome, Pending},
-    process::{Home, Owned, locked},
+    runtime::{ProcessLocal, ProcessRuntime, locked},
 };
 
 /// A future of asyncio, with its value or else its exception.
@@ -29,34 +29,36 @@ type Delivery = (Py<PyAny>, Option<Py<PyAny>>, Option<Py<PyAny>>);
 /// The calls that one event loop waits for.
 #[pyclass(module = "meshstore._native")]
 pub(crate) struct Mailbox {
-    arrivals: Owned<Arc<Arrivals>>,
+    queue: ProcessLocal<Arc<CompletionQueue>>,
     /// By ticket: the future that waits, and the task that works for it.
     waiting: HashMap<u64, (Py<PyAny>, AbortHandle)>,
-    tickets: u64,
+    last_ticket: u64,
 }
 
-struct Arrivals {
+/// The outcomes that the event loop has yet to collect, and the socket pair that wakes it.
+struct CompletionQueue {
+    /// By ticket; `None` if the task panicked or was aborted.
     outcomes: Mutex<Vec<(u64, Option<Outcome>)>>,
-    bell: UnixStream,
-    ear: UnixStream,
+    wakeup_writer: UnixStream,
+    wakeup_reader: UnixStream,
 }
 
 /// Delivers an outcome when it is dropped, so that nobody waits forever for a task that has panicked.
-struct Letter {
-    to: Arc<Arrivals>,
+struct CompletionGuard {
+    queue: Arc<CompletionQueue>,
     ticket: u64,
     outcome: Option<Outcome>,
 }
 
-impl Drop for Letter {
+impl Drop for CompletionGuard {
     fn drop(&mut self) {
-        let mut outcomes = locked(&self.to.outcomes);
+        let mut outcomes = locked(&self.queue.outcomes);
         outcomes.push((self.ticket, self.outcome.take()));
         let is_first = outcomes.len() == 1;
         drop(outcomes);
         if is_first {
             // This fails only if the socket is full, and then it is readable already.
-            let _ = (&self.to.bell).write(&[0]);
+            let _ = (&self.queue.wakeup_writer).write(&[0]);
         }
     }
 }
@@ -65,36 +67,42 @@ impl Drop for Letter {
 impl Mailbox {
     #[new]
     fn new() -> PyResult<Self> {
-        let (bell, ear) = UnixStream::pair()?;
-        bell.set_nonblocking(true)?;
-        ear.set_nonblocking(true)?;
-        let arrivals = Home::current()?.own(Arc::new(Arrivals { outcomes: Mutex::default(), bell, ear }));
-        Ok(Self { arrivals, waiting: HashMap::new(), tickets: 0 })
+        let (wakeup_writer, wakeup_reader) = UnixStream::pair()?;
+        wakeup_writer.set_nonblocking(true)?;
+        wakeup_reader.set_nonblocking(true)?;
+        let queue = ProcessRuntime::current()?.bind(Arc::new(CompletionQueue {
+            outcomes: Mutex::default(),
+            wakeup_writer,
+            wakeup_reader,
+        }));
+        Ok(Self { queue, waiting: HashMap::new(), last_ticket: 0 })
     }
 
     /// The file descriptor that is readable when there is something to collect.
     fn fileno(&self) -> PyResult<RawFd> {
-        Ok(self.arrivals.get()?.ear.as_raw_fd())
+        Ok(self.queue.get()?.wakeup_reader.as_raw_fd())
     }
 
     /// Begins work for a future, and returns the ticket with which it can be cancelled.
     fn start(&mut self, pending: &Pending, future: Py<PyAny>) -> PyResult<u64> {
-        self.tickets += 1;
-        let letter = Letter { to: self.arrivals.get()?.clone(), ticket: self.tickets, outcome: None };
+        self.last_ticket += 1;
+        let completion = CompletionGuard { queue: self.queue.get()?.clone(), ticket: self.last_ticket, outcome: None };
         let mut work = pending.take()?;
-        let task = self.arrivals.home.runtime.spawn(async move {
-            let mut letter = letter;
-            if let Some(work) = work.here() {
-                letter.outcome = Some(work.await);
+        let task = self.queue.runtime.tokio.spawn(async move {
+            let mut completion = completion;
+            if let Some(work) = work.get_mut() {
+                completion.outcome = Some(work.await);
             }
         });
-        self.waiting.insert(self.tickets, (future, task.abort_handle()));
-        Ok(self.tickets)
+        self.waiting.insert(self.last_ticket, (future, task.abort_handle()));
+        Ok(self.last_ticket)
     }
 
     /// Stops the work of a ticket, unless it is done.
     fn cancel(&mut self, ticket: u64) {
-        if let (Some((_, task)), Ok(_)) = (self.waiting.remove(&ticket), self.arrivals.get()) {
+        if let Some((_, task)) = self.waiting.remove(&ticket)
+            && self.queue.get().is_ok()
+        {
             task.abort();
         }
     }
@@ -102,25 +110,25 @@ impl Mailbox {
     /// Takes the outcomes that have arrived.
     fn collect(this: &Bound<'_, Self>) -> PyResult<Vec<Delivery>> {
         // The borrow ends before values are made: that may run the garbage collector, and with it `cancel`.
-        let arrived = this.borrow_mut().arrived()?;
+        let completed = this.borrow_mut().take_completed()?;
         let py = this.py();
         let deliver = |(future, outcome): (Py<PyAny>, Option<Outcome>)| {
-            let broke_off = || Err(failure::of(Error::Unknown("the call broke off inside the client".into())));
-            match outcome.map_or_else(broke_off, |outcome| outcome(py)) {
+            let aborted = || Err(errors::to_exception(Error::Unknown("the call broke off inside the client".into())));
+            match outcome.map_or_else(aborted, |outcome| outcome(py)) {
                 Ok(value) => (future, Some(value), None),
                 Err(error) => (future, None, Some(error.into_value(py).into_any())),
             }
         };
-        Ok(arrived.into_iter().map(deliver).collect())
+        Ok(completed.into_iter().map(deliver).collect())
     }
 }
 
 impl Mailbox {
-    fn arrived(&mut self) -> PyResult<Vec<(Py<PyAny>, Option<Outcome>)>> {
-        let arrivals = self.arrivals.get()?;
+    fn take_completed(&mut self) -> PyResult<Vec<(Py<PyAny>, Option<Outcome>)>> {
+        let queue = self.queue.get()?;
         // The socket is emptied first: an outcome that arrives after the list was taken makes it readable again.
-        let _ = (&arrivals.ear).read(&mut [0; 64]);
-        let outcomes = std::mem::take(&mut *locked(&arrivals.outcomes));
+        let _ = (&queue.wakeup_reader).read(&mut [0; 64]);
+        let outcomes = std::mem::take(&mut *locked(&queue.outcomes));
         let awaited = |(ticket, outcome)| self.waiting.remove(&ticket).map(|(future, _)| (future, outcome));
         Ok(outcomes.into_iter().filter_map(awaited).collect())
     }

@@ -20,10 +20,10 @@ use pyo3::{
     types::{PyBool, PyBytes, PyDict, PyInt, PyList, PyString},
 };
 
-use crate::failure::{self, wrong_type};
+use crate::errors::{self, wrong_type};
 
 /// How deep a request may be nested. It ends the conversion of a dictionary that contains itself.
-const DEPTH: usize = 64;
+const MAX_DEPTH: usize = 64;
 
 /// The calls by their short names, such as `Storage/Get`, with their paths.
 static METHODS: LazyLock<HashMap<String, (String, MethodDescriptor)>> = LazyLock::new(|| {
@@ -39,72 +39,76 @@ static METHODS: LazyLock<HashMap<String, (String, MethodDescriptor)>> = LazyLock
 
 /// The path and the descriptor of a call.
 pub(crate) fn method(name: &str) -> PyResult<&'static (String, MethodDescriptor)> {
-    METHODS.get(name).ok_or_else(|| failure::of(Error::invalid("method", name, "must name a call, like Storage/Get")))
+    METHODS
+        .get(name)
+        .ok_or_else(|| errors::to_exception(Error::invalid("method", name, "must name a call, like Storage/Get")))
 }
 
-/// Encodes a dictionary as a message of this kind.
-pub(crate) fn encode(kind: MessageDescriptor, fields: &Bound<'_, PyAny>) -> PyResult<Bytes> {
-    Ok(message_from(kind, "request", fields, DEPTH)?.encode_to_vec().into())
+/// Encodes a dictionary as the message that `descriptor` describes.
+pub(crate) fn encode(descriptor: MessageDescriptor, fields: &Bound<'_, PyAny>) -> PyResult<Bytes> {
+    Ok(message_from_python(descriptor, "request", fields, MAX_DEPTH)?.encode_to_vec().into())
 }
 
 /// The descriptor of a message of `meshstore.v1`.
-pub(crate) fn kind(name: &str) -> Result<MessageDescriptor> {
+pub(crate) fn descriptor(name: &str) -> Result<MessageDescriptor> {
     let found = descriptors().get_message_by_name(&format!("meshstore.v1.{name}"));
     found.ok_or_else(|| Error::Unexpected(format!("the protos have no message {name}")))
 }
 
-fn message_from(
-    kind: MessageDescriptor,
+fn message_from_python(
+    descriptor: MessageDescriptor,
     name: &str,
     given: &Bound<'_, PyAny>,
     depth: usize,
 ) -> PyResult<DynamicMessage> {
     let fields = given.cast::<PyDict>().map_err(|_| wrong_type(name, "a dict", given))?;
-    let depth = depth.checked_sub(1).ok_or_else(|| failure::of(Error::invalid(name, "", "is nested too deeply")))?;
-    let mut message = DynamicMessage::new(kind.clone());
+    let depth =
+        depth.checked_sub(1).ok_or_else(|| errors::to_exception(Error::invalid(name, "", "is nested too deeply")))?;
+    let mut message = DynamicMessage::new(descriptor.clone());
     // A copy, because another thread may change the dictionary meanwhile.
     for (key, given) in fields.copy()? {
         let key = text(name, &key)?;
-        let unknown = || failure::of(Error::invalid(&key, "", format!("is not a field of {}", kind.name())));
-        let field = kind.get_field_by_name(&key).ok_or_else(unknown)?;
+        let unknown =
+            || errors::to_exception(Error::invalid(&key, "", format!("is not a field of {}", descriptor.name())));
+        let field = descriptor.get_field_by_name(&key).ok_or_else(unknown)?;
         if given.is_none() {
             continue;
         }
         let value = if field.is_list() {
             let items = given.cast::<PyList>().map_err(|_| wrong_type(&key, "a list", &given))?;
-            Value::List(items.iter().map(|item| value_from(&field, &item, depth)).collect::<PyResult<_>>()?)
+            Value::List(items.iter().map(|item| value_from_python(&field, &item, depth)).collect::<PyResult<_>>()?)
         } else {
-            value_from(&field, &given, depth)?
+            value_from_python(&field, &given, depth)?
         };
         let set = message.try_set_field(&field, value);
-        set.map_err(|_| failure::of(Error::invalid(key, "", "cannot be set from Python")))?;
+        set.map_err(|_| errors::to_exception(Error::invalid(key, "", "cannot be set from Python")))?;
     }
     Ok(message)
 }
 
-fn value_from(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
+fn value_from_python(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
     let name = field.name();
-    let wrong = |wanted| wrong_type(name, wanted, given);
+    let type_error = |expected| wrong_type(name, expected, given);
     Ok(match field.kind() {
         Kind::String => Value::String(text(name, given)?),
         Kind::Bytes => {
-            Value::Bytes(Bytes::copy_from_slice(given.cast::<PyBytes>().map_err(|_| wrong("bytes"))?.as_bytes()))
+            Value::Bytes(Bytes::copy_from_slice(given.cast::<PyBytes>().map_err(|_| type_error("bytes"))?.as_bytes()))
         }
-        Kind::Bool => Value::Bool(given.cast::<PyBool>().map_err(|_| wrong("a bool"))?.is_true()),
-        Kind::Double => Value::F64(given.extract().map_err(|_| wrong("a float"))?),
-        Kind::Float => Value::F32(given.extract().map_err(|_| wrong("a float"))?),
+        Kind::Bool => Value::Bool(given.cast::<PyBool>().map_err(|_| type_error("a bool"))?.is_true()),
+        Kind::Double => Value::F64(given.extract().map_err(|_| type_error("a float"))?),
+        Kind::Float => Value::F32(given.extract().map_err(|_| type_error("a float"))?),
         Kind::Uint64 | Kind::Fixed64 => Value::U64(integer(name, given, "0 to 2**64 - 1")?),
         Kind::Uint32 | Kind::Fixed32 => Value::U32(integer(name, given, "0 to 2**32 - 1")?),
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(integer(name, given, "-2**63 to 2**63 - 1")?),
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(integer(name, given, "-2**31 to 2**31 - 1")?),
-        Kind::Message(kind) => Value::Message(message_from(kind, name, given, depth)?),
-        Kind::Enum(kind) => {
+        Kind::Message(descriptor) => Value::Message(message_from_python(descriptor, name, given, depth)?),
+        Kind::Enum(descriptor) => {
             let given = text(name, given)?;
             let unknown = || {
-                let names: Vec<_> = kind.values().map(|value| value.name().to_owned()).collect();
-                failure::of(Error::invalid(name, &given, format!("must be one of {}", names.join(", "))))
+                let names: Vec<_> = descriptor.values().map(|value| value.name().to_owned()).collect();
+                errors::to_exception(Error::invalid(name, &given, format!("must be one of {}", names.join(", "))))
             };
-            Value::EnumNumber(kind.get_value_by_name(&given).ok_or_else(unknown)?.number())
+            Value::EnumNumber(descriptor.get_value_by_name(&given).ok_or_else(unknown)?.number())
         }
     })
 }
@@ -112,7 +116,9 @@ fn value_from(field: &FieldDescriptor, given: &Bound<'_, PyAny>, depth: usize) -
 /// The text of a `str`.
 pub(crate) fn text(name: &str, given: &Bound<'_, PyAny>) -> PyResult<String> {
     let text = given.cast::<PyString>().map_err(|_| wrong_type(name, "a str", given))?.to_cow();
-    Ok(text.map_err(|_| failure::of(Error::invalid(name, "", "must be Unicode without lone surrogates")))?.into_owned())
+    Ok(text
+        .map_err(|_| errors::to_exception(Error::invalid(name, "", "must be Unicode without lone surrogates")))?
+        .into_owned())
 }
 
 fn integer<T: TryFrom<i128>>(name: &str, given: &Bound<'_, PyAny>, range: &str) -> PyResult<T> {
@@ -120,22 +126,22 @@ fn integer<T: TryFrom<i128>>(name: &str, given: &Bound<'_, PyAny>, range: &str) 
         return Err(wrong_type(name, "an int", given));
     }
     let number = given.extract::<i64>().map(i128::from).or_else(|_| given.extract::<u64>().map(i128::from));
-    let fitting = number.ok().and_then(|number| number.try_into().ok());
-    fitting.ok_or_else(|| failure::of(Error::invalid(name, "", format!("must be from {range}"))))
+    let in_range = number.ok().and_then(|number| number.try_into().ok());
+    in_range.ok_or_else(|| errors::to_exception(Error::invalid(name, "", format!("must be from {range}"))))
 }
 
 /// A message that Python gets as a dictionary with all its fields.
 pub(crate) struct Decoded(DynamicMessage);
 
 impl Decoded {
-    pub(crate) fn new(kind: MessageDescriptor, encoded: Bytes) -> Result<Self> {
-        let decoded = DynamicMessage::decode(kind, encoded);
+    pub(crate) fn new(descriptor: MessageDescriptor, encoded: Bytes) -> Result<Self> {
+        let decoded = DynamicMessage::decode(descriptor, encoded);
         decoded.map(Self).map_err(|error| Error::Unexpected(format!("the answer cannot be read: {error}")))
     }
 
-    /// From the generated type with this name.
-    pub(crate) fn of(name: &str, message: &impl Message) -> Result<Self> {
-        Self::new(kind(name)?, message.encode_to_vec().into())
+    /// Converts a value of the generated message type `name`.
+    pub(crate) fn from_typed(name: &str, message: &impl Message) -> Result<Self> {
+        Self::new(descriptor(name)?, message.encode_to_vec().into())
     }
 }
 
@@ -145,23 +151,23 @@ impl<'py> IntoPyObject<'py> for Decoded {
     type Error = PyErr;
 
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
-        dictionary_of(py, &self.0)
+        message_to_python(py, &self.0)
     }
 }
 
-fn dictionary_of<'py>(py: Python<'py>, message: &DynamicMessage) -> PyResult<Bound<'py, PyDict>> {
+fn message_to_python<'py>(py: Python<'py>, message: &DynamicMessage) -> PyResult<Bound<'py, PyDict>> {
     let fields = PyDict::new(py);
     for field in message.descriptor().fields() {
         if field.supports_presence() && !message.has_field(&field) {
             fields.set_item(field.name(), py.None())?;
         } else {
-            fields.set_item(field.name(), object_of(py, &field, &message.get_field(&field))?)?;
+            fields.set_item(field.name(), value_to_python(py, &field, &message.get_field(&field))?)?;
         }
     }
     Ok(fields)
 }
 
-fn object_of<'py>(py: Python<'py>, field: &FieldDescriptor, value: &Value) -> PyResult<Bound<'py, PyAny>> {
+fn value_to_python<'py>(py: Python<'py>, field: &FieldDescriptor, value: &Value) -> PyResult<Bound<'py, PyAny>> {
     match value {
         Value::Bool(value) => value.into_bound_py_any(py),
         Value::I32(value) => value.into_bound_py_any(py),
@@ -172,19 +178,21 @@ fn object_of<'py>(py: Python<'py>, field: &FieldDescriptor, value: &Value) -> Py
         Value::F64(value) => value.into_bound_py_any(py),
         Value::String(value) => value.into_bound_py_any(py),
         Value::Bytes(value) => Ok(PyBytes::new(py, value).into_any()),
-        Value::Message(message) => Ok(dictionary_of(py, message)?.into_any()),
-        Value::EnumNumber(number) => match field.kind().as_enum().and_then(|kind| kind.get_value(*number)) {
-            Some(known) => known.name().into_bound_py_any(py),
-            None => number.into_bound_py_any(py),
-        },
+        Value::Message(message) => Ok(message_to_python(py, message)?.into_any()),
+        Value::EnumNumber(number) => {
+            match field.kind().as_enum().and_then(|descriptor| descriptor.get_value(*number)) {
+                Some(known) => known.name().into_bound_py_any(py),
+                None => number.into_bound_py_any(py),
+            }
+        }
         Value::List(items) => {
-            let items: PyResult<Vec<_>> = items.iter().map(|item| object_of(py, field, item)).collect();
+            let items: PyResult<Vec<_>> = items.iter().map(|item| value_to_python(py, field, item)).collect();
             items?.into_bound_py_any(py)
         }
         Value::Map(entries) => {
             let map = PyDict::new(py);
             for (key, value) in entries {
-                map.set_item(object_of(py, field, &key.clone().into())?, object_of(py, field, value)?)?;
+                map.set_item(value_to_python(py, field, &key.clone().into())?, value_to_python(py, field, value)?)?;
             }
             Ok(map.into_any())
         }

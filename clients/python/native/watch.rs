@@ -11,22 +11,22 @@ use std::{
 use meshstore_api::{Result, proto::v1};
 use meshstore_client::{Event, Watched};
 use pyo3::prelude::*;
-use tokio::sync::{Mutex as Turn, watch::Sender};
+use tokio::sync::{Mutex as AsyncMutex, watch::Sender};
 
 use crate::{
-    failure,
+    errors,
     message::Decoded,
     pending::Pending,
-    process::{Home, Owned, locked},
+    runtime::{ProcessLocal, ProcessRuntime, locked},
 };
 
 /// The kind of an event, its revision, and its `WatchChange` messages.
-type Told = (&'static str, u64, Vec<Decoded>);
+type PythonEvent = (&'static str, u64, Vec<Decoded>);
 
 /// A stream of events.
 #[pyclass(frozen, module = "meshstore._native")]
 pub(crate) struct Watch {
-    shared: Owned<Arc<Shared>>,
+    shared: ProcessLocal<Arc<Shared>>,
     /// The revision after which the watch began.
     #[pyo3(get)]
     revision: u64,
@@ -34,16 +34,17 @@ pub(crate) struct Watch {
 
 struct Shared {
     /// `None` once the watch is closed.
-    stream: Turn<Option<meshstore_client::Watch>>,
-    arrived: Mutex<VecDeque<Result<Event>>>,
+    stream: AsyncMutex<Option<meshstore_client::Watch>>,
+    events: Mutex<VecDeque<Result<Event>>>,
     closed: Sender<bool>,
 }
 
 impl Watch {
-    pub(crate) fn of(home: Home, stream: meshstore_client::Watch) -> Self {
+    pub(crate) fn new(runtime: ProcessRuntime, stream: meshstore_client::Watch) -> Self {
         let revision = stream.revision();
-        let shared = Shared { stream: Turn::new(Some(stream)), arrived: Mutex::default(), closed: Sender::new(false) };
-        Self { shared: home.own(Arc::new(shared)), revision }
+        let shared =
+            Shared { stream: AsyncMutex::new(Some(stream)), events: Mutex::default(), closed: Sender::new(false) };
+        Self { shared: runtime.bind(Arc::new(shared)), revision }
     }
 }
 
@@ -52,7 +53,7 @@ impl Watch {
     /// Waits until there is an event to take, the watch is closed, or the time is over.
     fn ready(&self, wait_ms: u64) -> PyResult<Pending> {
         let shared = self.shared.get()?.clone();
-        Ok(Pending::of(self.shared.home, async move {
+        Ok(Pending::new(self.shared.runtime, async move {
             let mut closed = shared.closed.subscribe();
             tokio::select! {
                 biased;
@@ -65,16 +66,16 @@ impl Watch {
     }
 
     /// The next event, if one has arrived.
-    fn take(&self) -> PyResult<Option<Told>> {
-        let event = locked(&self.shared.get()?.arrived).pop_front();
-        event.map(|event| told(event?)).transpose().map_err(failure::of)
+    fn take(&self) -> PyResult<Option<PythonEvent>> {
+        let event = locked(&self.shared.get()?.events).pop_front();
+        event.map(|event| to_python_event(event?)).transpose().map_err(errors::to_exception)
     }
 
     /// Ends the stream, and wakes whoever waits for it.
     fn close(&self) -> PyResult<()> {
         let shared = self.shared.get()?.clone();
         shared.closed.send_replace(true);
-        self.shared.home.runtime.spawn(async move { *shared.stream.lock().await = None });
+        self.shared.runtime.tokio.spawn(async move { *shared.stream.lock().await = None });
         Ok(())
     }
 }
@@ -82,17 +83,17 @@ impl Watch {
 impl Shared {
     async fn receive(&self) {
         let mut stream = self.stream.lock().await;
-        let has_arrived = !locked(&self.arrived).is_empty();
-        if let Some(stream) = stream.as_mut().filter(|_| !has_arrived) {
+        let has_event = !locked(&self.events).is_empty();
+        if let Some(stream) = stream.as_mut().filter(|_| !has_event) {
             let event = stream.next().await;
-            locked(&self.arrived).push_back(event);
+            locked(&self.events).push_back(event);
         }
     }
 }
 
-fn told(event: Event) -> Result<Told> {
+fn to_python_event(event: Event) -> Result<PythonEvent> {
     let decoded = |changes: Vec<Watched>| -> Result<_> {
-        changes.into_iter().map(|change| Decoded::of("WatchChange", &v1::WatchChange::from(change))).collect()
+        changes.into_iter().map(|change| Decoded::from_typed("WatchChange", &v1::WatchChange::from(change))).collect()
     };
     Ok(match event {
         Event::Content { revision, records } => ("content", revision, decoded(records)?),

@@ -70,7 +70,8 @@ class MeshstoreStorage(StorageBackend):
     """The registry of a cluster. It owns the client, and closes it."""
 
     def __init__(self, client: aio.Client, *, acting_as: str = "") -> None:
-        self._client, self._registry = client, client.registry.acting_as(acting_as)
+        self._client = client
+        self._registry = client.registry.acting_as(acting_as)
 
     @property
     def contracts(self) -> _repositories.Contracts[Asyncio]:

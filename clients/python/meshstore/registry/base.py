@@ -48,12 +48,12 @@ class SchemaCatalogRepository(Protocol):
     async def rebuild_catalog(self) -> int: ...
 
 
-class _Listed(Protocol):
+class _Listable(Protocol):
     @abstractmethod
     async def list(self, limit: int = 50, offset: int = 0, **filter: Any) -> Items: ...
 
 
-class _Created(_Listed, Protocol):
+class _ItemRepository(_Listable, Protocol):
     @abstractmethod
     async def create(self, item: Mapping[str, Any]) -> Item: ...
     @abstractmethod
@@ -61,7 +61,7 @@ class _Created(_Listed, Protocol):
 
 
 @runtime_checkable
-class ValidationRecordRepository(_Listed, Protocol):
+class ValidationRecordRepository(_Listable, Protocol):
     """The results of validating data against contracts."""
 
     @abstractmethod
@@ -71,7 +71,7 @@ class ValidationRecordRepository(_Listed, Protocol):
 
 
 @runtime_checkable
-class RunRepository(_Created, Protocol):
+class RunRepository(_ItemRepository, Protocol):
     """Runs of pipelines."""
 
     @abstractmethod
@@ -79,7 +79,7 @@ class RunRepository(_Created, Protocol):
 
 
 @runtime_checkable
-class IssueRepository(_Created, Protocol):
+class IssueRepository(_ItemRepository, Protocol):
     """Problems with data."""
 
     @abstractmethod
@@ -89,7 +89,7 @@ class IssueRepository(_Created, Protocol):
 
 
 @runtime_checkable
-class CommentRepository(_Created, Protocol):
+class CommentRepository(_ItemRepository, Protocol):
     """Comments on contracts."""
 
     @abstractmethod
@@ -101,7 +101,7 @@ class CommentRepository(_Created, Protocol):
 
 
 @runtime_checkable
-class ApprovalRepository(_Listed, Protocol):
+class ApprovalRepository(_Listable, Protocol):
     """Requests to approve contracts."""
 
     @abstractmethod

@@ -1,7 +1,7 @@
 //! Turns the errors of the Rust client into the exceptions of `meshstore.errors`.
 
 use meshstore_api::{Error, model::kind};
-use meshstore_client::Unfinished;
+use meshstore_client::BatchError;
 use pyo3::prelude::*;
 
 /// An error, and the text that Python shows for it.
@@ -16,15 +16,15 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<Unfinished> for Failure {
-    fn from(unfinished: Unfinished) -> Self {
-        Self { text: unfinished.to_string(), error: unfinished.error }
+impl From<BatchError> for Failure {
+    fn from(batch: BatchError) -> Self {
+        Self { text: batch.to_string(), error: batch.error }
     }
 }
 
 impl From<Failure> for PyErr {
     fn from(Failure { error, text }: Failure) -> Self {
-        raised(class_of(&error), &text, |exception| match &error {
+        new_exception(exception_class(&error), &text, |exception| match &error {
             Error::InvalidArgument { field, .. } => exception.setattr("field", field),
             Error::NotFound { kind, name } | Error::AlreadyExists { kind, name } => {
                 exception.setattr("kind", kind)?;
@@ -38,7 +38,7 @@ impl From<Failure> for PyErr {
     }
 }
 
-fn class_of(error: &Error) -> &'static str {
+fn exception_class(error: &Error) -> &'static str {
     match error {
         Error::InvalidArgument { .. } => "InvalidArgument",
         Error::NotFound { .. } => "NotFound",
@@ -63,27 +63,27 @@ fn class_of(error: &Error) -> &'static str {
 }
 
 /// The exception for an error of the Rust client.
-pub(crate) fn of(error: Error) -> PyErr {
+pub(crate) fn to_exception(error: Error) -> PyErr {
     Failure::from(error).into()
 }
 
 /// The exception for a value of a type that `field` does not take. It names the type, and never shows the value.
-pub(crate) fn wrong_type(field: &str, wanted: &str, given: &Bound<'_, PyAny>) -> PyErr {
+pub(crate) fn wrong_type(field: &str, expected: &str, given: &Bound<'_, PyAny>) -> PyErr {
     let given = given.get_type().name().map_or_else(|_| "this type".into(), |name| name.to_string());
-    let text = format!("invalid {field}: must be {wanted}, not {given}");
-    raised("UnsupportedType", &text, |exception| exception.setattr("field", field))
+    let text = format!("invalid {field}: must be {expected}, not {given}");
+    new_exception("UnsupportedType", &text, |exception| exception.setattr("field", field))
 }
 
 /// The exception for the use of something that was inherited through `fork`.
-pub(crate) fn inherited() -> PyErr {
+pub(crate) fn used_after_fork() -> PyErr {
     let text = "this client was connected before the process was forked; connect again in the child process";
-    raised("Closed", text, |_| Ok(()))
+    new_exception("Closed", text, |_| Ok(()))
 }
 
-fn raised(class: &str, text: &str, describe: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<()>) -> PyErr {
+fn new_exception(class: &str, text: &str, set_attributes: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<()>) -> PyErr {
     Python::attach(|py| {
         let exception = py.import("meshstore.errors").and_then(|errors| errors.call_method1(class, (text,)));
-        match exception.and_then(|exception| describe(&exception).map(|()| exception)) {
+        match exception.and_then(|exception| set_attributes(&exception).map(|()| exception)) {
             Ok(exception) => PyErr::from_value(exception),
             Err(error) => error,
         }

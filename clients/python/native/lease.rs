@@ -1,0 +1,86 @@
+//! A lease or a lock that the runtime keeps alive, even while Python code holds the GIL.
+
+use std::{pin::Pin, sync::Mutex, time::Duration};
+
+use meshstore_client::{LeaseHandle, LockGuard};
+use pyo3::{exceptions::PyRuntimeError, prelude::*};
+
+use crate::{
+    connection::Connection,
+    pending::Pending,
+    runtime::{ProcessLocal, ProcessRuntime, locked},
+};
+
+enum Resource {
+    Lease(LeaseHandle),
+    Lock(Box<LockGuard>),
+}
+
+/// A lease, alone or with the lock that it holds.
+#[pyclass(frozen, module = "meshstore._native")]
+pub(crate) struct LeaseGuard {
+    /// `None` once it was released.
+    resource: ProcessLocal<Mutex<Option<Resource>>>,
+    /// The id of the lease.
+    #[pyo3(get)]
+    lease: u64,
+    /// The fencing token; 0 without a lock.
+    #[pyo3(get)]
+    token: u64,
+}
+
+impl LeaseGuard {
+    pub(crate) fn from_lease(runtime: ProcessRuntime, lease: LeaseHandle) -> Self {
+        Self { lease: lease.id(), token: 0, resource: runtime.bind(Mutex::new(Some(Resource::Lease(lease)))) }
+    }
+
+    pub(crate) fn from_lock(runtime: ProcessRuntime, guard: LockGuard) -> Self {
+        Self {
+            lease: guard.lease(),
+            token: guard.token(),
+            resource: runtime.bind(Mutex::new(Some(Resource::Lock(guard.into())))),
+        }
+    }
+}
+
+#[pymethods]
+impl LeaseGuard {
+    /// A handle whose writes are refused once the lock is lost.
+    fn fenced(&self) -> PyResult<Connection> {
+        match &*locked(self.resource.get()?) {
+            Some(Resource::Lock(guard)) => Ok(Connection(self.resource.runtime.bind(guard.client()))),
+            _ => Err(PyRuntimeError::new_err("this lease holds no lock")),
+        }
+    }
+
+    fn is_lost(&self) -> PyResult<bool> {
+        Ok(match &*locked(self.resource.get()?) {
+            Some(Resource::Lease(lease)) => lease.is_lost(),
+            Some(Resource::Lock(guard)) => guard.is_lost(),
+            None => true,
+        })
+    }
+
+    /// Waits until the lease may have expired, and returns whether that happened in time.
+    fn lost(&self, wait_ms: u64) -> PyResult<Pending> {
+        let lost: Pin<Box<dyn Future<Output = ()> + Send>> = match &*locked(self.resource.get()?) {
+            Some(Resource::Lease(lease)) => Box::pin(lease.lost()),
+            Some(Resource::Lock(guard)) => Box::pin(guard.lost()),
+            None => Box::pin(async {}),
+        };
+        let time = Duration::from_millis(wait_ms);
+        Ok(Pending::new(self.resource.runtime, async move { Ok(tokio::time::timeout(time, lost).await.is_ok()) }))
+    }
+
+    /// Revokes the lease, which releases its lock.
+    fn release(&self) -> PyResult<Pending> {
+        let resource = locked(self.resource.get()?).take();
+        Ok(Pending::new(self.resource.runtime, async move {
+            match resource {
+                Some(Resource::Lease(lease)) => Ok(lease.revoke().await?),
+                Some(Resource::Lock(guard)) => Ok(guard.release().await?),
+                None => Ok(()),
+            }
+        }))
+    }
+}

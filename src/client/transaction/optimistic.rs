@@ -3,7 +3,7 @@
 //! An [`OpenTransaction`] lives in the client. All its reads see one revision, that of the first read; the node that answered
 //! keeps it readable for ten seconds after each. Its writes are buffered in the client, and later reads of the transaction
 //! include them. `commit` sends everything as one compare-and-write transaction: the writes are applied if no record that was
-//! read has changed since, and every list would still have the same content. Otherwise nothing is changed, and the response is
+//! read has changed since, and every list would still have the same content. Otherwise nothing is changed, and the error is
 //! `Conflict`. So transactions are serializable, in the order of their commits.
 //!
 //! The transaction is kept by the client so that the server has no locks, no forgotten transactions and nothing to recover: one

@@ -163,8 +163,8 @@ impl<'a> Call<'a> {
         let runs_query = self.runs_query;
         let send = |request, connection: Connection| async move {
             match runs_query {
-                // In the shared stream, no other call would be answered during the search.
-                true => connection.call_unary(path, request).await,
+                // In the shared stream, no other call would be answered during the query.
+                true => connection.call_unmultiplexed(path, request).await,
                 false => connection.call(path, request).await,
             }
         };
@@ -199,9 +199,8 @@ impl<'a> Call<'a> {
         let response = async {
             match work {
                 Some(work) => {
-                    LivenessProbe { client: self.client, connection: &connection, work }
-                        .wait_for(response, timeout)
-                        .await
+                    let probe = LivenessProbe { client: self.client, connection: &connection, work };
+                    probe.wait_for(response, timeout).await
                 }
                 None => Some(response.await),
             }
@@ -223,10 +222,8 @@ impl<'a> Call<'a> {
             // tonic has the same timeout, so either of the two may fire first.
             Some(Err(_)) | None => {
                 endpoint.record_failure();
-                (
-                    Error::Unknown(format!("it did not answer within {} ms", started_at.elapsed().as_millis())),
-                    FailureKind::TimedOut,
-                )
+                let reason = format!("it did not answer within {} ms", started_at.elapsed().as_millis());
+                (Error::Unknown(reason), FailureKind::TimedOut)
             }
         };
         let error = with_address(error, &endpoint.address);
@@ -316,7 +313,7 @@ impl<'a> Call<'a> {
         };
         if exhausted || (self.may_have_applied && !self.repeatable) {
             return Err(match error {
-                // The limit on changed documents also counts those of earlier attempts, so this refusal is the response for the
+                // The limit on changed documents also counts those of earlier attempts, so this refusal is final for the
                 // whole call.
                 Error::InvalidArgument { ref field, .. } if field == "documents" => error,
                 // This refusal says nothing about an earlier attempt, which may have been executed. An invalid request may also

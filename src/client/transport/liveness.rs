@@ -56,7 +56,7 @@ impl LivenessProbe<'_> {
         match self.work {
             Work::Read { .. } => connection.call(STATUS_METHOD, request).await,
             // Bypass the shared stream: another call may be blocking it, which would make a healthy leader look dead.
-            Work::Lead => connection.call_unary(STATUS_METHOD, request).await,
+            Work::Lead => connection.call_unmultiplexed(STATUS_METHOD, request).await,
         }
     }
 

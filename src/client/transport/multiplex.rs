@@ -1,7 +1,7 @@
 //! Many small calls over one HTTP/2 stream of a connection: the client's side of the gRPC service `Calls`.
 //!
 //! A separate stream for each small call would be most of its cost, on both sides. So calls that wait to be sent go together in
-//! one message, answers come back together, and each response is matched to its call by a number. The first call opens the
+//! one message, responses come back together, and each response is matched to its call by a number. The first call opens the
 //! stream; after it broke, the next call opens another. A node that does not know this service (an older one) is called by
 //! ordinary gRPC calls.
 //!
@@ -101,11 +101,11 @@ impl Connection {
         if let Some(response) = self.call_in_stream(method, &request).await {
             return response;
         }
-        self.call_unary(method, request).await
+        self.call_unmultiplexed(method, request).await
     }
 
     /// Makes a unary call as an ordinary call, which does not wait for the others on this connection.
-    pub(crate) async fn call_unary(
+    pub(crate) async fn call_unmultiplexed(
         self,
         method: &'static str,
         request: Request<Bytes>,
@@ -271,7 +271,7 @@ impl Calls {
     }
 
     /// Ends all calls of the stream with this status. If the stream was never opened (`opened` is false), none of them counts
-    /// as "not sent": the status is their answer.
+    /// as "not sent": the status is their outcome.
     fn end(&self, status: &Status, opened: bool) {
         let mut state = lock(&self.0);
         state.ended = true;

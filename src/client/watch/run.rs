@@ -260,7 +260,7 @@ impl Watch {
                 failover.uncovered.push(endpoint.address.clone());
                 failover.not_covered.get_or_insert_with(|| FirstError { at: Instant::now(), error: error.clone() });
             }
-            // The node has not reached a revision that was already delivered, so the cluster was restored to another
+            // The node says that a revision that was already delivered does not exist yet, so the cluster was restored to another
             // history.
             Error::InvalidArgument { field, .. } if field == "after_revision" && self.started => return self.reset(),
             Error::ViewTooOld { .. } if failover.restarts < MAX_RESTARTS => {

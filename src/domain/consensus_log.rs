@@ -211,7 +211,8 @@ fn decode(view: &View, prefix: &[u8], key: &Key, record: &Record) -> Result<Stor
 mod tests {
     use meshstore_api::model::consensus_log::Indexes;
 
-    use super::{super::mesh::testing::Pairs, *};
+    use super::*;
+    use crate::testing::Pairs;
 
     fn entry(term: u64, index: u64) -> LogEntry {
         LogEntry { term, index, entry_json: format!("{{\"at\": [{term}, {index}]}}") }

@@ -26,6 +26,8 @@ pub mod refusal;
 pub mod registry;
 mod scopes;
 mod search;
+#[cfg(test)]
+mod testing;
 pub mod topology;
 pub mod transaction;
 pub mod watch;

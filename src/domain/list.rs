@@ -209,9 +209,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::{
-        super::mesh::{config, message, route, state, testing::Pairs},
+        super::mesh::{config, message, route, state},
         *,
     };
+    use crate::testing::Pairs;
 
     fn states(count: usize, bytes: usize) -> Pairs {
         let mut pairs = Pairs::default();

@@ -258,7 +258,8 @@ pub fn check_fence(view: &View, fence: &Fence) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::mesh::testing::Pairs, *};
+    use super::*;
+    use crate::testing::Pairs;
 
     fn claim(lease: u64, only_if_free: bool) -> Claim {
         Claim { name: "n".into(), lease, value: "v".into(), only_if_free }

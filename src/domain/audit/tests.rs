@@ -14,7 +14,7 @@ use meshstore_core::{
 };
 
 use super::{list::request, seal::Seals, *};
-use crate::{Write, mesh::testing::Pairs};
+use crate::{Write, testing::Pairs};
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -237,7 +237,7 @@ fn describe_keys(view: &View, lease: u64, keys: Vec<Key>) -> Result<Vec<Attached
 #[cfg(test)]
 mod tests {
     use super::{super::missing, *};
-    use crate::mesh::testing::Pairs;
+    use crate::testing::Pairs;
 
     #[test]
     fn a_counter_has_exactly_these_bytes() {

@@ -259,7 +259,8 @@ impl List {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::mesh::testing::Pairs, *};
+    use super::*;
+    use crate::testing::Pairs;
 
     #[test]
     fn a_lease_has_exactly_these_bytes() {

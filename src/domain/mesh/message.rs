@@ -221,7 +221,8 @@ mod tests {
     use meshstore_api::model::transaction::{Compare, Transaction};
     use proptest::prelude::*;
 
-    use super::{super::testing::Pairs, *};
+    use super::*;
+    use crate::testing::Pairs;
 
     fn message(id: &str, from: &str, to: &str, timestamp: i64) -> Message {
         Message { id: id.into(), from: from.into(), to: to.into(), content: "hello".into(), timestamp, large: None }

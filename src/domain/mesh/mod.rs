@@ -23,6 +23,3 @@ pub mod state;
 mod table;
 pub mod transaction;
 pub(super) mod watch;
-
-#[cfg(test)]
-pub(super) mod testing;

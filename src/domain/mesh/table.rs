@@ -133,9 +133,10 @@ pub(super) fn text(view: &View, what: &str, bytes: Bytes) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{config, node_state, route, state, testing::Pairs},
+        super::{config, node_state, route, state},
         *,
     };
+    use crate::testing::Pairs;
 
     fn field<T: std::fmt::Debug>(answer: Result<T>) -> String {
         match answer {

@@ -308,7 +308,7 @@ pub fn effective_rules(view: &View, principal: &Principal) -> Result<Vec<Held>> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::testing::Pairs;
+    use crate::testing::Pairs;
 
     fn billing() -> Principal {
         Principal::Service("billing".into())

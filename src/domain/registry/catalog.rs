@@ -84,7 +84,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{mesh::testing::Pairs, registry::prepare};
+    use crate::{registry::prepare, testing::Pairs};
 
     #[test]
     fn each_schema_has_an_entry_of_its_own() {

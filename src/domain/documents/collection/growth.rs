@@ -131,7 +131,7 @@ pub fn all(view: &View) -> Result<Vec<(String, ScopeId)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::testing::Pairs;
+    use crate::testing::Pairs;
 
     fn account(count: u64, bytes: u64) -> Account {
         Account { count, bytes, ..Account::default() }

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use super::{expiry::scan, *};
 use crate::{
     documents::{collection::declare_collection, write::insert_documents},
-    mesh::testing::Pairs,
+    testing::Pairs,
 };
 
 const DAY_MS: u64 = 86_400_000;

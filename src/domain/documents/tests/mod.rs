@@ -33,7 +33,7 @@ use super::{
     read::{self, search},
     write,
 };
-use crate::mesh::testing::Pairs;
+use crate::testing::Pairs;
 
 const COLLECTION: &str = "things";
 const FIELDS: [&str; 5] = ["a", "b", "a.c", "a.0", "l.x"];

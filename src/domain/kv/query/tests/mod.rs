@@ -21,8 +21,8 @@ use super::*;
 use crate::{
     kv::{index::build::Build, write},
     list::Cursor,
-    mesh::testing::Pairs,
     query::order,
+    testing::Pairs,
 };
 
 const NAMESPACE: &str = "n";

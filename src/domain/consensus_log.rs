@@ -32,7 +32,7 @@ use super::{
     Write,
     check::{check_name, stored},
     json,
-    list::{Range, Walk, records, successor},
+    list::{Pager, Range, records, successor},
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::CONSENSUS_LOG, keyspace::NO_SCOPE);
@@ -92,7 +92,7 @@ fn last_record(view: &View, mut start: Vec<u8>, end: Option<&[u8]>) -> Result<Op
 #[derive(Debug)]
 pub struct List {
     prefix: Vec<u8>,
-    walk: Walk,
+    pager: Pager,
 }
 
 /// Requests a page of the entries in a range of indexes. Errors: `InvalidArgument`.
@@ -102,19 +102,19 @@ pub fn list(group: &str, indexes: impl Into<IndexRange>, page: &PageRequest) -> 
     let (start, end) = bounds(&prefix, indexes);
     let range = Range { start, end: end.map(Into::into) };
     let selection = (group, indexes.first(), indexes.last().unwrap_or(0));
-    let walk = Walk::open(keyspace::CONSENSUS_LOG, &selection, range, page)?;
-    Ok(List { prefix, walk })
+    let pager = Pager::open(keyspace::CONSENSUS_LOG, &selection, range, page)?;
+    Ok(List { prefix, pager })
 }
 
 impl List {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
     pub fn read(&self, view: &View) -> Result<Page<StoredEntry>> {
-        self.walk.read(view, records(view, SCOPE), |position, (key, record): (Key, Record)| {
+        self.pager.read(view, records(view, SCOPE), |position, (key, record): (Key, Record)| {
             let size = position.len() + record.value.len();
             Ok((decode(view, &self.prefix, &key, &record)?, size))
         })

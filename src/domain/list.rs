@@ -44,9 +44,9 @@ pub(super) struct Range {
     pub(super) end: Option<Bytes>,
 }
 
-/// A request for a page of a range.
+/// Reads one page of a range, from the cursor of the previous page on.
 #[derive(Debug)]
-pub(super) struct Walk {
+pub(super) struct Pager {
     range: Range,
     fingerprint: u64,
     limit: usize,
@@ -83,7 +83,7 @@ pub(super) fn records(
     }
 }
 
-impl Walk {
+impl Pager {
     /// Requests a page of `range`, which `query` selects in `keyspace`. Errors: `InvalidArgument` for the limit, and for a cursor
     /// that is malformed or belongs to another query.
     pub(super) fn open(keyspace: Keyspace, query: &impl Serialize, range: Range, page: &PageRequest) -> Result<Self> {
@@ -106,11 +106,11 @@ impl Walk {
         fetch: impl Fn(&[u8], Option<&[u8]>, usize) -> Result<Vec<(Bytes, S)>>,
         item: impl Fn(&Bytes, S) -> Result<(T, usize)>,
     ) -> Result<Page<T>> {
-        self.read_some(view, fetch, |position, source| item(position, source).map(Some))
+        self.read_filtered(view, fetch, |position, source| item(position, source).map(Some))
     }
 
     /// Like [`read`](Self::read), but `item` may leave sources out.
-    pub(super) fn read_some<S, T>(
+    pub(super) fn read_filtered<S, T>(
         &self,
         view: &View,
         fetch: impl Fn(&[u8], Option<&[u8]>, usize) -> Result<Vec<(Bytes, S)>>,
@@ -304,8 +304,8 @@ mod tests {
     #[test]
     fn the_fingerprint_of_a_query_is_the_same_in_every_release() {
         let range = Range { start: vec![], end: None };
-        let walk = Walk::open(0x11, &"prefix", range, &PageRequest::default()).unwrap();
-        assert_eq!(walk.fingerprint, 1_150_914_923_667_385_343);
+        let pager = Pager::open(0x11, &"prefix", range, &PageRequest::default()).unwrap();
+        assert_eq!(pager.fingerprint, 1_150_914_923_667_385_343);
     }
 
     #[test]

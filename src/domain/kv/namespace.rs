@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     Write, check, json,
-    list::{Range, Walk, successor},
+    list::{Pager, Range, successor},
     scopes::Scopes,
 };
 
@@ -467,7 +467,7 @@ type PositionedRecord = (Bytes, (Key, Option<Record>));
 #[derive(Debug)]
 pub struct List {
     glob: Glob,
-    walk: Walk,
+    pager: Pager,
 }
 
 /// Requests a page of all namespaces. Errors: `InvalidArgument`.
@@ -478,20 +478,20 @@ pub fn list(page: &PageRequest) -> Result<List> {
 /// Requests a page of the namespaces whose names match a pattern ([`Glob`]). Errors: `InvalidArgument`.
 pub fn matching(pattern: &str, page: &PageRequest) -> Result<List> {
     let glob = Glob::parse(pattern)?;
-    Ok(List { walk: Walk::open(keyspace::NAMESPACES, &pattern, range(&glob), page)?, glob })
+    Ok(List { pager: Pager::open(keyspace::NAMESPACES, &pattern, range(&glob), page)?, glob })
 }
 
 impl List {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page; see [`show`] for its items. Errors: `InvalidArgument` for a cursor that this store did not
     /// make.
     pub fn read(&self, view: &View) -> Result<Page<(kv::Namespace, Option<ScopeId>)>> {
         let fetch = |start: &[u8], end: Option<&[u8]>, limit| records(view, start, end, limit);
-        self.walk.read_some(view, fetch, |_, (key, record)| {
+        self.pager.read_filtered(view, fetch, |_, (key, record)| {
             let name = key_text(&key);
             if !self.glob.matches(&name) {
                 return Ok(None);

@@ -23,7 +23,7 @@ use super::{
 pub use crate::compat::kv_get as get;
 use crate::{
     check,
-    list::{Range, Walk, successor},
+    list::{Pager, Range, successor},
 };
 
 /// Reads a value: the newest version, or with `as_of` the one that was current at that revision. `attributes`: also reads the
@@ -232,7 +232,7 @@ pub fn count(view: &View, scope: ScopeId) -> Result<u64> {
 pub struct List {
     namespace: String,
     glob: Glob,
-    walk: Walk,
+    pager: Pager,
     offset: u64,
     /// Whether the limit is 0, so that the page is empty.
     zero_limit: bool,
@@ -253,14 +253,14 @@ pub fn list(namespace: &str, filter: &KeyFilter) -> Result<List> {
     let prefix = glob.prefix().to_owned();
     let range = Range { end: prefix_end(prefix.as_bytes()), start: prefix.into() };
     let page = PageRequest { limit: limit.unwrap_or_default(), cursor: cursor.clone() };
-    let walk = Walk::open(keyspace::VALUES, &(&namespace, pattern), range, &page)?;
-    Ok(List { namespace, glob, walk, offset: *offset, zero_limit: *limit == Some(0) })
+    let pager = Pager::open(keyspace::VALUES, &(&namespace, pattern), range, &page)?;
+    Ok(List { namespace, glob, pager, offset: *offset, zero_limit: *limit == Some(0) })
 }
 
 impl List {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page. Errors: `NotFound` for the namespace; `InvalidArgument` for a cursor that this store did not make.
@@ -275,7 +275,7 @@ impl List {
             Ok(records.into_iter().map(|(key, _)| (key.user_bytes(), key)).collect())
         };
         let mut to_skip = self.offset;
-        self.walk.read_some(view, fetch, |_, key| {
+        self.pager.read_filtered(view, fetch, |_, key| {
             let key = super::key_text(&key);
             if !self.glob.matches(&key) {
                 return Ok(None);

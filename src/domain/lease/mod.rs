@@ -39,7 +39,7 @@ pub use self::{find_foreign as foreign, generate_id as id_from, update_counters 
 use super::{
     Write,
     check::check_some,
-    list::{Range, Walk, records},
+    list::{Pager, Range, records},
 };
 #[allow(deprecated, reason = "keeps the released paths")]
 #[doc(hidden)] // Released name.
@@ -230,25 +230,25 @@ pub fn find(view: &View, id: u64, now_ms: u64) -> Result<Option<Lease>> {
 /// A request for a page of leases, in order of their ids.
 #[derive(Debug)]
 pub struct List {
-    walk: Walk,
+    pager: Pager,
 }
 
 /// Requests a page of leases. Errors: `InvalidArgument`.
 pub fn list(page: &PageRequest) -> Result<List> {
     let range = Range { start: vec![], end: None };
-    Ok(List { walk: Walk::open(keyspace::LEASES, &"", range, page)? })
+    Ok(List { pager: Pager::open(keyspace::LEASES, &"", range, page)? })
 }
 
 impl List {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page. `now_ms`: log time; `owner`: only leases of this principal. Errors: `InvalidArgument` for a cursor that this
     /// store did not make.
     pub fn read(&self, view: &View, now_ms: u64, owner: Option<&str>) -> Result<Page<Lease>> {
-        self.walk.read_some(view, records(view, SCOPE), |_, (key, record): (Key, Record)| {
+        self.pager.read_filtered(view, records(view, SCOPE), |_, (key, record): (Key, Record)| {
             let size = record.value.len() + 64;
             let corrupt = || view.fault(Fault::damage(format!("{key} is not the key of a lease")));
             let lease = to_lease(view, id_of_key(&key).ok_or_else(corrupt)?, &record, now_ms)?;

@@ -31,7 +31,7 @@ use super::{large::StoredLargeMessage, table::Table};
 use crate::{
     Write,
     check::{check_name, stored},
-    list::{Range, Walk},
+    list::{Pager, Range},
 };
 
 pub(super) const TABLE: Table =
@@ -95,7 +95,7 @@ pub fn delete(id: &str) -> Result<Write> {
 #[derive(Debug)]
 pub struct List {
     index: u32,
-    walk: Walk,
+    pager: Pager,
 }
 
 /// Requests a page of the messages that `filter` selects. Errors: `InvalidArgument`.
@@ -107,13 +107,13 @@ pub fn list(filter: &MessageFilter, page: &PageRequest) -> Result<List> {
         }
     }
     let (index, range) = range(filter);
-    Ok(List { index, walk: Walk::open(keyspace::MESSAGES, &(from, to, since, until), range, page)? })
+    Ok(List { index, pager: Pager::open(keyspace::MESSAGES, &(from, to, since, until), range, page)? })
 }
 
 impl List {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
@@ -123,7 +123,7 @@ impl List {
             let entries = view.entries(index, start, end, limit)?;
             Ok(entries.into_iter().map(|entry| (entry.position, entry.record_key)).collect())
         };
-        self.walk.read(view, fetch, |_, key: Key| {
+        self.pager.read(view, fetch, |_, key: Key| {
             let Some(record) = view.record(&key)? else {
                 return Err(view.fault(Fault::bug(format!("an entry of index {index} names {key}, which is missing"))));
             };

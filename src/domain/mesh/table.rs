@@ -18,7 +18,7 @@ use meshstore_core::View;
 use crate::{
     Write,
     check::{check_name, stored},
-    list::{Range, Walk},
+    list::{Pager, Range},
 };
 
 /// A keyspace without scopes, and the names by which callers know its parts.
@@ -74,7 +74,7 @@ impl Table {
     pub(super) fn list<T>(&self, prefix: &str, page: &PageRequest, item: Item<T>) -> Result<List<T>> {
         check_prefix(prefix)?;
         let range = Range { start: prefix.into(), end: prefix_end(prefix.as_bytes()) };
-        Ok(List { scope: self.scope(), walk: Walk::open(self.keyspace, &prefix, range, page)?, item })
+        Ok(List { scope: self.scope(), pager: Pager::open(self.keyspace, &prefix, range, page)?, item })
     }
 }
 
@@ -90,14 +90,14 @@ pub(super) type Item<T> = fn(&View, String, Record) -> Result<T>;
 #[derive(Debug)]
 pub struct List<T> {
     scope: ScopeId,
-    walk: Walk,
+    pager: Pager,
     item: Item<T>,
 }
 
 impl<T> List<T> {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
@@ -106,7 +106,7 @@ impl<T> List<T> {
             let records = view.records(self.scope, start, end, limit)?;
             Ok(records.into_iter().map(|(key, record)| (key.user_bytes(), record)).collect())
         };
-        self.walk.read(view, fetch, |position, record: Record| {
+        self.pager.read(view, fetch, |position, record: Record| {
             let size = position.len() + record.value.len();
             Ok(((self.item)(view, text(view, "key", position.clone())?, record)?, size))
         })

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 pub use self::effective_rules as held;
 use super::{
     Write, check,
-    list::{Range, Walk, records},
+    list::{Pager, Range, records},
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::SECURITY, NO_SCOPE);
@@ -231,7 +231,7 @@ pub fn revoke(to: &str, granted: &Granted) -> Result<Write> {
 
 /// A request for a page of grants, in order of the grantees.
 #[derive(Debug)]
-pub struct Grants(Walk);
+pub struct Grants(Pager);
 
 /// Requests a page of grants. `to`: only those of this grantee; empty: all. Errors: `InvalidArgument`.
 pub fn grants(to: &str, page: &PageRequest) -> Result<Grants> {
@@ -243,7 +243,7 @@ pub fn grants(to: &str, page: &PageRequest) -> Result<Grants> {
         }
     };
     let end = prefix_end(&start);
-    Ok(Grants(Walk::open(keyspace::SECURITY, &to, Range { start, end }, page)?))
+    Ok(Grants(Pager::open(keyspace::SECURITY, &to, Range { start, end }, page)?))
 }
 
 impl Grants {

@@ -44,7 +44,7 @@ pub(crate) fn count<S: Searchable>(
     let is_suited = |path: &&IndexPath<'_>| {
         path.constrained_fields > 0
             && Some(path.selectivity()) == best
-            && !path.index.several
+            && !path.index.multikey
             && fields.iter().all(|field| covers(path.index, field))
     };
     let Some(path) = paths.iter().find(is_suited) else { return Ok(None) };

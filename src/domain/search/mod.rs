@@ -59,7 +59,7 @@ pub(super) struct SearchIndex {
     /// Its fields.
     pub(super) by: Vec<By>,
     /// Whether a record may have several entries in it, not counting marks.
-    pub(super) several: bool,
+    pub(super) multikey: bool,
 }
 
 /// A set of records that can be searched.

@@ -125,7 +125,7 @@ pub(crate) fn plan<'a>(
     for index in indexes {
         let mut path = IndexPath::new(index, tests, sort);
         path.ordered = path.ordered
-            && !index.several
+            && !index.multikey
             // A transaction records its range reads from the beginning of the range, which does not fit reading backwards.
             && !(path.backward && view.is_uncommitted())
             && view.entries(index.scope, MARK_PREFIX, Some(FIRST_ENTRY), 1)?.is_empty();
@@ -165,7 +165,7 @@ pub(crate) fn plan_count<'a>(view: &View, indexes: &'a [SearchIndex], tests: &[&
         return Ok((plan, examined));
     }
     // A record with several entries would be counted several times.
-    let paths = indexes.iter().filter(|index| !index.several).map(|index| IndexPath::new(index, tests, None));
+    let paths = indexes.iter().filter(|index| !index.multikey).map(|index| IndexPath::new(index, tests, None));
     let best = paths.filter(|path| path.constrained_fields > 0).max_by_key(IndexPath::selectivity);
     Ok((best.map_or(plan, Plan::Ordered), examined))
 }
@@ -213,7 +213,7 @@ impl<'a> IndexPath<'a> {
                     prefixes.iter().flat_map(|prefix| points.iter().map(move |point| concat(prefix, point))).collect();
                 continue;
             }
-            if let Some((low, high)) = bounds(checks(), by.descending, index.several) {
+            if let Some((low, high)) = bounds(checks(), by.descending, index.multikey) {
                 constrained_fields += 1;
                 let span = |prefix: &Vec<u8>| Span {
                     start: position(&concat(prefix, &low)),

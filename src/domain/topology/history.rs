@@ -18,7 +18,7 @@ use meshstore_store::codec::{self, Kind};
 #[doc(hidden)] // Released name.
 pub use self::uncommitted_edits as told;
 use super::draft::{Draft, corrupt};
-use crate::list::{Range, Walk, records, successor};
+use crate::list::{Pager, Range, records, successor};
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::TOPOLOGY_CHANGES, keyspace::NO_SCOPE);
 /// Most bytes of edits in one entry. A larger change has several entries.
@@ -78,12 +78,12 @@ fn decode(view: &View, key: &Key, value: &[u8], at_ms: u64) -> Result<HistoryEnt
 
 /// A request for a page of the history, oldest entries first.
 #[derive(Debug)]
-pub struct List(Walk);
+pub struct List(Pager);
 
 /// Requests a page of the entries after a revision. Errors: `InvalidArgument`.
 pub fn list(since: u64, page: &PageRequest) -> Result<List> {
     let range = Range { start: after(since), end: None };
-    Ok(List(Walk::open(keyspace::TOPOLOGY_CHANGES, &since, range, page)?))
+    Ok(List(Pager::open(keyspace::TOPOLOGY_CHANGES, &since, range, page)?))
 }
 
 /// The position right after the entries of a revision.

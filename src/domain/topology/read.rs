@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     check::stored,
-    list::{Range, Walk},
+    list::{Pager, Range},
 };
 
 /// Reads an item with its metadata. Errors: `InvalidArgument`; `NotFound`.
@@ -39,7 +39,7 @@ pub fn by_name(view: &View, kind: ItemKind, name: &str) -> Result<Stored<Item>> 
 /// A request for a page of items.
 #[derive(Debug)]
 pub struct List {
-    walk: Walk,
+    pager: Pager,
     /// The index to read; `None`: the items themselves.
     index: Option<u32>,
 }
@@ -48,20 +48,20 @@ pub struct List {
 pub fn list(kind: ItemKind, page: &PageRequest) -> Result<List> {
     let prefix = format!("{}_", kind.prefix()).into_bytes();
     let range = Range { end: prefix_end(&prefix), start: prefix };
-    Ok(List { walk: Walk::open(keyspace::TOPOLOGY, &kind.prefix(), range, page)?, index: None })
+    Ok(List { pager: Pager::open(keyspace::TOPOLOGY, &kind.prefix(), range, page)?, index: None })
 }
 
 /// Requests a page of the nodes of a mesh, ordered by name. Errors: `InvalidArgument`.
 pub fn list_nodes(mesh_id: &str, page: &PageRequest) -> Result<List> {
     let start = item::index_prefix(item::check_id("mesh_id", mesh_id, ItemKind::Mesh)?);
     let range = Range { end: prefix_end(&start), start };
-    Ok(List { walk: Walk::open(keyspace::TOPOLOGY, &("nodes", mesh_id), range, page)?, index: Some(INDEX_NODE_MESH) })
+    Ok(List { pager: Pager::open(keyspace::TOPOLOGY, &("nodes", mesh_id), range, page)?, index: Some(INDEX_NODE_MESH) })
 }
 
 impl List {
     /// The revision at which the page must be read, if it continues a list; `None` for the first page.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page. Errors: `InvalidArgument` for a cursor that this store did not make.
@@ -76,7 +76,7 @@ impl List {
                 Ok(entries.into_iter().map(|entry| (entry.position, entry.record_key)).collect())
             }
         };
-        self.walk.read(view, fetch, |_, key: Key| {
+        self.pager.read(view, fetch, |_, key: Key| {
             let record = view.record(&key)?.ok_or_else(|| item::dangling_entry(view, &key))?;
             Ok((stored(&record, item::decode(view, &key, &record)?), record.value.len()))
         })

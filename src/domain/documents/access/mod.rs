@@ -35,7 +35,7 @@ use super::collection::{self, Collection};
 pub use super::compat::revoke;
 use crate::{
     Write, check,
-    list::{Range, Walk, records},
+    list::{Pager, Range, records},
     policy,
 };
 
@@ -312,7 +312,7 @@ pub(super) fn has_permission(
     permission: Permission,
 ) -> Result<bool> {
     let required = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
-    let mut permissions = policy::held(view, principal)?;
+    let mut permissions = policy::effective_rules(view, principal)?;
     if let Principal::Service(own) = principal {
         permissions.extend(service_permissions(view, own, &required.resource)?);
     }
@@ -415,7 +415,7 @@ pub fn revoke_grant(view: &View, actor: &Actor, name: &str, service: &str) -> Re
 pub struct Grants {
     actor: Actor,
     collection: String,
-    walk: Walk,
+    pager: Pager,
 }
 
 /// Prepares a page of the grants on a collection. Errors: `InvalidArgument`.
@@ -423,20 +423,20 @@ pub fn grants(actor: &Actor, collection: &str, page: &PageRequest) -> Result<Gra
     let collection = actor.full_name(collection)?;
     let start = key_prefix(&collection);
     let end = prefix_end(&start);
-    let walk = Walk::open(keyspace::GRANTS, &collection, Range { start, end }, page)?;
-    Ok(Grants { actor: actor.clone(), collection, walk })
+    let pager = Pager::open(keyspace::GRANTS, &collection, Range { start, end }, page)?;
+    Ok(Grants { actor: actor.clone(), collection, pager })
 }
 
 impl Grants {
     /// The revision at which the page must be read: that of the pages before it.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// The page. Errors: `NotFound` for the collection; `PermissionDenied` without the right to read it.
     pub fn read(&self, view: &View) -> Result<Page<Grant>> {
         open_for(view, &self.actor, &self.collection, Permission::Read)?;
-        self.walk.read(view, records(view, SCOPE), |_, (key, record)| {
+        self.pager.read(view, records(view, SCOPE), |_, (key, record)| {
             let grant = decode_grant(view, &key, &record)?;
             let bytes = grant.reason.len() + grant.collection.len() + grant.service.len();
             Ok((grant, bytes))

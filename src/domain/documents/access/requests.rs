@@ -31,7 +31,7 @@ use crate::{
         access,
         collection::{self, Collection},
     },
-    list::{Range, Walk, records},
+    list::{Pager, Range, records},
 };
 
 const SCOPE: ScopeId = ScopeId::new(keyspace::ACCESS_REQUESTS, NO_SCOPE);
@@ -167,7 +167,7 @@ pub(in crate::documents) fn delete_all(collection: &str) -> Operation {
 #[derive(Debug)]
 pub struct Requests {
     denied: bool,
-    walk: Walk,
+    pager: Pager,
 }
 
 /// Prepares a page; with `denied` it includes denied requests. Errors: `InvalidArgument`; `PermissionDenied` for another
@@ -187,19 +187,19 @@ pub fn requests(actor: &Actor, owner: &str, denied: bool, page: &PageRequest) ->
         owner => format!("{}.", collection::check_name_part("owner", owner)?).into_bytes(),
     };
     let end = prefix_end(&start);
-    let walk = Walk::open(keyspace::ACCESS_REQUESTS, &(owner, denied), Range { start, end }, page)?;
-    Ok(Requests { denied, walk })
+    let pager = Pager::open(keyspace::ACCESS_REQUESTS, &(owner, denied), Range { start, end }, page)?;
+    Ok(Requests { denied, pager })
 }
 
 impl Requests {
     /// The revision at which the page must be read: that of the pages before it.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page.
     pub fn read(&self, view: &View) -> Result<Page<AccessRequest>> {
-        self.walk.read_some(view, records(view, SCOPE), |_, (key, record)| {
+        self.pager.read_filtered(view, records(view, SCOPE), |_, (key, record)| {
             let request = decode_request(view, &key, &record)?;
             let bytes = request.reason.len() + request.collection.len() + request.service.len();
             Ok((self.denied || request.denied_by.is_empty()).then_some((request, bytes)))

@@ -56,7 +56,7 @@ use super::{
 };
 use crate::{
     Write, check,
-    list::{Range, Walk, records},
+    list::{Pager, Range, records},
     query::value::Segment,
 };
 
@@ -356,7 +356,7 @@ pub fn show(view: &View, actor: &Actor, name: &str) -> Result<(document::Collect
 #[derive(Debug)]
 pub struct List {
     actor: Actor,
-    walk: Walk,
+    pager: Pager,
 }
 
 /// Prepares a page of the collections of `service`, or of all services if it is empty. Errors: `InvalidArgument`.
@@ -367,19 +367,19 @@ pub fn list(actor: &Actor, service: &str, page: &PageRequest) -> Result<List> {
     };
     let end = prefix_end(&start);
     let query = (service, actor.service());
-    let walk = Walk::open(keyspace::COLLECTIONS, &query, Range { start, end }, page)?;
-    Ok(List { actor: actor.clone(), walk })
+    let pager = Pager::open(keyspace::COLLECTIONS, &query, Range { start, end }, page)?;
+    Ok(List { actor: actor.clone(), pager })
 }
 
 impl List {
     /// The revision at which the page must be read: that of the pages before it.
     pub fn revision(&self) -> Option<u64> {
-        self.walk.revision()
+        self.pager.revision()
     }
 
     /// Reads the page. Each item is what [`show`] returns for a collection.
     pub fn read(&self, view: &View) -> Result<Page<(document::Collection, Option<ScopeId>)>> {
-        self.walk.read_some(view, records(view, SCOPE), |_, (key, record)| {
+        self.pager.read_filtered(view, records(view, SCOPE), |_, (key, record)| {
             let name = String::from_utf8_lossy(&key.user_bytes()).into_owned();
             let collection = Collection::open(view, &name, record)?;
             match access::check(view, &self.actor, &name, Permission::Read) {

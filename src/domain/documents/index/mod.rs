@@ -381,8 +381,8 @@ impl Index {
         let by = self.fields.iter().filter_map(by);
         let name = self.definition.name.clone();
         let scope = self.definition.scope;
-        let several = !view.entries(scope, MULTIKEY_MARK, prefix_end(MULTIKEY_MARK).as_deref(), 1)?.is_empty();
-        Ok(SearchIndex { name, scope, by: by.collect(), several })
+        let multikey = !view.entries(scope, MULTIKEY_MARK, prefix_end(MULTIKEY_MARK).as_deref(), 1)?.is_empty();
+        Ok(SearchIndex { name, scope, by: by.collect(), multikey })
     }
 }
 

@@ -176,7 +176,7 @@ pub(super) fn usable(view: &View, namespace: &Namespace) -> Result<(Vec<SearchIn
             None => {
                 let name = index.name.clone();
                 let by = index.by();
-                ready.push(SearchIndex { name, scope: index.scope, by, several: false });
+                ready.push(SearchIndex { name, scope: index.scope, by, multikey: false });
             }
             Some(_) => building.push(index.name.clone()),
         }

@@ -15,7 +15,6 @@ use meshstore_platform::{
     config::{Config, Engine, Flags},
     net::{Io, Listener, RealNet, accepting},
 };
-use meshstore_server as server;
 use tokio::{
     net::TcpSocket,
     runtime::Handle,
@@ -56,8 +55,8 @@ impl Loopback {
     ///
     /// Errors: the reason why the node cannot start.
     pub async fn open(directory: &Path) -> Result<Self, Fault> {
-        let net = Reserved::default();
-        let config = configured(directory, Engine::Memory, &net)?;
+        let net = ReservedPorts::default();
+        let config = config(directory, Engine::Memory, &net)?;
         Self::start(config, net).await
     }
 
@@ -67,27 +66,27 @@ impl Loopback {
     ///
     /// Errors: also if the backup cannot be restored.
     pub async fn restore(backup: Kept, directory: &Path) -> Result<Self, Fault> {
-        let net = Reserved::default();
-        let config = Config { retires: false, ..configured(directory, Engine::Sled, &net)? };
+        let net = ReservedPorts::default();
+        let config = Config { retires: false, ..config(directory, Engine::Sled, &net)? };
         recover::restore(&Environment::real(), &config, backup, false).await?;
         Self::start(config, net).await
     }
 
-    async fn start(config: Config, net: Reserved) -> Result<Self, Fault> {
+    async fn start(config: Config, net: ReservedPorts) -> Result<Self, Fault> {
         let net = Arc::new(net);
         let environment = Environment { net: net.clone(), ..Environment::real() };
         let endpoint = config.node.client.to_string();
-        let (stop, told) = oneshot::channel();
-        let told = async {
+        let (stop, stop_requested) = oneshot::channel();
+        let shutdown = async {
             // An error means that the sender was dropped, which stops the node, too.
-            let _ = told.await;
+            let _ = stop_requested.await;
         };
-        let mut node = tokio::spawn(server::serve(environment, config, None, Handle::current(), told));
+        let mut node = tokio::spawn(meshstore_server::serve(environment, config, None, Handle::current(), shutdown));
         tokio::select! {
-            () = net.listens(&endpoint) => Ok(Self { endpoint, stop, node }),
-            ended = &mut node => {
-                let ended = ended.map_err(|error| Fault::new(format!("starting panicked: {error}")))?;
-                Err(ended.err().unwrap_or_else(|| Fault::new("the node stopped while it was starting")))
+            () = net.wait_for_listener(&endpoint) => Ok(Self { endpoint, stop, node }),
+            result = &mut node => {
+                let result = result.map_err(|error| Fault::new(format!("starting panicked: {error}")))?;
+                Err(result.err().unwrap_or_else(|| Fault::new("the node stopped while it was starting")))
             }
         }
     }
@@ -108,14 +107,14 @@ impl Loopback {
 
 /// TCP with ports that are bound in advance, so that no other process can take them before the node listens.
 #[derive(Default)]
-struct Reserved {
+struct ReservedPorts {
     /// The bound sockets on which the node does not listen yet.
     sockets: Mutex<Vec<TcpSocket>>,
     /// Notified whenever the node starts to listen on one of them.
-    fewer: Notify,
+    listener_started: Notify,
 }
 
-impl Reserved {
+impl ReservedPorts {
     /// Binds a free port of the loopback interface.
     fn reserve(&self) -> io::Result<SocketAddr> {
         let socket = TcpSocket::new_v4()?;
@@ -126,13 +125,13 @@ impl Reserved {
     }
 
     /// Waits until the node listens on a reserved address. Connections are accepted from then on.
-    async fn listens(&self, address: &str) {
+    async fn wait_for_listener(&self, address: &str) {
         loop {
-            let fewer = self.fewer.notified();
-            if !self.sockets().iter().any(|socket| is_at(socket, address)) {
+            let listener_started = self.listener_started.notified();
+            if !self.sockets().iter().any(|socket| is_bound_to(socket, address)) {
                 return;
             }
-            fewer.await;
+            listener_started.await;
         }
     }
 
@@ -142,15 +141,15 @@ impl Reserved {
     }
 }
 
-impl Net for Reserved {
+impl Net for ReservedPorts {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         let mut sockets = self.sockets();
-        let reserved = sockets.extract_if(.., |socket| is_at(socket, address)).next();
+        let reserved = sockets.extract_if(.., |socket| is_bound_to(socket, address)).next();
         let listening = reserved.map(|socket| socket.listen(BACKLOG));
         drop(sockets);
         match listening {
             Some(listening) => {
-                let listening = listening.inspect(|_| self.fewer.notify_waiters());
+                let listening = listening.inspect(|_| self.listener_started.notify_waiters());
                 Box::pin(async move { Ok(accepting(listening?, address)) })
             }
             None => RealNet.listen(address),
@@ -162,18 +161,18 @@ impl Net for Reserved {
     }
 }
 
-fn is_at(socket: &TcpSocket, address: &str) -> bool {
+fn is_bound_to(socket: &TcpSocket, address: &str) -> bool {
     socket.local_addr().is_ok_and(|bound| bound.to_string() == address)
 }
 
-fn configured(directory: &Path, engine: Engine, net: &Reserved) -> Result<Config, Fault> {
+fn config(directory: &Path, engine: Engine, net: &ReservedPorts) -> Result<Config, Fault> {
     let flags = Flags { data_dir: Some(directory.into()), engine: Some(engine), ..Flags::default() };
-    let config = Config::parse(&cluster(net)?, Path::new("(loopback)"), &flags);
+    let config = Config::parse(&cluster_toml(net)?, Path::new("(loopback)"), &flags);
     config.map_err(|error| Fault::bug(format!("the built-in configuration is invalid: {error}")))
 }
 
 /// The configuration of a single-node cluster on reserved ports.
-fn cluster(net: &Reserved) -> Result<String, Fault> {
+fn cluster_toml(net: &ReservedPorts) -> Result<String, Fault> {
     let line = |name| net.reserve().map(|address| format!("{name} = \"{address}\"\n"));
     let node: io::Result<String> = ["client", "peer", "http"].into_iter().map(line).collect();
     let node = node.map_err(|error| Fault::new(format!("there is no free port on the loopback interface: {error}")))?;
@@ -190,7 +189,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_port_is_the_node_s_before_it_listens() {
-        let net = Reserved::default();
+        let net = ReservedPorts::default();
         let address = net.reserve().unwrap().to_string();
         assert_eq!(TcpListener::bind(&address).await.unwrap_err().kind(), ErrorKind::AddrInUse);
         assert_eq!(TcpStream::connect(&address).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);

@@ -25,7 +25,7 @@ use super::{
 };
 
 /// Up to this amount of obsolete versions, the memtable is never replaced.
-const GARBAGE: Amount = Amount { versions: 4_096, bytes: 4 << 20 };
+const MIN_GARBAGE: Amount = Amount { versions: 4_096, bytes: 4 << 20 };
 
 /// A number of versions, and their size in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,11 +88,11 @@ impl Memory {
     }
 
     fn open(environment: &Environment) -> Result<Self, Fault> {
-        let table = Shown { table: Arc::new(Memtable::default()), revision: 0 };
-        let shown = Arc::new(Mutex::new(table));
-        let keeper = Versions::of(Arc::clone(&shown));
-        let handle = local::start(environment, keeper, Latest(shown), Meta::default())?;
-        Ok(Self::new_on(InMemory(handle)))
+        let table = LastCommit { table: Arc::new(Memtable::default()), revision: 0 };
+        let last_commit = Arc::new(Mutex::new(table));
+        let keeper = TableWriter::new(Arc::clone(&last_commit));
+        let handle = local::start(environment, keeper, TableReader(last_commit), Meta::default())?;
+        Ok(Self::from_backend(InMemory(handle)))
     }
 }
 
@@ -114,43 +114,47 @@ impl Backend for InMemory {
 }
 
 /// The memtable and the revision that readers see.
-struct Shown {
+struct LastCommit {
     table: Arc<Memtable>,
     revision: u64,
 }
 
-fn lock(shown: &Mutex<Shown>) -> MutexGuard<'_, Shown> {
-    shown.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(last_commit: &Mutex<LastCommit>) -> MutexGuard<'_, LastCommit> {
+    last_commit.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The keeper: it writes to the memtable, and counts live and obsolete versions.
-struct Versions {
-    shown: Arc<Mutex<Shown>>,
+/// Writes to the memtable, and counts live and obsolete versions.
+struct TableWriter {
+    last_commit: Arc<Mutex<LastCommit>>,
     /// The newest versions of existing keys.
     live: Amount,
     /// Obsolete versions and deletions, which later views do not see.
     garbage: Amount,
     /// The prefixes of dropped scopes. `uncounted` has those whose pairs still count as live.
-    forgotten: HashSet<Prefix>,
+    dropped_scopes: HashSet<Prefix>,
     uncounted: Vec<Prefix>,
 }
 
 /// The first bytes of all keys in a scope.
 type Prefix = [u8; PREFIX_BYTES];
 
-impl Versions {
-    fn of(shown: Arc<Mutex<Shown>>) -> Self {
-        let live = Amount::default();
-        let garbage = Amount::default();
-        Self { shown, live, garbage, forgotten: HashSet::new(), uncounted: Vec::new() }
+impl TableWriter {
+    fn new(last_commit: Arc<Mutex<LastCommit>>) -> Self {
+        Self {
+            last_commit,
+            live: Amount::default(),
+            garbage: Amount::default(),
+            dropped_scopes: HashSet::new(),
+            uncounted: Vec::new(),
+        }
     }
 
-    fn is_forgotten(&self, key: &[u8]) -> bool {
-        key.first_chunk().is_some_and(|prefix| self.forgotten.contains(prefix))
+    fn is_in_dropped_scope(&self, key: &[u8]) -> bool {
+        key.first_chunk().is_some_and(|prefix| self.dropped_scopes.contains(prefix))
     }
 
     fn table(&self) -> Arc<Memtable> {
-        Arc::clone(&lock(&self.shown).table)
+        Arc::clone(&lock(&self.last_commit).table)
     }
 }
 
@@ -158,18 +162,18 @@ fn get(table: &Memtable, key: &[u8], revision: u64) -> Option<Bytes> {
     table.get(key, revision).flatten()
 }
 
-fn range(table: &Memtable, (start, end): (&[u8], Option<&[u8]>), limit: usize, revision: u64) -> Vec<(Bytes, Bytes)> {
+fn range(table: &Memtable, start: &[u8], end: Option<&[u8]>, limit: usize, revision: u64) -> Vec<(Bytes, Bytes)> {
     let pairs = table.scan(Bound::Included(start), end, revision);
     pairs.filter_map(|(key, value)| Some((key, value?))).take(limit).collect()
 }
 
-impl Base for Versions {
+impl Base for TableWriter {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         Ok(get(&self.table(), key, u64::MAX))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        Ok(range(&self.table(), (start, end), limit, u64::MAX))
+        Ok(range(&self.table(), start, end, limit, u64::MAX))
     }
 
     fn write(&mut self, revision: u64, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault> {
@@ -190,21 +194,21 @@ impl Base for Versions {
     }
 }
 
-impl Keeper for Versions {
+impl Keeper for TableWriter {
     fn forget(&mut self, prefix: &[u8]) -> Result<(), Fault> {
         let prefix = *prefix.first_chunk().ok_or_else(|| Fault::bug("a scope without a prefix"))?;
-        if self.forgotten.insert(prefix) {
+        if self.dropped_scopes.insert(prefix) {
             self.uncounted.push(prefix);
         }
         Ok(())
     }
 
     fn commit(&mut self, meta: &Meta) -> Result<(), Fault> {
-        lock(&self.shown).revision = meta.revision;
+        lock(&self.last_commit).revision = meta.revision;
         Ok(())
     }
 
-    /// Never possible, but faults cannot occur in memory except through a bug.
+    /// A memtable cannot be rolled back. That does no harm: in memory, only a bug causes a fault.
     fn take_back(&mut self) -> Option<Meta> {
         None
     }
@@ -216,55 +220,55 @@ impl Keeper for Versions {
             let end = prefix_end(&prefix);
             for (key, value) in table.scan(Bound::Included(&prefix), end.as_deref(), u64::MAX) {
                 if let Some(value) = value {
-                    let gone = Amount::of(&key, &value);
-                    self.live.subtract(gone);
-                    self.garbage.add(gone);
+                    let dropped = Amount::of(&key, &value);
+                    self.live.subtract(dropped);
+                    self.garbage.add(dropped);
                 }
             }
         }
-        if !self.garbage.exceeds(self.live, GARBAGE) {
+        if !self.garbage.exceeds(self.live, MIN_GARBAGE) {
             return Ok(false);
         }
         let old = self.table();
         let new = Memtable::default();
-        let revision = lock(&self.shown).revision;
+        let revision = lock(&self.last_commit).revision;
         self.live = Amount::default();
         for (key, value) in old.scan(Bound::Unbounded, None, u64::MAX) {
-            if let Some(value) = value.filter(|_| !self.is_forgotten(&key)) {
+            if let Some(value) = value.filter(|_| !self.is_in_dropped_scope(&key)) {
                 self.live.add(Amount::of(&key, &value));
                 new.insert(revision, key, Some(value));
             }
         }
         self.garbage = Amount::default();
-        self.forgotten.clear();
-        lock(&self.shown).table = Arc::new(new);
+        self.dropped_scopes.clear();
+        lock(&self.last_commit).table = Arc::new(new);
         Ok(false)
     }
 }
 
 /// Opens snapshots of the last commit.
-struct Latest(Arc<Mutex<Shown>>);
+struct TableReader(Arc<Mutex<LastCommit>>);
 
-impl Reader for Latest {
+impl Reader for TableReader {
     fn newest(&self) -> Result<(u64, Box<dyn Pairs>), Fault> {
-        let Shown { table, revision } = &*lock(&self.0);
-        Ok((*revision, Box::new(AsOf { table: Arc::clone(table), revision: *revision })))
+        let LastCommit { table, revision } = &*lock(&self.0);
+        Ok((*revision, Box::new(TableSnapshot { table: Arc::clone(table), revision: *revision })))
     }
 }
 
 /// A snapshot: the memtable as of a revision.
-struct AsOf {
+struct TableSnapshot {
     table: Arc<Memtable>,
     revision: u64,
 }
 
-impl Pairs for AsOf {
+impl Pairs for TableSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         Ok(get(&self.table, key, self.revision))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        Ok(range(&self.table, (start, end), limit, self.revision))
+        Ok(range(&self.table, start, end, limit, self.revision))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
@@ -290,7 +294,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_due_goes_before_anybody_reads_past_it() {
+    async fn a_read_first_expires_records_that_are_due() {
         let hand = Arc::new(Hand::default());
         let clock: Arc<Hand> = Arc::clone(&hand);
         let store = Memory::open(&Environment { clock, ..Environment::real() }).unwrap();
@@ -310,23 +314,23 @@ mod tests {
         assert!(read().await.is_none());
     }
 
-    fn versions() -> (Versions, Latest) {
-        let shown = Arc::new(Mutex::new(Shown { table: Arc::default(), revision: 0 }));
-        (Versions::of(Arc::clone(&shown)), Latest(shown))
+    fn versions() -> (TableWriter, TableReader) {
+        let last_commit = Arc::new(Mutex::new(LastCommit { table: Arc::default(), revision: 0 }));
+        (TableWriter::new(Arc::clone(&last_commit)), TableReader(last_commit))
     }
 
-    fn write(versions: &mut Versions, revision: u64, key: String, value: Option<&'static str>) {
+    fn write(versions: &mut TableWriter, revision: u64, key: String, value: Option<&'static str>) {
         versions.write(revision, vec![(key.into(), value.map(Bytes::from))]).unwrap();
         versions.commit(&Meta { revision, ..Meta::default() }).unwrap();
         assert!(!versions.reclaim().unwrap());
     }
 
     #[test]
-    fn what_nobody_sees_is_freed_and_open_views_go_on() {
-        let (mut versions, latest) = versions();
+    fn obsolete_versions_are_freed_and_open_views_stay_readable() {
+        let (mut versions, reader) = versions();
         write(&mut versions, 1, "kept".into(), Some("first"));
         write(&mut versions, 2, "gone".into(), Some("first"));
-        let (revision, view) = latest.newest().unwrap();
+        let (revision, view) = reader.newest().unwrap();
         let before = versions.table();
         for revision in 3.. {
             write(&mut versions, revision, "gone".into(), (revision % 2 == 0).then_some("later"));
@@ -344,14 +348,14 @@ mod tests {
         assert_eq!(revision, 2);
         let first = [("gone", "first"), ("kept", "first")].map(|(key, value)| (key.into(), value.into()));
         assert_eq!(view.range(b"", None, 10).unwrap(), first);
-        let (_, now) = latest.newest().unwrap();
+        let (_, now) = reader.newest().unwrap();
         assert_eq!(now.range(b"", None, 10).unwrap(), [("kept".into(), "first".into())]);
     }
 
     #[test]
     fn a_forgotten_scope_is_freed_with_the_rest() {
-        let (mut versions, latest) = versions();
-        let many = GARBAGE.versions as u64 + 1;
+        let (mut versions, reader) = versions();
+        let many = MIN_GARBAGE.versions as u64 + 1;
         for revision in 1..=many {
             write(&mut versions, revision, format!("a____/{revision}"), Some("v"));
         }
@@ -359,12 +363,12 @@ mod tests {
         versions.forget(b"a____").unwrap();
         assert!(!versions.reclaim().unwrap());
         assert_eq!((versions.live.versions, versions.table().bytes() < 1_000), (1, true));
-        assert_eq!(latest.newest().unwrap().1.range(b"", None, 10).unwrap(), [("b____/1".into(), "v".into())]);
+        assert_eq!(reader.newest().unwrap().1.range(b"", None, 10).unwrap(), [("b____/1".into(), "v".into())]);
     }
 
     #[test]
     fn large_values_are_freed_however_few_they_are() {
-        let (mut versions, latest) = versions();
+        let (mut versions, reader) = versions();
         let large = Bytes::from(vec![7; 1 << 20]);
         for revision in 1..=100 {
             versions.write(revision, vec![("key__".into(), Some(large.clone()))]).unwrap();
@@ -372,6 +376,6 @@ mod tests {
             versions.reclaim().unwrap();
             assert!(versions.table().bytes() < 8 << 20, "{} bytes", versions.table().bytes());
         }
-        assert_eq!(latest.newest().unwrap().1.get(b"key__").unwrap(), Some(large));
+        assert_eq!(reader.newest().unwrap().1.get(b"key__").unwrap(), Some(large));
     }
 }

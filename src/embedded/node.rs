@@ -1,7 +1,7 @@
 //! A node inside the process, without a network.
 //!
 //! It is the same node that `meshstore serve` runs, with the same log and files, but it is alone: it is its own quorum, and it
-//! opens no port. Calls go directly to the service functions, not through gRPC. The data directory can later be served by
+//! opens no port. Calls go directly to the handlers, not through gRPC. The data directory can later be served by
 //! `meshstore serve`, and the other way round, as long as the cluster has a single node.
 
 use std::{future, io, path::Path, sync::Arc, time::Duration};
@@ -14,7 +14,6 @@ use meshstore_platform::{
     config::{Config, Flags},
     net::{Io, Listener},
 };
-use meshstore_server as server;
 use tokio::{sync::watch, time::timeout};
 
 use super::storage::{Backend, Store};
@@ -22,7 +21,7 @@ use super::storage::{Backend, Store};
 /// The configuration of an embedded node. It can elect itself quickly, since there are no other nodes to wait for, and needs
 /// only a short log, since there are no followers that could lag. The addresses are recorded in the Raft membership, in case
 /// the directory is served later; nothing listens on them.
-const CLUSTER: &str = r#"
+const CONFIG: &str = r#"
 [cluster]
 name = "embedded"
 [storage]
@@ -41,7 +40,7 @@ http = "127.0.0.1:7601"
 "#;
 
 /// How long the node may take to become the leader.
-const LEADS_WITHIN: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One node inside this process. Clones are handles on the same node. It stops when the last handle is dropped, or at
 /// [`close`](Self::close).
@@ -66,9 +65,9 @@ pub type Embedded = Store<EmbeddedNode>;
 
 /// The node of an [`Embedded`].
 #[derive(Clone)]
-pub struct EmbeddedNode(Arc<Started>);
+pub struct EmbeddedNode(Arc<RunningNode>);
 
-struct Started {
+struct RunningNode {
     node: Node,
     /// Stops the node when `true` is sent, or when this is dropped.
     stop: watch::Sender<bool>,
@@ -84,7 +83,7 @@ impl Embedded {
     /// damaged or not writable.
     pub async fn open(directory: &Path) -> Result<Self, Fault> {
         let flags = Flags { data_dir: Some(directory.into()), ..Flags::default() };
-        let config = Config::parse(CLUSTER, Path::new("(embedded)"), &flags);
+        let config = Config::parse(CONFIG, Path::new("(embedded)"), &flags);
         Self::start(config.map_err(|error| Fault::bug(format!("the built-in configuration is invalid: {error}")))?)
             .await
     }
@@ -107,18 +106,18 @@ impl Embedded {
         let audited = config.cluster.audit;
         let running = start(parts, config).await?;
         let node = running.node.clone();
-        let (stop, told) = watch::channel(false);
-        let (ended, stopped) = watch::channel(None);
+        let (stop, stop_requested) = watch::channel(false);
+        let (report_stop, stopped) = watch::channel(None);
         tokio::spawn(async move {
-            ended.send_replace(Some(stop_when_told(running, told, faults).await));
+            report_stop.send_replace(Some(run_until_stopped(running, stop_requested, faults).await));
         });
         // From here on the node stops when this is dropped, also if the caller cancels the start.
-        let embedded = Self::new_on(EmbeddedNode(Arc::new(Started { node: node.clone(), stop, stopped })));
+        let embedded = Self::from_backend(EmbeddedNode(Arc::new(RunningNode { node: node.clone(), stop, stopped })));
         if let Err(fault) = check_alone(&node).await {
             embedded.close().await?;
             return Err(fault);
         }
-        server::keep_house(&node, audited);
+        meshstore_server::keep_house(&node, audited);
         Ok(embedded)
     }
 
@@ -130,7 +129,7 @@ impl Embedded {
         self.backend.0.stop.send_replace(true);
         let mut stopped = self.backend.0.stopped.clone();
         match stopped.wait_for(Option::is_some).await {
-            Ok(ended) => ended.clone().unwrap_or(Ok(())),
+            Ok(result) => result.clone().unwrap_or(Ok(())),
             Err(_) => Err(Fault::new("the runtime of the node ended before the node did")),
         }
     }
@@ -138,9 +137,9 @@ impl Embedded {
 
 /// Checks that the node is the only member of its cluster, and waits until it is the leader.
 async fn check_alone(node: &Node) -> Result<(), Fault> {
-    let stops = |error: Error| Fault::new(format!("the node cannot become leader: {error}"));
-    let slow = |_| Fault::new(format!("the node has not become leader within {} s", LEADS_WITHIN.as_secs()));
-    let members = timeout(LEADS_WITHIN, node.member_ids()).await.map_err(slow)?.map_err(stops)?;
+    let failed = |error: Error| Fault::new(format!("the node cannot become leader: {error}"));
+    let timed_out = |_| Fault::new(format!("the node has not become leader within {} s", ELECTION_TIMEOUT.as_secs()));
+    let members = timeout(ELECTION_TIMEOUT, node.member_ids()).await.map_err(timed_out)?.map_err(failed)?;
     let others: Vec<u64> = members.into_iter().filter(|id| *id != node.id()).collect();
     if !others.is_empty() {
         return Err(Fault::new(format!(
@@ -148,17 +147,21 @@ async fn check_alone(node: &Node) -> Result<(), Fault> {
              run it together with them (`meshstore serve`), or remove them from the cluster first"
         )));
     }
-    timeout(LEADS_WITHIN, node.can_be_read()).await.map_err(slow)?.map_err(stops)
+    timeout(ELECTION_TIMEOUT, node.can_be_read()).await.map_err(timed_out)?.map_err(failed)
 }
 
-async fn stop_when_told(running: Running, mut told: watch::Receiver<bool>, faults: Faults) -> Result<(), Fault> {
-    let broken = tokio::select! {
+async fn run_until_stopped(
+    running: Running,
+    mut stop_requested: watch::Receiver<bool>,
+    faults: Faults,
+) -> Result<(), Fault> {
+    let fault = tokio::select! {
         fault = faults.wait() => Some(fault),
         // An error means that the last handle was dropped.
-        _ = told.wait_for(|told| *told) => None,
+        _ = stop_requested.wait_for(|stop_requested| *stop_requested) => None,
     };
     let stopped = running.stop().await;
-    broken.map_or(stopped, Err)
+    fault.map_or(stopped, Err)
 }
 
 impl Backend for EmbeddedNode {
@@ -183,27 +186,27 @@ struct NoNetwork;
 
 impl Net for NoNetwork {
     fn listen<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        Box::pin(future::ready(Ok(Box::new(Nobody) as Box<dyn Listener>)))
+        Box::pin(future::ready(Ok(Box::new(IdleListener) as Box<dyn Listener>)))
     }
 
     fn connect<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, io::Result<Io>> {
-        Box::pin(future::ready(Err(nowhere())))
+        Box::pin(future::ready(Err(no_network())))
     }
 }
 
 /// A listener to which nobody connects.
-struct Nobody;
+struct IdleListener;
 
-impl Listener for Nobody {
+impl Listener for IdleListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
         Box::pin(future::pending())
     }
 
     fn local_address(&self) -> io::Result<std::net::SocketAddr> {
-        Err(nowhere())
+        Err(no_network())
     }
 }
 
-fn nowhere() -> io::Error {
+fn no_network() -> io::Error {
     io::Error::new(io::ErrorKind::NetworkUnreachable, "an embedded node has no network")
 }

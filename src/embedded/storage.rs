@@ -69,7 +69,7 @@ pub struct Store<B> {
 }
 
 impl<B: Backend> Store<B> {
-    pub(super) fn new_on(backend: B) -> Self {
+    pub(super) fn from_backend(backend: B) -> Self {
         Self {
             transactions: Transactions::default(),
             backend,

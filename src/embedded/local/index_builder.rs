@@ -16,47 +16,52 @@ use meshstore_core::{
 use meshstore_domain::kv::index::build::Build;
 use tokio::sync::oneshot::Receiver;
 
-use super::{Local, OWN, queue::Pending};
+use super::{Local, STORE_PRINCIPAL, queue::QueuedProposal};
 
-/// The wait until the next look for indexes to build if nothing is written. It can be long, since only a write creates such an
-/// index.
-const IDLE: Duration = Duration::from_secs(3_600);
+/// How long the writer sleeps when there is no index to build. It can be long: only a write creates an index, and wakes it.
+const IDLE_WAIT: Duration = Duration::from_secs(3_600);
 /// The wait after a part failed, for example because the disk was full or one of its records had expired. A smaller part is
 /// tried next.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_WAIT: Duration = Duration::from_secs(1);
 
 /// The progress of the builds: the next part to write, and the outcome of the last one.
 #[derive(Default)]
-pub(super) struct Building {
+pub(super) struct IndexBuilder {
     build: Build,
-    part: Option<Pending>,
-    answer: Option<Receiver<Result<Outcome>>>,
+    part: Option<QueuedProposal>,
+    outcome: Option<Receiver<Result<Outcome>>>,
 }
 
-impl Building {
+impl IndexBuilder {
     /// Takes the next part, to be written with the next batch.
-    pub(super) fn take(&mut self) -> Option<Pending> {
+    pub(super) fn take(&mut self) -> Option<QueuedProposal> {
         self.part.take()
     }
 
     /// Prepares the next part from the current state. Returns how long the writer may wait for other writes before it
     /// continues.
-    pub(super) fn go_on(&mut self, local: &Local) -> Duration {
-        let applied = |mut answer: Receiver<_>| matches!(answer.try_recv(), Ok(Ok(Outcome::Applied { .. })));
-        let written = self.answer.take().is_none_or(applied);
+    pub(super) fn prepare_next(&mut self, local: &Local) -> Duration {
+        let applied = |mut outcome: Receiver<_>| matches!(outcome.try_recv(), Ok(Ok(Outcome::Applied { .. })));
+        let written = self.outcome.take().is_none_or(applied);
         match written.then(|| self.step(local)) {
             Some(Ok(Step::Propose(compares, transaction))) => {
                 let guards = Guards { compares, ..Guards::default() };
                 let action = Action::Transact(transaction);
-                let (part, answer) = Pending::own(Proposal { principal: OWN.into(), call: None, guards, action });
-                (self.part, self.answer) = (Some(part), Some(answer));
+                let (part, outcome) = QueuedProposal::internal(Proposal {
+                    principal: STORE_PRINCIPAL.into(),
+                    call: None,
+                    guards,
+                    action,
+                });
+                self.part = Some(part);
+                self.outcome = Some(outcome);
                 Duration::ZERO
             }
             Some(Ok(Step::Next)) => Duration::ZERO,
-            Some(Ok(Step::Rest(_))) => IDLE,
+            Some(Ok(Step::Rest(_))) => IDLE_WAIT,
             Some(Err(_)) | None => {
                 self.build.begin_anew();
-                AGAIN
+                RETRY_WAIT
             }
         }
     }

@@ -60,7 +60,7 @@ use super::storage::Stamps;
 /// How long callers should wait after a failure for lack of space or views, in milliseconds.
 const RETRY_AFTER_MS: u64 = 1_000;
 /// The principal of the store's own proposals.
-const OWN: &str = "store";
+const STORE_PRINCIPAL: &str = "store";
 
 /// Stores the pairs; only the writer thread uses it. [`Base`] reads uncommitted writes at once. Readers see them after the
 /// commit, and so does the next opening of the store.
@@ -106,16 +106,18 @@ pub struct Local {
     reader: Mutex<Option<Arc<dyn Reader>>>,
     clock: Arc<dyn Clock>,
     /// A random number for this opening of the store. Transactions contain it, since they end when the store is closed.
-    opening: u64,
-    /// The log time and the monotonic time when the store was opened.
-    opened: (u64, Duration),
+    epoch: u64,
+    /// The log time when the store was opened.
+    opened_log_time_ms: u64,
+    /// The monotonic time when the store was opened.
+    opened_at: Duration,
     state: Mutex<State>,
     /// The log time at which the next record expires; `u64::MAX` if none does.
-    due_ms: AtomicU64,
+    next_expiry_ms: AtomicU64,
     queue: Queue,
     pages: PagedViews<View>,
     open: Arc<OpenSnapshots>,
-    broken: Arc<OnceLock<Fault>>,
+    first_fault: Arc<OnceLock<Fault>>,
 }
 
 /// The open snapshots by revision. While one is open, further views of its revision can share it, although it is no longer the
@@ -129,17 +131,16 @@ impl Local {
 
     /// The current log time.
     fn now_ms(&self) -> u64 {
-        let (log_time_ms, at) = self.opened;
-        let passed = self.clock.monotonic().saturating_sub(at).as_millis();
-        log_time_ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+        let elapsed_ms = self.clock.monotonic().saturating_sub(self.opened_at).as_millis();
+        self.opened_log_time_ms.saturating_add(u64::try_from(elapsed_ms).unwrap_or(u64::MAX))
     }
 
-    fn is_due(&self) -> bool {
-        self.due_ms.load(Ordering::Acquire) <= self.now_ms()
+    fn has_expired_records(&self) -> bool {
+        self.next_expiry_ms.load(Ordering::Acquire) <= self.now_ms()
     }
 
-    fn check(&self) -> Result<()> {
-        match self.broken.get() {
+    fn check_running(&self) -> Result<()> {
+        match self.first_fault.get() {
             Some(fault) => Err(stopped(fault)),
             None if self.queue.is_closed() => Err(closed()),
             None => Ok(()),
@@ -147,31 +148,32 @@ impl Local {
     }
 
     /// Opens a view of the newest revision, or of an older one if a snapshot of it is still open.
-    fn view(&self, named: Option<u64>) -> Result<View> {
-        self.check()?;
-        if let Some((revision, open)) = named.and_then(|revision| Some((revision, self.open_at(revision)?))) {
-            return Ok(View::new(revision, Box::new(Opened(open))));
+    fn view(&self, requested: Option<u64>) -> Result<View> {
+        self.check_running()?;
+        if let Some((revision, open)) = requested.and_then(|revision| Some((revision, self.snapshot_at(revision)?))) {
+            return Ok(View::new(revision, Box::new(SnapshotSource(open))));
         }
         let reader = self.reader.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (newest, pairs) = reader.ok_or_else(closed)?.newest().map_err(|fault| self.unopened(fault))?;
-        match named {
-            Some(revision) if revision > newest => Err(ahead(revision, newest)),
+        let (newest, pairs) = reader.ok_or_else(closed)?.newest().map_err(|fault| self.snapshot_error(fault))?;
+        match requested {
+            Some(revision) if revision > newest => Err(revision_not_reached(revision, newest)),
             Some(revision) if revision < newest => Err(Error::ViewTooOld { revision, oldest: newest }),
             _ => {
                 let open = Arc::clone(&self.open);
-                let broken = Arc::clone(&self.broken);
-                let snapshot = Arc::new(Snapshot { pairs: Mutex::new(Some(pairs)), revision: newest, open, broken });
+                let first_fault = Arc::clone(&self.first_fault);
+                let snapshot =
+                    Arc::new(Snapshot { pairs: Mutex::new(Some(pairs)), revision: newest, open, first_fault });
                 lock(&self.open).entry(newest).or_default().push(Arc::downgrade(&snapshot));
-                Ok(View::new(newest, Box::new(Opened(snapshot))))
+                Ok(View::new(newest, Box::new(SnapshotSource(snapshot))))
             }
         }
     }
 
     /// The error for a reader that could not open a snapshot. Damage stops the store; too many open snapshots or files are a
     /// temporary problem.
-    fn unopened(&self, fault: Fault) -> Error {
+    fn snapshot_error(&self, fault: Fault) -> Error {
         match fault.is_damage() {
-            true => broke(&self.broken, fault),
+            true => record_fault(&self.first_fault, fault),
             false => Error::ResourceExhausted { reason: fault.to_string(), retry_after_ms: RETRY_AFTER_MS },
         }
     }
@@ -186,18 +188,18 @@ impl Local {
         }
     }
 
-    fn open_at(&self, revision: u64) -> Option<Arc<Snapshot>> {
+    fn snapshot_at(&self, revision: u64) -> Option<Arc<Snapshot>> {
         let open: Vec<Arc<Snapshot>> = lock(&self.open).get(&revision)?.iter().filter_map(Weak::upgrade).collect();
         open.into_iter().find(|snapshot| snapshot.pairs().is_some())
     }
 
     /// Queues a proposal, and waits for its outcome.
     async fn submit(&self, proposal: Proposal, deadline: Instant) -> Result<Outcome> {
-        self.check()?;
+        self.check_running()?;
         let budget = deadline.saturating_duration_since(Instant::now());
-        let answer = self.queue.push(proposal)?;
-        match tokio::time::timeout_at(deadline, answer).await {
-            Ok(Ok(answer)) => answer,
+        let outcome = self.queue.push(proposal)?;
+        match tokio::time::timeout_at(deadline, outcome).await {
+            Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(Error::Unknown("the store stopped before it answered".into())),
             Err(_) => Err(Error::DeadlineExceeded {
                 deadline_ms: u64::try_from(budget.as_millis()).unwrap_or(u64::MAX),
@@ -209,8 +211,8 @@ impl Local {
 }
 
 /// Records the fault that stops the store, and returns the error for callers.
-fn broke(broken: &OnceLock<Fault>, fault: Fault) -> Error {
-    let fault = broken.get_or_init(|| {
+fn record_fault(first_fault: &OnceLock<Fault>, fault: Fault) -> Error {
+    let fault = first_fault.get_or_init(|| {
         tracing::error!(%fault, "the store is stopping");
         fault
     });
@@ -225,7 +227,7 @@ fn closed() -> Error {
     Error::Unavailable { reason: "the store is closed".into(), leader: None }
 }
 
-fn ahead(revision: u64, newest: u64) -> Error {
+fn revision_not_reached(revision: u64, newest: u64) -> Error {
     let reason = format!("this store is at revision {newest} and has not reached {revision} yet");
     Error::Unavailable { reason, leader: None }
 }
@@ -240,7 +242,7 @@ struct Snapshot {
     pairs: Mutex<Option<Box<dyn Pairs>>>,
     revision: u64,
     open: Arc<OpenSnapshots>,
-    broken: Arc<OnceLock<Fault>>,
+    first_fault: Arc<OnceLock<Fault>>,
 }
 
 impl Snapshot {
@@ -250,7 +252,7 @@ impl Snapshot {
 
     fn read<T>(&self, read: impl FnOnce(&dyn Pairs) -> Result<T, Fault>) -> Result<T> {
         match self.pairs().as_deref() {
-            Some(pairs) => read(pairs).map_err(|fault| broke(&self.broken, fault)),
+            Some(pairs) => read(pairs).map_err(|fault| record_fault(&self.first_fault, fault)),
             None => Err(Error::ViewTooOld { revision: self.revision, oldest: self.revision + 1 }),
         }
     }
@@ -269,9 +271,9 @@ impl Drop for Snapshot {
 }
 
 /// A reader's handle on a snapshot.
-struct Opened(Arc<Snapshot>);
+struct SnapshotSource(Arc<Snapshot>);
 
-impl Source for Opened {
+impl Source for SnapshotSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         self.0.read(|pairs| pairs.get(key))
     }
@@ -285,7 +287,7 @@ impl Source for Opened {
     }
 
     fn fault(&self, fault: Fault) -> Error {
-        broke(&self.0.broken, fault)
+        record_fault(&self.0.first_fault, fault)
     }
 }
 
@@ -300,22 +302,26 @@ impl Core for Local {
         self.view(None)
     }
 
-    /// Always: there is only this copy of the data.
+    /// Always true: there is only this copy of the data.
     fn is_current(&self) -> bool {
         true
     }
 
     async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
         // One proposal lets only a limited number of records expire, so there may be more.
-        while self.is_due() {
-            let principal = OWN.into();
-            let action = Action::Tick;
-            self.submit(Proposal { principal, call: None, guards: Guards::default(), action }, deadline).await?;
+        while self.has_expired_records() {
+            let tick = Proposal {
+                principal: STORE_PRINCIPAL.into(),
+                call: None,
+                guards: Guards::default(),
+                action: Action::Tick,
+            };
+            self.submit(tick, deadline).await?;
         }
         let view = self.view(revision)?;
         match mode {
-            ReadMode::AtLeast(least) if view.revision() < least && revision.is_none() => {
-                Err(ahead(least, view.revision()))
+            ReadMode::AtLeast(min_revision) if view.revision() < min_revision && revision.is_none() => {
+                Err(revision_not_reached(min_revision, view.revision()))
             }
             // There are no other replicas, so every read sees all acknowledged writes.
             _ => {
@@ -340,15 +346,15 @@ impl Core for Local {
         self.submit(Proposal { principal, call, guards, action }, deadline).await
     }
 
-    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+    fn accounts(&self, ids: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
         let state = self.state();
         let account = |scope| state.meta().scopes.get(scope).map(|scope| scope.account);
-        (state.meta().revision, wanted.iter().map(account).collect())
+        (state.meta().revision, ids.iter().map(account).collect())
     }
 
     /// Whether the store still works.
     fn is_healthy(&self) -> bool {
-        self.check().is_ok()
+        self.check_running().is_ok()
     }
 
     /// Feature levels concern the members of a cluster. Here only this program reads the data, and a file that a newer version
@@ -360,7 +366,7 @@ impl Core for Local {
     fn keep_for_pages(&self, view: &View) {
         self.pages.keep(view.revision(), view.clone());
         // The store may have been closed since the view was opened, and must then keep nothing.
-        if self.check().is_err() {
+        if self.check_running().is_err() {
             self.pages.clear();
         }
     }
@@ -372,16 +378,16 @@ impl Home for Local {
     }
 
     fn leads(&self) -> Option<u64> {
-        self.check().is_ok().then_some(self.opening)
+        self.check_running().is_ok().then_some(self.epoch)
     }
 
     fn id_parts(&self) -> (u64, u128) {
         (self.clock.wall_ms(), self.clock.random())
     }
 
-    fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
+    fn scopes(&self, ids: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
         let state = self.state();
         let meta = state.meta();
-        (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
+        (meta.last_scope, ids.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
     }
 }

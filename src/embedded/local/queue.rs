@@ -20,37 +20,37 @@ use super::closed;
 const RETRY_AFTER_MS: u64 = 50;
 
 /// A proposal, and the channel for its outcome.
-pub(super) struct Pending {
+pub(super) struct QueuedProposal {
     pub(super) proposal: Proposal,
     pub(super) reply: oneshot::Sender<Result<Outcome>>,
     bytes: usize,
 }
 
-impl Pending {
+impl QueuedProposal {
     /// A proposal of the store itself, and the receiver for its outcome. It bypasses the queue.
-    pub(super) fn own(proposal: Proposal) -> (Self, oneshot::Receiver<Result<Outcome>>) {
-        let (reply, answer) = oneshot::channel();
-        (Self { proposal, reply, bytes: 0 }, answer)
+    pub(super) fn internal(proposal: Proposal) -> (Self, oneshot::Receiver<Result<Outcome>>) {
+        let (reply, outcome) = oneshot::channel();
+        (Self { proposal, reply, bytes: 0 }, outcome)
     }
 }
 
 /// A bounded queue, from which the writer thread takes proposals in batches.
 #[derive(Default)]
 pub(super) struct Queue {
-    waiting: Mutex<Waiting>,
+    state: Mutex<QueueState>,
     arrived: Condvar,
 }
 
 #[derive(Default)]
-struct Waiting {
-    pending: VecDeque<Pending>,
+struct QueueState {
+    pending: VecDeque<QueuedProposal>,
     bytes: usize,
     closed: bool,
 }
 
 impl Queue {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a proposal. Errors: `InvalidArgument` if it is too large; `ResourceExhausted` if the queue is full; `Unavailable`
@@ -58,12 +58,12 @@ impl Queue {
     pub(super) fn push(&self, proposal: Proposal) -> Result<oneshot::Receiver<Result<Outcome>>> {
         let bytes = codec::payload_len(&proposal);
         check_encoded(bytes)?;
-        let (reply, answer) = oneshot::channel();
-        let mut waiting = self.waiting();
-        if waiting.closed {
+        let (reply, outcome) = oneshot::channel();
+        let mut state = self.state();
+        if state.closed {
             return Err(closed());
         }
-        if waiting.pending.len() >= limits::QUEUED_PROPOSALS || waiting.bytes + bytes > limits::QUEUED_BYTES {
+        if state.pending.len() >= limits::QUEUED_PROPOSALS || state.bytes + bytes > limits::QUEUED_BYTES {
             let reason = format!(
                 "too many writes are waiting: the limit is {} writes or {} MiB",
                 limits::QUEUED_PROPOSALS,
@@ -71,31 +71,31 @@ impl Queue {
             );
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
         }
-        waiting.bytes += bytes;
-        waiting.pending.push_back(Pending { proposal, reply, bytes });
-        drop(waiting);
+        state.bytes += bytes;
+        state.pending.push_back(QueuedProposal { proposal, reply, bytes });
+        drop(state);
         self.arrived.notify_one();
-        Ok(answer)
+        Ok(outcome)
     }
 
     /// Takes the next batch, within the limits of a log entry. Waits up to `wait` for the first proposal. Returns `None` if the
     /// queue is closed and empty. Leaves out proposals whose callers have given up, so these are certain not to be applied.
-    pub(super) fn take(&self, wait: Duration) -> Option<Vec<Pending>> {
-        let nothing = |waiting: &mut Waiting| waiting.pending.is_empty() && !waiting.closed;
-        let waited = self.arrived.wait_timeout_while(self.waiting(), wait, nothing);
-        let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        if waiting.pending.is_empty() && waiting.closed {
+    pub(super) fn take(&self, wait: Duration) -> Option<Vec<QueuedProposal>> {
+        let is_idle = |state: &mut QueueState| state.pending.is_empty() && !state.closed;
+        let waited = self.arrived.wait_timeout_while(self.state(), wait, is_idle);
+        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        if state.pending.is_empty() && state.closed {
             return None;
         }
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.len() < limits::ENTRY_PROPOSALS
-            && let Some(next) = waiting.pending.front()
+            && let Some(next) = state.pending.front()
             && (batch.is_empty() || bytes + next.bytes <= limits::ENTRY_BYTES)
-            && let Some(next) = waiting.pending.pop_front()
+            && let Some(next) = state.pending.pop_front()
         {
             bytes += next.bytes;
-            waiting.bytes -= next.bytes;
+            state.bytes -= next.bytes;
             batch.push(next);
         }
         batch.retain(|pending| !pending.reply.is_closed());
@@ -104,11 +104,11 @@ impl Queue {
 
     /// Accepts no further proposals. Those in the queue are still written.
     pub(super) fn close(&self) {
-        self.waiting().closed = true;
+        self.state().closed = true;
         self.arrived.notify_all();
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.waiting().closed
+        self.state().closed
     }
 }

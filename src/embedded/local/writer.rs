@@ -13,13 +13,13 @@ use meshstore_api::{Error, error::Fault, model::proposal::Batch};
 use meshstore_core::{Applied, Change, Meta, State};
 use meshstore_platform::Environment;
 
-use super::{Keeper, Local, RETRY_AFTER_MS, Reader, index_builder::Building, queue::Pending, stopped};
+use super::{Keeper, Local, RETRY_AFTER_MS, Reader, index_builder::IndexBuilder, queue::QueuedProposal, stopped};
 
 /// A handle on an open store. The store is closed when the last handle is dropped.
 #[derive(Clone)]
-pub struct Handle(Arc<Open>);
+pub struct Handle(Arc<OpenStore>);
 
-struct Open {
+struct OpenStore {
     local: Arc<Local>,
     /// The writer thread, which returns its keeper when it ends.
     thread: Mutex<Option<JoinHandle<Box<dyn Any + Send>>>>,
@@ -40,7 +40,7 @@ impl Handle {
     }
 }
 
-impl Open {
+impl OpenStore {
     fn close(&self) {
         drop(self.local.reader.lock().unwrap_or_else(PoisonError::into_inner).take());
         self.local.queue.close();
@@ -54,7 +54,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenStore {
     fn drop(&mut self) {
         self.close();
     }
@@ -70,71 +70,73 @@ pub fn start(
     meta: Meta,
 ) -> Result<Handle, Fault> {
     let clock = Arc::clone(&environment.clock);
-    let opened = (meta.log_time_ms, clock.monotonic());
+    let opened_log_time_ms = meta.log_time_ms;
+    let opened_at = clock.monotonic();
     let mut state = State::from_meta(meta);
-    let due_ms = state.next_expiry_ms(&keeper)?.unwrap_or(u64::MAX).into();
+    let next_expiry_ms = state.next_expiry_ms(&keeper)?.unwrap_or(u64::MAX).into();
     let local = Arc::new(Local {
         reader: Mutex::new(Some(Arc::new(reader))),
         // The lower 64 of the 128 random bits.
-        opening: u64::try_from(clock.random() & u128::from(u64::MAX)).unwrap_or_default(),
+        epoch: u64::try_from(clock.random() & u128::from(u64::MAX)).unwrap_or_default(),
         clock,
-        opened,
+        opened_log_time_ms,
+        opened_at,
         state: Mutex::new(state),
-        due_ms,
+        next_expiry_ms,
         queue: Default::default(),
         pages: Default::default(),
         open: Default::default(),
-        broken: Arc::new(OnceLock::new()),
+        first_fault: Arc::new(OnceLock::new()),
     });
-    let writing = Arc::clone(&local);
+    let shared = Arc::clone(&local);
     let body = move || {
-        let written = panic::catch_unwind(AssertUnwindSafe(|| write_all(&writing, &mut keeper)));
+        let written = panic::catch_unwind(AssertUnwindSafe(|| write_all(&shared, &mut keeper)));
         let panicked = |_| Err(Fault::bug("the thread of the store panicked (see above)"));
         if let Err(fault) = written.unwrap_or_else(panicked) {
-            drop(super::broke(&writing.broken, fault.clone()));
-            refuse_rest(&writing, &fault);
+            drop(super::record_fault(&shared.first_fault, fault.clone()));
+            fail_queued(&shared, &fault);
         }
         Box::new(keeper) as Box<dyn Any + Send>
     };
     let thread = thread::Builder::new().name("store".into()).spawn(body);
     let thread = thread.map_err(|error| Fault::new(format!("cannot start the thread of the store: {error}")))?;
-    Ok(Handle(Arc::new(Open { local, thread: Mutex::new(Some(thread)) })))
+    Ok(Handle(Arc::new(OpenStore { local, thread: Mutex::new(Some(thread)) })))
 }
 
 /// Writes batches until the queue is closed and empty.
 fn write_all(local: &Local, keeper: &mut impl Keeper) -> Result<(), Fault> {
-    let mut building = Building::default();
+    let mut index_builder = IndexBuilder::default();
     let mut wait = Duration::ZERO;
     // While there is space to reclaim or an index to build, `wait` is zero: a part of that work alternates with a batch of
     // writes.
     while let Some(mut batch) = local.queue.take(wait) {
         // First in the batch, since it was prepared from the state before the other proposals.
-        batch.splice(..0, building.take());
+        batch.splice(..0, index_builder.take());
         if !batch.is_empty() {
             write(local, keeper, batch)?;
         }
         local.pages.expire();
-        let reclaims = keeper.reclaim()?;
+        let has_more_garbage = keeper.reclaim()?;
         if keeper.is_held_up() {
             local.end_views(local.state().meta().revision);
         }
-        wait = building.go_on(local);
-        if reclaims {
+        wait = index_builder.prepare_next(local);
+        if has_more_garbage {
             wait = Duration::ZERO;
         }
     }
     Ok(())
 }
 
-fn write(local: &Local, keeper: &mut impl Keeper, batch: Vec<Pending>) -> Result<(), Fault> {
+fn write(local: &Local, keeper: &mut impl Keeper, batch: Vec<QueuedProposal>) -> Result<(), Fault> {
     let (proposals, replies): (Vec<_>, Vec<_>) =
         batch.into_iter().map(|pending| (pending.proposal, pending.reply)).unzip();
     let stamped = Batch { log_time_ms: local.now_ms(), wall_ms: local.clock.wall_ms(), proposals };
     let mut state = local.state();
     match apply(&mut state, keeper, &stamped) {
         Ok(applied) => {
-            let due_ms = state.next_expiry_ms(&*keeper)?.unwrap_or(u64::MAX);
-            local.due_ms.store(due_ms, Ordering::Release);
+            let next_expiry_ms = state.next_expiry_ms(&*keeper)?.unwrap_or(u64::MAX);
+            local.next_expiry_ms.store(next_expiry_ms, Ordering::Release);
             drop(state);
             for (reply, outcome) in replies.into_iter().zip(applied.outcomes) {
                 // If the caller has given up, it was told that the outcome is unknown.
@@ -167,8 +169,8 @@ fn apply(state: &mut State, keeper: &mut impl Keeper, batch: &Batch) -> Result<A
     for change in applied.commits.iter().flat_map(|commit| &commit.changes) {
         if let Change::ScopeDropped { scope } = change {
             keeper.forget(&scope.prefix())?;
-            for home in scope.derived() {
-                keeper.forget(&home.prefix())?;
+            for derived in scope.derived() {
+                keeper.forget(&derived.prefix())?;
             }
         }
     }
@@ -179,7 +181,7 @@ fn apply(state: &mut State, keeper: &mut impl Keeper, batch: &Batch) -> Result<A
     Ok(applied)
 }
 
-fn refuse_rest(local: &Local, fault: &Fault) {
+fn fail_queued(local: &Local, fault: &Fault) {
     local.queue.close();
     while let Some(batch) = local.queue.take(Duration::ZERO) {
         for pending in batch {

@@ -14,13 +14,13 @@ use meshstore_platform::{
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension};
 
 /// The application id that marks a file as a store: "MSST".
-const APPLICATION: i32 = 0x4D53_5354;
+const APPLICATION_ID: i32 = 0x4D53_5354;
 /// The version of the layout that this program writes, and the latest that it can read. It must also increase when stored pairs
 /// get a form that an older program would take for damage: unlike in a cluster, no feature level prevents that.
 const LAYOUT: i32 = 1;
 /// How long SQLite waits for its own locks. Readers and the writer only compete for them when the write-ahead log is restarted
 /// or removed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Tables without row ids are stored in the order of their keys, which makes range reads fast. The schema is frozen (layout 1).
 const TABLES: &str = "
@@ -30,24 +30,24 @@ const TABLES: &str = "
 ";
 
 /// The location of a store. The file is locked for this process while this exists.
-pub(super) struct Place {
+pub(super) struct LockedFile {
     pub(super) path: PathBuf,
     _lock: Box<dyn File>,
 }
 
-/// A file that was opened.
-pub(super) struct Opened {
-    pub(super) place: Place,
+/// An open store file, with its state.
+pub(super) struct Database {
+    pub(super) locked_file: LockedFile,
     /// The connection for writing.
     pub(super) connection: Connection,
     /// The core's metadata as of the last commit.
     pub(super) meta: Meta,
 }
 
-impl Place {
+impl LockedFile {
     /// Describes an error in this file as a fault.
-    pub(super) fn fault(&self, doing: &str, error: &rusqlite::Error) -> Fault {
-        fault(doing, &self.path, error)
+    pub(super) fn fault(&self, action: &str, error: &rusqlite::Error) -> Fault {
+        fault(action, &self.path, error)
     }
 
     /// Opens a connection for reading.
@@ -57,8 +57,8 @@ impl Place {
 }
 
 /// Describes a SQLite error as a fault. Corrupt files are reported as damage.
-fn fault(doing: &str, path: &Path, error: &rusqlite::Error) -> Fault {
-    let reason = format!("cannot {doing} {}: {error}", path.display());
+fn fault(action: &str, path: &Path, error: &rusqlite::Error) -> Fault {
+    let reason = format!("cannot {action} {}: {error}", path.display());
     match error.sqlite_error_code() {
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Fault::damage(reason),
         _ => Fault::new(reason),
@@ -69,46 +69,46 @@ fn connect(path: &Path, mode: OpenFlags) -> Result<Connection, Fault> {
     // SQLite need not lock the connection, since it is always used by one thread at a time.
     let flags = mode | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags).map_err(|error| fault("open", path, &error))?;
-    connection.busy_timeout(PATIENCE).map_err(|error| fault("open", path, &error))?;
+    connection.busy_timeout(BUSY_TIMEOUT).map_err(|error| fault("open", path, &error))?;
     Ok(connection)
 }
 
 /// Opens a file for this process alone. A new or empty file becomes a store.
-pub(super) fn open(environment: &Environment, path: &Path) -> Result<Opened, Fault> {
+pub(super) fn open(environment: &Environment, path: &Path) -> Result<Database, Fault> {
     let disk = environment.disk.as_ref();
-    let path = &resolved(disk, path)?;
-    let mut beside = path.as_os_str().to_owned();
-    beside.push("-lock");
-    let beside = PathBuf::from(beside);
-    let lock = disk.open(&beside, OpenMode::Create).map_err(|error| Fault::io("cannot open", &beside, &error))?;
-    if !lock.try_lock().map_err(|error| Fault::io("cannot lock", &beside, &error))? {
+    let path = &canonical_path(disk, path)?;
+    let mut lock_path = path.as_os_str().to_owned();
+    lock_path.push("-lock");
+    let lock_path = PathBuf::from(lock_path);
+    let lock = disk.open(&lock_path, OpenMode::Create).map_err(|error| Fault::io("cannot open", &lock_path, &error))?;
+    if !lock.try_lock().map_err(|error| Fault::io("cannot lock", &lock_path, &error))? {
         let reason = "is open already, in this or another process; only one store can use a file at a time";
         return Err(Fault::new(format!("{} {reason}", path.display())));
     }
     let mode = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE;
     let connection = connect(path, mode)?;
-    let about = |doing: &'static str| move |error| fault(doing, path, &error);
+    let to_fault = |action: &'static str| move |error| fault(action, path, &error);
     if is_new(&connection, path)? {
-        create(&connection).map_err(about("create a store in"))?;
+        create(&connection).map_err(to_fault("create a store in"))?;
         sync_parent(disk, path)?;
     }
     let mode: String =
-        connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0)).map_err(about("open"))?;
+        connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0)).map_err(to_fault("open"))?;
     if mode != "wal" {
         let reason = "cannot use a write-ahead log: its file system does not support shared memory";
         return Err(Fault::new(format!("{} {reason}", path.display())));
     }
-    connection.execute_batch(SETTINGS).map_err(about("open"))?;
+    connection.execute_batch(SETTINGS).map_err(to_fault("open"))?;
     let read = "SELECT revision, meta FROM state WHERE id = 0";
     let found: Option<(i64, Vec<u8>)> =
-        connection.query_row(read, [], |row| Ok((row.get(0)?, row.get(1)?))).optional().map_err(about("read"))?;
+        connection.query_row(read, [], |row| Ok((row.get(0)?, row.get(1)?))).optional().map_err(to_fault("read"))?;
     let damaged = |what: &str| Fault::damage(format!("{} is damaged: {what}", path.display()));
     let (revision, meta) = found.ok_or_else(|| damaged("it has no state"))?;
     let meta = Meta::decode(&meta).map_err(|fault| damaged(&fault.to_string()))?;
     if i64::try_from(meta.revision) != Ok(revision) {
         return Err(damaged("its state and its revision come from different commits"));
     }
-    Ok(Opened { place: Place { path: path.clone(), _lock: lock }, connection, meta })
+    Ok(Database { locked_file: LockedFile { path: path.clone(), _lock: lock }, connection, meta })
 }
 
 /// Settings of the writing connection: every commit is synced, and the file of the write-ahead log is truncated to 64 MiB after
@@ -120,7 +120,7 @@ const SETTINGS: &str = "
 
 /// The canonical path of the file, so that all processes use the same lock file. Creates the file if it does not exist, also at
 /// the target of a symbolic link.
-fn resolved(disk: &dyn Disk, path: &Path) -> Result<PathBuf, Fault> {
+fn canonical_path(disk: &dyn Disk, path: &Path) -> Result<PathBuf, Fault> {
     if !path.exists() {
         drop(disk.open(path, OpenMode::Create).map_err(|error| Fault::io("cannot create", path, &error))?);
         sync_parent(disk, path)?;
@@ -133,19 +133,19 @@ fn resolved(disk: &dyn Disk, path: &Path) -> Result<PathBuf, Fault> {
 fn is_new(connection: &Connection, path: &Path) -> Result<bool, Fault> {
     let number = |sql: &str| connection.query_row(sql, [], |row| row.get::<_, i32>(0));
     let foreign = |what: &str| Fault::new(format!("{} is {what}; it was not changed", path.display()));
-    let about = |error: rusqlite::Error| match error.sqlite_error_code() {
+    let to_fault = |error: rusqlite::Error| match error.sqlite_error_code() {
         Some(ErrorCode::NotADatabase) => foreign("not a SQLite file"),
         _ => fault("open", path, &error),
     };
-    match number("PRAGMA application_id").map_err(about)? {
-        APPLICATION => match number("PRAGMA user_version").map_err(about)? {
+    match number("PRAGMA application_id").map_err(to_fault)? {
+        APPLICATION_ID => match number("PRAGMA user_version").map_err(to_fault)? {
             LAYOUT => Ok(false),
             newer => Err(Fault::new(format!(
                 "{} has layout {newer}, but this program knows only up to {LAYOUT}: use a newer meshstore",
                 path.display()
             ))),
         },
-        0 if number("SELECT count(*) FROM sqlite_schema").map_err(about)? == 0 => Ok(true),
+        0 if number("SELECT count(*) FROM sqlite_schema").map_err(to_fault)? == 0 => Ok(true),
         _ => Err(foreign("a SQLite database of another program")),
     }
 }
@@ -157,7 +157,7 @@ fn create(connection: &Connection) -> rusqlite::Result<()> {
     connection.execute_batch(TABLES)?;
     let meta = Meta::default();
     connection.execute("INSERT INTO state VALUES (0, 0, ?1)", [meta.encode().as_ref()])?;
-    connection.pragma_update(None, "application_id", APPLICATION)?;
+    connection.pragma_update(None, "application_id", APPLICATION_ID)?;
     connection.pragma_update(None, "user_version", LAYOUT)?;
     connection.execute_batch("COMMIT")
 }
@@ -170,7 +170,7 @@ mod tests {
     fn a_new_file_has_exactly_this_layout() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("s.db");
-        let Opened { connection, meta, .. } = open(&Environment::real(), &path).unwrap();
+        let Database { connection, meta, .. } = open(&Environment::real(), &path).unwrap();
         assert_eq!(meta, Meta::default());
         let mut schema =
             connection.prepare("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY name").unwrap();

@@ -60,11 +60,11 @@ impl Sqlite {
     /// version; it cannot be read or written.
     pub fn open(path: &Path) -> Result<Self, Fault> {
         let environment = Environment::real();
-        let file::Opened { place, connection, meta } = file::open(&environment, path)?;
-        let place = Arc::new(place);
-        let keeper = writer::File::new(Arc::clone(&place), connection, meta.revision);
-        let handle = local::start(&environment, keeper, readers::Readers::new(place), meta)?;
-        Ok(Self::new_on(SqliteFile(handle)))
+        let file::Database { locked_file, connection, meta } = file::open(&environment, path)?;
+        let locked_file = Arc::new(locked_file);
+        let keeper = writer::Writer::new(Arc::clone(&locked_file), connection, meta.revision);
+        let handle = local::start(&environment, keeper, readers::Readers::new(locked_file), meta)?;
+        Ok(Self::from_backend(SqliteFile(handle)))
     }
 
     /// Finishes the writes in progress, and closes the file. Later calls fail. May block until the disk has synced.

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use meshstore_api::error::Fault;
 use rusqlite::{Connection, OptionalExtension, params};
 
-use super::file::Place;
+use super::file::LockedFile;
 use crate::local::{Pairs, Reader};
 
 /// How many idle connections are kept for further views.
-const IDLE: usize = 8;
+const MAX_IDLE_CONNECTIONS: usize = 8;
 /// How many views may be open at the same time. Each of them has two files open.
-const VIEWS: usize = 400;
+const MAX_VIEWS: usize = 400;
 
 /// Reads the value of a key.
 pub(super) fn get(connection: &Connection, key: &[u8]) -> rusqlite::Result<Option<Bytes>> {
@@ -20,16 +20,17 @@ pub(super) fn get(connection: &Connection, key: &[u8]) -> rusqlite::Result<Optio
     select.query_row([key], |row| row.get::<_, Vec<u8>>(0)).optional().map(|value| value.map(Bytes::from))
 }
 
-/// Up to `limit` pairs with `start <= key < end`, in ascending order; with `back`, the last ones in descending order.
+/// Up to `limit` pairs with `start <= key < end`, in ascending order; with `descending`, the last ones in descending order.
 pub(super) fn range(
     connection: &Connection,
-    (start, end): (&[u8], Option<&[u8]>),
+    start: &[u8],
+    end: Option<&[u8]>,
     limit: usize,
-    back: bool,
+    descending: bool,
 ) -> rusqlite::Result<Vec<(Bytes, Bytes)>> {
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let pair = |row: &rusqlite::Row<'_>| Ok((row.get::<_, Vec<u8>>(0)?.into(), row.get::<_, Vec<u8>>(1)?.into()));
-    let select = match (end.is_some(), back) {
+    let select = match (end.is_some(), descending) {
         (true, false) => "SELECT key, value FROM pairs WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3",
         (true, true) => "SELECT key, value FROM pairs WHERE key >= ?1 AND key < ?2 ORDER BY key DESC LIMIT ?3",
         (false, false) => "SELECT key, value FROM pairs WHERE key >= ?1 ORDER BY key LIMIT ?2",
@@ -46,38 +47,38 @@ pub(super) fn range(
 pub(super) struct Readers {
     idle: Arc<Mutex<Vec<Connection>>>,
     /// Declared after the connections, so that the lock is released only when they are closed.
-    place: Arc<Place>,
+    locked_file: Arc<LockedFile>,
 }
 
 impl Readers {
-    pub(super) fn new(place: Arc<Place>) -> Self {
-        Self { place, idle: Arc::default() }
+    pub(super) fn new(locked_file: Arc<LockedFile>) -> Self {
+        Self { locked_file, idle: Arc::default() }
     }
 }
 
 impl Reader for Readers {
     fn newest(&self) -> Result<(u64, Box<dyn Pairs>), Fault> {
         // This object and each open view hold one reference.
-        if Arc::strong_count(&self.idle) > VIEWS {
+        if Arc::strong_count(&self.idle) > MAX_VIEWS {
             return Err(Fault::new(format!(
-                "{VIEWS} views of {} are open, which is the limit",
-                self.place.path.display()
+                "{MAX_VIEWS} views of {} are open, which is the limit",
+                self.locked_file.path.display()
             )));
         }
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let connection = match idle {
             Some(connection) => connection,
-            None => self.place.reader()?,
+            None => self.locked_file.reader()?,
         };
         // SQLite takes the snapshot at the first read of the transaction, so this query determines the revision.
         let begun = connection.execute_batch("BEGIN").and_then(|()| {
             let mut select = connection.prepare_cached("SELECT revision FROM state WHERE id = 0")?;
             select.query_row([], |row| row.get::<_, i64>(0))
         });
-        let revision = begun.map_err(|error| self.place.fault("read", &error))?;
-        let place = Arc::clone(&self.place);
+        let revision = begun.map_err(|error| self.locked_file.fault("read", &error))?;
+        let locked_file = Arc::clone(&self.locked_file);
         let idle = Arc::clone(&self.idle);
-        let transaction = ReadTransaction { connection: Mutex::new(Some(connection)), place, idle };
+        let transaction = ReadTransaction { connection: Mutex::new(Some(connection)), locked_file, idle };
         Ok((u64::try_from(revision).unwrap_or_default(), Box::new(transaction)))
     }
 }
@@ -88,28 +89,28 @@ struct ReadTransaction {
     connection: Mutex<Option<Connection>>,
     idle: Arc<Mutex<Vec<Connection>>>,
     /// Declared after the connections, so that the lock is released only when they are closed.
-    place: Arc<Place>,
+    locked_file: Arc<LockedFile>,
 }
 
 impl ReadTransaction {
-    fn with<T>(&self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, Fault> {
+    fn query<T>(&self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, Fault> {
         let connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
         let connection = connection.as_ref().ok_or_else(|| Fault::bug("a view that was dropped is read"))?;
-        read(connection).map_err(|error| self.place.fault("read", &error))
+        read(connection).map_err(|error| self.locked_file.fault("read", &error))
     }
 }
 
 impl Pairs for ReadTransaction {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.with(|connection| get(connection, key))
+        self.query(|connection| get(connection, key))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        self.with(|connection| range(connection, (start, end), limit, false))
+        self.query(|connection| range(connection, start, end, limit, false))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        self.with(|connection| range(connection, (start, end), limit, true))
+        self.query(|connection| range(connection, start, end, limit, true))
     }
 }
 
@@ -121,7 +122,7 @@ impl Drop for ReadTransaction {
             return;
         };
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        if idle.len() < IDLE {
+        if idle.len() < MAX_IDLE_CONNECTIONS {
             idle.push(connection);
         }
     }

@@ -1,4 +1,4 @@
-//! The keeper of a SQLite store, which writes the file.
+//! Writes the file of a SQLite store: its [`Keeper`], which commits each batch as one SQLite transaction.
 
 use std::sync::Arc;
 
@@ -8,69 +8,82 @@ use meshstore_core::{Base, Meta};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, params};
 
 use super::{
-    file::Place,
+    file::LockedFile,
     readers::{get, range},
 };
 use crate::local::Keeper;
 
 /// How many pairs are deleted in one transaction.
-const FREED: i64 = 1_000;
+const DELETE_BATCH: i64 = 1_000;
 /// The limit for the write-ahead log, in pages of 8 KiB. When open views make it grow beyond that, they are ended.
-const LOG_PAGES: i64 = 32 << 10;
-/// The number of batches between two checks of that limit.
-const LOOK: u64 = 64;
+const MAX_WAL_PAGES: i64 = 32 << 10;
+/// The number of batches between two checks of the write-ahead log's size.
+const WAL_CHECK_INTERVAL: u64 = 64;
 
 /// The connection for writing, and its state.
-pub(super) struct File {
+pub(super) struct Writer {
     connection: Connection,
     /// Declared after the connection, so that the lock is released only when that is closed.
-    place: Arc<Place>,
+    locked_file: Arc<LockedFile>,
     /// Whether a transaction with uncommitted writes is open.
-    dirty: bool,
+    in_transaction: bool,
     /// Whether dropped scopes may still have pairs in the file.
-    forgotten: bool,
+    has_dropped_scopes: bool,
     /// Whether the last error was a full disk.
-    full: bool,
+    is_disk_full: bool,
     /// The revision of the last commit.
     revision: i64,
-    commits: u64,
+    batches: u64,
 }
 
-impl File {
+impl Writer {
     /// `revision` is that of the last commit.
-    pub(super) fn new(place: Arc<Place>, connection: Connection, revision: u64) -> Self {
+    pub(super) fn new(locked_file: Arc<LockedFile>, connection: Connection, revision: u64) -> Self {
         let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-        // `forgotten` is true at first, since the previous process may have left something to delete.
-        Self { connection, place, dirty: false, forgotten: true, full: false, revision, commits: 0 }
+        // `has_dropped_scopes` is true at first, since the previous process may have left something to delete.
+        Self {
+            connection,
+            locked_file,
+            in_transaction: false,
+            has_dropped_scopes: true,
+            is_disk_full: false,
+            revision,
+            batches: 0,
+        }
     }
 
     /// Executes SQL in the open transaction, and begins one if necessary.
-    fn with<T>(&mut self, doing: &str, act: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, Fault> {
-        let begun = if self.dirty { Ok(()) } else { self.connection.execute_batch("BEGIN IMMEDIATE") };
-        self.dirty |= begun.is_ok();
-        begun.and_then(|()| act(&self.connection)).map_err(|error| {
-            self.full = error.sqlite_error_code() == Some(ErrorCode::DiskFull);
-            self.place.fault(doing, &error)
+    fn execute<T>(
+        &mut self,
+        action: &str,
+        statements: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, Fault> {
+        let begun = if self.in_transaction { Ok(()) } else { self.connection.execute_batch("BEGIN IMMEDIATE") };
+        self.in_transaction |= begun.is_ok();
+        begun.and_then(|()| statements(&self.connection)).map_err(|error| {
+            self.is_disk_full = error.sqlite_error_code() == Some(ErrorCode::DiskFull);
+            self.locked_file.fault(action, &error)
         })
     }
 
-    fn end(&mut self) -> Result<(), Fault> {
-        self.with("commit to", |connection| connection.execute_batch("COMMIT"))?;
-        self.dirty = false;
+    fn commit_transaction(&mut self) -> Result<(), Fault> {
+        self.execute("commit to", |connection| connection.execute_batch("COMMIT"))?;
+        self.in_transaction = false;
         Ok(())
     }
 
     /// Deletes some pairs of dropped scopes, and returns whether there may be more.
-    fn free(&mut self) -> Result<bool, Fault> {
+    fn delete_dropped_pairs(&mut self) -> Result<bool, Fault> {
         let first = "SELECT prefix FROM forgotten LIMIT 1";
-        let prefix: Option<Vec<u8>> = self
-            .with("read", |connection| connection.prepare_cached(first)?.query_row([], |row| row.get(0)).optional())?;
+        let prefix: Option<Vec<u8>> = self.execute("read", |connection| {
+            connection.prepare_cached(first)?.query_row([], |row| row.get(0)).optional()
+        })?;
         let Some(prefix) = prefix else { return Ok(false) };
         let end = prefix_end(&prefix).unwrap_or_default();
-        self.with("free in", |connection| {
+        self.execute("free in", |connection| {
             let part = "DELETE FROM pairs WHERE key IN (SELECT key FROM pairs WHERE key >= ?1 AND key < ?2 LIMIT ?3)";
-            let freed = connection.prepare_cached(part)?.execute(params![prefix, end.as_ref(), FREED])?;
-            if i64::try_from(freed).is_ok_and(|freed| freed < FREED) {
+            let freed = connection.prepare_cached(part)?.execute(params![prefix, end.as_ref(), DELETE_BATCH])?;
+            if i64::try_from(freed).is_ok_and(|freed| freed < DELETE_BATCH) {
                 connection.prepare_cached("DELETE FROM forgotten WHERE prefix = ?1")?.execute([&prefix])?;
             }
             Ok(true)
@@ -82,22 +95,22 @@ impl File {
         if !self.connection.is_autocommit() {
             self.connection.execute_batch("ROLLBACK")?;
         }
-        self.dirty = false;
+        self.in_transaction = false;
         Ok(())
     }
 }
 
-impl Base for File {
+impl Base for Writer {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        get(&self.connection, key).map_err(|error| self.place.fault("read", &error))
+        get(&self.connection, key).map_err(|error| self.locked_file.fault("read", &error))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-        range(&self.connection, (start, end), limit, false).map_err(|error| self.place.fault("read", &error))
+        range(&self.connection, start, end, limit, false).map_err(|error| self.locked_file.fault("read", &error))
     }
 
     fn write(&mut self, _revision: u64, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Fault> {
-        self.with("write", |connection| {
+        self.execute("write", |connection| {
             let mut put = connection.prepare_cached("INSERT OR REPLACE INTO pairs VALUES (?1, ?2)")?;
             let mut remove = connection.prepare_cached("DELETE FROM pairs WHERE key = ?1")?;
             for (key, value) in &pairs {
@@ -111,11 +124,11 @@ impl Base for File {
     }
 }
 
-impl Keeper for File {
+impl Keeper for Writer {
     fn forget(&mut self, prefix: &[u8]) -> Result<(), Fault> {
-        self.forgotten = true;
+        self.has_dropped_scopes = true;
         let add = "INSERT OR IGNORE INTO forgotten VALUES (?1)";
-        self.with("write", |connection| connection.prepare_cached(add)?.execute([prefix]).map(drop))
+        self.execute("write", |connection| connection.prepare_cached(add)?.execute([prefix]).map(drop))
     }
 
     fn commit(&mut self, meta: &Meta) -> Result<(), Fault> {
@@ -124,37 +137,37 @@ impl Keeper for File {
         let update = "UPDATE state SET revision = ?1, meta = ?2 WHERE id = 0 AND revision = ?3";
         let before = self.revision;
         let meta = meta.encode();
-        let updated = self.with("write", |connection| {
+        let updated = self.execute("write", |connection| {
             connection.prepare_cached(update)?.execute(params![revision, meta.as_ref(), before])
         })?;
         if updated != 1 {
-            self.roll_back().map_err(|error| self.place.fault("roll back in", &error))?;
+            self.roll_back().map_err(|error| self.locked_file.fault("roll back in", &error))?;
             return Err(Fault::damage(format!(
                 "{} was changed by another program after revision {before}; only one store can use a file at a time",
-                self.place.path.display()
+                self.locked_file.path.display()
             )));
         }
-        self.end()?;
+        self.commit_transaction()?;
         self.revision = revision;
         Ok(())
     }
 
     fn is_held_up(&mut self) -> bool {
-        self.commits += 1;
-        if self.dirty || !self.commits.is_multiple_of(LOOK) {
+        self.batches += 1;
+        if self.in_transaction || !self.batches.is_multiple_of(WAL_CHECK_INTERVAL) {
             return false;
         }
         // SQLite can only restart the write-ahead log when no view reads from it.
-        let looked = self.connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| row.get::<_, i64>(1));
-        let large = looked.is_ok_and(|pages| pages > LOG_PAGES);
+        let wal_pages = self.connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| row.get::<_, i64>(1));
+        let large = wal_pages.is_ok_and(|pages| pages > MAX_WAL_PAGES);
         if large {
-            tracing::warn!(path = %self.place.path.display(), "the write-ahead log is large: ending older views");
+            tracing::warn!(path = %self.locked_file.path.display(), "the write-ahead log is large: ending older views");
         }
         large
     }
 
     fn take_back(&mut self) -> Option<Meta> {
-        if !std::mem::take(&mut self.full) {
+        if !std::mem::take(&mut self.is_disk_full) {
             return None;
         }
         self.roll_back().ok()?;
@@ -164,16 +177,16 @@ impl Keeper for File {
     }
 
     fn reclaim(&mut self) -> Result<bool, Fault> {
-        if !self.forgotten {
+        if !self.has_dropped_scopes {
             return Ok(false);
         }
-        let freed = self.free().and_then(|more| self.end().map(|()| more));
+        let freed = self.delete_dropped_pairs().and_then(|more| self.commit_transaction().map(|()| more));
         match freed {
             // Deleting needs space in the write-ahead log. If the disk is full, it is tried again with the next write.
-            Err(fault) if !std::mem::take(&mut self.full) => Err(fault),
-            Err(_) => self.roll_back().map(|()| false).map_err(|error| self.place.fault("roll back in", &error)),
+            Err(fault) if !std::mem::take(&mut self.is_disk_full) => Err(fault),
+            Err(_) => self.roll_back().map(|()| false).map_err(|error| self.locked_file.fault("roll back in", &error)),
             Ok(more) => {
-                self.forgotten = more;
+                self.has_dropped_scopes = more;
                 Ok(more)
             }
         }
@@ -187,9 +200,10 @@ mod tests {
     use super::*;
     use crate::sqlite::file;
 
-    fn open(home: &std::path::Path) -> (File, Meta) {
-        let file::Opened { place, connection, meta } = file::open(&Environment::real(), &home.join("s.db")).unwrap();
-        (File::new(Arc::new(place), connection, meta.revision), meta)
+    fn open(home: &std::path::Path) -> (Writer, Meta) {
+        let file::Database { locked_file, connection, meta } =
+            file::open(&Environment::real(), &home.join("s.db")).unwrap();
+        (Writer::new(Arc::new(locked_file), connection, meta.revision), meta)
     }
 
     fn pair(key: impl ToString, value: Option<usize>) -> (Bytes, Option<Bytes>) {
@@ -237,7 +251,7 @@ mod tests {
     fn what_is_forgotten_goes_bit_by_bit_also_after_a_restart() {
         let home = tempfile::tempdir().unwrap();
         let (mut file, _) = open(home.path());
-        let many = usize::try_from(FREED).unwrap() * 2 + 1;
+        let many = usize::try_from(DELETE_BATCH).unwrap() * 2 + 1;
         file.write(1, (0..many).map(|n| pair(format!("a{n}"), Some(1))).chain([pair("b", Some(1))]).collect()).unwrap();
         file.forget(b"a").unwrap();
         file.commit(&meta(1)).unwrap();
@@ -247,6 +261,6 @@ mod tests {
         let (mut file, _) = open(home.path());
         while file.reclaim().unwrap() {}
         assert_eq!(file.range(b"", None, 10).unwrap(), [("b".into(), vec![7].into())]);
-        assert!(!file.forgotten);
+        assert!(!file.has_dropped_scopes);
     }
 }

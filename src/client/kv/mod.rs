@@ -314,18 +314,18 @@ impl Kv {
     ///
     /// Errors: `NotFound` if the value did not exist then; `InvalidArgument` if the namespace no longer keeps that version.
     pub async fn restore(&self, key: &str, revision: u64) -> Result<Saved> {
-        self.restore_as(key, (revision, None)).await
+        self.restore_version(key, revision, None).await
     }
 
     /// Like [`restore`](Self::restore), if the condition holds for the current value.
     ///
     /// Errors: as for [`restore`](Self::restore); `ConditionFailed` if the condition does not hold.
     pub async fn restore_if(&self, key: &str, revision: u64, condition: Condition) -> Result<Saved> {
-        self.restore_as(key, (revision, Some(condition))).await
+        self.restore_version(key, revision, Some(condition)).await
     }
 
     /// Restores an older value with a condition; see [`restore`](Self::restore).
-    pub async fn restore_as(&self, key: &str, (as_of_revision, condition): (u64, Option<Condition>)) -> Result<Saved> {
+    pub async fn restore_version(&self, key: &str, as_of_revision: u64, condition: Option<Condition>) -> Result<Saved> {
         let namespace = self.namespace.clone();
         let key = key.to_owned();
         let condition = condition.map(Into::into);

@@ -31,6 +31,7 @@
 //! # }
 //! ```
 
+mod compat;
 mod options;
 mod remote;
 pub mod transfer;

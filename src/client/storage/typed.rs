@@ -12,14 +12,14 @@ use super::{
 use crate::transport::backoff::Jitter;
 
 /// How often a read-modify-write is tried before it gives up because of conflicts.
-const ATTEMPTS: u32 = 32;
+const MAX_ATTEMPTS: u32 = 32;
 /// How often a list is started, if its revision can no longer be read before the end.
-const STARTS: u32 = 3;
+const MAX_STARTS: u32 = 3;
 
 impl dyn Storage {
     /// Accesses the values of a namespace as values of the type `T`.
     pub fn typed<T: Serialize + DeserializeOwned>(self: &Arc<Self>, namespace: impl Into<String>) -> Typed<T> {
-        Typed { storage: Arc::clone(self), namespace: namespace.into(), of: PhantomData }
+        Typed { storage: Arc::clone(self), namespace: namespace.into(), value_type: PhantomData }
     }
 }
 
@@ -49,7 +49,7 @@ impl dyn Storage {
 pub struct Typed<T> {
     storage: Arc<dyn Storage>,
     namespace: String,
-    of: PhantomData<fn(T) -> T>,
+    value_type: PhantomData<fn(T) -> T>,
 }
 
 /// A value of the type `T`, with its key and metadata.
@@ -76,7 +76,7 @@ pub enum Modify<T> {
 
 impl<T> Clone for Typed<T> {
     fn clone(&self) -> Self {
-        Self { storage: Arc::clone(&self.storage), namespace: self.namespace.clone(), of: PhantomData }
+        Self { storage: Arc::clone(&self.storage), namespace: self.namespace.clone(), value_type: PhantomData }
     }
 }
 
@@ -150,14 +150,14 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
         let mut starts = 1;
         loop {
             match self.list_once(pattern).await {
-                Err(Error::ViewTooOld { .. }) if starts < STARTS => starts += 1,
+                Err(Error::ViewTooOld { .. }) if starts < MAX_STARTS => starts += 1,
                 answer => return answer,
             }
         }
     }
 
     async fn list_once(&self, pattern: &str) -> Result<Vec<TypedEntry<T>>> {
-        let mut walk = Walk::begin(self.storage.as_ref(), &self.namespace, (pattern, false)).await?;
+        let mut walk = Walk::begin(self.storage.as_ref(), &self.namespace, pattern, false).await?;
         let mut all = Vec::new();
         while let Some(entries) = walk.next().await? {
             for entry in entries {
@@ -188,9 +188,10 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
                         return Ok(all);
                     }
                 }
-                Err(Error::ViewTooOld { .. }) if starts < STARTS => {
+                Err(Error::ViewTooOld { .. }) if starts < MAX_STARTS => {
                     starts += 1;
-                    (all, cursor) = (Vec::new(), String::new());
+                    all = Vec::new();
+                    cursor = String::new();
                 }
                 Err(error) => return Err(error),
             }
@@ -209,24 +210,24 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
         key: &str,
         mut modify: impl FnMut(Option<T>) -> Result<Modify<T>, E>,
     ) -> Result<bool, E> {
-        let pauses = Jitter::new(None);
-        for lost in 1..=ATTEMPTS {
+        let jitter = Jitter::new(None);
+        for attempt in 1..=MAX_ATTEMPTS {
             let found = self.find(key).await?;
             // Compares the revision and not the version: a value that was deleted and created again has version 1 again.
-            let seen =
+            let unchanged =
                 found.as_ref().map_or(Condition::Missing, |found| Condition::ModRevision(found.metadata.mod_revision));
-            let done = match modify(found.map(|found| found.value))? {
-                Modify::Write(value) => self.compare_and_set(key, &value, seen).await.map(|_| true),
-                Modify::Delete if seen == Condition::Missing => return Ok(false),
-                Modify::Delete => self.storage.delete(key, self.only_if(seen)).await,
+            let result = match modify(found.map(|found| found.value))? {
+                Modify::Write(value) => self.compare_and_set(key, &value, unchanged).await.map(|_| true),
+                Modify::Delete if unchanged == Condition::Missing => return Ok(false),
+                Modify::Delete => self.storage.delete(key, self.only_if(unchanged)).await,
                 Modify::Leave => return Ok(false),
             };
-            match done {
-                Err(Error::ConditionFailed(_)) => tokio::time::sleep(pauses.backoff(lost)).await,
-                done => return Ok(done?),
+            match result {
+                Err(Error::ConditionFailed(_)) => tokio::time::sleep(jitter.backoff(attempt)).await,
+                result => return Ok(result?),
             }
         }
-        Err(Error::Conflict(self.named(key)).into())
+        Err(Error::Conflict(self.describe(key)).into())
     }
 
     fn only_if(&self, condition: Condition) -> DeleteOptions {
@@ -234,15 +235,19 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     }
 
     async fn write(&self, key: &str, value: &T, options: SetOptions) -> Result<Saved> {
-        finite::check(value).map_err(|wrong| {
-            let rule = format!("must be writable as JSON, for {}: {wrong}", self.named(key));
+        finite::check(value).map_err(|error| {
+            let rule = format!("must be writable as JSON, for {}: {error}", self.describe(key));
             Error::invalid("value", "", rule)
         })?;
         let mut text = Vec::new();
         let written = serde_path_to_error::serialize(value, &mut serde_json::Serializer::new(&mut text));
         written.map_err(|error| {
-            let rule =
-                format!("must be writable as JSON, for {}: {}{}", self.named(key), place(error.path()), error.inner());
+            let rule = format!(
+                "must be writable as JSON, for {}: {}{}",
+                self.describe(key),
+                path_prefix(error.path()),
+                error.inner()
+            );
             Error::invalid("value", "", rule)
         })?;
         let text = String::from_utf8(text)
@@ -252,16 +257,16 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 
     fn parse(&self, entry: Entry) -> Result<TypedEntry<T>> {
         let Entry { key, value, metadata } = entry;
-        let wrong = |what: String| {
-            Error::Unexpected(format!("the value {} is not a valid {}: {what}", self.named(&key), type_name::<T>()))
+        let invalid = |what: String| {
+            Error::Unexpected(format!("the value {} is not a valid {}: {what}", self.describe(&key), type_name::<T>()))
         };
-        let Value::Json(text) = value else { return Err(wrong("it is stored as bytes, not as JSON".into())) };
+        let Value::Json(text) = value else { return Err(invalid("it is stored as bytes, not as JSON".into())) };
         let parsed = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(&text));
-        let value = parsed.map_err(|error| wrong(format!("{}{}", place(error.path()), error.inner())))?;
+        let value = parsed.map_err(|error| invalid(format!("{}{}", path_prefix(error.path()), error.inner())))?;
         Ok(TypedEntry { key, value, metadata })
     }
 
-    fn named(&self, key: &str) -> String {
+    fn describe(&self, key: &str) -> String {
         let namespace =
             if self.namespace.is_empty() { meshstore_api::model::kv::DEFAULT_NAMESPACE } else { &self.namespace };
         format!("{key} in namespace {namespace}")
@@ -269,7 +274,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 }
 
 /// A prefix for an error message that names the place within the value; empty if the error concerns the whole value.
-fn place(path: &serde_path_to_error::Path) -> String {
+fn path_prefix(path: &serde_path_to_error::Path) -> String {
     match path.to_string() {
         whole if whole == "." => String::new(),
         path => format!("{path}: "),

@@ -10,7 +10,7 @@ use meshstore_api::{Error, Result, limits};
 use super::{Entry, GetManyOptions, ListOptions, Page, Storage};
 
 /// The number of values in the first part.
-const FIRST: usize = 128;
+const FIRST_PART_LEN: usize = 128;
 
 /// An iteration over the values of a namespace.
 pub(super) struct Walk<'a> {
@@ -20,8 +20,8 @@ pub(super) struct Walk<'a> {
     /// The revision of all parts. It is known after the first page of keys.
     revision: u64,
     keys: VecDeque<String>,
-    ended: bool,
-    part: usize,
+    is_last_page: bool,
+    part_len: usize,
 }
 
 impl<'a> Walk<'a> {
@@ -29,14 +29,21 @@ impl<'a> Walk<'a> {
     pub(super) async fn begin(
         storage: &'a dyn Storage,
         namespace: &str,
-        (pattern, include_metadata): (&str, bool),
+        pattern: &str,
+        include_metadata: bool,
     ) -> Result<Self> {
         let limit = Some(u32::try_from(limits::PAGE_MAX).unwrap_or(u32::MAX));
         let list = ListOptions { pattern: pattern.into(), limit, keep_revision: true, ..ListOptions::from(namespace) };
-        let keys = VecDeque::new();
-        let ended = false;
-        let mut walk = Self { storage, list, include_metadata, revision: 0, keys, ended, part: FIRST };
-        walk.turn_page().await?;
+        let mut walk = Self {
+            storage,
+            list,
+            include_metadata,
+            revision: 0,
+            keys: VecDeque::new(),
+            is_last_page: false,
+            part_len: FIRST_PART_LEN,
+        };
+        walk.list_next_page().await?;
         Ok(walk)
     }
 
@@ -50,14 +57,14 @@ impl<'a> Walk<'a> {
     /// Errors: as for any read; `ViewTooOld` if the revision could not be kept readable until then.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<Entry>>> {
         while self.keys.is_empty() {
-            if self.ended {
+            if self.is_last_page {
                 return Ok(None);
             }
-            self.turn_page().await?;
+            self.list_next_page().await?;
         }
         loop {
-            let part = self.part.min(self.keys.len());
-            let keys: Vec<String> = self.keys.iter().take(part).cloned().collect();
+            let part_len = self.part_len.min(self.keys.len());
+            let keys: Vec<String> = self.keys.iter().take(part_len).cloned().collect();
             let options = GetManyOptions {
                 namespace: self.list.namespace.clone(),
                 include_metadata: self.include_metadata,
@@ -68,23 +75,25 @@ impl<'a> Walk<'a> {
                 Ok((entries, missing)) => {
                     // Only etcd's API writes such keys. They are listed with replacement characters, and not found under these.
                     if let Some(key) = missing.iter().find(|key| key.contains(char::REPLACEMENT_CHARACTER)) {
-                        let way = "only etcd's API can read it, and `meshstore etcd export` copy it";
-                        return Err(Error::Refused(format!("the key {key:?} is not UTF-8: {way}")));
+                        let hint = "only etcd's API can read it, and `meshstore etcd export` copy it";
+                        return Err(Error::Refused(format!("the key {key:?} is not UTF-8: {hint}")));
                     }
-                    self.keys.drain(..part);
-                    self.part = (part * 2).min(limits::KEYS);
+                    self.keys.drain(..part_len);
+                    self.part_len = (part_len * 2).min(limits::KEYS);
                     return Ok(Some(entries));
                 }
-                Err(Error::InvalidArgument { field, .. }) if field == "keys" && part > 1 => self.part = part / 2,
+                Err(Error::InvalidArgument { field, .. }) if field == "keys" && part_len > 1 => {
+                    self.part_len = part_len / 2
+                }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    async fn turn_page(&mut self) -> Result<()> {
+    async fn list_next_page(&mut self) -> Result<()> {
         let Page { items, next_cursor, revision } = self.storage.list(self.list.clone()).await?;
         self.keys = items.into();
-        self.ended = next_cursor.is_empty();
+        self.is_last_page = next_cursor.is_empty();
         self.list.cursor = next_cursor;
         self.revision = revision;
         Ok(())

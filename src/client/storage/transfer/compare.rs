@@ -7,7 +7,7 @@ use meshstore_api::Result;
 use crate::storage::{Storage, Value, walk::Walk};
 
 /// How many keys are listed for each kind of difference.
-const NAMED: usize = 10;
+const MAX_LISTED_KEYS: usize = 10;
 
 /// The changes that would turn the first namespace into the second.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Keys {
 impl Keys {
     fn add(&mut self, key: String) {
         self.count += 1;
-        if self.first.len() < NAMED {
+        if self.first.len() < MAX_LISTED_KEYS {
             self.first.push(key);
         }
     }
@@ -43,13 +43,15 @@ impl Keys {
 /// Compares the values of two namespaces, each at one revision. Attributes are not compared.
 ///
 /// Errors: `NotFound`; `ViewTooOld` if a revision could not be kept readable until the end; others as for any read.
-pub async fn compare(
-    (from, source): (&dyn Storage, &str),
-    (to, namespace): (&dyn Storage, &str),
+pub async fn compare_namespaces(
+    from: &dyn Storage,
+    from_namespace: &str,
+    to: &dyn Storage,
+    to_namespace: &str,
 ) -> Result<Difference> {
-    let mut one = Walk::begin(from, source, ("", false)).await?;
-    let mut other = Walk::begin(to, namespace, ("", false)).await?;
-    compare_parts(async || values(&mut one).await, async || values(&mut other).await).await
+    let mut first = Walk::begin(from, from_namespace, "", false).await?;
+    let mut second = Walk::begin(to, to_namespace, "", false).await?;
+    compare_parts(async || values(&mut first).await, async || values(&mut second).await).await
 }
 
 async fn values(walk: &mut Walk<'_>) -> Result<Option<Vec<(String, Value)>>> {
@@ -59,20 +61,20 @@ async fn values(walk: &mut Walk<'_>) -> Result<Option<Vec<(String, Value)>>> {
 
 /// One of the two namespaces, read in the order of its keys.
 struct Side<T> {
-    here: VecDeque<(String, T)>,
+    buffer: VecDeque<(String, T)>,
     ended: bool,
 }
 
 impl<T> Side<T> {
     fn new() -> Self {
-        Self { here: VecDeque::new(), ended: false }
+        Self { buffer: VecDeque::new(), ended: false }
     }
 
     /// Reads the next part if the current one is used up.
     async fn fill(&mut self, next: &mut impl AsyncFnMut() -> Result<Option<Vec<(String, T)>>>) -> Result<()> {
-        while self.here.is_empty() && !self.ended {
+        while self.buffer.is_empty() && !self.ended {
             match next().await? {
-                Some(part) => self.here.extend(part),
+                Some(part) => self.buffer.extend(part),
                 None => self.ended = true,
             }
         }
@@ -84,25 +86,25 @@ impl<T> Side<T> {
 ///
 /// Errors: those of the sources.
 pub async fn compare_parts<T: PartialEq>(
-    mut one: impl AsyncFnMut() -> Result<Option<Vec<(String, T)>>>,
-    mut other: impl AsyncFnMut() -> Result<Option<Vec<(String, T)>>>,
+    mut first: impl AsyncFnMut() -> Result<Option<Vec<(String, T)>>>,
+    mut second: impl AsyncFnMut() -> Result<Option<Vec<(String, T)>>>,
 ) -> Result<Difference> {
     let mut old = Side::new();
     let mut new = Side::new();
     let mut difference = Difference::default();
     loop {
-        old.fill(&mut one).await?;
-        new.fill(&mut other).await?;
-        let order = match (old.here.front(), new.here.front()) {
+        old.fill(&mut first).await?;
+        new.fill(&mut second).await?;
+        let order = match (old.buffer.front(), new.buffer.front()) {
             (None, None) => return Ok(difference),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
             (Some((old, _)), Some((new, _))) => old.cmp(new),
         };
-        let was = if order.is_le() { old.here.pop_front() } else { None };
-        let is = if order.is_ge() { new.here.pop_front() } else { None };
-        match (was, is) {
-            (Some((_, was)), Some((_, is))) if was == is => difference.equal += 1,
+        let before = if order.is_le() { old.buffer.pop_front() } else { None };
+        let after = if order.is_ge() { new.buffer.pop_front() } else { None };
+        match (before, after) {
+            (Some((_, before)), Some((_, after))) if before == after => difference.equal += 1,
             (Some(_), Some((key, _))) => difference.changed.add(key),
             (Some((key, _)), None) => difference.removed.add(key),
             (None, Some((key, _))) => difference.added.add(key),

@@ -25,18 +25,18 @@ pub async fn export(
     sink: &mut (dyn Write + Send),
     progress: OnProgress<'_>,
 ) -> Result<Exported, Failure> {
-    let mut walk = Walk::begin(storage, namespace, ("", true)).await?;
+    let mut walk = Walk::begin(storage, namespace, "", true).await?;
     let revision = walk.revision();
-    let mut told = Progress { done: 0, of: storage.count(CountOptions::from(namespace)).await? };
+    let mut current = Progress { done: 0, of: storage.count(CountOptions::from(namespace)).await? };
     writeln!(sink, "{}", line::head(namespace, revision))?;
     while let Some(entries) = walk.next().await? {
         for entry in &entries {
-            writeln!(sink, "{}", line::of(entry))?;
+            writeln!(sink, "{}", line::value(entry))?;
         }
-        told.done += entries.len() as u64;
-        progress(told);
+        current.done += entries.len() as u64;
+        progress(current);
     }
-    writeln!(sink, "{}", line::end(told.done))?;
+    writeln!(sink, "{}", line::end(current.done))?;
     sink.flush()?;
-    Ok(Exported { revision, values: told.done })
+    Ok(Exported { revision, values: current.done })
 }

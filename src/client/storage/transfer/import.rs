@@ -17,18 +17,18 @@ use meshstore_api::{
 
 use super::{
     Failure, OnProgress, Progress,
-    line::{self, Parsed},
+    line::{self, ParsedLine},
 };
 use crate::storage::{CountOptions, Entry, SetEntry, SetManyOptions, SetResult, Storage, walk::Walk};
 
 /// The maximum number of values in a batch.
-const BATCH: usize = 512;
+const BATCH_VALUES: usize = 512;
 /// A batch is written as soon as it has this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 /// The maximum length of a value in the file: with key and attributes, and with every byte escaped.
-const WRITTEN_BYTES: usize = 6 * (limits::VALUE_BYTES + limits::ATTRIBUTES_BYTES + limits::KEY_BYTES) + 1_024;
+const MAX_LINE_BYTES: usize = 6 * (limits::VALUE_BYTES + limits::ATTRIBUTES_BYTES + limits::KEY_BYTES) + 1_024;
 
-const _: () = assert!(BATCH <= limits::CHANGES);
+const _: () = assert!(BATCH_VALUES <= limits::CHANGES);
 const _: () = assert!(BATCH_BYTES + limits::VALUE_BYTES + limits::ATTRIBUTES_BYTES < limits::TRANSACTION_BYTES);
 
 /// What to do with a value whose key already exists.
@@ -73,9 +73,9 @@ pub async fn import<R: BufRead + Seek + Send>(
         (failure, _) => failure,
     })?;
     let mut writer = Writer::new(storage, namespace, if_exists, values);
-    let mut values = values_of(source);
+    let mut values = json_values(source);
     while let Some((line, text)) = values.next_value()? {
-        if let Parsed::Value(entry) = parse(text, line)? {
+        if let ParsedLine::Value(entry) = parse(text, line)? {
             writer.add(line, entry).await?;
             progress(writer.progress);
         }
@@ -86,15 +86,17 @@ pub async fn import<R: BufRead + Seek + Send>(
 /// Copies all values of a namespace at one revision into another namespace, of the same store or another one.
 ///
 /// Errors: `ViewTooOld` if the revision could not be kept readable until the end; others as for [`import`].
-pub async fn copy(
-    (from, source): (&dyn Storage, &str),
-    (to, namespace): (&dyn Storage, &str),
+pub async fn copy_namespace(
+    from: &dyn Storage,
+    from_namespace: &str,
+    to: &dyn Storage,
+    to_namespace: &str,
     if_exists: IfExists,
     progress: OnProgress<'_>,
 ) -> Result<Imported, Failure> {
-    let mut walk = Walk::begin(from, source, ("", true)).await?;
-    let values = from.count(CountOptions::from(source)).await?;
-    let mut writer = Writer::new(to, namespace, if_exists, values);
+    let mut walk = Walk::begin(from, from_namespace, "", true).await?;
+    let values = from.count(CountOptions::from(from_namespace)).await?;
+    let mut writer = Writer::new(to, to_namespace, if_exists, values);
     let mut number = 0;
     while let Some(entries) = walk.next().await? {
         for Entry { key, value, metadata } in entries {
@@ -107,51 +109,53 @@ pub async fn copy(
     writer.end(progress).await
 }
 
-fn values_of<R: BufRead>(source: &mut R) -> Values<BufReader<Utf8<&mut R>>> {
-    Values::new(BufReader::new(Utf8::new(source)), WRITTEN_BYTES)
+fn json_values<R: BufRead>(source: &mut R) -> Values<BufReader<Utf8<&mut R>>> {
+    Values::new(BufReader::new(Utf8::new(source)), MAX_LINE_BYTES)
 }
 
 /// Checks a whole file, and returns how many values it contains. Errors: the first mistake, with its line.
 fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
-    let wrong = |number, what: &str| Failure::Line { number, what: what.into() };
-    let mut read = values_of(source);
+    let invalid = |number, what: &str| Failure::Line { number, what: what.into() };
+    let mut read = json_values(source);
     let mut values = 0;
     let mut is_first = true;
-    let mut last = 0;
+    let mut last_line = 0;
     let mut is_export = false;
     let mut ended = false;
     // The keys of an export are sorted, so comparing with the previous key finds duplicates. Other files may be in any order,
     // so all their keys are remembered.
-    let mut before = None;
+    let mut previous_key = None;
     let mut seen = HashMap::new();
     while let Some((number, text)) = read.next_value()? {
-        last = number;
+        last_line = number;
         if ended {
-            return Err(wrong(number, "an export must not have anything after its last line"));
+            return Err(invalid(number, "an export must not have anything after its last line"));
         }
         match parse(text, number)? {
-            Parsed::Head if is_first => is_export = true,
-            Parsed::Head => return Err(wrong(number, "the first line of an export stands in the middle of the file")),
-            Parsed::End(_) if !is_export => {
-                return Err(wrong(number, "the last line of an export has no matching first line"));
+            ParsedLine::Head if is_first => is_export = true,
+            ParsedLine::Head => {
+                return Err(invalid(number, "the first line of an export stands in the middle of the file"));
             }
-            Parsed::End(end) if end.values != values => {
+            ParsedLine::End(_) if !is_export => {
+                return Err(invalid(number, "the last line of an export has no matching first line"));
+            }
+            ParsedLine::End(end) if end.values != values => {
                 let what = format!("the export should have {} values, but has {values}", end.values);
-                return Err(wrong(number, &what));
+                return Err(invalid(number, &what));
             }
-            Parsed::End(_) => ended = true,
-            Parsed::Value(entry) if is_export => {
-                if before.as_ref().is_some_and(|before| *before >= entry.key) {
+            ParsedLine::End(_) => ended = true,
+            ParsedLine::Value(entry) if is_export => {
+                if previous_key.as_ref().is_some_and(|previous_key| *previous_key >= entry.key) {
                     let what = "the keys of an export must be in ascending order, and this one is not; to import a \
                                 file that you have edited, remove its first and last line";
-                    return Err(wrong(number, what));
+                    return Err(invalid(number, what));
                 }
-                before = Some(entry.key);
+                previous_key = Some(entry.key);
                 values += 1;
             }
-            Parsed::Value(entry) => {
+            ParsedLine::Value(entry) => {
                 if let Some(first) = seen.insert(entry.key, number) {
-                    return Err(wrong(number, &format!("this key is also in line {first}")));
+                    return Err(invalid(number, &format!("this key is also in line {first}")));
                 }
                 values += 1;
             }
@@ -159,13 +163,13 @@ fn check(source: &mut impl BufRead) -> Result<u64, Failure> {
         is_first = false;
     }
     match is_export && !ended {
-        true => Err(wrong(last + 1, "the export is incomplete: its last line is missing")),
+        true => Err(invalid(last_line + 1, "the export is incomplete: its last line is missing")),
         false => Ok(values),
     }
 }
 
-fn parse(text: &str, number: u64) -> Result<Parsed, Failure> {
-    line::parse(text).map_err(|wrong| Failure::Line { number: number + wrong.line - 1, what: wrong.what })
+fn parse(text: &str, number: u64) -> Result<ParsedLine, Failure> {
+    line::parse(text).map_err(|error| Failure::Line { number: number + error.line - 1, what: error.what })
 }
 
 impl From<Unreadable> for Failure {
@@ -189,15 +193,15 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    fn new(storage: &'a dyn Storage, namespace: &'a str, if_exists: IfExists, of: u64) -> Self {
-        let progress = Progress { done: 0, of };
+    fn new(storage: &'a dyn Storage, namespace: &'a str, if_exists: IfExists, total: u64) -> Self {
+        let progress = Progress { done: 0, of: total };
         Self { storage, namespace, if_exists, batch: vec![], bytes: 0, imported: Imported::default(), progress }
     }
 
     async fn add(&mut self, number: u64, entry: SetEntry) -> Result<(), Failure> {
         self.bytes += entry.key.len() + entry.value.len() + entry.metadata.as_ref().map_or(0, String::len);
         self.batch.push((number, entry));
-        if self.batch.len() >= BATCH || self.bytes >= BATCH_BYTES { self.write().await } else { Ok(()) }
+        if self.batch.len() >= BATCH_VALUES || self.bytes >= BATCH_BYTES { self.write().await } else { Ok(()) }
     }
 
     async fn end(mut self, progress: OnProgress<'_>) -> Result<Imported, Failure> {
@@ -223,46 +227,46 @@ impl<'a> Writer<'a> {
             transaction: None,
         };
         let written = self.storage.set_many(entries.clone(), options.clone()).await;
-        let mut results = written.map_err(|error| self.refused(error, &lines))?;
+        let mut results = written.map_err(|error| self.batch_failure(error, &lines))?;
         if results.iter().any(|result| result.error == SetResult::LOST) {
             // The batch was executed, but its results were lost. Writing it again has the same effect, and returns them.
             let again = self.storage.set_many(entries, options).await;
-            results = again.map_err(|error| self.refused(error, &lines))?;
+            results = again.map_err(|error| self.batch_failure(error, &lines))?;
         }
         let mut refused = None;
         for result in results {
             match &result.error {
                 none if none.is_empty() => self.imported.written += 1,
-                error if self.if_exists == IfExists::Skip && *error == self.exists(&result.key) => {
+                error if self.if_exists == IfExists::Skip && *error == self.already_exists_message(&result.key) => {
                     self.imported.skipped += 1;
                 }
                 error => refused = refused.or(Some((result.key.clone(), error.clone()))),
             }
         }
         if let Some((key, error)) = refused {
-            return Err(self.failure(key, error, &lines));
+            return Err(self.value_failure(key, error, &lines));
         }
         self.progress.done += lines.len() as u64;
         Ok(())
     }
 
     /// Converts the error of a whole batch. If it names one of the values, the failure names it, too.
-    fn refused(&self, error: Error, lines: &HashMap<String, u64>) -> Failure {
-        let named = |key: &&String| error.to_string() == self.exists(key);
+    fn batch_failure(&self, error: Error, lines: &HashMap<String, u64>) -> Failure {
+        let named = |key: &&String| error.to_string() == self.already_exists_message(key);
         match lines.keys().find(named) {
-            Some(key) => self.failure(key.clone(), error.to_string(), lines),
+            Some(key) => self.value_failure(key.clone(), error.to_string(), lines),
             None if self.imported.written > 0 => Failure::Batch { error, written: self.imported.written },
             None => Failure::Answer(error),
         }
     }
 
-    fn failure(&self, key: String, error: String, lines: &HashMap<String, u64>) -> Failure {
+    fn value_failure(&self, key: String, error: String, lines: &HashMap<String, u64>) -> Failure {
         let number = lines.get(&key).copied().unwrap_or_default();
         Failure::Value { number, key, error, written: self.imported.written }
     }
 
     /// The error message for a value that already exists.
-    fn exists(&self, key: &str) -> String {
+    fn already_exists_message(&self, key: &str) -> String {
         let namespace = if self.namespace.is_empty() { DEFAULT_NAMESPACE } else { self.namespace };
         Error::AlreadyExists { kind: kind::VALUE, name: format!("{key} in namespace {namespace}") }.to_string()
     }

@@ -35,7 +35,7 @@ pub(super) struct End {
 #[serde(deny_unknown_fields)]
 struct Line<'a> {
     key: String,
-    #[serde(borrow, default, deserialize_with = "given")]
+    #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
     json: Option<String>,
     bytes: Option<String>,
@@ -45,12 +45,12 @@ struct Line<'a> {
 }
 
 /// Deserializes a member that is present, even if it is `null`.
-fn given<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'a RawValue>, D::Error> {
+fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'a RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 /// The kinds of lines.
-pub(super) enum Parsed {
+pub(super) enum ParsedLine {
     Head,
     Value(SetEntry),
     End(End),
@@ -58,82 +58,83 @@ pub(super) enum Parsed {
 
 /// Writes the first line of an export.
 pub(super) fn head(namespace: &str, revision: u64) -> String {
-    text(&Head { meshstore_export: FORMAT, namespace: namespace.into(), revision })
+    to_json(&Head { meshstore_export: FORMAT, namespace: namespace.into(), revision })
 }
 
 /// Writes the last line of an export.
 pub(super) fn end(values: u64) -> String {
-    text(&End { end: true, values })
+    to_json(&End { end: true, values })
 }
 
 /// Writes the line of a value.
-pub(super) fn of(entry: &Entry) -> String {
-    let mut line = format!("{{\"key\":{}", text(&entry.key));
+pub(super) fn value(entry: &Entry) -> String {
+    let mut line = format!("{{\"key\":{}", to_json(&entry.key));
     match &entry.value {
-        Value::Json(json) => put(&mut line, ("value", "json"), json),
+        Value::Json(json) => push_member(&mut line, "value", "json", json),
         Value::Bytes(bytes) => line.push_str(&format!(",\"bytes\":\"{}\"", STANDARD.encode(bytes))),
     }
     // Revision 0 means that the attributes were never set.
     if let Some(attributes) = entry.metadata.attributes.as_ref().filter(|_| entry.metadata.attributes_revision > 0) {
-        put(&mut line, ("metadata", "metadata_json"), attributes);
+        push_member(&mut line, "metadata", "metadata_json", attributes);
     }
     line.push('}');
     line
 }
 
-/// Adds a JSON text to a line exactly as it is. If it contains line breaks or surrounding spaces, it is added as a string.
-fn put(line: &mut String, (plain, quoted): (&str, &str), json: &str) {
+/// Adds a JSON text to a line exactly as it is, as the member `raw_name`. If it contains line breaks or surrounding spaces, it is
+/// added as a string, as the member `quoted_name`.
+fn push_member(line: &mut String, raw_name: &str, quoted_name: &str, json: &str) {
     match json.contains(['\n', '\r']) || json.trim() != json {
-        false => line.push_str(&format!(",\"{plain}\":{json}")),
-        true => line.push_str(&format!(",\"{quoted}\":{}", text(json))),
+        false => line.push_str(&format!(",\"{raw_name}\":{json}")),
+        true => line.push_str(&format!(",\"{quoted_name}\":{}", to_json(json))),
     }
 }
 
 /// Serializes strings, numbers and structs of these, for which serde_json cannot fail.
-fn text(value: &(impl Serialize + ?Sized)) -> String {
+fn to_json(value: &(impl Serialize + ?Sized)) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
 /// A mistake in the text of a value.
 #[derive(Debug)]
-pub(super) struct Wrong {
+pub(super) struct ParseError {
     /// The line within the text of the value, from 1.
     pub(super) line: u64,
     pub(super) what: String,
 }
 
-impl<S: Into<String>> From<S> for Wrong {
+impl<S: Into<String>> From<S> for ParseError {
     fn from(what: S) -> Self {
         Self { line: 1, what: what.into() }
     }
 }
 
 /// Parses one JSON object of a file, which is usually one line.
-pub(super) fn parse(line: &str) -> Result<Parsed, Wrong> {
-    let wrong = |error| {
+pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
+    let parse_error = |error| {
         let (line, what) = told_of_line_in(line, &error);
-        Wrong { line, what }
+        ParseError { line, what }
     };
     // The first member decides which kind of line it is, so that errors are described in terms of that kind.
-    let begins =
+    let starts_with =
         |member: &str| line.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with(member));
-    if begins("\"meshstore_export\"") {
-        let head: Head = serde_json::from_str(line).map_err(wrong)?;
+    if starts_with("\"meshstore_export\"") {
+        let head: Head = serde_json::from_str(line).map_err(parse_error)?;
         return match head.meshstore_export {
-            1..=FORMAT => Ok(Parsed::Head),
+            1..=FORMAT => Ok(ParsedLine::Head),
             other => Err(format!(
                 "the export has format {other}, but this program knows format {FORMAT}; use a newer meshstore"
             )
             .into()),
         };
     }
-    if begins("\"end\"") {
-        return serde_json::from_str(line).map(Parsed::End).map_err(wrong);
+    if starts_with("\"end\"") {
+        return serde_json::from_str(line).map(ParsedLine::End).map_err(parse_error);
     }
-    let Line { key, value, json, bytes, metadata, metadata_json } = serde_json::from_str(line).map_err(wrong)?;
+    let Line { key, value, json, bytes, metadata, metadata_json } = serde_json::from_str(line).map_err(parse_error)?;
     let value = match (value, json, bytes) {
         (Some(value), None, None) => Value::Json(value.get().to_owned()),
-        (None, Some(json), None) => Value::Json(checked("json", json)?),
+        (None, Some(json), None) => Value::Json(valid_json("json", json)?),
         (None, None, Some(bytes)) => {
             let bytes = STANDARD.decode(bytes).map_err(|error| format!("bytes must be base64: {error}"))?;
             Value::Bytes(bytes.into())
@@ -143,15 +144,15 @@ pub(super) fn parse(line: &str) -> Result<Parsed, Wrong> {
     let metadata = match (metadata, metadata_json) {
         (Some(_), Some(_)) => return Err("metadata and metadata_json cannot be used together".into()),
         (metadata, json) => {
-            let json = json.map(|json| checked("metadata_json", json)).transpose()?;
+            let json = json.map(|json| valid_json("metadata_json", json)).transpose()?;
             metadata.map(|metadata| metadata.get().to_owned()).or(json)
         }
     };
     check(&key, &value, metadata.as_deref())?;
-    Ok(Parsed::Value(SetEntry { metadata, ..SetEntry::new(key, value) }))
+    Ok(ParsedLine::Value(SetEntry { metadata, ..SetEntry::new(key, value) }))
 }
 
-fn checked(member: &str, json: String) -> Result<String, String> {
+fn valid_json(member: &str, json: String) -> Result<String, String> {
     let parsed = serde_json::from_str::<IgnoredAny>(&json);
     parsed.map_err(|error| format!("{member} must hold one JSON value: {}", told_in(&json, &error)))?;
     Ok(json)
@@ -167,8 +168,8 @@ fn check(key: &str, value: &Value, metadata: Option<&str>) -> Result<(), String>
         ("the value", value.len(), limits::VALUE_BYTES),
         ("metadata", metadata.map_or(0, str::len), limits::ATTRIBUTES_BYTES),
     ];
-    if let Some((what, bytes, most)) = sizes.into_iter().find(|(_, bytes, most)| bytes > most) {
-        return Err(format!("{what} must be at most {most} bytes (given: {bytes})"));
+    if let Some((what, bytes, max)) = sizes.into_iter().find(|(_, bytes, max)| bytes > max) {
+        return Err(format!("{what} must be at most {max} bytes (given: {bytes})"));
     }
     match metadata {
         Some(metadata) if !metadata.trim_start().starts_with('{') => Err("metadata must be a JSON object".into()),
@@ -202,9 +203,9 @@ mod tests {
             (Value::Bytes(vec![0, 255, b'\n'].into()), None),
             (Value::Bytes(Default::default()), None),
         ] {
-            let line = of(&entry(value.clone(), attributes));
+            let line = super::value(&entry(value.clone(), attributes));
             assert!(!line.contains('\n'), "{line}");
-            let Ok(Parsed::Value(read)) = parse(&line) else { panic!("{line}") };
+            let Ok(ParsedLine::Value(read)) = parse(&line) else { panic!("{line}") };
             let expected = SetEntry { metadata: attributes.map(str::to_owned), ..SetEntry::new("k\"\n", value) };
             assert_eq!(read, expected);
         }
@@ -214,13 +215,13 @@ mod tests {
     fn the_lines_have_exactly_this_form() {
         assert_eq!(head("users", 42), r#"{"meshstore_export":1,"namespace":"users","revision":42}"#);
         assert_eq!(end(3), r#"{"end":true,"values":3}"#);
-        let line = of(&entry(Value::Json("{\"a\": 1}".into()), Some("{\"b\": 2}")));
+        let line = super::value(&entry(Value::Json("{\"a\": 1}".into()), Some("{\"b\": 2}")));
         assert_eq!(line, r#"{"key":"k\"\n","value":{"a": 1},"metadata":{"b": 2}}"#);
-        assert_eq!(of(&entry(Value::Bytes("hello".into()), None)), r#"{"key":"k\"\n","bytes":"aGVsbG8="}"#);
+        assert_eq!(super::value(&entry(Value::Bytes("hello".into()), None)), r#"{"key":"k\"\n","bytes":"aGVsbG8="}"#);
     }
 
     #[test]
-    fn what_is_no_line_is_told_why() {
+    fn an_invalid_line_is_refused_with_the_reason() {
         let long = format!("{{\"key\":\"{}\",\"value\":1}}", "k".repeat(limits::KEY_BYTES + 1));
         for (line, why) in [
             ("", "EOF"),
@@ -237,7 +238,7 @@ mod tests {
             (long.as_str(), "at most 1024 bytes"),
         ] {
             match parse(line) {
-                Err(Wrong { what, .. }) => assert!(what.contains(why), "{line}: {what}"),
+                Err(ParseError { what, .. }) => assert!(what.contains(why), "{line}: {what}"),
                 Ok(_) => panic!("{line} is a line"),
             }
         }

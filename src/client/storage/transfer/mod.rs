@@ -4,7 +4,7 @@
 //! {"meshstore_export":1,"namespace":"users","revision":42}            what this is, and of which revision
 //! {"key":"logo","bytes":"iVBORw0KGgo="}                                bytes, in base64
 //! {"key":"user:1","value":{"name": "Ada"},"metadata":{"source":"x"}}   JSON, exactly as it is stored
-//! {"key":"user:2","json":"{\n  \"name\": \"Alan\"\n}"}                 the same, of a text that has line breaks
+//! {"key":"user:2","json":"{\n  \"name\": \"Alan\"\n}"}                 JSON with line breaks, as a string
 //! {"end":true,"values":3}                                              so a file that was cut off is noticed
 //! ```
 //!
@@ -26,10 +26,13 @@ use std::io;
 use meshstore_api::Error;
 
 pub use self::{
-    compare::{Difference, Keys, compare, compare_parts},
+    compare::{Difference, Keys, compare_namespaces, compare_parts},
     export::{Exported, export},
-    import::{IfExists, Imported, copy, import},
+    import::{IfExists, Imported, copy_namespace, import},
 };
+#[allow(deprecated, reason = "released names")]
+#[doc(hidden)] // Released name.
+pub use super::compat::{compare, copy};
 
 /// The progress of an export or import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

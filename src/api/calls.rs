@@ -6,6 +6,7 @@
 //! * `handlers.rs`, for `src/server/rpc/handlers.rs`: a trait for each service, and the registration of its handlers.
 //! * `requests.rs`, for `src/client/rpc.rs`: how a client makes each call.
 //! * `paths.rs`, for `src/client/by_path.rs`: the same as a table, for calls with encoded messages.
+//! * `storage_calls.rs`, for `proto/storage_service.rs`: the calls of the storage contract, which embedded stores answer, too.
 //!
 //! So a call is declared once, and a call without its option does not compile. To add one, write its `rpc` and messages, its
 //! handler, and its function in a layer.
@@ -19,7 +20,7 @@ use protox::prost_reflect::{
 const PACKAGE: &str = "meshstore.v1";
 /// Services without generated handlers: `Calls` multiplexes the calls of the others, and `Peer` is for nodes among themselves.
 /// They consist mostly of streams, and tonic's own code serves them.
-const APART: [&str; 2] = ["Calls", "Peer"];
+const SERVED_BY_TONIC: [&str; 2] = ["Calls", "Peer"];
 
 /// A call with the content of its option.
 struct Call {
@@ -37,14 +38,14 @@ fn calls(service: &ServiceDescriptor) -> Result<Vec<Call>, Box<dyn Error>> {
                 format!("{} has no `option (call)`: see proto/meshstore/v1/options.proto", method.full_name()).into()
             );
         }
-        let said = options.get_extension(&extension).as_message().cloned();
-        Ok(Call { method, options: said.ok_or("the option of calls is a message")? })
+        let option = options.get_extension(&extension).as_message().cloned();
+        Ok(Call { method, options: option.ok_or("the option of calls is a message")? })
     });
     calls.collect()
 }
 
 impl Call {
-    fn is(&self, field: &str) -> bool {
+    fn flag(&self, field: &str) -> bool {
         self.options.get_field_by_name(field).is_some_and(|value| value.as_bool() == Some(true))
     }
 
@@ -54,7 +55,7 @@ impl Call {
     }
 
     /// An enum value under its name in the model, for example `NodeState` for `NODE_STATE`. `None` for the unspecified value.
-    fn choice(&self, field: &str) -> Option<String> {
+    fn enum_value(&self, field: &str) -> Option<String> {
         let value = self.options.get_field_by_name(field)?.as_enum_number().filter(|number| *number != 0)?;
         let kind = self.options.descriptor().get_field_by_name(field)?.kind();
         let name = kind.as_enum()?.get_value(value)?.name().to_owned();
@@ -66,17 +67,22 @@ impl Call {
         format!("/{}/{}", self.method.parent_service().full_name(), self.method.name())
     }
 
-    fn function(&self) -> String {
-        function(self.method.name())
+    fn function_name(&self) -> String {
+        snake_case(self.method.name())
     }
 
     fn access(&self) -> String {
-        match (self.choice("needs"), self.choice("of")) {
-            _ if self.is("peer") => "Access::Peer".into(),
+        match (self.enum_value("needs"), self.enum_value("of")) {
+            _ if self.flag("peer") => "Access::Peer".into(),
             (Some(needs), Some(of)) => format!("Access::Of(Permission::{needs}, Surface::{of})"),
             (Some(needs), None) => format!("Access::Each(Permission::{needs})"),
             (None, _) => "Access::Known".into(),
         }
+    }
+
+    /// Whether executing the call twice may differ from executing it once.
+    fn is_write(&self) -> bool {
+        self.flag("leader") && !self.flag("repeatable")
     }
 
     fn is_streaming(&self) -> bool {
@@ -85,7 +91,7 @@ impl Call {
 }
 
 /// For example `put_state` for `PutState`.
-fn function(name: &str) -> String {
+fn snake_case(name: &str) -> String {
     let mut function = String::new();
     for (at, letter) in name.char_indices() {
         if letter.is_uppercase() && at > 0 {
@@ -96,12 +102,12 @@ fn function(name: &str) -> String {
     function
 }
 
-fn has(message: &MessageDescriptor, field: &str) -> bool {
+fn has_field(message: &MessageDescriptor, field: &str) -> bool {
     message.get_field_by_name(field).is_some()
 }
 
 /// The names of the generated files, with their content.
-pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 5], Box<dyn Error>> {
+pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 6], Box<dyn Error>> {
     let mut methods = String::from("&[");
     let mut needs = String::new();
     let mut handlers = String::new();
@@ -110,14 +116,14 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 5],
     for service in pool.services().filter(|service| service.parent_file().package_name() == PACKAGE) {
         let calls = calls(&service)?;
         for call in &calls {
-            method(call, &mut methods)?;
+            write_method(call, &mut methods)?;
         }
-        if !APART.contains(&service.name()) {
+        if !SERVED_BY_TONIC.contains(&service.name()) {
             for call in &calls {
-                need(call, &mut needs)?;
-                request(call, &mut requests, &mut paths)?;
+                write_permissions(call, &mut needs)?;
+                write_client_call(call, &mut requests, &mut paths)?;
             }
-            handler(&service, &calls, &mut handlers)?;
+            write_service_trait(&service, &calls, &mut handlers)?;
         }
     }
     methods.push(']');
@@ -128,44 +134,44 @@ pub(crate) fn code(pool: &DescriptorPool) -> Result<[(&'static str, String); 5],
         ("handlers.rs", handlers),
         ("requests.rs", requests),
         ("paths.rs", paths),
+        ("storage_calls.rs", storage_calls(pool)?),
     ])
 }
 
-fn method(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
+fn write_method(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     let path = call.path();
     let access = call.access();
-    let [leader, transaction, waits] = ["leader", "transaction", "waits"].map(|field| call.is(field));
+    let [leader, transaction, waits] = ["leader", "transaction", "waits"].map(|field| call.flag(field));
     writeln!(
-        into,
+        code,
         "Method {{ path: {path:?}, access: {access}, is_leaders: {leader}, is_transactional: {transaction}, waits: {waits} }},"
     )?;
     Ok(())
 }
 
 /// The permissions that a request needs. Generates nothing if `src/server/rpc/needs.rs` defines them.
-fn need(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
+fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     let request = call.method.input();
     let name = request.name();
-    let is_said = call.choice("needs").is_some() && call.choice("of").is_none();
-    if call.is("special") || is_said || call.method.is_client_streaming() {
+    let depends_on_content = call.enum_value("needs").is_some() && call.enum_value("of").is_none();
+    if call.flag("special") || depends_on_content || call.method.is_client_streaming() {
         return Ok(());
     }
     for field in ["name", "prefix", "owner"] {
-        if let Some(named) = call.text(field).filter(|named| !has(&request, named)) {
+        if let Some(named) = call.text(field).filter(|named| !has_field(&request, named)) {
             return Err(format!("{name} has no field {named}, which the option of {} names", call.path()).into());
         }
     }
-    if call.choice("of").as_deref() == Some("Collections") {
+    if call.enum_value("of").as_deref() == Some("Collections") {
         if let Some(field) = call.text("name") {
-            writeln!(into, "owned!(Collection({field}): {name});")?;
+            writeln!(code, "owned!(Collection({field}): {name});")?;
         } else if let Some(field) = call.text("owner") {
-            writeln!(into, "owned!(Owner({field}): {name});")?;
+            writeln!(code, "owned!(Owner({field}): {name});")?;
         }
-        return Ok(writeln!(into, "needs!(|_request, _access| vec![]; {name});")?);
+        return Ok(writeln!(code, "needs!(|_request, _access| vec![]; {name});")?);
     }
-    let of_all = String::from("Resource::all");
     let resource = match (call.text("name"), call.text("prefix")) {
-        (Some(field), _) if call.choice("of").as_deref() == Some("Namespaces") => {
+        (Some(field), _) if call.enum_value("of").as_deref() == Some("Namespaces") => {
             if request.get_field_by_name(&field).is_some_and(|field| field.supports_presence()) {
                 format!(
                     "|surface| match &request.{field} {{ Some(name) => Resource::one(surface, namespace(name)), None => Resource::all(surface) }}"
@@ -176,36 +182,36 @@ fn need(call: &Call, into: &mut String) -> Result<(), Box<dyn Error>> {
         }
         (Some(field), _) => format!("|surface| Resource::one(surface, &request.{field})"),
         (None, Some(field)) => format!("|surface| Resource::beginning(surface, &request.{field})"),
-        (None, None) => of_all,
+        (None, None) => "Resource::all".into(),
     };
     let request = if resource.contains("request.") { "request" } else { "_request" };
-    writeln!(into, "needs!(|{request}, access| of(access, {resource}); {name});")?;
+    writeln!(code, "needs!(|{request}, access| of(access, {resource}); {name});")?;
     Ok(())
 }
 
 /// How a client makes a call. Generates nothing for streams, which `src/client/rpc.rs` defines.
-fn request(call: &Call, into: &mut String, paths: &mut String) -> Result<(), Box<dyn Error>> {
+fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Result<(), Box<dyn Error>> {
     if call.is_streaming() {
         return Ok(());
     }
     let request = call.method.input();
-    let answer = call.method.output();
-    let changes = call.is("leader") && !call.is("repeatable");
-    let reads = !call.is("leader");
-    let is_fenced = call.is("leader") && matches!(call.choice("needs").as_deref(), Some("Write" | "Admin"));
+    let response = call.method.output();
+    let changes = call.is_write();
+    let reads = !call.flag("leader");
+    let is_fenced = call.flag("leader") && matches!(call.enum_value("needs").as_deref(), Some("Write" | "Admin"));
     let path = call.path();
-    let name = call.function();
+    let name = call.function_name();
     let kind = format!("Kind {{ changes: {changes}, fenced: {is_fenced}, reads: {reads} }}");
-    writeln!(into, "rpc!({path:?}, {name}({}) -> {}, {kind});", request.name(), answer.name())?;
+    writeln!(code, "rpc!({path:?}, {name}({}) -> {}, {kind});", request.name(), response.name())?;
     let way = if changes && let Some(attempt) = request.get_field_by_name("attempt") {
-        check_first_fields(&answer, &["revision", "leader_id"])?;
-        writeln!(into, "write!({} -> {});", request.name(), answer.name())?;
+        check_first_fields(&response, &["revision", "leader_id"])?;
+        writeln!(code, "write!({} -> {});", request.name(), response.name())?;
         format!("Write({})", attempt.number())
-    } else if has(&answer, "header")
+    } else if has_field(&response, "header")
         && let Some(read) = request.get_field_by_name("read")
     {
-        check_first_fields(&answer, &["header"])?;
-        writeln!(into, "read!({} -> {});", request.name(), answer.name())?;
+        check_first_fields(&response, &["header"])?;
+        writeln!(code, "read!({} -> {});", request.name(), response.name())?;
         format!("Read({})", read.number())
     } else {
         "Ask".into()
@@ -215,25 +221,25 @@ fn request(call: &Call, into: &mut String, paths: &mut String) -> Result<(), Box
 }
 
 /// Checks that an answer has these fields under the numbers from 1 on. A client reads them without knowing its type.
-fn check_first_fields(answer: &MessageDescriptor, names: &[&str]) -> Result<(), Box<dyn Error>> {
+fn check_first_fields(response: &MessageDescriptor, names: &[&str]) -> Result<(), Box<dyn Error>> {
     for (number, name) in (1..).zip(names) {
-        if answer.get_field(number).is_none_or(|field| field.name() != *name) {
-            return Err(format!("field {number} of {} must be `{name}`", answer.name()).into());
+        if response.get_field(number).is_none_or(|field| field.name() != *name) {
+            return Err(format!("field {number} of {} must be `{name}`", response.name()).into());
         }
     }
     Ok(())
 }
 
 /// The trait of a service, and a function that registers its handlers.
-fn handler(service: &ServiceDescriptor, calls: &[Call], into: &mut String) -> Result<(), Box<dyn Error>> {
+fn write_service_trait(service: &ServiceDescriptor, calls: &[Call], code: &mut String) -> Result<(), Box<dyn Error>> {
     let name = service.name();
-    writeln!(into, "/// The calls of `{name}`.\npub trait {name}: Send + Sync + 'static {{")?;
+    writeln!(code, "/// The calls of `{name}`.\npub trait {name}: Send + Sync + 'static {{")?;
     let mut entries = String::new();
     for call in calls {
-        let function = call.function();
+        let function = call.function_name();
         let path = call.path();
         let mut request = format!("v1::{}", call.method.input().name());
-        let mut answer = format!("v1::{}", call.method.output().name());
+        let mut response = format!("v1::{}", call.method.output().name());
         let kind = match (call.method.is_client_streaming(), call.method.is_server_streaming()) {
             (false, false) => "unary",
             (true, false) => "upload",
@@ -244,16 +250,47 @@ fn handler(service: &ServiceDescriptor, calls: &[Call], into: &mut String) -> Re
             request = format!("Streaming<{request}>");
         }
         if call.method.is_server_streaming() {
-            answer = format!("BoxStream<'static, Result<{answer}, Status>>");
+            response = format!("BoxStream<'static, Result<{response}, Status>>");
         }
         writeln!(
-            into,
-            "    /// `{path}`.\n    fn {function}(self: Arc<Self>, request: Request<{request}>) -> impl Future<Output = Answer<{answer}>> + Send;"
+            code,
+            "    /// `{path}`.\n    fn {function}(self: Arc<Self>, request: Request<{request}>) -> impl Future<Output = Answer<{response}>> + Send;"
         )?;
         writeln!(entries, "        self.{kind}({path:?}, service, S::{function});")?;
     }
-    let enter = function(name);
-    writeln!(into, "}}\nimpl Handlers {{\n    /// Enters the calls of `{name}`.")?;
-    writeln!(into, "    pub(super) fn {enter}<S: {name}>(&mut self, service: &Arc<S>) {{\n{entries}    }}\n}}")?;
+    let register = snake_case(name);
+    writeln!(code, "}}\nimpl Handlers {{\n    /// Registers the calls of `{name}`.")?;
+    writeln!(code, "    pub(super) fn {register}<S: {name}>(&mut self, service: &Arc<S>) {{\n{entries}    }}\n}}")?;
     Ok(())
+}
+
+/// A macro that lists the calls of the service `Storage`, from which client, server and embedded stores derive their dispatch.
+fn storage_calls(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
+    let service = pool.get_service_by_name("meshstore.v1.Storage").ok_or("no service Storage")?;
+    let mut lines = String::new();
+    for call in calls(&service)? {
+        let kind = if call.is_write() {
+            "write"
+        } else if call.flag("leader") {
+            "repeatable"
+        } else {
+            "read"
+        };
+        let request = call.method.input();
+        let response = call.method.output();
+        writeln!(
+            lines,
+            "{kind} {}({}) -> {}, {:?};",
+            call.function_name(),
+            request.name(),
+            response.name(),
+            call.path()
+        )?;
+    }
+    Ok(format!(
+        "/// Invokes the given macro with a line `kind name(Request) -> Response, \"path\";` for each call of the service `Storage`.\n\
+         /// The kind is `read`, `write` or `repeatable`.\n\
+         #[macro_export]\n\
+         macro_rules! with_storage_calls {{ ($callback:ident) => {{ $callback! {{\n{lines}}} }}; }}\n"
+    ))
 }

@@ -6,8 +6,8 @@
 //! * [`Loopback`]: a complete server inside the process, for tests of code that takes a client.
 //! * `sqlite::Sqlite` (feature `sqlite`): a single SQLite file.
 //!
-//! **They behave like a cluster** because they run the same code. Calls go through the same functions ([`storage`], over
-//! `operations::kv`), and a local store ([`local`]) changes its data with the core's own apply, and handles time like the
+//! **They behave like a cluster** because they run the same code. Calls go to the same handlers as those of a node's
+//! callers ([`storage`]), and a local store ([`local`]) changes its data with the core's own apply, and handles time like the
 //! proposer of a node. So metadata, older versions, conditions, limits and expiry are computed by the same functions from the
 //! same inputs. Only the place of the pairs differs. Nothing in this module decides what a call means.
 //!
@@ -17,6 +17,7 @@
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
 
+mod encoded;
 pub mod local;
 mod loopback;
 mod memory;

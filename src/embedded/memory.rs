@@ -288,7 +288,7 @@ mod tests {
     };
     use meshstore_node::Request;
     use meshstore_platform::clock::testing::Hand;
-    use meshstore_server::operations::Core;
+    use meshstore_server::execution::Core;
     use tokio::time::Instant;
 
     use super::*;

@@ -6,21 +6,38 @@ use meshstore_client::{
     storage::async_trait,
 };
 use meshstore_domain::registry::Stamp;
-use meshstore_server::operations::{Core, registry as service};
+use meshstore_platform::executor::Threads;
+use meshstore_server::{
+    execution::{Caller, Core},
+    services::registry::operations,
+};
 
-use super::storage::{Backend, Stamps, Store, caller, deadline, search};
+use super::storage::{Backend, SEARCHES, Stamps, Store, deadline};
 
 #[async_trait]
 impl<B: Backend> Calls for Store<B> {
     async fn execute(&self, by: &str, command: Command) -> Result<String> {
         let by = if by.is_empty() { self.principal.to_string() } else { by.into() };
-        let stamp = Stamp::new(self.core().id_parts(), by);
-        Ok(service::execute(self.core(), caller(self), &stamp, &command).await?.1)
+        let (now_ms, random) = self.core().id_parts();
+        let stamp = Stamp::from_parts(now_ms, random, by);
+        // No session: within a process no response is lost, so no call is repeated.
+        let caller = Caller {
+            principal: self.principal.to_string(),
+            attempt: None,
+            deadline: deadline(),
+            fence: None,
+            slip: None,
+            permit: None,
+        };
+        Ok(operations::execute(self.core(), caller, &stamp, &command).await?.1)
     }
 
     async fn ask(&self, question: Question) -> Result<Items> {
         let (now_ms, _) = self.core().id_parts();
         let (view, _) = self.core().read(ReadMode::Linearizable, None, deadline()).await?;
-        search(view, move |view| service::answer(view, now_ms, &question)).await
+        // All searches count for one principal, since all calls come from the same program.
+        SEARCHES
+            .run(&Threads::default(), ("", deadline()), view, move |view| operations::answer(view, now_ms, &question))
+            .await
     }
 }

@@ -29,7 +29,10 @@ pub mod growth {
 
 pub mod kv {
     #[doc(hidden)] // Released name.
-    pub use crate::services::kv::operations::*;
+    pub use crate::services::kv::{
+        compat::*,
+        operations::{clear, delete_namespace, modify_namespace, with_sizes as measured},
+    };
 }
 
 pub mod lease {

@@ -1,12 +1,11 @@
 //! The native module of the npm package: stores and watches that take and return encoded protobuf messages.
 //!
 //! The package builds the same messages for every backend, so this module needs only one kind of call. A cluster gets the
-//! bytes as they are, through the Rust client; [`local`] answers them from a store in this process.
+//! bytes as they are, through the Rust client; a store in this process passes them to the same handlers as a node.
 //!
 //! An error of the store is a value here, a [`Refusal`], which the package turns into an exception of the right class. Nothing
 //! here keeps the process alive, except a call that has not been answered.
 
-mod local;
 mod open;
 mod watch;
 
@@ -57,16 +56,16 @@ impl Store {
     ) -> napi::Result<PromiseRaw<'env, Either<Buffer, Refusal>>> {
         let backend = self.backend();
         let request = Bytes::copy_from_slice(request);
-        let answer = async move { backend?.call(&path, request, transaction).await };
-        let answer = telemetry::within_headers(traceparent.as_deref(), tracestate.as_deref(), answer);
-        env.spawn_future(async move { Ok(settled(answer.await.map(Buffer::from))) })
+        let response = async move { backend?.call(&path, request, transaction.as_deref()).await };
+        let response = telemetry::within_headers(traceparent.as_deref(), tracestate.as_deref(), response);
+        env.spawn_future(async move { Ok(value_or_refusal(response.await.map(Buffer::from))) })
     }
 
     /// Prepares a watch from an encoded `WatchRequest`.
     #[napi]
     pub fn watch(&self, request: &[u8]) -> Either<Watcher, Refusal> {
         let watching = self.backend().and_then(|backend| backend.watch(Bytes::copy_from_slice(request)));
-        settled(watching.map(Watcher::new))
+        value_or_refusal(watching.map(Watcher::new))
     }
 
     /// Closes files or the session. Later calls are refused.
@@ -74,7 +73,7 @@ impl Store {
     pub async fn close(&self) -> Either<(), Refusal> {
         let backend = self.lock().take();
         match backend {
-            Some(backend) => settled(backend.close().await),
+            Some(backend) => value_or_refusal(backend.close().await),
             None => Either::A(()),
         }
     }
@@ -96,9 +95,9 @@ impl Store {
 }
 
 /// Converts a result to what JavaScript gets.
-fn settled<T>(result: Result<T>) -> Either<T, Refusal> {
+fn value_or_refusal<T>(result: Result<T>) -> Either<T, Refusal> {
     match result {
-        Ok(answer) => Either::A(answer),
+        Ok(response) => Either::A(response),
         Err(error) => {
             let status = status_from_error(&error).details().to_vec().into();
             Either::B(Refusal { message: error.to_string(), status })

@@ -10,7 +10,7 @@ use napi::bindgen_prelude::Either;
 use napi_derive::napi;
 use tokio::task::spawn_blocking;
 
-use crate::{Refusal, Store, local, settled};
+use crate::{Refusal, Store, value_or_refusal};
 
 /// The options of `open`. The package has checked that they fit the backend.
 #[napi(object)]
@@ -38,7 +38,7 @@ pub struct Settings {
 /// Opens a store.
 #[napi]
 pub async fn open(settings: Settings) -> Either<Store, Refusal> {
-    settled(Backend::open(settings).await.map(Store::new))
+    value_or_refusal(Backend::open(settings).await.map(Store::new))
 }
 
 /// Where the data is.
@@ -65,13 +65,13 @@ impl Backend {
         }
     }
 
-    pub(crate) async fn call(&self, path: &str, request: Bytes, transaction: Option<String>) -> Result<Vec<u8>> {
+    pub(crate) async fn call(&self, path: &str, request: Bytes, transaction: Option<&str>) -> Result<Vec<u8>> {
         match (self, transaction) {
-            (Self::Memory(store), transaction) => local::call(store, path, request, transaction).await,
-            (Self::File(store), transaction) => local::call(store, path, request, transaction).await,
-            (Self::Sqlite(store), transaction) => local::call(store, path, request, transaction).await,
+            (Self::Memory(store), transaction) => store.call_encoded(path, request, transaction).await,
+            (Self::File(store), transaction) => store.call_encoded(path, request, transaction).await,
+            (Self::Sqlite(store), transaction) => store.call_encoded(path, request, transaction).await,
             (Self::Cluster(client), None) => client.call_encoded(path, request).await.map(Vec::from),
-            (Self::Cluster(client), Some(id)) => client.inside(&id)?.call_encoded(path, request).await.map(Vec::from),
+            (Self::Cluster(client), Some(id)) => client.inside(id)?.call_encoded(path, request).await.map(Vec::from),
         }
     }
 

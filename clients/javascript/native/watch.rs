@@ -7,7 +7,7 @@ use napi_derive::napi;
 use prost::Message as _;
 use tokio::sync::{Mutex, watch};
 
-use crate::{Refusal, settled};
+use crate::{Refusal, value_or_refusal};
 
 /// A watch. It starts at the first [`next`](Self::next).
 #[napi]
@@ -23,11 +23,11 @@ impl Watcher {
     #[napi]
     pub async fn next(&self) -> Either<Option<Buffer>, Refusal> {
         let mut closed = self.closed.subscribe();
-        let encoded = |told| Some(v1::WatchResponse::from(told).encode_to_vec().into());
+        let encoded = |message| Some(v1::WatchResponse::from(message).encode_to_vec().into());
         tokio::select! {
             biased;
             _ = closed.wait_for(|closed| *closed) => Either::A(None),
-            told = self.told() => settled(told.map(encoded)),
+            message = self.next_message() => value_or_refusal(message.map(encoded)),
         }
     }
 
@@ -44,7 +44,7 @@ impl Watcher {
         Self { settings, running: Mutex::default(), closed: watch::Sender::new(false) }
     }
 
-    async fn told(&self) -> Result<Told> {
+    async fn next_message(&self) -> Result<Told> {
         let mut running = self.running.lock().await;
         let Some(watch) = running.as_mut() else {
             let watch = running.insert(self.settings.clone().start().await?);

@@ -12,8 +12,8 @@ use crate::{
     model::{
         isolation::{Begun, Isolation},
         kv::{
-            DeleteResult, Deletion, Entry, KeyFilter, Metadata, Namespace, NamespaceChange, NamespaceSettings, Set,
-            SetResult, StorageStatus, Value, Version,
+            DeleteResult, Deletion, Entry, KeyFilter, Metadata, Namespace, NamespaceChange, NamespaceSettings, Saved,
+            Set, SetResult, StorageStatus, Value, Version,
         },
         mesh::Condition,
     },
@@ -297,6 +297,12 @@ impl From<v1::StorageStatusResponse> for StorageStatus {
     fn from(answer: v1::StorageStatusResponse) -> Self {
         let v1::StorageStatusResponse { header: _, healthy, entries, bytes, namespaces, capacity } = answer;
         Self { healthy, entries, bytes, namespaces, capacity: (capacity > 0).then_some(capacity) }
+    }
+}
+
+impl From<v1::StorageSetResponse> for Saved {
+    fn from(response: v1::StorageSetResponse) -> Self {
+        Self { revision: response.revision, version: response.version }
     }
 }
 

@@ -28,6 +28,7 @@ pub mod query;
 pub mod registry;
 mod retention;
 pub mod status;
+pub mod storage_service;
 pub mod topology;
 mod transaction;
 pub mod watch;

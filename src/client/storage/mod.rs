@@ -2,8 +2,8 @@
 //!
 //! A program holds an `Arc<dyn `[`Storage`]`>`, which may be a store in memory, a SQLite file, a node inside the process, or a
 //! cluster. [`Remote`] is a cluster, accessed through the client. The other backends need the feature `server`, and are in
-//! `meshstore::backends`. Every call has the same effect on all of them, because they run the same code: a local store
-//! handles a call exactly like the leader of a cluster.
+//! `meshstore::backends`. Every call has the same effect on all of them, because they run the same code: [`transport`]
+//! turns it into a request, which the server's handlers answer, in a cluster or in this process.
 //!
 //! Two things are built on the trait, and so work with every backend: [`Typed`] for values of a Rust type, with
 //! read-modify-write, and [`transfer`], which exports a namespace to a file of JSON lines, imports such a file, or copies a
@@ -35,6 +35,7 @@ mod compat;
 mod options;
 mod remote;
 pub mod transfer;
+pub mod transport;
 mod typed;
 mod walk;
 
@@ -54,12 +55,7 @@ use meshstore_api::{Error, Result};
 pub use tonic::async_trait;
 
 pub use self::{
-    options::{
-        BeginTransactionOptions, ClearOptions, CountOptions, CreateNamespaceOptions, DeleteManyOptions,
-        DeleteNamespaceOptions, DeleteOptions, GetManyOptions, GetMetadataOptions, GetOptions, HasOptions,
-        HistoryOptions, ListOptions, Properties, QueryOptions, RestoreOptions, SetEntry, SetManyOptions,
-        SetMetadataOptions, SetOptions,
-    },
+    options::*,
     remote::Remote,
     typed::{Modify, Typed, TypedEntry},
 };

@@ -50,7 +50,7 @@ use meshstore_core::{
 };
 use meshstore_node::{PagedViews, Request, check_size};
 use meshstore_platform::Clock;
-use meshstore_server::operations::{Core, transactions::Home};
+use meshstore_server::execution::{Core, transactions::Home};
 use tokio::time::Instant;
 
 use self::queue::Queue;

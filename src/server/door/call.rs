@@ -12,7 +12,7 @@ use std::time::Duration;
 use meshstore_api::{
     Error, Result, limits,
     model::{
-        Outcome, ReadMode, ReadStamp,
+        Outcome, Principal, ReadMode, ReadStamp,
         document::Permission,
         lease::Fence,
         mesh::Page,
@@ -25,7 +25,7 @@ use meshstore_api::{
 use meshstore_core::View;
 use meshstore_domain::{self as layers, Decided, Meaning, Write};
 use meshstore_node::{self as node, Node};
-use meshstore_platform::security::Access;
+use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -42,6 +42,7 @@ use crate::{
         audit::Slip,
         permissions::{Permit, relied_on},
         searches::{ATTEMPT_BYTES, Purpose, Searches, attempt},
+        transactions::{self, Home, Transactions},
     },
     protocol::timeout::time_allowed,
 };
@@ -105,6 +106,26 @@ impl Call {
         Ok((call, request.into_inner()))
     }
 
+    /// A call of the program that embeds a store, in the transaction with the given id if there is one. It has all permissions.
+    pub(crate) fn in_process(
+        principal: &Principal,
+        transactions: &Transactions,
+        transaction: Option<&str>,
+        deadline: Instant,
+    ) -> Self {
+        let entered = transaction.map(|id| Entered { id: id.to_owned(), transactions: transactions.clone() });
+        Self {
+            principal: principal.to_string(),
+            deadline,
+            fence: None,
+            entered,
+            slip: None,
+            permit: None,
+            sum: None,
+            memory: Memory::default(),
+        }
+    }
+
     /// The caller in the form that `operations` needs for changes that depend on what is stored.
     pub(crate) fn caller(self, attempt: Option<v1::Attempt>) -> Result<Caller> {
         let fence = self.own_fence();
@@ -122,9 +143,14 @@ impl Call {
     /// Where the call takes place: in the store, or in a transaction, which then admits no other call until this value is
     /// dropped.
     pub(crate) async fn place<'a>(&self, node: &'a Node) -> Result<Place<'a>> {
+        self.enter(node).await
+    }
+
+    /// Like [`Call::place`], for any store.
+    pub(crate) async fn enter<'a, H: Home>(&self, store: &'a H) -> Result<transactions::Place<'a, H>> {
         let who = (self.principal.as_str(), self.fence.as_ref(), self.deadline);
-        let place = transaction::place(node, self.entered.as_ref(), who).await?;
-        if let (Place::Inside(inside), Some(permit)) = (&place, &self.permit) {
+        let place = transaction::place(store, self.entered.as_ref(), who).await?;
+        if let (transactions::Place::Inside(inside), Some(permit)) = (&place, &self.permit) {
             inside.rely_on(permit);
         }
         Ok(place)
@@ -219,7 +245,17 @@ impl Call {
     /// The view that the call reads. `revision` is that of the previous pages, if any.
     pub(crate) async fn view(
         &self,
-        (place, node): (&Place<'_>, &Node),
+        (place, _): (&Place<'_>, &Node),
+        options: Option<v1::ReadOptions>,
+        revision: Option<u64>,
+    ) -> Result<(View, ReadStamp)> {
+        self.view_in(place, options, revision).await
+    }
+
+    /// Like [`Call::view`], for any store.
+    pub(crate) async fn view_in(
+        &self,
+        place: &impl Core,
         options: Option<v1::ReadOptions>,
         revision: Option<u64>,
     ) -> Result<(View, ReadStamp)> {
@@ -234,7 +270,7 @@ impl Call {
         let (view, stamp) = place.read(mode, exactly, self.deadline).await?;
         self.check_permit()?;
         if options.keep {
-            node.keep_for_pages(&view);
+            place.keep_for_pages(&view);
         }
         Ok((view, stamp))
     }
@@ -310,6 +346,17 @@ impl Call {
         (view, searches): (View, &Searches),
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.search_on(node.executor(), searches, view, search).await
+    }
+
+    /// Like [`Call::search`], for any store.
+    pub(crate) async fn search_on<T: Send + 'static>(
+        &self,
+        executor: &dyn Executor,
+        searches: &Searches,
+        view: View,
+        search: impl Fn(&View) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         self.reserve_answer(ATTEMPT_BYTES).await?;
         if let Some(found) = attempt(&view, &search) {
             return found;
@@ -318,7 +365,7 @@ impl Call {
         self.memory.count(Part::Answer, 0);
         let turn = searches.begin(Purpose::Read, &self.principal, self.deadline).await?;
         self.reserve_answer(limits::SORT_BYTES + limits::ANSWER_BYTES).await?;
-        let found = turn.finish(node.executor(), view, search).await;
+        let found = turn.finish(executor, view, search).await;
         self.memory.count(Part::Answer, limits::ANSWER_BYTES);
         found
     }
@@ -341,8 +388,6 @@ impl Call {
 
 #[cfg(test)]
 mod tests {
-    use meshstore_api::model::Principal;
-
     use super::*;
     use crate::{door::forward::Forwarded, protocol::timeout::TIMEOUT};
 

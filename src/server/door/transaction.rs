@@ -31,8 +31,8 @@ pub(crate) const TRANSACTION: &str = HEADER;
 /// The transaction of a call. An extension of such calls.
 #[derive(Clone)]
 pub(crate) struct Entered {
-    id: String,
-    transactions: Transactions,
+    pub(super) id: String,
+    pub(super) transactions: Transactions,
 }
 
 /// The layer that finds the transaction of a call, and refuses calls that cannot be part of one. On the client listener it comes
@@ -112,12 +112,12 @@ where
 pub(crate) type Place<'a> = transactions::Place<'a, Node>;
 
 /// Enters the transaction, if the call is part of one. Errors: those of entering it.
-pub(crate) async fn place<'a>(
-    node: &'a Node,
+pub(crate) async fn place<'a, H: transactions::Home>(
+    store: &'a H,
     entered: Option<&Entered>,
     who: (&str, Option<&Fence>, Instant),
-) -> Result<Place<'a>> {
-    Place::of(node, entered.map(|Entered { id, transactions }| (transactions, id.as_str())), who).await
+) -> Result<transactions::Place<'a, H>> {
+    transactions::Place::of(store, entered.map(|Entered { id, transactions }| (transactions, id.as_str())), who).await
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use crate::{
     execution::{Caller, Core, Decision, DependsOn, Done, apart, change, change_depending, made_but},
-    services::kv::operations::Freshness,
+    services::kv::compat::Freshness,
 };
 
 /// How long a declaration waits to find out which feature level all members know.

@@ -61,32 +61,32 @@ audited! {
     handlers::Storage, for Storage;
     changes {
         set(StorageSetRequest) -> StorageSetResponse:
-            "etcd-put", |asked| first_key(asked.set.iter().map(|set| &set.key)), if on_etcd;
+            "etcd-put", |request| first_key(request.set.iter().map(|set| &set.key)), if on_etcd;
         set_many(StorageSetManyRequest) -> StorageSetManyResponse:
-            "etcd-put", |asked| first_key(asked.sets.iter().map(|set| &set.key)), if on_etcd;
-        restore(StorageRestoreRequest) -> StorageSetResponse: "etcd-put", |asked| key(&asked.key), if on_etcd;
-        set_metadata(SetMetadataRequest) -> WriteResponse: "etcd-put", |asked| key(&asked.key), if on_etcd;
-        delete(StorageDeleteRequest) -> StorageDeleteResponse: "etcd-delete", |asked| key(&asked.key), if on_etcd;
+            "etcd-put", |request| first_key(request.sets.iter().map(|set| &set.key)), if on_etcd;
+        restore(StorageRestoreRequest) -> StorageSetResponse: "etcd-put", |request| key(&request.key), if on_etcd;
+        set_metadata(SetMetadataRequest) -> WriteResponse: "etcd-put", |request| key(&request.key), if on_etcd;
+        delete(StorageDeleteRequest) -> StorageDeleteResponse: "etcd-delete", |request| key(&request.key), if on_etcd;
         delete_many(StorageDeleteManyRequest) -> StorageDeleteManyResponse:
-            "etcd-delete", |asked| first_key(&asked.keys), if on_etcd;
-        clear(StorageClearRequest) -> WriteResponse: "etcd-delete", |_asked| key(""), if on_etcd;
-        delete_namespace(DeleteNamespaceRequest) -> WriteResponse: "etcd-delete", |_asked| key(""), if on_etcd;
-        create_namespace(CreateNamespaceRequest) -> WriteResponse: "etcd-txn", |_asked| key(""), if on_etcd;
-        modify_namespace(ModifyNamespaceRequest) -> WriteResponse: "etcd-txn", |_asked| key(""), if on_etcd;
-        swap_namespaces(SwapNamespacesRequest) -> WriteResponse: "etcd-txn", |_asked| key(""), if on_etcd;
+            "etcd-delete", |request| first_key(&request.keys), if on_etcd;
+        clear(StorageClearRequest) -> WriteResponse: "etcd-delete", |_request| key(""), if on_etcd;
+        delete_namespace(DeleteNamespaceRequest) -> WriteResponse: "etcd-delete", |_request| key(""), if on_etcd;
+        create_namespace(CreateNamespaceRequest) -> WriteResponse: "etcd-txn", |_request| key(""), if on_etcd;
+        modify_namespace(ModifyNamespaceRequest) -> WriteResponse: "etcd-txn", |_request| key(""), if on_etcd;
+        swap_namespaces(SwapNamespacesRequest) -> WriteResponse: "etcd-txn", |_request| key(""), if on_etcd;
     }
     reads {
-        get(StorageGetRequest) -> StorageGetResponse: "etcd-range", |asked| key(&asked.key), |_told| 1, if on_etcd;
-        has(StorageHasRequest) -> StorageHasResponse: "etcd-range", |asked| key(&asked.key), |_told| 0, if on_etcd;
+        get(StorageGetRequest) -> StorageGetResponse: "etcd-range", |request| key(&request.key), |_response| 1, if on_etcd;
+        has(StorageHasRequest) -> StorageHasResponse: "etcd-range", |request| key(&request.key), |_response| 0, if on_etcd;
         get_many(StorageGetManyRequest) -> StorageGetManyResponse:
-            "etcd-range", |asked| first_key(&asked.keys), |told| told.entries.len(), if on_etcd;
-        list(StorageListRequest) -> StorageListResponse: "etcd-range", |_asked| key(""), |told| told.keys.len(), if on_etcd;
-        count(StorageCountRequest) -> StorageCountResponse: "etcd-range", |_asked| key(""), |_told| 0, if on_etcd;
+            "etcd-range", |request| first_key(&request.keys), |response| response.entries.len(), if on_etcd;
+        list(StorageListRequest) -> StorageListResponse: "etcd-range", |_request| key(""), |response| response.keys.len(), if on_etcd;
+        count(StorageCountRequest) -> StorageCountResponse: "etcd-range", |_request| key(""), |_response| 0, if on_etcd;
         query(StorageQueryRequest) -> StorageQueryResponse:
-            "etcd-range", |_asked| key(""), |told| told.entries.len(), if on_etcd;
-        get_metadata(GetMetadataRequest) -> GetMetadataResponse: "etcd-range", |asked| key(&asked.key), |_told| 1, if on_etcd;
+            "etcd-range", |_request| key(""), |response| response.entries.len(), if on_etcd;
+        get_metadata(GetMetadataRequest) -> GetMetadataResponse: "etcd-range", |request| key(&request.key), |_response| 1, if on_etcd;
         history(StorageHistoryRequest) -> StorageHistoryResponse:
-            "etcd-range", |asked| key(&asked.key), |told| told.versions.len(), if on_etcd;
+            "etcd-range", |request| key(&request.key), |response| response.versions.len(), if on_etcd;
     }
     others {
         create_index(CreateIndexRequest) -> WriteResponse;

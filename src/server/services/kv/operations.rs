@@ -1,10 +1,14 @@
-//! Executes the calls of the storage contract.
+//! The changes of the storage contract, and the reads that need the sizes of namespaces. They run on any [`Core`]: a node, an
+//! embedded store, or a transaction in either.
 
 use meshstore_api::{
     Result, limits,
     model::{
         OperationResult, Outcome, ReadMode, ReadStamp, ScopeId, features,
-        kv::{DeleteResult, Deletion, Namespace, NamespaceChange, NamespaceSettings, Set, SetResult, StorageStatus},
+        kv::{
+            DeleteResult, Deletion, Namespace, NamespaceChange, NamespaceSettings, Saved, Set, SetResult,
+            StorageStatus, Version,
+        },
         mesh::{Condition, Page, PageRequest},
         query::SortField,
     },
@@ -21,8 +25,8 @@ use tokio::time::Instant;
 
 use crate::execution::{Caller, Core, Decision, DependsOn, change, change_depending};
 
-/// A decision without anything else to answer.
-fn only(write: Write) -> Decision<()> {
+/// The decision to propose a write whose response needs only the revision.
+fn write_only(write: Write) -> Decision<()> {
     Decision { write: Some(write), found: () }
 }
 
@@ -33,7 +37,8 @@ pub async fn set<C: Core>(
     core: &C,
     caller: Caller,
     namespace: &str,
-    (sets, per_key): (Vec<Set>, bool),
+    sets: Vec<Set>,
+    per_key: bool,
 ) -> Result<(u64, Vec<SetResult>)> {
     core.require(features::STORAGE, caller.deadline).await?;
     let principal = caller.principal.clone();
@@ -56,7 +61,8 @@ pub async fn delete<C: Core>(
     core: &C,
     caller: Caller,
     namespace: &str,
-    (deletions, per_key): (Vec<Deletion>, bool),
+    deletions: Vec<Deletion>,
+    per_key: bool,
 ) -> Result<(u64, Vec<DeleteResult>)> {
     let decide = |view: &View| {
         let mut found = write::delete(view, namespace, deletions.clone(), per_key)?;
@@ -67,28 +73,35 @@ pub async fn delete<C: Core>(
     Ok((done.revision, found.results(done.outcome.as_ref())))
 }
 
-/// Sets the attributes of a value. Returns the revision. Errors: those of [`write::set_attributes`] and of a write.
+/// Sets the attributes of a value. Returns the revision. Errors: those of [`write::update_attributes`] and of a write.
 pub async fn set_attributes<C: Core>(
     core: &C,
     caller: Caller,
-    (namespace, key): (&str, &str),
+    namespace: &str,
+    key: &str,
     attributes: &str,
-    how: (bool, Option<u64>),
+    merge: bool,
+    if_revision: Option<u64>,
 ) -> Result<u64> {
-    let decide = |view: &View| write::set_attributes(view, namespace, key, attributes, how).map(only);
+    let decide =
+        |view: &View| write::update_attributes(view, namespace, key, attributes, merge, if_revision).map(write_only);
     Ok(change(core, caller, decide).await?.revision)
 }
 
 /// Restores a value to what it was at an earlier revision. Returns the new revision and the value's version. Errors: those of
-/// [`write::restore`] and of a write.
+/// [`write::restore_version`] and of a write.
 pub async fn restore<C: Core>(
     core: &C,
     caller: Caller,
-    place: (&str, &str),
-    what: (u64, Option<Condition>),
-) -> Result<(u64, u64)> {
+    namespace: &str,
+    key: &str,
+    as_of_revision: u64,
+    condition: Option<Condition>,
+) -> Result<Saved> {
     let principal = caller.principal.clone();
-    let decide = |view: &View| write::restore(view, &principal, place, what).map(only);
+    let decide = |view: &View| {
+        write::restore_version(view, &principal, namespace, key, as_of_revision, condition).map(write_only)
+    };
     let done = change(core, caller, decide).await?;
     let version = match done.outcome {
         Some(Outcome::Applied { results, .. }) => match results.first() {
@@ -97,39 +110,40 @@ pub async fn restore<C: Core>(
         },
         _ => 0,
     };
-    Ok((done.revision, version))
+    Ok(Saved { revision: done.revision, version })
 }
 
 /// Creates a namespace. Returns the revision. Errors: those of [`namespace::create`] and of a write.
 pub async fn create_namespace<C: Core>(
     core: &C,
     caller: Caller,
-    (name, metadata): (&str, &str),
+    name: &str,
+    metadata: &str,
     settings: NamespaceSettings,
 ) -> Result<u64> {
     core.require(features::STORAGE, caller.deadline).await?;
-    let decide = |view: &View| namespace::create(view, name, metadata, settings).map(only);
+    let decide = |view: &View| namespace::create(view, name, metadata, settings).map(write_only);
     Ok(change(core, caller, decide).await?.revision)
 }
 
 /// Changes the settings of a namespace. Returns the revision. Errors: those of [`namespace::modify`] and of a write.
 pub async fn modify_namespace<C: Core>(core: &C, caller: Caller, name: &str, fields: NamespaceChange) -> Result<u64> {
     core.require(features::STORAGE, caller.deadline).await?;
-    let decide = |view: &View| namespace::modify(view, name, fields.clone()).map(only);
+    let decide = |view: &View| namespace::modify(view, name, fields.clone()).map(write_only);
     Ok(change(core, caller, decide).await?.revision)
 }
 
 /// Deletes a namespace. Returns the revision. Errors: those of [`namespace::delete`] and of a write.
 pub async fn delete_namespace<C: Core>(core: &C, caller: Caller, name: &str, recursive: bool) -> Result<u64> {
-    let decide = |view: &View| namespace::delete(view, name, recursive).map(only);
+    let decide = |view: &View| namespace::delete(view, name, recursive).map(write_only);
     Ok(change(core, caller, decide).await?.revision)
 }
 
 /// Swaps the names of two namespaces. Returns the revision. Errors: those of [`swap::swap`] and of a write.
-pub async fn swap_namespaces<C: Core>(core: &C, caller: Caller, (name, other): (&str, &str)) -> Result<u64> {
+pub async fn swap_namespaces<C: Core>(core: &C, caller: Caller, name: &str, other: &str) -> Result<u64> {
     // Older programs would tell watchers that both namespaces are empty.
     core.require(features::BACKUPS, caller.deadline).await?;
-    let decide = |view: &View| swap::swap(view, name, other).map(only);
+    let decide = |view: &View| swap::swap(view, name, other).map(write_only);
     Ok(change(core, caller, decide).await?.revision)
 }
 
@@ -137,17 +151,18 @@ pub async fn swap_namespaces<C: Core>(core: &C, caller: Caller, (name, other): (
 pub async fn create_index<C: Core>(
     core: &C,
     caller: Caller,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     fields: Vec<SortField>,
 ) -> Result<u64> {
     core.require(features::VALUE_INDEXES, caller.deadline).await?;
-    let decide = |view: &View| index::create(view, namespace, name, fields.clone()).map(only);
+    let decide = |view: &View| index::create(view, namespace, name, fields.clone()).map(write_only);
     Ok(change(core, caller, decide).await?.revision)
 }
 
 /// Drops an index. Returns the revision. Errors: those of [`index::drop`] and of a write.
-pub async fn drop_index<C: Core>(core: &C, caller: Caller, (namespace, name): (&str, &str)) -> Result<u64> {
-    let decide = |view: &View| index::drop(view, namespace, name).map(only);
+pub async fn drop_index<C: Core>(core: &C, caller: Caller, namespace: &str, name: &str) -> Result<u64> {
+    let decide = |view: &View| index::drop(view, namespace, name).map(write_only);
     Ok(change(core, caller, decide).await?.revision)
 }
 
@@ -158,22 +173,39 @@ pub async fn clear<C: Core>(core: &C, caller: Caller, name: Option<&str>) -> Res
     Ok(change(core, caller, decide).await?.revision)
 }
 
-/// How fresh a read must be, at which revision if one is given, and its deadline.
-pub type Freshness = (ReadMode, Option<u64>, Instant);
+/// All versions of a value, or those before a revision, however large they are together. Errors: those of [`read::history`].
+pub(super) fn full_history(view: &View, namespace: &str, key: &str, mut before: Option<u64>) -> Result<Vec<Version>> {
+    let mut versions = Vec::new();
+    loop {
+        let (part, more_before) = read::history(view, namespace, key, before)?;
+        versions.extend(part);
+        before = more_before;
+        if before.is_none() {
+            return Ok(versions);
+        }
+    }
+}
+
+/// Which state a read must show, and how long it may wait for it.
+#[derive(Clone, Copy, Debug)]
+pub struct Freshness {
+    /// How old the state may be.
+    pub mode: ReadMode,
+    /// The exact revision to read, if any.
+    pub revision: Option<u64>,
+    /// When the caller stops waiting.
+    pub deadline: Instant,
+}
 
 /// The number of values in a namespace. It is taken from the core's account of the newest state; at a given revision, or inside a
 /// transaction, the values are counted.
 ///
 /// Errors: `InvalidArgument`; `NotFound`; those of a read.
-pub async fn count<C: Core>(
-    core: &C,
-    namespace: &str,
-    (mode, revision, deadline): Freshness,
-) -> Result<(u64, ReadStamp)> {
+pub async fn count<C: Core>(core: &C, namespace: &str, freshness: Freshness) -> Result<(u64, ReadStamp)> {
     loop {
-        let (view, stamp) = core.read(mode, revision, deadline).await?;
+        let (view, stamp) = core.read(freshness.mode, freshness.revision, freshness.deadline).await?;
         let Some(scope) = read::values_of(&view, namespace)? else { return Ok((0, stamp)) };
-        if revision.is_some() || !core.accounts_are_shown() {
+        if freshness.revision.is_some() || !core.accounts_are_shown() {
             return Ok((read::count(&view, scope)?, stamp));
         }
         let (revision, accounts) = core.accounts(&[scope]);
@@ -187,43 +219,39 @@ pub async fn count<C: Core>(
 }
 
 /// A namespace with its size. Errors: `InvalidArgument`, `NotFound`, those of a read.
-pub async fn show_namespace<C: Core>(
-    core: &C,
-    name: &str,
-    (mode, revision, deadline): Freshness,
-) -> Result<(Namespace, ReadStamp)> {
-    let (view, stamp) = core.read(mode, revision, deadline).await?;
-    let shown = namespace::show(&view, name)?;
-    Ok((measured(core, vec![shown]).remove(0), stamp))
+pub async fn show_namespace<C: Core>(core: &C, name: &str, freshness: Freshness) -> Result<(Namespace, ReadStamp)> {
+    let (view, stamp) = core.read(freshness.mode, freshness.revision, freshness.deadline).await?;
+    let namespace = namespace::show(&view, name)?;
+    Ok((with_sizes(core, vec![namespace]).remove(0), stamp))
 }
 
 /// Adds their sizes to namespaces.
-pub fn measured<C: Core>(core: &C, shown: Vec<(Namespace, Option<ScopeId>)>) -> Vec<Namespace> {
-    let scopes: Vec<ScopeId> = shown.iter().filter_map(|(_, scope)| *scope).collect();
+pub fn with_sizes<C: Core>(core: &C, namespaces: Vec<(Namespace, Option<ScopeId>)>) -> Vec<Namespace> {
+    let scopes: Vec<ScopeId> = namespaces.iter().filter_map(|(_, scope)| *scope).collect();
     let (_, accounts) = core.accounts(&scopes);
     let mut accounts = accounts.into_iter();
     let measure = |(namespace, scope): (Namespace, Option<ScopeId>)| {
         let account = scope.and_then(|_| accounts.next().flatten()).unwrap_or_default();
         Namespace { entries: account.count, bytes: account.bytes, ..namespace }
     };
-    shown.into_iter().map(measure).collect()
+    namespaces.into_iter().map(measure).collect()
 }
 
 /// The size of all namespaces together. Errors: those of a read.
-pub async fn status<C: Core>(core: &C, (mode, revision, deadline): Freshness) -> Result<(StorageStatus, ReadStamp)> {
-    let (view, stamp) = core.read(mode, revision, deadline).await?;
+pub async fn status<C: Core>(core: &C, freshness: Freshness) -> Result<(StorageStatus, ReadStamp)> {
+    let (view, stamp) = core.read(freshness.mode, freshness.revision, freshness.deadline).await?;
     let mut status = StorageStatus { healthy: core.is_healthy(), capacity: Some(0), ..StorageStatus::default() };
     let mut cursor = String::new();
     loop {
         let limit = u32::try_from(limits::PAGE_MAX).unwrap_or(u32::MAX);
         let Page { items, next_cursor, .. } = namespace::list(&PageRequest { limit, cursor })?.read(&view)?;
-        for namespace in measured(core, items) {
+        for namespace in with_sizes(core, items) {
             status.namespaces += 1;
             status.entries += namespace.entries;
             status.bytes += namespace.bytes;
             status.capacity = match namespace.settings.max_entries {
                 0 => None,
-                most => status.capacity.map(|sum| sum.saturating_add(most)),
+                max => status.capacity.map(|sum| sum.saturating_add(max)),
             };
         }
         if next_cursor.is_empty() {

@@ -78,14 +78,14 @@ export class Connection {
   /** Starts a watch, which ends when `stop` is aborted: by the caller, or by `close`. */
   watch(request: WatchRequest, stop: AbortController): AsyncGenerator<WatchResponse, void> {
     this.#checkOpen();
-    if (!this.backend.watch) throw this.#lacks('watch');
+    if (!this.backend.watch) throw this.#unsupported('watch');
     this.#watches.add(stop);
     stop.signal.addEventListener('abort', () => this.#watches.delete(stop));
     return this.backend.watch(request, stop.signal);
   }
 
   need(ability: keyof Abilities): void {
-    if (!this.backend.abilities[ability]) throw this.#lacks(ability);
+    if (!this.backend.abilities[ability]) throw this.#unsupported(ability);
   }
 
   close(): Promise<void> {
@@ -94,7 +94,7 @@ export class Connection {
     return this.#closing;
   }
 
-  #lacks(ability: keyof Abilities): Error {
+  #unsupported(ability: keyof Abilities): Error {
     return refused(`the backend ${this.backend.name} does not support ${ability}, as its properties say`);
   }
 

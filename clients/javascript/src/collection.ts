@@ -100,39 +100,39 @@ export interface Updated {
 }
 
 /** On the wire 0 means all, which a caller who has computed its limit does not mean. */
-const positive: Check<bigint> = (value, place) => BigInt(between(1, Number.MAX_SAFE_INTEGER)(value, place));
+const positive: Check<bigint> = (value, argument) => BigInt(between(1, Number.MAX_SAFE_INTEGER)(value, argument));
 
 const CHANGE = { limit: positive, ifRevision: uint64 };
 
-const filterJson: Check<string> = (value, place) => {
-  if (value === undefined) throw invalid(place, 'must be given; {} selects all documents');
-  return jsonObject(value, place);
+const filterJson: Check<string> = (value, argument) => {
+  if (value === undefined) throw invalid(argument, 'must be given; {} selects all documents');
+  return jsonObject(value, argument);
 };
 
 /** A collection of documents of the type `T`, as `meshstore data typescript` prints it. */
 export class Collection<T extends object = Record<string, unknown>> {
   readonly name: string;
   readonly #scope: Scope;
-  readonly #place: { service: string; collection: string };
+  readonly #collection: { service: string; collection: string };
 
   /** @internal */
   constructor(scope: Scope, { service, collection }: { service: string; collection: string }) {
     scope.connection.need('collections');
     this.name = name(collection, 'collection');
     this.#scope = scope;
-    this.#place = { service, collection };
+    this.#collection = { service, collection };
   }
 
   /** Creates the collection, or changes what is given. Returns whether it is new. */
   declare(options: Declaration = {}): Promise<boolean> {
     return this.#scope.write(async () => {
-      const index = (given: unknown, place: string): object => {
-        const checked = members(given, { fields: requests.sort, name: text, unique: flag }, place);
-        return { ...checked, fields: required(checked.fields, `${place}.fields`) };
+      const index = (given: unknown, argument: string): object => {
+        const checked = members(given, { fields: requests.sort, name: text, unique: flag }, argument);
+        return { ...checked, fields: required(checked.fields, `${argument}.fields`) };
       };
       const checks = { description: text, schema: jsonObject, indexes: listOf(index) };
       const { description, schema, indexes } = members(options, checks);
-      const request = { ...this.#place, description, schemaJson: schema, indexes: indexes && { indexes } };
+      const request = { ...this.#collection, description, schemaJson: schema, indexes: indexes && { indexes } };
       return (await this.#scope.call(method.requestCollection, request)).created;
     });
   }
@@ -163,7 +163,7 @@ export class Collection<T extends object = Record<string, unknown>> {
 
   /** Reads a document with its revision and times. */
   async getEntry(id: string): Promise<DocumentEntry<T>> {
-    const answer = await this.#scope.call(method.getDocument, { ...this.#place, id: text(id, 'id') });
+    const answer = await this.#scope.call(method.getDocument, { ...this.#collection, id: text(id, 'id') });
     const { json, revision, version, createdAtMs, updatedAtMs } = expected(answer.document);
     const times = { createdAt: results.date(createdAtMs), updatedAt: results.date(updatedAtMs) };
     return { document: this.#scope.parse(json), revision, version: Number(version), ...times };
@@ -172,7 +172,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** Yields the matching documents of all pages, at one revision. Pages are read as the loop needs them. */
   async *find(filter: DocumentFilter<T>, options: FindOptions = {}): AsyncGenerator<Stored<T>, void> {
     const { sort, limit, skip } = members(options, { sort: requests.sort, limit: requests.RANGE.limit, skip: uint64 });
-    const request = { ...this.#place, filterJson: filterJson(filter, 'filter'), sort };
+    const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), sort };
     const read = async ({ offset, ...page }: PageRequest): Promise<Page<{ json: string }>> => {
       const answer = await this.#scope.call(method.find, { ...request, ...page, skip: offset });
       return results.page(answer.documents, answer);
@@ -183,7 +183,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   async count(filter: DocumentFilter<T>): Promise<number> {
-    const request = { ...this.#place, filterJson: filterJson(filter, 'filter') };
+    const request = { ...this.#collection, filterJson: filterJson(filter, 'filter') };
     return Number((await this.#scope.call(method.countDocuments, request)).count);
   }
 
@@ -195,7 +195,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   ): Promise<Updated> {
     return this.#scope.write(async () => {
       const { revision, matched, modified, upsertedId } = await this.#scope.call(method.update, {
-        ...this.#place,
+        ...this.#collection,
         filterJson: filterJson(filter, 'filter'),
         updateJson: jsonObject(update, 'update'),
         ...members(options, { ...CHANGE, upsert: flag }),
@@ -212,7 +212,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   ): Promise<bigint> {
     return this.#scope.write(async () => {
       const content = { id: text(id, 'id'), documentJson: jsonObject(document, 'document') };
-      const request = { ...this.#place, ...content, ...members(options, { upsert: flag, ifRevision: uint64 }) };
+      const request = { ...this.#collection, ...content, ...members(options, { upsert: flag, ifRevision: uint64 }) };
       return (await this.#scope.call(method.replace, request)).revision;
     });
   }
@@ -220,7 +220,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** Deletes all matching documents at one revision, and returns their number. */
   delete(filter: DocumentFilter<T>, options: ChangeOptions = {}): Promise<number> {
     return this.#scope.write(async () => {
-      const request = { ...this.#place, filterJson: filterJson(filter, 'filter'), ...members(options, CHANGE) };
+      const request = { ...this.#collection, filterJson: filterJson(filter, 'filter'), ...members(options, CHANGE) };
       return Number((await this.#scope.call(method.deleteDocuments, request)).deleted);
     });
   }
@@ -228,7 +228,7 @@ export class Collection<T extends object = Record<string, unknown>> {
   /** Streams the changes of matching documents; `key` is the id. A document that stops matching appears as deleted. */
   watch(filter: DocumentFilter<T>, options: WatchOptions = {}): Watch<Stored<T>> {
     return new Watch(this.#scope.watching(), {
-      what: { case: 'documents', value: { ...this.#place, filterJson: filterJson(filter, 'filter') } },
+      what: { case: 'documents', value: { ...this.#collection, filterJson: filterJson(filter, 'filter') } },
       convert: (change, revision) => {
         if (change.case !== 'document') return undefined;
         const { id: key, now, before } = change.value;
@@ -239,6 +239,6 @@ export class Collection<T extends object = Record<string, unknown>> {
   }
 
   async #insert(documentsJson: string[]): Promise<string[]> {
-    return (await this.#scope.call(method.insert, { ...this.#place, documentsJson })).results.map(({ id }) => id);
+    return (await this.#scope.call(method.insert, { ...this.#collection, documentsJson })).results.map(({ id }) => id);
   }
 }

@@ -4,8 +4,8 @@
 
 import { invalid } from './errors.js';
 
-/** Returns the value as a `T`, or throws `InvalidArgument` that names the place. */
-export type Check<T> = (value: unknown, place: string) => T;
+/** Returns the value as a `T`, or throws `InvalidArgument` that names the argument. */
+export type Check<T> = (value: unknown, argument: string) => T;
 
 type Checked<Checks> = { [Name in keyof Checks]?: Checks[Name] extends Check<infer T> ? T : never };
 
@@ -30,70 +30,70 @@ export function isBytes(value: unknown): value is Uint8Array {
   return ArrayBuffer.isView(value) && Object.prototype.toString.call(value) === '[object Uint8Array]';
 }
 
-export const text: Check<string> = (value, place) => {
-  if (typeof value !== 'string') throw invalid(place, `must be a string, not ${kindOf(value)}`);
+export const text: Check<string> = (value, argument) => {
+  if (typeof value !== 'string') throw invalid(argument, `must be a string, not ${kindOf(value)}`);
   // UTF-8 would replace the surrogate, and two different keys would become one.
-  if (!value.isWellFormed()) throw invalid(place, 'must not contain half of a surrogate pair');
+  if (!value.isWellFormed()) throw invalid(argument, 'must not contain half of a surrogate pair');
   return value;
 };
 
-export const name: Check<string> = (value, place) => {
-  if (value === '') throw invalid(place, 'must not be empty');
-  return text(value, place);
+export const name: Check<string> = (value, argument) => {
+  if (value === '') throw invalid(argument, 'must not be empty');
+  return text(value, argument);
 };
 
 /** A text that is sent as an HTTP header. */
-export const header: Check<string> = (value, place) => {
-  const given = name(value, place);
-  if (!/^[!-~]+$/.test(given)) throw invalid(place, 'must consist of visible ASCII characters');
+export const header: Check<string> = (value, argument) => {
+  const given = name(value, argument);
+  if (!/^[!-~]+$/.test(given)) throw invalid(argument, 'must consist of visible ASCII characters');
   return given;
 };
 
-export const flag: Check<boolean> = (value, place) => {
-  if (typeof value !== 'boolean') throw invalid(place, `must be true or false, not ${kindOf(value)}`);
+export const flag: Check<boolean> = (value, argument) => {
+  if (typeof value !== 'boolean') throw invalid(argument, `must be true or false, not ${kindOf(value)}`);
   return value;
 };
 
-export function between(least: number, most: number): Check<number> {
-  return (value, place) => {
-    if (typeof value === 'number' && Number.isInteger(value) && value >= least && value <= most) return value;
-    throw invalid(place, `must be a whole number from ${least} to ${most}`);
+export function between(min: number, max: number): Check<number> {
+  return (value, argument) => {
+    if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return value;
+    throw invalid(argument, `must be a whole number from ${min} to ${max}`);
   };
 }
 
 export const uint32: Check<number> = between(0, 2 ** 32 - 1);
 
-export const uint64: Check<bigint> = (value, place) => {
+export const uint64: Check<bigint> = (value, argument) => {
   const whole = typeof value === 'number' && Number.isSafeInteger(value) ? BigInt(value) : value;
   if (typeof whole === 'bigint' && BigInt.asUintN(64, whole) === whole) return whole;
-  throw invalid(place, 'must be a whole number from 0 to 2^64 - 1');
+  throw invalid(argument, 'must be a whole number from 0 to 2^64 - 1');
 };
 
-export const signal: Check<AbortSignal> = (value, place) => {
+export const signal: Check<AbortSignal> = (value, argument) => {
   if (value instanceof AbortSignal) return value;
-  throw invalid(place, `must be an AbortSignal, not ${kindOf(value)}`);
+  throw invalid(argument, `must be an AbortSignal, not ${kindOf(value)}`);
 };
 
 /** Leaves the check to the function that gets the value next. */
-export const later: Check<unknown> = (value) => value;
+export const unchecked: Check<unknown> = (value) => value;
 
 /** Takes one of the keys of the table, and returns its value. */
 export function oneOf<T>(table: Readonly<Record<string, T>>): Check<T> {
-  return (value, place) => {
+  return (value, argument) => {
     if (typeof value === 'string' && Object.hasOwn(table, value)) return table[value] as T;
-    throw invalid(place, `must be one of ${Object.keys(table).join(', ')}`);
+    throw invalid(argument, `must be one of ${Object.keys(table).join(', ')}`);
   };
 }
 
 export function listOf<T>(check: Check<T>): Check<T[]> {
-  return (value, place) => {
-    if (!Array.isArray(value)) throw invalid(place, `must be an array, not ${kindOf(value)}`);
-    return Array.from(value, (item, index) => check(item, `${place}[${index}]`));
+  return (value, argument) => {
+    if (!Array.isArray(value)) throw invalid(argument, `must be an array, not ${kindOf(value)}`);
+    return Array.from(value, (item, index) => check(item, `${argument}[${index}]`));
   };
 }
 
-export const object: Check<Record<string, unknown>> = (value, place) => {
-  if (!isPlainObject(value)) throw invalid(place, `must be an object, not ${kindOf(value)}`);
+export const object: Check<Record<string, unknown>> = (value, argument) => {
+  if (!isPlainObject(value)) throw invalid(argument, `must be an object, not ${kindOf(value)}`);
   return value;
 };
 
@@ -101,12 +101,12 @@ export const object: Check<Record<string, unknown>> = (value, place) => {
 export function members<Checks extends Record<string, Check<unknown>>>(
   given: unknown,
   checks: Checks,
-  place?: string,
+  argument?: string,
 ): Checked<Checks> {
   const checked: Record<string, unknown> = {};
-  for (const [member, value] of Object.entries(object(given, place ?? 'options'))) {
+  for (const [member, value] of Object.entries(object(given, argument ?? 'options'))) {
     const check = Object.hasOwn(checks, member) ? checks[member] : undefined;
-    const field = place ? `${place}.${member}` : member;
+    const field = argument ? `${argument}.${member}` : member;
     if (!check) throw invalid(field, `is unknown here; known are: ${Object.keys(checks).join(', ') || 'none'}`);
     if (value !== undefined) checked[member] = check(value, field);
   }
@@ -114,7 +114,7 @@ export function members<Checks extends Record<string, Check<unknown>>>(
 }
 
 /** A member that must be given. */
-export function required<T>(value: T | undefined, place: string): T {
-  if (value === undefined) throw invalid(place, 'must be given');
+export function required<T>(value: T | undefined, argument: string): T {
+  if (value === undefined) throw invalid(argument, 'must be given');
   return value;
 }

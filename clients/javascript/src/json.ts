@@ -19,25 +19,25 @@ export class JsonText {
 }
 
 /** Converts a value to JSON. The error names the type and the place of the first part that JSON does not have. */
-export const json: Check<string> = (value, place) => {
+export const json: Check<string> = (value, argument) => {
   if (value instanceof JsonText) return value.text;
-  const flaw = flawOf(value, []);
-  if (flaw) throw invalid(place + flaw.path, flaw.rule);
+  const violation = findViolation(value, []);
+  if (violation) throw invalid(argument + violation.path, violation.rule);
   return JSON.stringify(value);
 };
 
 /** Like `json`, for what must be an object. */
-export const jsonObject: Check<string> = (value, place) => {
-  if (value instanceof JsonText || isPlainObject(value)) return json(value, place);
-  throw invalid(place, `must be an object, not ${kindOf(value)}`);
+export const jsonObject: Check<string> = (value, argument) => {
+  if (value instanceof JsonText || isPlainObject(value)) return json(value, argument);
+  throw invalid(argument, `must be an object, not ${kindOf(value)}`);
 };
 
-interface Flaw {
+interface Violation {
   path: string;
   rule: string;
 }
 
-function flawOf(value: unknown, parents: object[]): Flaw | undefined {
+function findViolation(value: unknown, parents: object[]): Violation | undefined {
   if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return;
   if (!Array.isArray(value) && !isPlainObject(value)) {
     return { path: '', rule: `is ${kindOf(value)}, which JSON does not have; ${adviceFor(value)}` };
@@ -49,8 +49,8 @@ function flawOf(value: unknown, parents: object[]): Flaw | undefined {
   }
   parents.push(value);
   for (const [key, member] of Array.isArray(value) ? value.entries() : Object.entries(value)) {
-    const flaw = flawOf(member, parents);
-    if (flaw) return { path: step(key) + flaw.path, rule: flaw.rule };
+    const violation = findViolation(member, parents);
+    if (violation) return { path: step(key) + violation.path, rule: violation.rule };
   }
   parents.pop();
   return undefined;

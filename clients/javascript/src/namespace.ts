@@ -41,7 +41,7 @@ export class Namespace<T = unknown> {
 
   /** Reads a value. Throws `NotFound` if there is none. */
   async get(key: string): Promise<T> {
-    const { entry } = await this.#scope.call(method.get, this.#at(key));
+    const { entry } = await this.#scope.call(method.get, this.#keyRequest(key));
     return results.value(entry, this.#scope.parse);
   }
 
@@ -53,7 +53,7 @@ export class Namespace<T = unknown> {
   /** Reads a value with its version, times and revisions. */
   async getEntry(key: string, options: t.GetOptions = {}): Promise<t.Entry<T>> {
     const checked = members(options, { includeMetadata: flag, asOfRevision: uint64 });
-    const { entry } = await this.#scope.call(method.get, { ...this.#at(key), ...checked });
+    const { entry } = await this.#scope.call(method.get, { ...this.#keyRequest(key), ...checked });
     return results.entry(expected(entry), this.#scope.parse);
   }
 
@@ -69,12 +69,13 @@ export class Namespace<T = unknown> {
   /** Deletes a value, and returns whether it existed. */
   delete(key: string, options: t.ConditionOptions = {}): Promise<boolean> {
     return this.#scope.write(async () => {
-      return (await this.#scope.call(method.delete, { ...this.#at(key), ...members(options, { condition }) })).deleted;
+      return (await this.#scope.call(method.delete, { ...this.#keyRequest(key), ...members(options, { condition }) }))
+        .deleted;
     });
   }
 
   async has(key: string): Promise<boolean> {
-    return (await this.#scope.call(method.has, this.#at(key))).exists;
+    return (await this.#scope.call(method.has, this.#keyRequest(key))).exists;
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are left out. */
@@ -178,8 +179,8 @@ export class Namespace<T = unknown> {
   }
 
   async getMetadata(key: string): Promise<{ metadata: t.Metadata; info: t.Info }> {
-    const answer = await this.#scope.call(method.getMetadata, this.#at(key));
-    const { metadata, info } = results.described(expected(answer.metadata), this.#scope.parse);
+    const answer = await this.#scope.call(method.getMetadata, this.#keyRequest(key));
+    const { metadata, info } = results.metadataAndInfo(expected(answer.metadata), this.#scope.parse);
     return { metadata: expected(metadata), info };
   }
 
@@ -188,7 +189,7 @@ export class Namespace<T = unknown> {
     return this.#scope.write(async () => {
       const { merge, ifMetadataRevision } = members(options, { merge: flag, ifMetadataRevision: uint64 });
       const metadataJson = jsonObject(metadata, 'metadata');
-      const request = { ...this.#at(key), metadataJson, merge, ifAttributesRevision: ifMetadataRevision };
+      const request = { ...this.#keyRequest(key), metadataJson, merge, ifAttributesRevision: ifMetadataRevision };
       return (await this.#scope.call(method.setMetadata, request)).revision;
     });
   }
@@ -199,7 +200,7 @@ export class Namespace<T = unknown> {
     const versions: t.Version<T>[] = [];
     let before: bigint | undefined;
     do {
-      const answer = await this.#scope.call(method.history, { ...this.#at(key), before });
+      const answer = await this.#scope.call(method.history, { ...this.#keyRequest(key), before });
       versions.push(...answer.versions.map((version) => results.version<T>(version, this.#scope.parse)));
       before = answer.moreBefore;
     } while (before !== undefined);
@@ -211,7 +212,7 @@ export class Namespace<T = unknown> {
     return this.#scope.write(async () => {
       this.#scope.connection.need('history');
       const request = {
-        ...this.#at(key),
+        ...this.#keyRequest(key),
         asOfRevision: uint64(revision, 'revision'),
         ...members(options, { condition }),
       };
@@ -260,7 +261,7 @@ export class Namespace<T = unknown> {
     });
   }
 
-  #at(key: string): { namespace: string; key: string } {
+  #keyRequest(key: string): { namespace: string; key: string } {
     return { namespace: this.name, key: text(key, 'key') };
   }
 

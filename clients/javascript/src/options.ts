@@ -6,7 +6,7 @@ import {
   header,
   isBytes,
   kindOf,
-  later,
+  unchecked,
   listOf,
   members,
   name,
@@ -58,27 +58,28 @@ export interface Config {
 }
 
 /** Errors about an address quote it, so it must not hold a secret. */
-const address: Check<string> = (value, place) => {
-  const given = name(value, place);
-  if (/@|token=/i.test(given)) throw invalid(place, 'must not contain credentials; use the option token');
+const address: Check<string> = (value, argument) => {
+  const given = name(value, argument);
+  if (/@|token=/i.test(given)) throw invalid(argument, 'must not contain credentials; use the option token');
   return given;
 };
 
-const pem: Check<string> = (value, place) => (isBytes(value) ? new TextDecoder().decode(value) : name(value, place));
+const pem: Check<string> = (value, argument) =>
+  isBytes(value) ? new TextDecoder().decode(value) : name(value, argument);
 
-const tls: Check<Tls> = (value, place) => {
-  const { ca, cert, key } = members(value, { ca: pem, cert: pem, key: pem }, place);
-  if ((cert === undefined) !== (key === undefined)) throw invalid(place, 'must have both cert and key, or neither');
-  return { ca: required(ca, `${place}.ca`), cert, key };
+const tls: Check<Tls> = (value, argument) => {
+  const { ca, cert, key } = members(value, { ca: pem, cert: pem, key: pem }, argument);
+  if ((cert === undefined) !== (key === undefined)) throw invalid(argument, 'must have both cert and key, or neither');
+  return { ca: required(ca, `${argument}.ca`), cert, key };
 };
 
 /** A token is usually read from a file, which ends with a line break. */
-const token: Check<string> = (value, place) => header(name(value, place).trim(), place);
+const token: Check<string> = (value, argument) => header(name(value, argument).trim(), argument);
 
 /** As the standard demands, a header that is not valid is left out. It does not fail the call. */
 function traceHeader(valid: RegExp): Check<() => string | undefined> {
-  return (value, place) => {
-    if (typeof value !== 'function') throw invalid(place, `must be a function, not ${kindOf(value)}`);
+  return (value, argument) => {
+    if (typeof value !== 'function') throw invalid(argument, `must be a function, not ${kindOf(value)}`);
     return () => {
       const given = (value as () => unknown)();
       return typeof given === 'string' ? valid.exec(given)?.[0] : undefined;
@@ -92,7 +93,15 @@ const tracestate = traceHeader(/^[\t -~]{1,512}(?=,|$)/);
 
 function cluster(given: unknown): ClusterOptions {
   const deadlineMs = between(1, LONGEST_DEADLINE_MS);
-  const checks = { backend: later, addresses: listOf(address), url: address, deadlineMs, token, tls, service: name };
+  const checks = {
+    backend: unchecked,
+    addresses: listOf(address),
+    url: address,
+    deadlineMs,
+    token,
+    tls,
+    service: name,
+  };
   const options = members(given, { ...checks, traceparent, tracestate });
   if (options.url !== undefined && options.addresses) throw invalid('url', 'cannot be combined with addresses');
   if (options.url === undefined && !options.addresses?.length) {
@@ -102,14 +111,14 @@ function cluster(given: unknown): ClusterOptions {
 }
 
 function onDisk(backend: 'file' | 'sqlite'): (given: unknown) => Options {
-  return (given) => ({ backend, path: required(members(given, { backend: later, path: name }).path, 'path') });
+  return (given) => ({ backend, path: required(members(given, { backend: unchecked, path: name }).path, 'path') });
 }
 
 const readerOf = oneOf<(given: unknown) => Options>({
-  memory: (given) => ({ ...members(given, { backend: later }), backend: 'memory' }),
+  memory: (given) => ({ ...members(given, { backend: unchecked }), backend: 'memory' }),
   file: onDisk('file'),
   sqlite: onDisk('sqlite'),
-  indexeddb: (given) => ({ ...members(given, { backend: later, name }), backend: 'indexeddb' }),
+  indexeddb: (given) => ({ ...members(given, { backend: unchecked, name }), backend: 'indexeddb' }),
   cluster,
 });
 
@@ -118,7 +127,7 @@ export function checked(given: unknown): Options {
 }
 
 /** The options without secrets and functions. */
-export function shown({ backend, ...options }: Options): Config {
+export function publicConfig({ backend, ...options }: Options): Config {
   const hidden = ['token', 'tls', 'traceparent', 'tracestate'];
   const visible = Object.entries(options).filter(([option]) => !hidden.includes(option));
   return { backend, options: Object.fromEntries(visible) };

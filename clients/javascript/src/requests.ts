@@ -25,70 +25,70 @@ const operator = oneOf({
 });
 
 /** Bytes are copied, because a request may be sent again after the caller has reused its buffer. */
-export const value: Check<v1.StorageValue> = (given, place) =>
+export const value: Check<v1.StorageValue> = (given, argument) =>
   create(v1.StorageValueSchema, {
     value: isBytes(given)
       ? { case: 'data', value: new Uint8Array(given) }
-      : { case: 'json', value: json(given, place) },
+      : { case: 'json', value: json(given, argument) },
   });
 
-export const condition: Check<v1.WriteCondition> = (given, place) => {
+export const condition: Check<v1.WriteCondition> = (given, argument) => {
   const checks = {
     exists: (exists: unknown, at: string) => ({ case: 'exists' as const, value: flag(exists, at) }),
     version: (version: unknown, at: string) => ({ case: 'version' as const, value: uint64(version, at) }),
     revision: (revision: unknown, at: string) => ({ case: 'modRevision' as const, value: uint64(revision, at) }),
   };
-  const [only, ...others] = Object.values(members(given, checks, place));
-  if (!only || others.length > 0) throw invalid(place, 'must have exactly one of exists, version, revision');
+  const [only, ...others] = Object.values(members(given, checks, argument));
+  if (!only || others.length > 0) throw invalid(argument, 'must have exactly one of exists, version, revision');
   return create(v1.WriteConditionSchema, { condition: only });
 };
 
-export const filter: Check<v1.Filter> = (given, place) => nestedFilter(given, place, 0);
+export const filter: Check<v1.Filter> = (given, argument) => nestedFilter(given, argument, 0);
 
-function nestedFilter(given: unknown, place: string, depth: number): v1.Filter {
+function nestedFilter(given: unknown, argument: string, depth: number): v1.Filter {
   if (depth === FILTER_DEPTH) throw invalid('filter', 'is nested too deeply');
   const inner: Check<v1.Filter> = (part, at) => nestedFilter(part, at, depth + 1);
   const checks = { field: text, operator, value: json, and: listOf(inner), or: listOf(inner), not: inner };
-  const parts = members(given, checks, place);
+  const parts = members(given, checks, argument);
   const { and, or, not } = parts;
   if ((and ?? or ?? not) && Object.keys(parts).length > 1) {
-    throw invalid(place, 'must have either field, operator and value, or one of and, or, not');
+    throw invalid(argument, 'must have either field, operator and value, or one of and, or, not');
   }
   if (and) return create(v1.FilterSchema, { filter: { case: 'all', value: { filters: and } } });
   if (or) return create(v1.FilterSchema, { filter: { case: 'any', value: { filters: or } } });
   if (not) return create(v1.FilterSchema, { filter: { case: 'not', value: not } });
   const comparison = {
-    field: required(parts.field, `${place}.field`),
-    operator: required(parts.operator, `${place}.operator`),
-    valueJson: required(parts.value, `${place}.value`),
+    field: required(parts.field, `${argument}.field`),
+    operator: required(parts.operator, `${argument}.operator`),
+    valueJson: required(parts.value, `${argument}.value`),
   };
   return create(v1.FilterSchema, { filter: { case: 'field', value: comparison } });
 }
 
-const sortField: Check<v1.SortField> = (given, place) => {
-  const { field, order } = members(given, { field: text, order: oneOf({ asc: false, desc: true }) }, place);
-  return create(v1.SortFieldSchema, { field: required(field, `${place}.field`), descending: order });
+const sortField: Check<v1.SortField> = (given, argument) => {
+  const { field, order } = members(given, { field: text, order: oneOf({ asc: false, desc: true }) }, argument);
+  return create(v1.SortFieldSchema, { field: required(field, `${argument}.field`), descending: order });
 };
 
-export const sort: Check<v1.SortField[]> = (given, place) =>
-  Array.isArray(given) ? listOf(sortField)(given, place) : [sortField(given, place)];
+export const sort: Check<v1.SortField[]> = (given, argument) =>
+  Array.isArray(given) ? listOf(sortField)(given, argument) : [sortField(given, argument)];
 
 export const SET = { metadata: jsonObject, overwrite: flag, condition };
 export const RANGE = { limit: uint32, offset: uint64 };
 
-export const setEntry: Check<v1.SetValue> = (given, place) => {
-  const entry = members(given, { key: text, value, ...SET }, place);
+export const setEntry: Check<v1.SetValue> = (given, argument) => {
+  const entry = members(given, { key: text, value, ...SET }, argument);
   return create(v1.SetValueSchema, {
-    key: required(entry.key, `${place}.key`),
-    value: required(entry.value, `${place}.value`),
+    key: required(entry.key, `${argument}.key`),
+    value: required(entry.value, `${argument}.value`),
     metadataJson: entry.metadata,
     overwrite: entry.overwrite,
     condition: entry.condition,
   });
 };
 
-export const deletion: Check<{ key: string; condition?: v1.WriteCondition }> = (given, place) => {
-  if (typeof given !== 'object') return { key: text(given, place) };
-  const entry = members(given, { key: text, condition }, place);
-  return { key: required(entry.key, `${place}.key`), condition: entry.condition };
+export const deletion: Check<{ key: string; condition?: v1.WriteCondition }> = (given, argument) => {
+  if (typeof given !== 'object') return { key: text(given, argument) };
+  const entry = members(given, { key: text, condition }, argument);
+  return { key: required(entry.key, `${argument}.key`), condition: entry.condition };
 };

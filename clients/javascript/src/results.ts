@@ -20,10 +20,10 @@ export function value<T>(wire: v1.StorageEntry | undefined, parse: Parse): T {
 }
 
 export function entry<T>(stored: v1.StorageEntry, parse: Parse): Entry<T> {
-  return { key: stored.key, value: value(stored, parse), ...described(expected(stored.metadata), parse) };
+  return { key: stored.key, value: value(stored, parse), ...metadataAndInfo(expected(stored.metadata), parse) };
 }
 
-export function described(stored: v1.StorageMetadata, parse: Parse): { metadata?: Metadata; info: Info } {
+export function metadataAndInfo(stored: v1.StorageMetadata, parse: Parse): { metadata?: Metadata; info: Info } {
   const info = { ...times(stored), metadataRevision: stored.attributesRevision, principal: stored.principal };
   return stored.attributesJson === undefined ? { info } : { metadata: parse(stored.attributesJson), info };
 }

@@ -6,11 +6,11 @@ import { answer, batchAnswer, type Answer, type BatchAnswer } from './answers.js
 import { Connection, type Backend } from './backend.js';
 import { Collection } from './collection.js';
 import { type MeshstoreError, notFound } from './errors.js';
-import { later, members, object, text } from './input.js';
+import { unchecked, members, object, text } from './input.js';
 import type { JsonText } from './json.js';
 import { Namespace } from './namespace.js';
 import { Namespaces } from './namespaces.js';
-import { shown, type Config, type Options } from './options.js';
+import { publicConfig, type Config, type Options } from './options.js';
 import { Scope } from './scope.js';
 import { Transactions } from './transactions.js';
 import type * as t from './types.js';
@@ -54,7 +54,7 @@ export class Storage {
     this.supportsCollections = backend.abilities.collections;
     this.isDurable = backend.abilities.durable;
     this._storageBackend = backend;
-    this._config = shown(options);
+    this._config = publicConfig(options);
     this.transactions = new Transactions(this.#connection);
   }
 
@@ -84,7 +84,7 @@ export class Storage {
     options: Place & t.GetOptions = {},
   ): Promise<Answer<{ data: T; metadata?: t.Metadata; info: t.Info }>> {
     return answer(async () => {
-      const [values, rest] = this.#at<T, t.GetOptions>(options);
+      const [values, rest] = this.#splitOptions<T, t.GetOptions>(options);
       const { value: data, metadata, info } = await values.getEntry(key, rest);
       return { data, ...(metadata && { metadata }), info };
     }, {});
@@ -100,7 +100,7 @@ export class Storage {
   }
 
   has(key: string, options: Place = {}): Promise<Answer<{ exists: boolean }, { exists: boolean }>> {
-    return answer(async () => ({ exists: await this.#only(options).has(key) }), { exists: false });
+    return answer(async () => ({ exists: await this.#namespaceOf(options).has(key) }), { exists: false });
   }
 
   /** Reads up to 1,000 values at one revision. Keys without a value are in `errors`, and the call is still a success. */
@@ -109,7 +109,7 @@ export class Storage {
     options: Place & t.GetManyOptions = {},
   ): Promise<Answer<Values<T>, { data: Map<string, T> }>> {
     const read = async (): Promise<Values<T>> => {
-      const [values, rest] = this.#at<T, t.GetManyOptions>(options);
+      const [values, rest] = this.#splitOptions<T, t.GetManyOptions>(options);
       const { entries, missing } = await values.getEntries(keys, rest);
       const found: Values<T> = { data: new Map(entries.map(({ key, value }) => [key, value])) };
       if (rest.includeMetadata) found.metadata = new Map(entries.map(({ key, metadata = {} }) => [key, metadata]));
@@ -136,7 +136,7 @@ export class Storage {
   /** Lists all keys, or `limit` of them, ordered by their bytes. */
   list(options: Place & t.ListOptions = {}): Promise<Answer<{ keys: string[] }, { keys: string[] }>> {
     const read = async (): Promise<{ keys: string[] }> => {
-      const [values, rest] = this.#at<unknown, t.ListOptions>(options);
+      const [values, rest] = this.#splitOptions<unknown, t.ListOptions>(options);
       return { keys: await values.list(rest) };
     };
     return answer(read, { keys: [] as string[] });
@@ -147,7 +147,7 @@ export class Storage {
     options: Place & t.QueryOptions = {},
   ): Promise<Answer<{ results: t.Entry<T>[] }, { results: t.Entry<T>[] }>> {
     const read = async (): Promise<{ results: t.Entry<T>[] }> => {
-      const [values, rest] = this.#at<T, t.QueryOptions>(options);
+      const [values, rest] = this.#splitOptions<T, t.QueryOptions>(options);
       return { results: await values.query(filter, rest) };
     };
     return answer(read, { results: [] as t.Entry<T>[] });
@@ -155,8 +155,8 @@ export class Storage {
 
   count(options: Place & { filter?: t.Filter } = {}): Promise<Answer<{ count: number }, { count: number }>> {
     const read = async (): Promise<{ count: number }> => {
-      const [values, rest] = this.#at<unknown, { filter?: t.Filter }>(options);
-      members(rest, { filter: later });
+      const [values, rest] = this.#splitOptions<unknown, { filter?: t.Filter }>(options);
+      members(rest, { filter: unchecked });
       return { count: await values.count(rest.filter) };
     };
     return answer(read, { count: 0 });
@@ -206,7 +206,7 @@ export class Storage {
 
   /** Reads the metadata that callers have set, and in `info` what the store knows. */
   getMetadata(key: string, options: Place = {}): Promise<Answer<{ metadata: t.Metadata; info: t.Info }>> {
-    return answer(() => this.#only(options).getMetadata(key), {});
+    return answer(() => this.#namespaceOf(options).getMetadata(key), {});
   }
 
   setMetadata(
@@ -220,7 +220,7 @@ export class Storage {
   /** Deletes the values of one namespace, or without the option those of all namespaces. */
   clear(options: { namespace?: string } = {}): Promise<Answer<{ revision: bigint }>> {
     return this.#answerWrite(options, async () => {
-      members(options, { namespace: later });
+      members(options, { namespace: unchecked });
       // `{ namespace: undefined }` is most likely a variable that was not set, and must not cost all data.
       const target = 'namespace' in options ? this.namespace(text(options.namespace, 'namespace')) : undefined;
       return { revision: await (target ? target.clear() : this.namespaces().clearAll()) };
@@ -236,15 +236,15 @@ export class Storage {
   }
 
   /** Splits options into the namespace that they name, and the rest. */
-  #at<T, Rest>(options: Place & Rest): [Namespace<T>, Rest] {
+  #splitOptions<T, Rest>(options: Place & Rest): [Namespace<T>, Rest] {
     object(options, 'options');
     const { namespace, transactionId, raw, ...rest } = options;
     return [this.namespace<T>(namespace, { transactionId, raw }), rest as Rest];
   }
 
   /** The namespace of a call that has no further options. */
-  #only(options: Place): Namespace {
-    const [values, rest] = this.#at<unknown, object>(options);
+  #namespaceOf(options: Place): Namespace {
+    const [values, rest] = this.#splitOptions<unknown, object>(options);
     members(rest, {});
     return values;
   }
@@ -253,7 +253,7 @@ export class Storage {
     options: Place & Rest,
     write: (values: Namespace, rest: Rest) => Promise<Result>,
   ): Promise<Answer<Result>> {
-    return this.#answerWrite(options, async () => write(...this.#at<unknown, Rest>(options)));
+    return this.#answerWrite(options, async () => write(...this.#splitOptions<unknown, Rest>(options)));
   }
 
   /** Also calls that take no `transactionId` come here: one that is given it fails, and the commit must know. */

@@ -6,7 +6,7 @@
 import { AlreadyExists, ConditionFailed, NotFound } from './errors.js';
 
 /** No transaction is open for longer, so older records are of transactions that nobody has ended. */
-const KEPT_MS = 300_000;
+const RETENTION_MS = 300_000;
 
 /** What became of the writes of a transaction. */
 export interface Outcome {
@@ -16,14 +16,14 @@ export interface Outcome {
   hasUnmetCondition: boolean;
 }
 
-interface Tracked extends Outcome {
+interface TransactionWrites extends Outcome {
   sinceMs: number;
-  underWay: Set<Promise<unknown>>;
+  pending: Set<Promise<unknown>>;
 }
 
 export class Writes {
   /** By the ids of the transactions, the oldest first. */
-  readonly #transactions = new Map<string, Tracked>();
+  readonly #transactions = new Map<string, TransactionWrites>();
 
   /**
    * Makes a write of the throwing form. An unmet condition does not count as a failure: the caller has to catch it, and may act on
@@ -41,7 +41,7 @@ export class Writes {
   /** Waits for the writes that are under way. */
   async outcome(transactionId: string): Promise<Outcome> {
     const tracked = this.#transactions.get(transactionId);
-    while (tracked?.underWay.size) await Promise.allSettled(tracked.underWay);
+    while (tracked?.pending.size) await Promise.allSettled(tracked.pending);
     return tracked ?? { hasUnmetCondition: false };
   }
 
@@ -53,7 +53,7 @@ export class Writes {
     if (id === undefined) return write();
     const tracked = this.#trackedOf(id);
     const writing = write();
-    tracked.underWay.add(writing);
+    tracked.pending.add(writing);
     try {
       return await writing;
     } catch (error) {
@@ -61,17 +61,17 @@ export class Writes {
       else tracked.failure ??= { error };
       throw error;
     } finally {
-      tracked.underWay.delete(writing);
+      tracked.pending.delete(writing);
     }
   }
 
-  #trackedOf(id: string): Tracked {
+  #trackedOf(id: string): TransactionWrites {
     const nowMs = performance.now();
     for (const [oldest, { sinceMs }] of this.#transactions) {
-      if (nowMs - sinceMs < KEPT_MS) break;
+      if (nowMs - sinceMs < RETENTION_MS) break;
       this.forget(oldest);
     }
-    const tracked = this.#transactions.get(id) ?? { sinceMs: nowMs, underWay: new Set(), hasUnmetCondition: false };
+    const tracked = this.#transactions.get(id) ?? { sinceMs: nowMs, pending: new Set(), hasUnmetCondition: false };
     this.#transactions.set(id, tracked);
     return tracked;
   }

@@ -16,7 +16,7 @@ import { addon, type NativeStore, type Refusal } from './addon.js';
 
 export async function openNative(options: Options): Promise<Backend> {
   const settings = options.backend === 'cluster' ? { ...options, ...options.tls } : options;
-  return new NativeBackend(options, accepted(await addon().open(settings)));
+  return new NativeBackend(options, unwrap(await addon().open(settings)));
 }
 
 class NativeBackend implements Backend {
@@ -51,23 +51,23 @@ class NativeBackend implements Backend {
     const path = `/${method.parent.typeName}/${method.name}`;
     const encoded = toBinary(method.input, request);
     const answer = await this.#store.call(path, encoded, transactionId, this.#traceparent?.(), this.#tracestate?.());
-    return fromBinary(method.output, accepted(answer));
+    return fromBinary(method.output, unwrap(answer));
   }
 
   async *watch(request: WatchRequest, signal: AbortSignal): AsyncGenerator<WatchResponse, void> {
     if (signal.aborted) return;
-    const watcher = accepted(this.#store.watch(toBinary(WatchRequestSchema, request)));
+    const watcher = unwrap(this.#store.watch(toBinary(WatchRequestSchema, request)));
     signal.addEventListener('abort', () => void watcher.close());
-    for (let message; (message = accepted(await watcher.next()));) yield fromBinary(WatchResponseSchema, message);
+    for (let message; (message = unwrap(await watcher.next()));) yield fromBinary(WatchResponseSchema, message);
   }
 
   async close(): Promise<void> {
-    accepted(await this.#store.close());
+    unwrap(await this.#store.close());
   }
 }
 
 /** Returns an answer of the native module, or throws it if it is an error. */
-function accepted<T extends object | null | undefined>(answer: T | Refusal): T {
+function unwrap<T extends object | null | undefined>(answer: T | Refusal): T {
   if (!answer || !('status' in answer)) return answer;
   const { details } = fromBinary(StatusSchema, answer.status);
   throw fromStatus(

@@ -21,12 +21,12 @@ import type { WatchRequest, WatchResponse } from '../generated/meshstore/v1/watc
 import { pages, type PageRequest } from '../pages.js';
 import { page } from '../results.js';
 import type { Page } from '../types.js';
-import { Observer, type Touched } from './observer.js';
+import { Observer, type WriteTarget } from './observer.js';
 
 const { method: calls } = v1.Storage;
 
 /** How long the keys of a transaction are kept if it is never ended, in milliseconds. The store aborts it in half the time. */
-const TRANSACTION_KEPT_MS = 600_000;
+const TRANSACTION_RETENTION_MS = 600_000;
 
 export class Observed implements Backend {
   readonly name: string;
@@ -37,8 +37,8 @@ export class Observed implements Backend {
   /** The writes that began while no watch was open. A new watch waits for them. */
   readonly #unobserved = new Set<Promise<unknown>>();
   /** What each open transaction has written to, the oldest transaction first. */
-  readonly #transactions = new Map<string, { sinceMs: number; touched: Touched[] }>();
-  #lastTurn: Promise<unknown> = Promise.resolve();
+  readonly #transactions = new Map<string, { sinceMs: number; targets: WriteTarget[] }>();
+  #queueTail: Promise<unknown> = Promise.resolve();
 
   constructor(store: Backend) {
     this.name = store.name;
@@ -56,14 +56,14 @@ export class Observed implements Backend {
     if (isMessage(request, v1.RollbackTransactionRequestSchema))
       return call().finally(() => this.#end(request.transaction));
     if (isMessage(request, v1.CommitTransactionRequestSchema)) {
-      const answer = await this.#write(call, () => this.#transactions.get(request.transaction)?.touched ?? []);
+      const answer = await this.#write(call, () => this.#transactions.get(request.transaction)?.targets ?? []);
       this.#end(request.transaction);
       return answer;
     }
-    const touched = touchedBy(request);
-    if (touched.length === 0) return call();
-    if (transactionId === undefined) return this.#write(call, () => touched);
-    this.#note(transactionId, touched);
+    const targets = writeTargets(request);
+    if (targets.length === 0) return call();
+    if (transactionId === undefined) return this.#write(call, () => targets);
+    this.#recordTargets(transactionId, targets);
     // A commit that is being observed has already read its keys, so a late write must not slip into it.
     return this.#write(call, () => []);
   }
@@ -76,10 +76,10 @@ export class Observed implements Backend {
     const observer = new Observer(request.what.value, signal);
     this.#observers.add(observer);
     signal.addEventListener('abort', () => this.#observers.delete(observer));
-    await this.#inTurn(async () => {
+    await this.#serialize(async () => {
       await Promise.allSettled(this.#unobserved);
       // This read also checks the name of the namespace.
-      await unlessMissing(this.#ask(calls.count, { namespace: observer.namespace }));
+      await unlessMissing(this.#callStore(calls.count, { namespace: observer.namespace }));
       const content = request.start.case === 'current' ? await unlessMissing(this.#content(observer)) : undefined;
       observer.start(await this.#revision(), content ?? []);
     });
@@ -87,20 +87,20 @@ export class Observed implements Backend {
   }
 
   async close(): Promise<void> {
-    await this.#lastTurn;
+    await this.#queueTail;
     await this.#store.close();
   }
 
-  #write<R>(call: () => Promise<R>, touched: () => Touched[]): Promise<R> {
-    if (this.#observers.size > 0) return this.#inTurn(() => this.#observe(call, touched()));
+  #write<R>(call: () => Promise<R>, targets: () => WriteTarget[]): Promise<R> {
+    if (this.#observers.size > 0) return this.#serialize(() => this.#observe(call, targets()));
     const answer = call();
     this.#unobserved.add(answer);
     return answer.finally(() => this.#unobserved.delete(answer));
   }
 
-  async #observe<R>(call: () => Promise<R>, touched: Touched[]): Promise<R> {
-    const observers = [...this.#observers].filter((observer) => touched.some((one) => observer.covers(one)));
-    const covered = touched.filter((one) => observers.some((observer) => observer.covers(one)));
+  async #observe<R>(call: () => Promise<R>, targets: WriteTarget[]): Promise<R> {
+    const observers = [...this.#observers].filter((observer) => targets.some((one) => observer.covers(one)));
+    const covered = targets.filter((one) => observers.some((observer) => observer.covers(one)));
     if (covered.length === 0) return call();
     const distinct = [...new Map(covered.map((one) => [JSON.stringify([one.namespace, one.key]), one])).values()];
     const before = await Promise.all(distinct.map((one) => this.#read(one)));
@@ -109,7 +109,7 @@ export class Observed implements Backend {
       const now = await Promise.all(distinct.map((one) => this.#read(one)));
       const revision = await this.#revision();
       const changes = distinct.map((one, index) => ({ ...one, before: before[index], now: now[index] }));
-      for (const observer of observers) observer.tell(revision, changes);
+      for (const observer of observers) observer.notify(revision, changes);
     } catch (error) {
       // The write was made, so its caller gets the answer. The watches would miss it, so they end.
       for (const observer of observers) observer.fail(error);
@@ -117,20 +117,20 @@ export class Observed implements Backend {
     return answer;
   }
 
-  #inTurn<R>(work: () => Promise<R>): Promise<R> {
-    const result = this.#lastTurn.then(work);
-    this.#lastTurn = result.catch(() => undefined);
+  #serialize<R>(work: () => Promise<R>): Promise<R> {
+    const result = this.#queueTail.then(work);
+    this.#queueTail = result.catch(() => undefined);
     return result;
   }
 
-  #note(transactionId: string, touched: Touched[]): void {
+  #recordTargets(transactionId: string, targets: WriteTarget[]): void {
     const nowMs = performance.now();
     for (const [id, { sinceMs }] of this.#transactions) {
-      if (nowMs - sinceMs < TRANSACTION_KEPT_MS) break;
+      if (nowMs - sinceMs < TRANSACTION_RETENTION_MS) break;
       this.#end(id);
     }
-    const transaction = this.#transactions.get(transactionId) ?? { sinceMs: nowMs, touched: [] };
-    transaction.touched.push(...touched);
+    const transaction = this.#transactions.get(transactionId) ?? { sinceMs: nowMs, targets: [] };
+    transaction.targets.push(...targets);
     this.#transactions.set(transactionId, transaction);
   }
 
@@ -139,10 +139,10 @@ export class Observed implements Backend {
   }
 
   /** A key that is missing or invalid has no value. The write itself decides what that means. */
-  async #read({ namespace, key }: Touched): Promise<v1.StorageEntry | undefined> {
+  async #read({ namespace, key }: WriteTarget): Promise<v1.StorageEntry | undefined> {
     if (key === undefined) return undefined;
     try {
-      return (await this.#ask(calls.get, { namespace, key })).entry;
+      return (await this.#callStore(calls.get, { namespace, key })).entry;
     } catch (error) {
       if (error instanceof NotFound || error instanceof InvalidArgument) return undefined;
       throw error;
@@ -151,7 +151,7 @@ export class Observed implements Backend {
 
   async #content(observer: Observer): Promise<v1.StorageEntry[]> {
     const read = async (part: PageRequest): Promise<Page<v1.StorageEntry>> => {
-      const answer = await this.#ask(calls.query, { namespace: observer.namespace, ...part });
+      const answer = await this.#callStore(calls.query, { namespace: observer.namespace, ...part });
       return page(answer.entries, answer);
     };
     const content: v1.StorageEntry[] = [];
@@ -162,10 +162,10 @@ export class Observed implements Backend {
   }
 
   async #revision(): Promise<bigint> {
-    return expected((await this.#ask(calls.list, { limit: 0 })).header).revision;
+    return expected((await this.#callStore(calls.list, { limit: 0 })).header).revision;
   }
 
-  #ask<I extends DescMessage, O extends DescMessage>(
+  #callStore<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
   ): Promise<MessageShape<O>> {
@@ -174,8 +174,8 @@ export class Observed implements Backend {
 }
 
 /** The values that a request may change. */
-function touchedBy(request: Message): Touched[] {
-  const at = (namespace: string, keys: string[]): Touched[] => keys.map((key) => ({ namespace, key }));
+function writeTargets(request: Message): WriteTarget[] {
+  const at = (namespace: string, keys: string[]): WriteTarget[] => keys.map((key) => ({ namespace, key }));
   if (isMessage(request, v1.StorageSetRequestSchema)) return at(request.namespace, [expected(request.set).key]);
   if (isMessage(request, v1.StorageSetManyRequestSchema))
     return at(

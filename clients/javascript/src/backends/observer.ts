@@ -16,12 +16,12 @@ import {
 const BACKLOG = 10_000;
 
 /** What a write may change. Without a key it deletes all values of the namespace, and without a namespace those of all. */
-export interface Touched {
+export interface WriteTarget {
   namespace: string | undefined;
   key?: string;
 }
 
-type Outcome = Touched & { before?: StorageEntry; now?: StorageEntry };
+type Outcome = WriteTarget & { before?: StorageEntry; now?: StorageEntry };
 type WireChange = MessageInitShape<typeof WatchChangeSchema>;
 
 export class Observer {
@@ -45,7 +45,7 @@ export class Observer {
   }
 
   /** Whether the watch is running, and must be told of this. */
-  covers({ namespace = this.namespace, key }: Touched): boolean {
+  covers({ namespace = this.namespace, key }: WriteTarget): boolean {
     return this.#state === 'running' && namespace === this.namespace && (key === undefined || this.selects(key));
   }
 
@@ -56,7 +56,7 @@ export class Observer {
     this.#push({ case: 'content', value: { revision, records, last: true } });
   }
 
-  tell(revision: bigint, outcomes: Outcome[]): void {
+  notify(revision: bigint, outcomes: Outcome[]): void {
     const changes = outcomes.filter((outcome) => this.covers(outcome)).flatMap(changeOf);
     if (changes.length === 0) return;
     if (this.#waiting.length < BACKLOG) return this.#push({ case: 'changes', value: { revision, changes } });

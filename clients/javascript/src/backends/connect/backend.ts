@@ -12,7 +12,7 @@ import { Session } from './session.js';
 import { ResumingWatch } from './watch.js';
 
 /** How many sessions one write may find expired. */
-const MOST_SESSIONS = 3;
+const MAX_SESSIONS = 3;
 /** The largest request that a node takes. It may close the connection on a larger one, which would look like a lost answer. */
 const REQUEST_BYTES = (4 << 20) + (64 << 10);
 
@@ -39,7 +39,7 @@ export class ConnectBackend implements Backend {
   static async open(options: ClusterOptions): Promise<ConnectBackend> {
     const nodes = new Nodes(options);
     try {
-      await nodes.ask(Cluster.method.status, () => ({}), nodes.begin());
+      await nodes.send(Cluster.method.status, () => ({}), nodes.begin());
     } catch (error) {
       if (!(error instanceof DeadlineExceeded)) throw error;
       // A browser does not tell a page why a request has failed.
@@ -58,18 +58,18 @@ export class ConnectBackend implements Backend {
     const bytes = toBinary(method.input, request).length;
     if (bytes > REQUEST_BYTES) throw invalid('request', `must be at most ${REQUEST_BYTES} bytes (it has ${bytes})`);
     const call = this.#nodes.begin({ writes: 'attempt' in method.input.field, transactionId });
-    if (!call.writes) return this.#nodes.ask(method, () => request, call);
+    if (!call.writes) return this.#nodes.send(method, () => request, call);
     for (let sessions = 1; ; sessions += 1) {
       const opened = (this.#session ??= this.#openSession(call));
       try {
         return await (
           await opened
-        ).run((attempt) => this.#nodes.ask(method, () => ({ ...request, attempt: attempt() }), call));
+        ).run((attempt) => this.#nodes.send(method, () => ({ ...request, attempt: attempt() }), call));
       } catch (error) {
         if (!endsSession(error)) throw error;
         if (this.#session === opened) this.#session = undefined;
         // Another session does not know whether an earlier attempt was executed.
-        if (call.mayHaveApplied || sessions === MOST_SESSIONS) throw error;
+        if (call.mayHaveApplied || sessions === MAX_SESSIONS) throw error;
       }
     }
   }
@@ -82,14 +82,18 @@ export class ConnectBackend implements Backend {
     const session = await this.#session;
     if (!session) return;
     // A session that cannot be closed expires by itself, so the caller has nothing to do about it.
-    const closing = this.#nodes.ask(Sessions.method.closeSession, () => ({ session: session.id }), this.#nodes.begin());
+    const closing = this.#nodes.send(
+      Sessions.method.closeSession,
+      () => ({ session: session.id }),
+      this.#nodes.begin(),
+    );
     await closing.catch(() => undefined);
   }
 
   async #openSession({ deadlineAt }: Call): Promise<Session> {
     try {
       const call = { ...this.#nodes.begin(), deadlineAt };
-      return new Session((await this.#nodes.ask(Sessions.method.openSession, () => ({}), call)).session);
+      return new Session((await this.#nodes.send(Sessions.method.openSession, () => ({}), call)).session);
     } catch (error) {
       this.#session = undefined;
       throw error;

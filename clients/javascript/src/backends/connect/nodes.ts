@@ -95,7 +95,7 @@ export class Nodes {
   }
 
   /** Repeats a call until it is answered or its deadline has passed. `request` makes the message of each attempt. */
-  async ask<I extends DescMessage, O extends DescMessage>(
+  async send<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: () => MessageInitShape<I>,
     call: Call,
@@ -103,7 +103,8 @@ export class Nodes {
     const headers = this.headers(call.transactionId);
     let attemptMs = FIRST_ATTEMPT_MS;
     for (let failures = 0; ; failures += 1) {
-      const [node, sentAt] = [this.current, performance.now()];
+      const node = this.current;
+      const sentAt = performance.now();
       const leftMs = call.deadlineAt - sentAt;
       // Once an attempt has timed out, one that leaves too little time for a longer one gets all that is left.
       const isLast = attemptMs > FIRST_ATTEMPT_MS && leftMs < 2 * attemptMs;
@@ -121,7 +122,7 @@ export class Nodes {
     }
   }
 
-  tooLate(call: Call, waitingFor: string): DeadlineExceeded {
+  deadlineExceeded(call: Call, waitingFor: string): DeadlineExceeded {
     const details = { waiting_for: waitingFor, may_have_applied: String(call.mayHaveApplied) };
     return new DeadlineExceeded(`deadline of ${this.deadlineMs} ms passed, waiting for ${waitingFor}`, details);
   }
@@ -131,7 +132,7 @@ export class Nodes {
     const waitMs = error instanceof QuotaExceeded ? error.retryAfterMs : backoffMs(failures);
     if (waitMs < leftMs) return sleep(waitMs);
     if (error instanceof QuotaExceeded && (!call.mayHaveApplied || waitMs === Infinity)) throw error;
-    throw this.tooLate(call, `an answer; the last attempt ended with: ${error.message}`);
+    throw this.deadlineExceeded(call, `an answer; the last attempt ended with: ${error.message}`);
   }
 }
 

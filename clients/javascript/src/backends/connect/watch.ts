@@ -12,8 +12,8 @@ import { backoffMs, errorAt, isTransient, sleep, type Node, type Nodes } from '.
 /** How often the node is asked to report its progress. */
 const PROGRESS_MS = 1_000;
 /** A node that says nothing for so long, or whose data is so old, is left. */
-const PATIENCE_MS = 5_000;
-const LONGEST_PATIENCE_MS = 300_000;
+const IDLE_TIMEOUT_MS = 5_000;
+const MAX_IDLE_TIMEOUT_MS = 300_000;
 
 export class ResumingWatch {
   readonly #nodes: Nodes;
@@ -25,7 +25,7 @@ export class ResumingWatch {
   readonly #lacking = new Set<Node>();
   #lackingSince = 0;
   /** Doubles each time it has passed, since a large message may need longer on a slow link. A report of progress resets it. */
-  #patienceMs = PATIENCE_MS;
+  #idleTimeoutMs = IDLE_TIMEOUT_MS;
 
   constructor(nodes: Nodes, request: WatchRequest) {
     this.#nodes = nodes;
@@ -38,13 +38,15 @@ export class ResumingWatch {
     while (!signal.aborted) {
       const node = this.#nodes.current;
       try {
-        yield* this.#whole(this.#stream(node, signal));
+        yield* this.#completeRevisions(this.#stream(node, signal));
       } catch (thrown) {
         if (signal.aborted) return;
         const error = errorAt(node, thrown);
-        if (!this.#goesOnAfter(error, node)) throw error;
+        if (!this.#canResumeAfter(error, node)) throw error;
         if (!this.#started && performance.now() > start.deadlineAt) {
-          throw error instanceof QuotaExceeded ? error : this.#nodes.tooLate(start, `a watch; ${error.message}`);
+          throw error instanceof QuotaExceeded
+            ? error
+            : this.#nodes.deadlineExceeded(start, `a watch; ${error.message}`);
         }
       }
       this.#nodes.leave(node);
@@ -52,7 +54,7 @@ export class ResumingWatch {
     }
   }
 
-  #goesOnAfter(error: MeshstoreError, node: Node): boolean {
+  #canResumeAfter(error: MeshstoreError, node: Node): boolean {
     if (error instanceof NoLongerCovered) {
       if (this.#lacking.size === 0) this.#lackingSince = performance.now();
       this.#lacking.add(node);
@@ -63,7 +65,7 @@ export class ResumingWatch {
   }
 
   /** Passes on what is complete, and notes where to continue. */
-  async *#whole(stream: AsyncIterable<WatchResponse>): AsyncGenerator<WatchResponse, void> {
+  async *#completeRevisions(stream: AsyncIterable<WatchResponse>): AsyncGenerator<WatchResponse, void> {
     const parts: WatchResponse[] = [];
     for await (const message of stream) {
       const { told } = message;
@@ -75,7 +77,7 @@ export class ResumingWatch {
       }
       this.#failures = 0;
       this.#lacking.clear();
-      if (told.case === 'progress' && told.value.ageMs > PATIENCE_MS) throw new Unavailable('the node is cut off');
+      if (told.case === 'progress' && told.value.ageMs > IDLE_TIMEOUT_MS) throw new Unavailable('the node is cut off');
       if (told.case === undefined || (told.case === 'progress' && parts.length > 0)) continue;
       parts.push(message);
       if ((told.case === 'content' && !told.value.last) || (told.case === 'changes' && told.value.more)) continue;
@@ -96,17 +98,17 @@ export class ResumingWatch {
     const end = (): void => stream.abort();
     signal.addEventListener('abort', end, { signal: stream.signal });
     const giveUp = (): void => {
-      this.#patienceMs = Math.min(2 * this.#patienceMs, LONGEST_PATIENCE_MS);
+      this.#idleTimeoutMs = Math.min(2 * this.#idleTimeoutMs, MAX_IDLE_TIMEOUT_MS);
       end();
     };
-    let timer = setTimeout(giveUp, this.#patienceMs);
+    let timer = setTimeout(giveUp, this.#idleTimeoutMs);
     try {
       const options = { signal: stream.signal, headers: this.#nodes.headers() };
       for await (const message of createClient(Watch, node.transport).watch(this.#request, options)) {
         clearTimeout(timer);
-        if (message.told.case === 'progress') this.#patienceMs = PATIENCE_MS;
+        if (message.told.case === 'progress') this.#idleTimeoutMs = IDLE_TIMEOUT_MS;
         yield message;
-        timer = setTimeout(giveUp, this.#patienceMs);
+        timer = setTimeout(giveUp, this.#idleTimeoutMs);
       }
     } finally {
       clearTimeout(timer);

@@ -28,27 +28,25 @@ export function rowOf(entry: StorageEntry): Row {
 }
 
 /** Checks a filter, and returns its test. Without a filter everything matches. */
-export function testOf(given: Filter | undefined, place = 'filter'): Test<Row> {
+export function testOf(given: Filter | undefined, argument = 'filter'): Test<Row> {
   const filter = given?.filter;
   switch (filter?.case) {
     case 'all': {
-      const tests = filter.value.filters.map((part, index) => testOf(part, `${place}.and[${index}]`));
+      const tests = filter.value.filters.map((part, index) => testOf(part, `${argument}.and[${index}]`));
       return (row) => tests.every((test) => test(row));
     }
     case 'any': {
-      if (filter.value.filters.length === 0) throw invalid(`${place}.or`, 'must not be empty');
-      const tests = filter.value.filters.map((part, index) => testOf(part, `${place}.or[${index}]`));
+      if (filter.value.filters.length === 0) throw invalid(`${argument}.or`, 'must not be empty');
+      const tests = filter.value.filters.map((part, index) => testOf(part, `${argument}.or[${index}]`));
       return (row) => tests.some((test) => test(row));
     }
     case 'not': {
-      const test = testOf(filter.value, `${place}.not`);
+      const test = testOf(filter.value, `${argument}.not`);
       return (row) => !test(row);
     }
     case 'field': {
-      const [read, test] = [
-        readerOf(filter.value.field, `${place}.field`),
-        conditionOf(filter.value, `${place}.value`),
-      ];
+      const read = readerOf(filter.value.field, `${argument}.field`);
+      const test = conditionOf(filter.value, `${argument}.value`);
       return (row) => read(row) !== undefined && test(read(row));
     }
     default:
@@ -64,7 +62,8 @@ export function orderOf(fields: SortField[]): (left: Row, right: Row) => number 
   }));
   return (left, right) => {
     for (const { read, descending } of readers) {
-      const [one, other] = [read(left), read(right)];
+      const one = read(left);
+      const other = read(right);
       const missing = Number(one === undefined) - Number(other === undefined);
       const order = missing || (descending ? compare(other, one) : compare(one, other));
       if (order !== 0) return order;
@@ -73,13 +72,13 @@ export function orderOf(fields: SortField[]): (left: Row, right: Row) => number 
   };
 }
 
-function readerOf(field: string, place: string): (row: Row) => unknown {
-  const steps = split(field, '.', place);
-  if (steps.includes('')) throw invalid(place, 'must be a path without empty names, like address.city');
+function readerOf(field: string, argument: string): (row: Row) => unknown {
+  const steps = split(field, '.', argument);
+  if (steps.includes('')) throw invalid(argument, 'must be a path without empty names, like address.city');
   const [root = ''] = steps;
   if (field === '$key') return (row) => row.$key;
   if (root === '$value' || root === '$metadata') return (row) => steps.slice(1).reduce(memberOf, row[root]);
-  if (root.startsWith('$')) throw invalid(place, 'may begin with $ only as $key, $value or $metadata');
+  if (root.startsWith('$')) throw invalid(argument, 'may begin with $ only as $key, $value or $metadata');
   return (row) => steps.reduce(memberOf, row.$value);
 }
 
@@ -88,30 +87,30 @@ function memberOf(value: unknown, step: string): unknown {
   return isPlainObject(value) && Object.hasOwn(value, step) ? value[step] : undefined;
 }
 
-function conditionOf({ operator, valueJson }: FieldCondition, place: string): Test<unknown> {
-  const operand = parsed(place, valueJson);
+function conditionOf({ operator, valueJson }: FieldCondition, argument: string): Test<unknown> {
+  const operand = parsed(argument, valueJson);
   switch (operator) {
     case Operator.EQ:
     case Operator.NE:
       return (value) => equal(value, operand) === (operator === Operator.EQ);
     case Operator.IN:
     case Operator.NIN:
-      if (!Array.isArray(operand)) throw invalid(place, 'must be a list');
+      if (!Array.isArray(operand)) throw invalid(argument, 'must be a list');
       return (value) => operand.some((item) => equal(value, item)) === (operator === Operator.IN);
     case Operator.STARTS_WITH:
     case Operator.ENDS_WITH: {
-      if (typeof operand !== 'string') throw invalid(place, 'must be a string');
+      if (typeof operand !== 'string') throw invalid(argument, 'must be a string');
       const method = operator === Operator.STARTS_WITH ? 'startsWith' : 'endsWith';
       return (value) => typeof value === 'string' && value[method](operand);
     }
     case Operator.CONTAINS:
-      if (typeof operand === 'object' && operand !== null) throw invalid(place, 'must not be a list or an object');
+      if (typeof operand === 'object' && operand !== null) throw invalid(argument, 'must not be a list or an object');
       return (value) =>
         Array.isArray(value)
           ? value.includes(operand)
           : typeof value === 'string' && typeof operand === 'string' && value.includes(operand);
     default: {
-      if (typeof operand === 'object') throw invalid(place, 'must be a number, a string, true or false');
+      if (typeof operand === 'object') throw invalid(argument, 'must be a number, a string, true or false');
       const sign = operator === Operator.GT || operator === Operator.GTE ? 1 : -1;
       const orEqual = operator === Operator.GTE || operator === Operator.LTE;
       return (value) =>

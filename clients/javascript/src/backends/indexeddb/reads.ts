@@ -7,13 +7,13 @@ import { orderOf, rowOf, testOf } from './query.js';
 import { checkCount, checkKey, matcher } from './rules.js';
 import type { Tables } from './tables.js';
 
-const MOST_KEYS = 1_000;
+const MAX_KEYS = 1_000;
 
 export const reads: Handlers = {
   async get(tables, { namespace, key, includeMetadata, asOfRevision }) {
     if (asOfRevision !== undefined)
       throw refused('the backend indexeddb does not support history, as its properties say');
-    return { entry: shown(await existing(tables, namespace, key), includeMetadata) };
+    return { entry: projectEntry(await existing(tables, namespace, key), includeMetadata) };
   },
 
   async has(tables, { namespace, key }) {
@@ -24,11 +24,11 @@ export const reads: Handlers = {
 
   async getMany(tables, { namespace, keys, includeMetadata, read }) {
     if (read) throw refused('the backend indexeddb keeps no older revisions');
-    checkCount('keys', keys, { least: 0, most: MOST_KEYS });
+    checkCount('keys', keys, { min: 0, max: MAX_KEYS });
     keys.forEach(checkKey);
     await tables.namespace(namespace);
     const found = await Promise.all(keys.map((key) => tables.value(namespace, key)));
-    const entries = found.flatMap((entry) => (entry ? [shown(entry, includeMetadata)] : []));
+    const entries = found.flatMap((entry) => (entry ? [projectEntry(entry, includeMetadata)] : []));
     return { entries, missing: keys.filter((_, index) => !found[index]) };
   },
 
@@ -41,11 +41,12 @@ export const reads: Handlers = {
   },
 
   async query(tables, request) {
-    const [test, order] = [testOf(request.filter), orderOf(request.sort)];
+    const test = testOf(request.filter);
+    const order = orderOf(request.sort);
     await tables.namespace(request.namespace);
     const rows = (await tables.values(request.namespace)).map(rowOf).filter(test).toSorted(order);
     const { items, ...page } = tables.page(rows, request);
-    return { entries: items.map(({ entry }) => shown(entry, request.includeMetadata)), ...page };
+    return { entries: items.map(({ entry }) => projectEntry(entry, request.includeMetadata)), ...page };
   },
 
   async count(tables, { namespace, filter }) {
@@ -92,7 +93,7 @@ export async function existing(tables: Tables, namespace: string, key: string): 
   return entry;
 }
 
-function shown(entry: StorageEntry, includeMetadata: boolean): StorageEntry {
+function projectEntry(entry: StorageEntry, includeMetadata: boolean): StorageEntry {
   if (includeMetadata || !entry.metadata) return entry;
   return { ...entry, metadata: { ...entry.metadata, attributesJson: undefined, attributesRevision: 0n } };
 }

@@ -32,8 +32,8 @@ export function checkValue({ value }: StorageValue): void {
   if (value.case === 'json') parsed('value', value.value);
 }
 
-export function checkCount(field: string, items: unknown[], { least, most }: { least: number; most: number }): void {
-  if (items.length < least || items.length > most) throw invalid(field, `must have ${least} to ${most} items`);
+export function checkCount(field: string, items: unknown[], { min, max }: { min: number; max: number }): void {
+  if (items.length < min || items.length > max) throw invalid(field, `must have ${min} to ${max} items`);
 }
 
 /** Checks metadata, and merges it into what is there. */
@@ -95,8 +95,8 @@ export function matcher(pattern: string): (key: string) => boolean {
   };
 }
 
-function checkSize(field: string, content: string | Uint8Array, mostBytes: number): void {
-  if (bytesOf(content) > mostBytes) throw invalid(field, `must have at most ${mostBytes} bytes`);
+function checkSize(field: string, content: string | Uint8Array, maxBytes: number): void {
+  if (bytesOf(content) > maxBytes) throw invalid(field, `must have at most ${maxBytes} bytes`);
 }
 
 function bytesOf(content: string | Uint8Array): number {

@@ -111,7 +111,7 @@ export class Tables {
   }
 
   /** Cuts a page from a whole list. No older revision is kept, so a cursor is valid only until the next write. */
-  page<T>(all: T[], request: { limit?: number; offset?: bigint; cursor?: string }): Cut<T> {
+  page<T>(all: T[], request: { limit?: number; offset?: bigint; cursor?: string }): PageSlice<T> {
     const { limit = PAGE_DEFAULT, offset = 0n, cursor } = request;
     if (cursor && offset > 0n) throw invalid('offset', 'must be 0 with a cursor');
     const start = cursor ? this.#positionOf(cursor) : Number(offset);
@@ -127,7 +127,7 @@ export class Tables {
   }
 }
 
-interface Cut<T> {
+interface PageSlice<T> {
   items: T[];
   nextCursor: string;
   header: { revision: bigint };

@@ -18,18 +18,18 @@ import { existing } from './reads.js';
 import { checkCount, checkKey, checkValue, merged, storedBytes } from './rules.js';
 import { DEFAULT_NAMESPACE, emptyNamespace, type Tables } from './tables.js';
 
-const BATCH = { least: 1, most: 1_024 };
+const BATCH = { min: 1, max: 1_024 };
 
 export const writes: Handlers = {
   async set(tables, { namespace, set }) {
-    const version = await filling(tables, namespace, (target) => setValue(tables, target, expected(set)));
+    const version = await writeWithinLimits(tables, namespace, (target) => setValue(tables, target, expected(set)));
     return { revision: tables.revision, version };
   },
 
   async setMany(tables, { namespace, sets, perKey }) {
     checkCount('sets', sets, BATCH);
     const last = sets.filter(({ key }, index) => sets.findLastIndex((set) => set.key === key) === index);
-    const results = await filling(tables, namespace, (target) =>
+    const results = await writeWithinLimits(tables, namespace, (target) =>
       each(last, { perKey }, async (set) => ({ version: await setValue(tables, target, set) })),
     );
     return { results };
@@ -55,7 +55,7 @@ export const writes: Handlers = {
     const metadata = expected(entry.metadata);
     const attributesJson = merged(metadataJson, merge ? metadata.attributesJson : undefined);
     if (ifAttributesRevision !== undefined && ifAttributesRevision !== metadata.attributesRevision) {
-      throw unmet(`the metadata of ${key} was last written at revision ${metadata.attributesRevision}`);
+      throw conditionFailed(`the metadata of ${key} was last written at revision ${metadata.attributesRevision}`);
     }
     const { updatedAtMs, modRevision: attributesRevision } = await tables.change();
     await tables.putValue(namespace, {
@@ -67,7 +67,7 @@ export const writes: Handlers = {
 
   async createNamespace(tables, { name, metadataJson, settings }) {
     const namespace = { ...emptyNamespace(name), metadataJson: merged(metadataJson || '{}'), settings };
-    if (await tables.findNamespace(name)) throw taken('namespace', name);
+    if (await tables.findNamespace(name)) throw alreadyExists('namespace', name);
     await tables.putNamespace(namespace);
     return { revision: tables.revision };
   },
@@ -102,7 +102,11 @@ export const writes: Handlers = {
 };
 
 /** Runs writes to a namespace, which they create if it is new, and checks its limits afterwards. */
-async function filling<R>(tables: Tables, name: string, write: (target: v1.NamespaceInfo) => Promise<R>): Promise<R> {
+async function writeWithinLimits<R>(
+  tables: Tables,
+  name: string,
+  write: (target: v1.NamespaceInfo) => Promise<R>,
+): Promise<R> {
   const target = (await tables.findNamespace(name)) ?? emptyNamespace(name);
   const before = { ...target, revision: tables.revision };
   const result = await write(target);
@@ -140,7 +144,7 @@ async function setValue(tables: Tables, target: v1.NamespaceInfo, set: v1.SetVal
   const present = await tables.value(target.name, key);
   const { attributesJson = '{}', attributesRevision = 0n } = present?.metadata ?? {};
   const attributes = metadataJson === undefined ? attributesJson : merged(metadataJson, attributesJson);
-  if (present && !overwrite) throw taken('value', `${key} in namespace ${target.name}`);
+  if (present && !overwrite) throw alreadyExists('value', `${key} in namespace ${target.name}`);
   checkCondition({ key, condition }, present);
   const version = await tables.change(present?.metadata);
   const metadata = {
@@ -155,12 +159,12 @@ async function setValue(tables: Tables, target: v1.NamespaceInfo, set: v1.SetVal
   return version.version;
 }
 
-interface Guarded {
+interface ConditionalKey {
   key: string;
   condition: v1.WriteCondition | undefined;
 }
 
-async function deleteValue(tables: Tables, target: v1.NamespaceInfo, deletion: Guarded): Promise<boolean> {
+async function deleteValue(tables: Tables, target: v1.NamespaceInfo, deletion: ConditionalKey): Promise<boolean> {
   checkKey(deletion.key);
   const present = await tables.value(target.name, deletion.key);
   checkCondition(deletion, present);
@@ -172,21 +176,21 @@ async function deleteValue(tables: Tables, target: v1.NamespaceInfo, deletion: G
   return true;
 }
 
-function checkCondition({ key, condition }: Guarded, present: v1.StorageEntry | undefined): void {
+function checkCondition({ key, condition }: ConditionalKey, present: v1.StorageEntry | undefined): void {
   const demanded = condition?.condition;
   const { version = 0n, modRevision = 0n } = present?.metadata ?? {};
   const facts = { exists: present !== undefined, version, modRevision };
   if (demanded?.case === undefined || facts[demanded.case] === demanded.value) return;
-  throw unmet(
+  throw conditionFailed(
     present ? `${key}: it has version ${version}, written at revision ${modRevision}` : `${key} does not exist`,
   );
 }
 
-function unmet(text: string): ConditionFailed {
+function conditionFailed(text: string): ConditionFailed {
   return new ConditionFailed(`the condition does not hold: ${text}`, { text });
 }
 
-function taken(kind: string, name: string): AlreadyExists {
+function alreadyExists(kind: string, name: string): AlreadyExists {
   return new AlreadyExists(`${kind} exists already: ${name}`, { kind, name });
 }
 

@@ -54,14 +54,14 @@ impl Transport for Remote {
 
     async fn commit_transaction(&self, id: &str, despite_failures: bool) -> Result<u64> {
         let written = match despite_failures {
-            true => self.client.commit_held(id).await?,
+            true => self.client.commit_interactive(id).await?,
             false => self.client.commit_unless_failed(id).await?,
         };
         Ok(written.revision)
     }
 
     async fn roll_back_transaction(&self, id: &str) -> Result<()> {
-        self.client.rollback_held(id).await
+        self.client.rollback_interactive(id).await
     }
 }
 
@@ -69,7 +69,7 @@ impl Transport for Remote {
 struct Stub<'a>(&'a Client);
 
 /// Reads at the revision that `options` name, or else in the client's read mode.
-async fn read<R: Read>(client: &Client, options: v1::ReadOptions, request: R) -> Result<R::Reply> {
+async fn read<R: Read>(client: &Client, options: v1::ReadOptions, request: R) -> Result<R::Response> {
     match options.revision {
         Some(revision) => client.read_at(revision, request).await,
         None => client.read_as(request, options.keep).await,
@@ -85,7 +85,7 @@ macro_rules! send {
         $client.execute($request)
     };
     (repeatable, $client:expr, $request:ident) => {
-        $client.ask(Preference::Leader, $request)
+        $client.call(Preference::Leader, $request)
     };
 }
 

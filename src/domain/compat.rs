@@ -24,8 +24,8 @@ use meshstore_api::{
 };
 use meshstore_core::{
     Commit, View,
-    pending::Ground,
-    transaction_view::{Noted, Reads},
+    pending::CommittedState,
+    transaction_view::{Reads, SharedReads},
     view::Source,
 };
 
@@ -111,14 +111,14 @@ impl Transaction {
 
     /// The released form of [`rebase`](Self::rebase).
     #[deprecated(note = "use `rebase`")]
-    pub fn lay_over(&mut self, ground: &Ground<'_>, revision: u64) -> Result<()> {
-        self.rebase(ground, revision)
+    pub fn lay_over(&mut self, committed: &CommittedState<'_>, revision: u64) -> Result<()> {
+        self.rebase(committed, revision)
     }
 
     /// The released form of [`view`](Self::view).
     #[deprecated(note = "use `view`")]
-    pub fn show(&self, ground: Arc<dyn Source>, max_bytes: usize) -> (View, Option<Noted>) {
-        self.view(ground, max_bytes)
+    pub fn show(&self, committed: Arc<dyn Source>, max_bytes: usize) -> (View, Option<SharedReads>) {
+        self.view(committed, max_bytes)
     }
 
     /// The released form of [`add_reads`](Self::add_reads).
@@ -143,11 +143,11 @@ impl Transaction {
     #[deprecated(note = "use `stage`")]
     pub fn take(
         &mut self,
-        ground: &Ground<'_>,
+        committed: &CommittedState<'_>,
         (guards, transaction): (&[Compare], &core::Transaction),
         attempt: Option<Attempt>,
     ) -> Result<Outcome> {
-        self.stage(ground, guards, transaction, attempt)
+        self.stage(committed, guards, transaction, attempt)
     }
 }
 
@@ -161,12 +161,12 @@ pub fn check_room(quota: &Quota, service: &str, used: (u64, u64), added: (u64, u
 /// [`transaction::describe_conflict`] with tuple parameters.
 #[deprecated(note = "use `describe_conflict`")]
 pub fn transaction_conflict(
-    ground: &Ground<'_>,
+    committed: &CommittedState<'_>,
     (view, principal): (&View, &str),
     guards: &[Compare],
     since: u64,
 ) -> Result<Option<String>> {
-    transaction::describe_conflict(ground, view, principal, guards, since)
+    transaction::describe_conflict(committed, view, principal, guards, since)
 }
 
 /// [`transaction::commit_error`] with tuple parameters.

@@ -23,7 +23,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     View,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 use meshstore_store::codec::{self, Kind};
 use ring::digest::{Context, SHA256};
@@ -254,15 +254,15 @@ impl Seals {
 }
 
 impl Sweep for Seals {
-    fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
         if std::mem::take(&mut self.pause_next) {
             return Ok(Step::Rest(PAUSE_MS));
         }
-        let account = (sight.account)(RECORDS);
+        let account = (context.account)(RECORDS);
         if account.count == 0 {
             return Ok(Step::Rest(PAUSE_MS));
         }
-        let view = (sight.view)()?;
+        let view = (context.view)()?;
         if self.sealed.is_none_or(|sealed| account.last_revision > sealed) {
             if let Some(SealWrite { guards, transaction, is_full }) = Self::seal(&view)? {
                 self.pause_next = !is_full;
@@ -270,7 +270,7 @@ impl Sweep for Seals {
             }
             self.sealed = Some(view.revision());
         }
-        Ok(match self.drop_oldest(&view, sight.wall_ms, account.bytes)? {
+        Ok(match self.drop_oldest(&view, context.wall_ms, account.bytes)? {
             Some((guards, transaction)) => Step::Propose(guards, transaction),
             None => Step::Rest(PAUSE_MS),
         })

@@ -10,7 +10,7 @@ use meshstore_api::{
 use meshstore_core::{
     View,
     scope::Account,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 
 use super::{list::request, seal::Seals, *};
@@ -53,7 +53,7 @@ impl Store {
             let view = || Ok(self.view());
             let account =
                 |_| Account { count: 1, last_revision: self.revision, bytes: self.bytes, ..Account::default() };
-            match seals.step(&Sight { view: &view, wall_ms, account: &account }).unwrap() {
+            match seals.step(&SweepContext { view: &view, wall_ms, account: &account }).unwrap() {
                 Step::Propose(guards, transaction) => {
                     assert!(!guards.is_empty());
                     self.apply(transaction.then);

@@ -22,7 +22,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     View,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 
 use crate::list::successor;
@@ -112,12 +112,12 @@ impl<T> Default for Build<T> {
 }
 
 impl<T: BackfillTarget> Sweep for Build<T> {
-    fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
-        let changed = (sight.account)(T::PROGRESS).last_revision;
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        let changed = (context.account)(T::PROGRESS).last_revision;
         if self.idle_at == Some(changed) {
             return Ok(Step::Rest(PAUSE_MS));
         }
-        let view = (sight.view)()?;
+        let view = (context.view)()?;
         let Some((key, checkpoint, revision)) = first_unfinished::<T>(&view)? else {
             // A change that this view does not show yet is examined the next time.
             self.idle_at = (changed <= view.revision()).then_some(changed);

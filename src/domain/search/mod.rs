@@ -11,7 +11,7 @@
 //!   its key; a sorted query whose sort fields were changed has to begin again.
 //! * **Memory**: a page that must be sorted keeps only the keys and sort fields of records that may appear on it, and of those
 //!   that its offset skips. So the hundredth page of a hundred takes as much memory as the first. Above
-//!   [`limits::SORT_BYTES`](meshstore_api::limits::SORT_BYTES) the search is refused with advice.
+//!   [`limits::SORT_BYTES`] the search is refused with advice.
 //! * **Time**: before each record the search checks whether the caller still waits, so an abandoned search ends at the next
 //!   record.
 //!

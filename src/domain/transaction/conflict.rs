@@ -13,7 +13,7 @@ use meshstore_api::{
         transaction::{Compare, ScopeField},
     },
 };
-use meshstore_core::{Pending, View, pending::Ground};
+use meshstore_core::{Pending, View, pending::CommittedState};
 
 use crate::{
     Meaning,
@@ -25,7 +25,7 @@ use crate::{
 
 /// Describes the first guard that does not hold on a view; `None` if all hold. Errors: those of the view.
 pub fn describe_conflict(
-    ground: &Ground<'_>,
+    committed: &CommittedState<'_>,
     view: &View,
     principal: &str,
     guards: &[Compare],
@@ -36,7 +36,7 @@ pub fn describe_conflict(
         |guard: &&Compare| matches!(guard.scope().keyspace, keyspace::NAMESPACES | keyspace::COLLECTIONS);
     let (definitions, others): (Vec<_>, Vec<_>) = guards.iter().partition(is_definition);
     for guard in definitions.into_iter().chain(others) {
-        if !Pending::holds(ground, guard)? {
+        if !Pending::holds(committed, guard)? {
             let subject = Names::read(view, principal, guards)?.describe_guard(view, guard)?;
             return Ok(Some(format!("{subject} was changed by others after revision {since}")));
         }

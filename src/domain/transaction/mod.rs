@@ -1,7 +1,7 @@
 //! Interactive transactions: what a transaction has written between calls, and what must still hold when it is committed.
 //!
-//! The ordinary layers decide its calls, on a view that shows its own writes ([`Shown`]). What they would propose is kept here
-//! instead ([`Pending`]). Three kinds of things are checked at the commit:
+//! The ordinary layers decide its calls, on a view that shows its own writes ([`TransactionView`]). What they would propose is kept
+//! here instead ([`Pending`]). Three kinds of things are checked at the commit:
 //!
 //! * what was *read*, if the transaction is serializable. Reads are recorded below all layers, so this does not depend on what a
 //!   layer does to answer a call;
@@ -38,9 +38,9 @@ use meshstore_api::{
 use meshstore_core::{
     Pending, View,
     constants::SESSION_OUTCOMES,
-    pending::{Allowed, Ground, Taken},
+    pending::{CommittedState, StageOutcome, WriteLimits},
     stored,
-    transaction_view::{Noted, Reads, Room, Shown},
+    transaction_view::{ReadLimits, Reads, SharedReads, TransactionView},
     view::Source,
 };
 use meshstore_store::codec;
@@ -128,16 +128,16 @@ impl Transaction {
     ///
     /// Errors: `TransactionAborted` if others have changed what the writes depend on; `Refused` if the view is older (a later
     /// page of a list), and the writes do not fit its state.
-    pub fn rebase(&mut self, ground: &Ground<'_>, revision: u64) -> Result<()> {
+    pub fn rebase(&mut self, committed: &CommittedState<'_>, revision: u64) -> Result<()> {
         if revision == self.base_revision {
             return Ok(());
         }
-        self.check_definitions(ground, revision)?;
+        self.check_definitions(committed, revision)?;
         if self.pending.is_empty() {
             // Discards what is remembered of the sizes of scopes, so that they are read again.
             self.pending = Arc::default();
         } else {
-            match self.pending.laid_over(ground)? {
+            match self.pending.laid_over(committed)? {
                 Ok(rebased) => self.pending = Arc::new(rebased),
                 Err(_) if revision < self.base_revision => return Err(stale_cursor()),
                 Err(refusal) => {
@@ -153,7 +153,7 @@ impl Transaction {
 
     /// Checks that namespaces, collections and other records that give records their meaning are as they were when writes were
     /// decided. If they are not, records read from now on could not be combined with the pending ones.
-    fn check_definitions(&self, ground: &Ground<'_>, revision: u64) -> Result<()> {
+    fn check_definitions(&self, committed: &CommittedState<'_>, revision: u64) -> Result<()> {
         let is_definition = |key: &Key| {
             matches!(
                 key.scope().keyspace,
@@ -161,7 +161,7 @@ impl Transaction {
             )
         };
         for (key, mod_revision) in self.guards.records.iter().filter(|(key, _)| is_definition(key)) {
-            if written_at(ground, key)? == *mod_revision {
+            if written_at(committed, key)? == *mod_revision {
                 continue;
             }
             return Err(if revision < self.base_revision { stale_cursor() } else { self.conflict_on(key) });
@@ -171,14 +171,14 @@ impl Transaction {
 
     /// The view for a call in the transaction, which includes its own writes. If the transaction is serializable, also the read set
     /// in which the reads of the call are recorded, in at most `max_bytes` bytes.
-    pub fn view(&self, ground: Arc<dyn Source>, max_bytes: usize) -> (View, Option<Noted>) {
-        let room = Room {
+    pub fn view(&self, committed: Arc<dyn Source>, max_bytes: usize) -> (View, Option<SharedReads>) {
+        let read_limits = ReadLimits {
             compares: limits::COMPARES.saturating_sub(self.reads.len() + self.guards.len()),
             bytes: (limits::TRANSACTION_BYTES - PROPOSAL_BYTES).saturating_sub(self.bytes()).min(max_bytes),
         };
-        let reads = self.is_serializable().then(|| Noted::new(Reads::new(room).into()));
-        let shown = Shown { ground, pending: Arc::clone(&self.pending), reads: reads.clone() };
-        (View::new(self.base_revision, Box::new(shown)), reads)
+        let reads = self.is_serializable().then(|| SharedReads::new(Reads::new(read_limits).into()));
+        let source = TransactionView { ground: committed, pending: Arc::clone(&self.pending), reads: reads.clone() };
+        (View::new(self.base_revision, Box::new(source)), reads)
     }
 
     /// Adds the reads of a call to those that the commit checks.
@@ -233,7 +233,7 @@ impl Transaction {
     /// others have changed what the write depends on. After an error nothing is added.
     pub fn stage(
         &mut self,
-        ground: &Ground<'_>,
+        committed: &CommittedState<'_>,
         guards: &[Compare],
         transaction: &core::Transaction,
         attempt: Option<Attempt>,
@@ -245,9 +245,9 @@ impl Transaction {
             ));
         }
         let operations = SplitOperations::new(then);
-        let before = operations.read_before_writes(self, ground)?;
-        let outcome = self.stage_writes(ground, guards, compares, &operations.writes)?;
-        let outcome = operations.insert_results(self, ground, outcome, before)?;
+        let before = operations.read_before_writes(self, committed)?;
+        let outcome = self.stage_writes(committed, guards, compares, &operations.writes)?;
+        let outcome = operations.insert_results(self, committed, outcome, before)?;
         if let Some(attempt) = attempt
             && matches!(outcome, Outcome::Applied { .. })
         {
@@ -259,19 +259,19 @@ impl Transaction {
     /// Evaluates guards and compares, checks the limits, and adds the operations to the pending writes.
     fn stage_writes(
         &mut self,
-        ground: &Ground<'_>,
+        committed: &CommittedState<'_>,
         guards: &[Compare],
         compares: &[Compare],
         then: &[Operation],
     ) -> Result<Outcome> {
         let mut new_guards = GuardSet::default();
         for compare in guards.iter().chain(compares) {
-            if let Some(compare) = self.committed_guard(ground, compare)? {
+            if let Some(compare) = self.committed_guard(committed, compare)? {
                 new_guards.add(compare).map_err(|key| self.conflict_on(&key))?;
             }
         }
         if self.is_serializable() {
-            self.guard_deletions(ground, then, &mut new_guards)?;
+            self.guard_deletions(committed, then, &mut new_guards)?;
         }
         self.guard_recreations(then, &mut new_guards)?;
         self.guards.check(&new_guards).map_err(|key| self.conflict_on(&key))?;
@@ -284,38 +284,38 @@ impl Transaction {
         let compares_before = self.reads.len() + self.guards.len() + new_guards.len();
         let cascade_fits =
             |cascaded: &[Key]| compares_before + unguarded_keys(reads, cascaded).count() <= limits::COMPARES;
-        let allowed = Allowed { bytes: available_bytes, with: &cascade_fits };
-        let taken = match self.guards_for_own_view(ground, guards)? {
-            Some(guards) => Arc::make_mut(&mut self.pending).take(ground, (&guards, compares), then, allowed)?,
-            None => Taken::Raced,
+        let write_limits = WriteLimits { bytes: available_bytes, with: &cascade_fits };
+        let staged = match self.guards_for_own_view(committed, guards)? {
+            Some(guards) => Arc::make_mut(&mut self.pending).stage(committed, &guards, compares, then, write_limits)?,
+            None => StageOutcome::Raced,
         };
-        Ok(match taken {
-            Taken::TooLarge(bytes) => {
+        Ok(match staged {
+            StageOutcome::TooLarge(bytes) => {
                 check::check_length("transaction", bytes + guard_bytes, max)?;
                 return Err(Error::Unexpected("what is too large is not".into()));
             }
-            Taken::Taken(results, cascaded) => {
+            StageOutcome::Taken(results, cascaded) => {
                 self.guards.absorb(new_guards);
-                self.guard_cascade(ground, &cascaded)?;
+                self.guard_cascade(committed, &cascaded)?;
                 let results = results.into_iter().map(without_version).collect();
                 Outcome::Applied { revision, succeeded: true, results }
             }
-            Taken::Unmet => {
-                self.record_compare_reads(ground, compares)?;
+            StageOutcome::Unmet => {
+                self.record_compare_reads(committed, compares)?;
                 Outcome::Applied { revision, succeeded: false, results: vec![] }
             }
             // Guards on a whole scope are evaluated against the newest state, even if the transaction reads an older one. So the
             // layer would only decide the same again.
-            Taken::Raced if self.is_serializable() => {
+            StageOutcome::Raced if self.is_serializable() => {
                 return Err(self.aborted("others have changed data that a write depends on"));
             }
-            Taken::Raced => Outcome::Raced,
-            Taken::Refused(Refusal::NoSuchScope(_) | Refusal::ScopeNotNew(_)) if self.is_serializable() => {
+            StageOutcome::Raced => Outcome::Raced,
+            StageOutcome::Refused(Refusal::NoSuchScope(_) | Refusal::ScopeNotNew(_)) if self.is_serializable() => {
                 return Err(self.aborted("others have changed the namespaces or the collections"));
             }
-            Taken::Refused(Refusal::NoSuchScope(_) | Refusal::ScopeNotNew(_)) => Outcome::Raced,
-            Taken::Refused(refusal) => {
-                self.record_refusal_reads(ground, &refusal)?;
+            StageOutcome::Refused(Refusal::NoSuchScope(_) | Refusal::ScopeNotNew(_)) => Outcome::Raced,
+            StageOutcome::Refused(refusal) => {
+                self.record_refusal_reads(committed, &refusal)?;
                 Outcome::Refused { revision, refusal }
             }
         })
@@ -323,16 +323,16 @@ impl Transaction {
 
     /// Makes the commit depend on records that are deleted along with others. The commit deletes them by key, so each must be
     /// unchanged by then, and must not have come to belong to another record.
-    fn guard_cascade(&mut self, ground: &Ground<'_>, cascaded: &[Key]) -> Result<()> {
+    fn guard_cascade(&mut self, committed: &CommittedState<'_>, cascaded: &[Key]) -> Result<()> {
         for key in unguarded_keys(&self.reads, cascaded) {
-            let unchanged = Compare::written_at(key.clone(), written_at(ground, key)?);
+            let unchanged = Compare::written_at(key.clone(), written_at(committed, key)?);
             self.guards.add(unchanged).map_err(|key| self.conflict_on(&key))?;
         }
         Ok(())
     }
 
     /// Records what a refusal has revealed: a record, or that there is none.
-    fn record_refusal_reads(&mut self, ground: &Ground<'_>, refusal: &Refusal) -> Result<()> {
+    fn record_refusal_reads(&mut self, committed: &CommittedState<'_>, refusal: &Refusal) -> Result<()> {
         let (Refusal::UniqueTaken { owner: revealed, .. }
         | Refusal::MissingReference { missing: revealed, .. }
         | Refusal::Restricted { referrer: revealed, .. }) = refusal
@@ -340,7 +340,7 @@ impl Transaction {
             return Ok(());
         };
         if self.is_serializable() && !self.pending.writes(revealed) {
-            self.reads.note_record(revealed.clone(), written_at(ground, revealed)?);
+            self.reads.note_record(revealed.clone(), written_at(committed, revealed)?);
         }
         Ok(())
     }
@@ -358,10 +358,10 @@ impl Transaction {
 
     /// Translates a compare on the transaction's view into one on the committed records below its own writes. `None`: nothing
     /// remains to be checked at the commit.
-    fn committed_guard(&self, ground: &Ground<'_>, compare: &Compare) -> Result<Option<Compare>> {
+    fn committed_guard(&self, committed: &CommittedState<'_>, compare: &Compare) -> Result<Option<Compare>> {
         Ok(match compare {
             Compare::Number { key, .. } if self.pending.writes(key) => {
-                Some(Compare::written_at(key.clone(), written_at(ground, key)?))
+                Some(Compare::written_at(key.clone(), written_at(committed, key)?))
             }
             Compare::Exists { key, .. } | Compare::Value { key, .. } if self.pending.writes(key) => None,
             unchanged if self.guards_own_scope(unchanged) => Some(unchanged.clone()),
@@ -374,12 +374,17 @@ impl Transaction {
     }
 
     /// Makes the commit depend on what the answers to deletions reveal: whether the record existed.
-    fn guard_deletions(&self, ground: &Ground<'_>, operations: &[Operation], new_guards: &mut GuardSet) -> Result<()> {
+    fn guard_deletions(
+        &self,
+        committed: &CommittedState<'_>,
+        operations: &[Operation],
+        new_guards: &mut GuardSet,
+    ) -> Result<()> {
         for operation in operations {
             let Operation::Delete { key } = operation else { continue };
             // If a compare of this write asks whether the record exists, the answer reveals nothing more.
             if !self.pending.writes(key) && !new_guards.exists.contains_key(key) {
-                let exists = ground.source.get(key.as_bytes())?.is_some();
+                let exists = committed.source.get(key.as_bytes())?.is_some();
                 new_guards.add(Compare::Exists { key: key.clone(), exists }).map_err(|key| self.conflict_on(&key))?;
             }
         }
@@ -387,7 +392,7 @@ impl Transaction {
     }
 
     /// Records what a compare that did not hold has revealed: the state of its record.
-    fn record_compare_reads(&mut self, ground: &Ground<'_>, compares: &[Compare]) -> Result<()> {
+    fn record_compare_reads(&mut self, committed: &CommittedState<'_>, compares: &[Compare]) -> Result<()> {
         if !self.is_serializable() {
             return Ok(());
         }
@@ -397,7 +402,7 @@ impl Transaction {
                 continue;
             };
             if !self.pending.writes(key) {
-                self.reads.note_record(key.clone(), written_at(ground, key)?);
+                self.reads.note_record(key.clone(), written_at(committed, key)?);
             }
         }
         Ok(())
@@ -468,9 +473,9 @@ fn unsupported_range_guard() -> Error {
 }
 
 /// The revision of the last write of a committed record; 0: there is none.
-fn written_at(ground: &Ground<'_>, key: &Key) -> Result<u64> {
-    let Some(bytes) = ground.source.get(key.as_bytes())? else { return Ok(0) };
-    let record = stored::decode(key.as_bytes(), &bytes).map_err(|fault| ground.source.fault(fault))?;
+fn written_at(committed: &CommittedState<'_>, key: &Key) -> Result<u64> {
+    let Some(bytes) = committed.source.get(key.as_bytes())? else { return Ok(0) };
+    let record = stored::decode(key.as_bytes(), &bytes).map_err(|fault| committed.source.fault(fault))?;
     Ok(record.mod_revision)
 }
 

@@ -13,7 +13,7 @@ use meshstore_api::{
         transaction::{Compare, Operation, Relation, ScopeField},
     },
 };
-use meshstore_core::{Pending, pending::Ground};
+use meshstore_core::{Pending, pending::CommittedState};
 
 use super::{Transaction, written_at};
 use crate::list::successor;
@@ -50,24 +50,24 @@ impl<'a> SplitOperations<'a> {
     pub(super) fn read_before_writes(
         &self,
         transaction: &mut Transaction,
-        ground: &Ground<'_>,
+        committed: &CommittedState<'_>,
     ) -> Result<Vec<(usize, OperationResult)>> {
         let before = self.keys.iter().filter(|(position, _)| *position < self.first_write);
-        before.map(|(position, key)| Ok((*position, transaction.read_record(ground, key)?))).collect()
+        before.map(|(position, key)| Ok((*position, transaction.read_record(committed, key)?))).collect()
     }
 
     /// Inserts the answers to all reads into the outcome. Errors: those of the source.
     pub(super) fn insert_results(
         &self,
         transaction: &mut Transaction,
-        ground: &Ground<'_>,
+        committed: &CommittedState<'_>,
         mut outcome: Outcome,
         before: Vec<(usize, OperationResult)>,
     ) -> Result<Outcome> {
         let Outcome::Applied { succeeded: true, results, .. } = &mut outcome else { return Ok(outcome) };
         let mut reads = before;
         for (position, key) in self.keys.iter().filter(|(position, _)| *position >= self.first_write) {
-            reads.push((*position, transaction.read_record(ground, key)?));
+            reads.push((*position, transaction.read_record(committed, key)?));
         }
         for (position, result) in reads {
             results.insert(position.min(results.len()), result);
@@ -78,11 +78,11 @@ impl<'a> SplitOperations<'a> {
 
 impl Transaction {
     /// Reads a record from the transaction's view, and records the read.
-    fn read_record(&mut self, ground: &Ground<'_>, key: &Key) -> Result<OperationResult> {
+    fn read_record(&mut self, committed: &CommittedState<'_>, key: &Key) -> Result<OperationResult> {
         if self.is_serializable() {
-            self.reads.note_record(key.clone(), written_at(ground, key)?);
+            self.reads.note_record(key.clone(), written_at(committed, key)?);
         }
-        let found = self.pending.record(ground, key)?;
+        let found = self.pending.record(committed, key)?;
         Ok(OperationResult::Records(found.map(|record| (key.clone(), record)).into_iter().collect()))
     }
 
@@ -91,7 +91,7 @@ impl Transaction {
     /// seen the transaction's own writes. `None` if one of them does not hold.
     pub(super) fn guards_for_own_view<'g>(
         &self,
-        ground: &Ground<'_>,
+        committed: &CommittedState<'_>,
         guards: &'g [Compare],
     ) -> Result<Option<Cow<'g, [Compare]>>> {
         if !guards.iter().any(|guard| self.guards_own_scope(guard)) {
@@ -100,7 +100,7 @@ impl Transaction {
         let (on_committed, remaining): (Vec<_>, Vec<_>) =
             guards.iter().cloned().partition(|guard| self.guards_own_scope(guard));
         for guard in &on_committed {
-            if !Pending::holds(ground, guard)? {
+            if !Pending::holds(committed, guard)? {
                 return Ok(None);
             }
         }

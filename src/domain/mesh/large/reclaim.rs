@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     View,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 
 use super::{CHUNKS, OPEN, UPLOADS, UploadId};
@@ -36,13 +36,13 @@ pub struct Reclaim {
 }
 
 impl Sweep for Reclaim {
-    fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
-        let count = |scope| (sight.account)(scope).count;
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
+        let count = |scope| (context.account)(scope).count;
         if count(UPLOADS) <= count(OPEN) + count(REFERENCED) {
             self.begin_anew();
             return Ok(Step::Rest(PAUSE_MS));
         }
-        let view = &(sight.view)()?;
+        let view = &(context.view)()?;
         let page = view.records(UPLOADS, &self.from, None, UPLOADS_PER_STEP)?;
         let ended = page.len() < UPLOADS_PER_STEP;
         for (key, _) in page {

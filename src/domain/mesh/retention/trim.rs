@@ -23,7 +23,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     View,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
     view::IndexEntry,
 };
 
@@ -113,9 +113,9 @@ struct Batch {
 }
 
 impl Sweep for Trim {
-    fn step(&mut self, sight: &Sight<'_>) -> Result<Step> {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Step> {
         if let Some(pass) = &mut self.pass {
-            if let Some(step) = pass.step(sight)? {
+            if let Some(step) = pass.step(context)? {
                 return Ok(step);
             }
             let pause_ms = PAUSE_MS + pass.examined / ENTRIES_PER_PAUSE_MS;
@@ -124,15 +124,15 @@ impl Sweep for Trim {
             self.pass = None;
             return Ok(Step::Rest(pause_ms));
         }
-        if (sight.account)(TABLE.scope()).count == 0 {
+        if (context.account)(TABLE.scope()).count == 0 {
             self.begin_anew();
             return Ok(Step::Rest(PAUSE_MS));
         }
-        let view = (sight.view)()?;
+        let view = (context.view)()?;
         // A change that this view does not show yet leads to another pass.
-        let last_change = |scope| (sight.account)(scope).last_revision.min(view.revision());
+        let last_change = |scope| (context.account)(scope).last_revision.min(view.revision());
         let now = (last_change(message::TABLE.scope()), last_change(TABLE.scope()));
-        if self.last_changes == Some(now) && self.due_ms.is_none_or(|due_ms| due_ms > sight.wall_ms) {
+        if self.last_changes == Some(now) && self.due_ms.is_none_or(|due_ms| due_ms > context.wall_ms) {
             return Ok(Step::Rest(PAUSE_MS));
         }
         self.pass = Some(Pass::begin(&view, mem::take(&mut self.queues))?);
@@ -175,16 +175,16 @@ impl Pass {
     }
 
     /// The next step; `None` if the pass is complete.
-    fn step(&mut self, sight: &Sight<'_>) -> Result<Option<Step>> {
+    fn step(&mut self, context: &SweepContext<'_>) -> Result<Option<Step>> {
         let Some(mailbox) = &mut self.mailbox else {
-            self.mailbox = self.next_mailbox((sight.view)()?, sight.wall_ms)?;
+            self.mailbox = self.next_mailbox((context.view)()?, context.wall_ms)?;
             let Some(mailbox) = &mut self.mailbox else { return Ok(None) };
             mailbox.queue = self.earlier_queues.remove(&mailbox.name).unwrap_or_default();
             return Ok(Some(Step::Next));
         };
         let (batch, ended) = match mailbox.excess {
             None => mailbox.count_and_expire(&mut self.examined, &mut self.due_ms)?,
-            Some(excess) => mailbox.trim(excess, &(sight.view)()?, &mut self.examined)?,
+            Some(excess) => mailbox.trim(excess, &(context.view)()?, &mut self.examined)?,
         };
         let step = batch.step(mailbox);
         if let Some(Mailbox { name, queue, .. }) = self.mailbox.take_if(|_| ended) {

@@ -12,7 +12,7 @@ use meshstore_api::model::{
 };
 use meshstore_core::{
     scope::Account,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 use naive::{Json, Tree, naive};
 use proptest::prelude::*;
@@ -132,7 +132,7 @@ impl Kv {
         for steps in 0.. {
             let view = || Ok(self.0.view(9));
             let account = |_| Account { last_revision: 5, ..Account::default() };
-            match build.step(&Sight { view: &view, wall_ms: 0, account: &account }).unwrap() {
+            match build.step(&SweepContext { view: &view, wall_ms: 0, account: &account }).unwrap() {
                 Step::Propose(_, transaction) => self.0.apply(transaction.then),
                 Step::Next => {}
                 Step::Rest(_) => return steps,

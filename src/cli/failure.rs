@@ -46,7 +46,7 @@ impl Failure {
 
     /// The same failure, with the name of the file that caused it; `-` is standard input.
     pub(super) fn of_file(self, path: &str) -> Self {
-        let name = super::input::name(path);
+        let name = crate::input::name(path);
         match self {
             Self::Usage(said) => Self::Usage(format!("{name}: {said}")),
             Self::Unmet(said) => Self::Unmet(format!("{name}: {said}")),
@@ -157,8 +157,8 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Answer(error) => fmt::Display::fmt(&super::output::visible(&error.to_string()), f),
-            Self::Partly { said, .. } => fmt::Display::fmt(&super::output::visible(said), f),
+            Self::Answer(error) => fmt::Display::fmt(&crate::output::visible(&error.to_string()), f),
+            Self::Partly { said, .. } => fmt::Display::fmt(&crate::output::visible(said), f),
             Self::Usage(message) => f.write_str(message.trim_end().trim_start_matches("error: ")),
             Self::Failed(message) | Self::Unavailable(message) | Self::Unmet(message) => f.write_str(message),
             Self::OutputClosed => f.write_str("standard output is closed"),

@@ -8,53 +8,11 @@
 //! Invariants: standard output carries answers only, standard error everything else; a closed standard
 //! output ends the command quietly; the exit code says what kind of failure it was.
 
-mod audit;
-mod backup;
-mod bench;
-mod broker;
-mod condition;
-mod config;
-mod data;
-mod digits;
-mod doc;
-mod doctor;
-mod etcd;
-mod explained;
+mod commands;
 mod failure;
-mod fill;
-mod follow;
-mod grammar;
-mod init;
 mod input;
-mod keys;
-mod kv;
-mod lease;
-mod lock;
-mod log;
-mod member;
-mod mesh;
-mod message;
-mod node_state;
-mod options;
 mod output;
-mod owner;
-mod pipe;
-mod policy;
-mod recover;
-mod registry;
-mod route;
-mod security;
-mod serve;
-mod sorted;
-mod state;
-mod status;
-mod studio;
 mod traces;
-mod txn;
-mod verify;
-mod watch;
-mod whole_file;
-mod words;
 
 use std::{
     io::{self, Write},
@@ -66,8 +24,16 @@ use clap::{FromArgMatches, Parser, Subcommand};
 use opentelemetry::trace::FutureExt;
 
 use self::{
+    commands::{
+        audit, backup, bench, broker, config, data, doc, doctor, etcd, follow, init, kv, lease, lock, log, member,
+        mesh, message, node_state, policy, recover, registry, route, security, serve, state, status, studio, txn,
+        verify, watch,
+    },
     failure::Failure,
-    options::{Options, Session, TRANSACTION, Within},
+    input::{
+        grammar,
+        options::{Options, Session, TRANSACTION, Within},
+    },
     traces::Traces,
 };
 

@@ -1,0 +1,278 @@
+//! `meshstore audit`: shows, verifies and exports the audit trail.
+
+use std::{
+    io::{self, BufWriter, Write},
+    path::PathBuf,
+};
+
+use clap::{Args, Subcommand};
+use indicatif::ProgressBar;
+use meshstore_api::{
+    Error,
+    model::{
+        Principal,
+        audit::{OPERATIONS, is_operation},
+    },
+};
+use meshstore_client::{AuditFilter, AuditOutcome, Audited, PageRequest, Verified};
+use serde_json::{Value as Json, json};
+
+use super::bench;
+use crate::{
+    failure::Failure,
+    input::{
+        options::{Part, Session, moment},
+        pipe,
+    },
+    output::{
+        self, List,
+        atomic_file::{WholeFile, about},
+        digits, time,
+    },
+};
+
+/// How many operations one request of an export reads.
+const AT_ONCE: u32 = 1_000;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List operations, in the order in which they were recorded
+    #[command(
+        after_help = "Examples:\n  meshstore audit list --since 1h --service shop\n  meshstore audit list --collection shop.orders --operation delete --all\n  meshstore audit list --outcome denied --since 2026-12-01\n  meshstore audit list --principal person/ada --last 20"
+    )]
+    List {
+        #[command(flatten)]
+        which: Which,
+        /// Show only the last N operations
+        #[arg(long, value_name = "N", conflicts_with_all = ["limit", "cursor", "all"])]
+        last: Option<usize>,
+        #[command(flatten)]
+        part: Part,
+    },
+    /// Check that no sealed record was altered, removed or added
+    #[command(after_help = "\
+            Exits with 5 if something is wrong. Keep the last seal in another place: with --seal you can check \
+            later that nobody has replaced the whole trail.\n\n\
+            Examples:\n  \
+            meshstore audit verify\n  \
+            meshstore audit verify --seal $(cat last-seal)")]
+    Verify {
+        /// A seal that an earlier run printed, and that must still be in the trail
+        #[arg(long, default_value = "", hide_default_value = true, value_name = "SEAL")]
+        seal: String,
+    },
+    /// Export operations to a file, one JSON object per line
+    #[command(
+        after_help = "Examples:\n  meshstore audit export december.jsonl --since 2026-12-01 --until 2027-01-01\n  meshstore audit export --service shop | jq .operation"
+    )]
+    Export {
+        /// File to create; it must not exist yet [default: -, which is standard output]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        which: Which,
+    },
+}
+
+/// Selects operations.
+#[derive(Args, Debug)]
+pub(crate) struct Which {
+    /// Only operations since this time: 2026-12-18T12:00:00Z, 2026-12-18 (UTC), or how long ago, such as 1h
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    since: Option<u64>,
+    /// Only operations before this time, in the same form
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    until: Option<u64>,
+    /// Only operations done for this service
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "SERVICE")]
+    service: String,
+    /// Only operations by this caller, such as person/ada or service/shop
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "PRINCIPAL", value_parser = principal)]
+    principal: String,
+    /// Only operations on this collection, as SERVICE.COLLECTION
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "COLLECTION")]
+    collection: String,
+    /// Only operations with this name, such as insert or find
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "OPERATION", value_parser = operation)]
+    operation: String,
+    /// Only operations with this outcome: done, denied or failed
+    #[arg(long, value_parser = outcome, value_name = "OUTCOME")]
+    outcome: Option<AuditOutcome>,
+}
+
+fn principal(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Ok(String::new());
+    }
+    text.parse().map(|principal: Principal| principal.to_string())
+}
+
+fn outcome(text: &str) -> Result<AuditOutcome, &'static str> {
+    text.parse()
+}
+
+/// The name of an operation, also if given by a name that is common elsewhere.
+fn operation(text: &str) -> Result<String, String> {
+    let name = text.to_lowercase().replace('_', "-");
+    let name = match name.as_str() {
+        "query" | "read" | "select" | "search-documents" => "find",
+        "remove" => "delete",
+        "add" | "create-document" => "insert",
+        "findandupdate" | "findandmodify" | "find-and-modify" => "find-and-update",
+        name => name,
+    };
+    match name.is_empty() || is_operation(name) {
+        true => Ok(name.into()),
+        false => Err(format!("must be one of {}", OPERATIONS.join(", "))),
+    }
+}
+
+impl From<Which> for AuditFilter {
+    fn from(which: Which) -> Self {
+        let Which { since: since_ms, until: until_ms, service, principal, collection, operation, outcome } = which;
+        Self { since_ms, until_ms, service, principal, collection, operation, outcome }
+    }
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let audit = session.reader()?.audit();
+        match self {
+            Self::List { which, last, part } => {
+                let filter = which.into();
+                let page = audit.list(&filter, part.request());
+                let (found, next_cursor, revision) = match last {
+                    Some(last) => (audit.last(&filter, last).await?, String::new(), None),
+                    None => part.of(audit.list_all(&filter), page).await?,
+                };
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
+                let columns = ["at", "principal", "for", "operation", "collection", "count", "outcome", "by", "filter"];
+                session.out.list(&columns, List { items, rows, next_cursor, revision })
+            }
+            Self::Verify { seal } => verify(session, &seal).await,
+            Self::Export { file, which } => export(session, file, which.into()).await,
+        }
+    }
+}
+
+/// An operation as JSON. `docs/audit.md` explains the members.
+fn object(operation: &Audited) -> Json {
+    let Audited { recorded, ordinal, part, entry } = operation;
+    json!({
+        "timestamp": time(entry.at_ms), "service": entry.service, "operation": entry.operation,
+        "collection": entry.collection, "filters": output::parsed(&entry.filter), "result_count": entry.count,
+        "outcome": entry.outcome.name(), "principal": entry.principal, "allowed_by": entry.allowed_by,
+        "revision": entry.revision, "request": entry.request_id(), "record": format!("{recorded}.{ordinal}.{part}"),
+    })
+}
+
+fn row(Audited { entry, .. }: &Audited) -> Vec<String> {
+    let cell = |text: &str| output::cell(&output::visible(text));
+    vec![
+        time(entry.at_ms),
+        cell(&entry.principal),
+        cell(&entry.service),
+        cell(&entry.operation),
+        cell(&entry.collection),
+        entry.count.to_string(),
+        entry.outcome.name().into(),
+        cell(&entry.allowed_by),
+        cell(&entry.filter),
+    ]
+}
+
+async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
+    let bar = ProgressBar::new_spinner().with_prefix("operations");
+    bar.set_style(bench::style("{prefix:>14} {human_pos} {per_sec}"));
+    let found = session.reader()?.audit().verify(seal, |found| bar.set_position(found.operations)).await?;
+    bar.finish_and_clear();
+    let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &found;
+    let missing = !seal.is_empty() && !known;
+    let wrong: Vec<Json> = flaws.iter().map(|flaw| json!({ "record": flaw.record, "what": flaw.what })).collect();
+    let json = json!({
+        "seals": seals, "operations": operations, "dropped": dropped, "flaws": wrong, "unsealed": unsealed,
+        "last_seal": last_seal, "revision": revision, "seal_found": (!seal.is_empty()).then_some(known),
+    });
+    session.out.answer(&json, || {
+        let mut lines = vec![format!("{operations} operations sealed by {seals} seals, {unsealed} not sealed yet")];
+        if *dropped > 0 {
+            lines.push(format!("{dropped} older operations are no longer kept"));
+        }
+        lines.extend(flaws.iter().map(|flaw| output::visible(&format!("{}: {}", flaw.record, flaw.what)).into_owned()));
+        if missing {
+            lines.push(format!(
+                "seal {seal} was not found: the trail before it was rewritten, or belongs to another cluster"
+            ));
+        }
+        if !last_seal.is_empty() {
+            lines.push(format!("last seal: {last_seal}"));
+        }
+        lines.join("\n")
+    })?;
+    match flaws.len() + usize::from(missing) {
+        0 => Ok(()),
+        _ => Err(Failure::Said(crate::failure::CONFLICT)),
+    }
+}
+
+async fn export(session: &Session, file: Option<PathBuf>, filter: AuditFilter) -> Result<(), Failure> {
+    let Some(file) = file.filter(|file| !pipe::is_dash(file)) else {
+        let mut out = BufWriter::new(io::stdout());
+        write_all(session, &filter, &mut out, &ProgressBar::hidden()).await?;
+        return Ok(out.flush()?);
+    };
+    let bar = ProgressBar::new(0).with_prefix("revisions");
+    bar.set_style(bench::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {eta}"));
+    let mut out = BufWriter::new(WholeFile::begin(&file, "an export")?);
+    let (count, revision) = write_all(session, &filter, &mut out, &bar).await?;
+    bar.finish_and_clear();
+    out.into_inner().map_err(|error| about(error.error(), &file))?.end(|_| Ok(()))?;
+    let json = json!({ "file": file, "revision": revision, "operations": count });
+    session.out.answer(&json, || format!("{count} operations as of revision {revision} in {}", file.display()))
+}
+
+/// Writes operations page by page. Returns their number, and the revision that they show.
+async fn write_all(
+    session: &Session,
+    filter: &AuditFilter,
+    out: &mut impl Write,
+    bar: &ProgressBar,
+) -> Result<(u64, u64), Failure> {
+    let audit = session.reader()?.audit();
+    let mut count = 0;
+    let mut cursor = String::new();
+    loop {
+        let page = match audit.list(filter, PageRequest { limit: AT_ONCE, cursor }).await {
+            Err(error @ Error::ViewTooOld { .. }) if count > 0 => {
+                return Err(Failure::Failed(format!("{error}; export shorter periods, with --since and --until")));
+            }
+            page => page?,
+        };
+        bar.set_length(page.revision);
+        for operation in &page.items {
+            bar.set_position(operation.recorded);
+            writeln!(out, "{}", digits::written(&object(operation).to_string()))?;
+            count += 1;
+        }
+        if page.next_cursor.is_empty() {
+            return Ok((count, page.revision));
+        }
+        cursor = page.next_cursor;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_is_known_by_its_names() {
+        for (text, name) in
+            [("insert", "insert"), ("FIND", "find"), ("query", "find"), ("find_and_update", "find-and-update")]
+        {
+            assert_eq!(operation(text).unwrap(), name);
+        }
+        assert!(operation("deleted").unwrap_err().contains("find-and-update, replace, delete"));
+        assert!(principal("ada").unwrap_err().contains("person/NAME"));
+    }
+}

@@ -1,0 +1,124 @@
+//! `meshstore backup create`.
+
+use std::{
+    io::{self, IsTerminal, Write},
+    path::Path,
+};
+
+use futures_util::{StreamExt, stream};
+use meshstore_client::Backup;
+use meshstore_node::backup::Kept;
+use meshstore_platform::{Environment, disk::OpenMode};
+use meshstore_server::backup::{self, Place, Recipients, Sealing};
+use serde_json::json;
+
+use super::{bar, inspect};
+use crate::{
+    failure::Failure,
+    input::{options::Session, pipe},
+    output::{atomic_file::WholeFile, fields, visible},
+};
+
+pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -> Result<(), Failure> {
+    let environment = Environment::real();
+    let recipients = Recipients::parse(recipients)?;
+    if pipe::is_dash(to) {
+        return into_pipe(session, &recipients).await;
+    }
+    let is_place = to.contains("://") || to.ends_with('/') || backup::is_directory(&environment.disk, Path::new(to));
+    if is_place {
+        return into_place(session, &environment, to, &recipients).await;
+    }
+    let mut out = WholeFile::begin(Path::new(to), "a backup")?;
+    let revision = fetch(session, &mut out, &recipients).await?;
+    if recipients.names().is_empty() {
+        let look = |file: &Path| {
+            let opened = environment.disk.open(file, OpenMode::Read)?;
+            Ok(Kept { file: opened, path: file.into() }.inspect()?)
+        };
+        return inspect::answer(&session.out, to, &out.end(look)?);
+    }
+    // It cannot be inspected without the private key.
+    let bytes = out.end(|file| Ok(std::fs::metadata(file)?.len()))?;
+    let recipients = recipients.names();
+    let json = json!({ "file": to, "bytes": bytes, "revision": revision, "recipients": recipients });
+    session.out.answer(&json, || {
+        fields(&[
+            ("file", format!("{to}, {bytes} bytes")),
+            ("revision", revision.to_string()),
+            ("encrypted", format!("for {}", recipients.join(", "))),
+        ])
+    })
+}
+
+/// Writes the backup to standard output, and nothing else.
+async fn into_pipe(session: &Session, recipients: &Recipients) -> Result<(), Failure> {
+    if session.out.json {
+        return Err(Failure::usage("the backup itself goes to standard output: leave out --json"));
+    }
+    let mut out = io::stdout();
+    if out.is_terminal() {
+        return Err(Failure::usage("standard output is a terminal: pipe the backup into a program, or name a file"));
+    }
+    let written = fetch(session, &mut out, recipients).await.and_then(|_| Ok(out.flush()?));
+    // Other commands end quietly if nobody reads on. Half a backup must not pass for a whole one.
+    written.map_err(|failure| match failure {
+        Failure::OutputClosed => Failure::Failed("standard output was closed before the backup was complete".into()),
+        failure => failure,
+    })
+}
+
+/// Writes a backup of the cluster to `out`, and returns its revision.
+async fn fetch(session: &Session, out: &mut impl Write, recipients: &Recipients) -> Result<u64, Failure> {
+    let mut backup = session.reader()?.cluster().backup().await?;
+    let revision = backup.revision();
+    let mut sealing = Sealing::begin(recipients)?;
+    let bar = bar(backup.about_bytes(), "about ");
+    while let Some(bytes) = backup.next().await? {
+        bar.inc(bytes.len() as u64);
+        out.write_all(&sealing.push(bytes)?)?;
+    }
+    out.write_all(&sealing.finish()?)?;
+    bar.finish_and_clear();
+    Ok(revision)
+}
+
+/// Writes an unencrypted backup to a temporary file, and opens it.
+pub(crate) async fn fetched(session: &Session, environment: &Environment, file: &Path) -> Result<Kept, Failure> {
+    let mut out = std::fs::File::create_new(file)?;
+    fetch(session, &mut out, &Recipients::parse(&[])?).await?;
+    Ok(Kept { file: environment.disk.open(file, OpenMode::Read)?, path: file.into() })
+}
+
+async fn into_place(
+    session: &Session,
+    environment: &Environment,
+    to: &str,
+    recipients: &Recipients,
+) -> Result<(), Failure> {
+    let place = Place::make(&environment.disk, to)?;
+    let backup = session.reader()?.cluster().backup().await?;
+    let about = backup.about_bytes();
+    let bar = bar(about, "about ");
+    let pieces = stream::try_unfold(backup, |mut backup: Backup| async {
+        let piece = backup.next().await?;
+        Ok::<_, meshstore_api::Error>(piece.map(|piece| (piece, backup)))
+    });
+    let pieces = pieces.inspect(|piece| bar.inc(piece.as_ref().map_or(0, |piece| piece.len() as u64)));
+    let now_ms = environment.clock.wall_ms();
+    let (name, description) = backup::make(&place, recipients, (now_ms, about), pieces.boxed()).await?;
+    bar.finish_and_clear();
+    let json = inspect::described_json(&name, &description);
+    session.out.answer(&json, || {
+        let mut shown = vec![
+            ("backup", visible(&format!("{place}/{name}.backup, {} bytes", description.bytes)).into_owned()),
+            ("cluster", description.cluster_id.clone()),
+            ("revision", format!("{}, log entry {}", description.revision, description.position)),
+            ("state hash", description.state_hash.clone()),
+        ];
+        if !description.recipients.is_empty() {
+            shown.push(("encrypted", format!("for {}", description.recipients.join(", "))));
+        }
+        fields(&shown)
+    })
+}

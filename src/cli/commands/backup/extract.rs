@@ -1,0 +1,261 @@
+//! `meshstore backup extract`: one namespace or collection out of a backup.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use clap::Args;
+use meshstore_api::{
+    Error, limits,
+    model::{
+        json::{parsed, written},
+        schema::{CollectionSchema, Level},
+    },
+};
+use meshstore_client::{
+    Client, Declaration, Document, Documents, Index,
+    storage::{
+        Remote,
+        transfer::{self, Difference, Keys},
+    },
+};
+use meshstore_embedded::Loopback;
+use meshstore_platform::Environment;
+use serde_json::json;
+
+use super::{Which, bar, in_private};
+use crate::{failure::Failure, input::options::Session, output::visible};
+
+#[derive(Args, Debug)]
+pub(crate) struct Extract {
+    #[command(flatten)]
+    which: Which,
+    /// Namespace in the backup
+    #[arg(long, value_name = "NAME", required_unless_present = "collection", conflicts_with = "collection")]
+    namespace: Option<String>,
+    /// Collection in the backup
+    #[arg(long, value_name = "SERVICE.NAME")]
+    collection: Option<String>,
+    /// Name of the copy in the cluster; nothing may have this name yet
+    #[arg(long, value_name = "NAME", required_unless_present = "diff", conflicts_with = "diff")]
+    to: Option<String>,
+    /// Change nothing, and show how the namespace or collection in the backup differs from the one in the cluster
+    #[arg(long)]
+    diff: bool,
+    /// Where to restore the backup temporarily; needs as much space as a node
+    #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+    room: PathBuf,
+}
+
+impl Extract {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let environment = Environment::real();
+        let kept = self.which.open(&environment, &self.room).await?;
+        in_private(&environment, &self.room, async |directory: PathBuf| {
+            let node = Loopback::restore(kept, &directory).await?;
+            let done = match Client::connect([node.endpoint()]).await {
+                Ok(client) => self.take(session, client).await,
+                Err(error) => Err(error.into()),
+            };
+            node.close().await.map_err(Failure::from).and(done)
+        })
+        .await
+    }
+
+    /// Copies or compares. `from` is a client of the restored backup.
+    async fn take(&self, session: &Session, from: Client) -> Result<(), Failure> {
+        match (&self.namespace, &self.collection, &self.to) {
+            (Some(name), _, None) => {
+                let from = Remote::new(from);
+                let live = Remote::new(session.reader()?);
+                told(session, name, &transfer::compare((&live, name), (&from, name)).await?)
+            }
+            (Some(name), _, Some(to)) => {
+                let from = Remote::new(from);
+                let live = session.writer()?;
+                check_free(live.namespaces().show(to).await.map(drop), to)?;
+                let shown = from.client().namespaces().show(name).await?;
+                live.namespaces().create(to, &shown.metadata.value, shown.settings).await?;
+                for Index { name, fields, .. } in shown.indexes {
+                    live.kv(to.as_str()).create_index(&name, fields).await?;
+                }
+                let bar = bar(0, "");
+                let mut progress = |done: transfer::Progress| {
+                    bar.set_length(done.of);
+                    bar.set_position(done.done);
+                };
+                let source = (&from as _, name.as_str());
+                let target = Remote::new(live);
+                let copied = transfer::copy(source, (&target, to), transfer::IfExists::Fail, &mut progress).await;
+                let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
+                bar.finish_and_clear();
+                taken(session, (name, to), copied.written)
+            }
+            (None, Some(name), to) => self.take_collection(session, &from, (name, to.as_deref())).await,
+            (None, None, _) => Err(Failure::usage("pass --namespace or --collection")),
+        }
+    }
+
+    async fn take_collection(
+        &self,
+        session: &Session,
+        from: &Client,
+        (name, to): (&str, Option<&str>),
+    ) -> Result<(), Failure> {
+        let source = collection(from, name)?;
+        let Some(to) = to else {
+            let live = collection(&session.reader()?, name)?;
+            let mut old = Pages::of(&live);
+            let mut new = Pages::of(&source);
+            let found = transfer::compare_parts(async || old.next().await, async || new.next().await).await?;
+            return told(session, name, &found);
+        };
+        let live = collection(&session.writer()?, to)?;
+        check_free(live.show().await.map(drop), to)?;
+        let shown = source.show().await?;
+        let schema: CollectionSchema = parsed("schema", &shown.schema)?;
+        let declaration = Declaration {
+            description: shown.description,
+            schema_hint: shown.schema_hint,
+            schema: Some(on_the_way(&shown.schema, &schema)?),
+            settings: Some(shown.settings),
+            indexes: Some(shown.indexes.into_iter().map(|index| index.spec).collect()),
+        };
+        live.declare(declaration).await?;
+        let bar = bar(shown.documents, "");
+        let filled = fill(&live, &source, &schema.owner_field, |written| bar.set_position(written));
+        let written = filled.await.map_err(|error| {
+            let left = format!(
+                "the documents copied so far are in {to}: run `meshstore broker drop {to}` before you try again"
+            );
+            Failure::Answer(error).after(&left)
+        })?;
+        bar.finish_and_clear();
+        live.declare(Declaration { schema: Some(shown.schema), ..Declaration::default() }).await?;
+        taken(session, (name, to), written)?;
+        match schema.owner_field == OWNER && !session.out.json {
+            true => session.out.line(&format!("the copies belong to {}, which has inserted them", visible(owner(to)))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The `ownerField` of collections whose documents belong to whoever inserted them.
+const OWNER: &str = "_owner";
+/// The prefix of the names of persons.
+const PERSON: &str = "person/";
+
+/// The schema to use while documents are copied. Its rules are turned off, because some documents may be older than
+/// their schema and not fit it. References must be enforced from the start, so a schema that has any is used
+/// unchanged.
+fn on_the_way(text: &str, schema: &CollectionSchema) -> Result<String, Failure> {
+    if text.is_empty() || schema.fields.values().any(|rules| !rules.references.is_empty()) {
+        return Ok(text.into());
+    }
+    Ok(written(&CollectionSchema { level: Level::Off, ..schema.clone() })?)
+}
+
+/// Copies all documents, and returns their number. `field` is the one that names the owner of each.
+async fn fill(live: &Documents, source: &Documents, field: &str, progress: impl Fn(u64)) -> Result<u64, Error> {
+    let mut pages = Pages::of(source);
+    let mut written = 0;
+    while let Some(page) = pages.documents().await? {
+        written += page.len() as u64;
+        let by_persons = if field.is_empty() || field == OWNER { BTreeMap::new() } else { by_persons(&page) };
+        live.insert_texts(page.into_iter().map(|document| document.json).collect(), false).await?;
+        for (person, ids) in by_persons {
+            let own = json!({ "_id": { "$in": ids }, field: person.trim_start_matches(PERSON) });
+            live.update(&own, &json!({ "$set": { field: person } })).await?;
+        }
+        progress(written);
+    }
+    Ok(written)
+}
+
+/// The IDs of documents that belong to persons, by owner. A bare name in the owner field means a person only if that
+/// person inserted the document. After copying, somebody else has inserted it, so the field must get the full name.
+fn by_persons(page: &[Document]) -> BTreeMap<String, Vec<String>> {
+    let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for Document { id, owner, .. } in page.iter().filter(|document| document.owner.starts_with(PERSON)) {
+        found.entry(owner.clone()).or_default().push(id.clone());
+    }
+    found
+}
+
+/// The service that owns a collection.
+fn owner(name: &str) -> &str {
+    name.split_once('.').map_or(name, |(owner, _)| owner)
+}
+
+/// Checks that nothing has this name yet.
+fn check_free(shown: Result<(), Error>, name: &str) -> Result<(), Failure> {
+    match shown {
+        Err(Error::NotFound { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+        Ok(()) => Err(Failure::usage(format!("{name} already exists: choose another name with --to"))),
+    }
+}
+
+/// A collection by its full name, accessed as its owner.
+fn collection(client: &Client, name: &str) -> Result<Documents, Failure> {
+    let (service, collection) =
+        name.split_once('.').ok_or_else(|| Failure::usage(format!("{name}: write the collection as SERVICE.NAME")))?;
+    Ok(client.broker(service).collection(collection))
+}
+
+/// The documents of a collection as of one revision, in the order of their ids.
+struct Pages<'a> {
+    collection: &'a Documents,
+    /// The cursor of the next page; `None` after the last.
+    cursor: Option<String>,
+}
+
+/// How many documents are read and written at once.
+const PAGE: u32 = 500;
+
+const _: () = assert!(PAGE as usize <= limits::CHANGES);
+
+impl<'a> Pages<'a> {
+    fn of(collection: &'a Documents) -> Self {
+        Self { collection, cursor: Some(String::new()) }
+    }
+
+    async fn next(&mut self) -> Result<Option<Vec<(String, String)>>, Error> {
+        let page = self.documents().await?;
+        Ok(page.map(|page| page.into_iter().map(|document| (document.id, document.json)).collect()))
+    }
+
+    async fn documents(&mut self) -> Result<Option<Vec<Document>>, Error> {
+        let Some(cursor) = self.cursor.take() else { return Ok(None) };
+        let page = self.collection.find(&json!({}))?.sort_by("_id").limit(PAGE).cursor(cursor).page().await?;
+        self.cursor = Some(page.next_cursor).filter(|cursor| !cursor.is_empty());
+        Ok(Some(page.items))
+    }
+}
+
+fn taken(session: &Session, (name, to): (&str, &str), written: u64) -> Result<(), Failure> {
+    session.out.answer(&json!({ "from": name, "to": to, "written": written }), || {
+        format!("copied {written} from {} to {}", visible(name), visible(to))
+    })
+}
+
+fn told(session: &Session, name: &str, found: &Difference) -> Result<(), Failure> {
+    let Difference { added, removed, changed, equal } = found;
+    let json_of = |keys: &Keys| json!({ "count": keys.count, "first": keys.first });
+    let json = json!({
+        "name": name, "added": json_of(added), "removed": json_of(removed), "changed": json_of(changed), "equal": equal,
+    });
+    session.out.answer(&json, || {
+        let line = |what: &str, keys: &Keys| {
+            let first: Vec<String> = keys.first.iter().map(|key| visible(key).into_owned()).collect();
+            let more = if keys.count > first.len() as u64 { ", ..." } else { "" };
+            let colon = if first.is_empty() { "" } else { ": " };
+            format!("{} {what}{colon}{}{more}", keys.count, first.join(", "))
+        };
+        [
+            line("only in the backup", added),
+            line("only in the cluster", removed),
+            line("differ", changed),
+            format!("{equal} are the same"),
+        ]
+        .join("\n")
+    })
+}

@@ -1,0 +1,70 @@
+//! `meshstore backup restore`: a backup becomes the first node of a new cluster.
+
+use clap::Args;
+use meshstore_node::recover::{self, Restored};
+use meshstore_platform::Environment;
+use serde_json::json;
+
+use super::Which;
+use crate::{
+    commands::{
+        recover::next_steps,
+        serve::{Setup, WhichNode, config_marker},
+    },
+    failure::Failure,
+    output::{
+        Output,
+        ownership::{Owner, nearest_existing},
+        visible,
+    },
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    which: Which,
+    #[command(flatten)]
+    node: WhichNode,
+    /// If the directory already holds a node's data, move it to old-epoch-N inside the directory
+    #[arg(long)]
+    set_aside: bool,
+}
+
+impl Restore {
+    pub(super) async fn run(self, out: &Output) -> Result<(), Failure> {
+        let environment = Environment::real();
+        let setup = Setup::of_first_node(self.node);
+        let config = setup.load(setup.flags())?;
+        let data = &config.data_dir;
+        let owner = Owner::of(data)?;
+        let kept = self.which.open(&environment, &nearest_existing(data)?).await?;
+        let title = kept.path.display().to_string();
+        let restore = async {
+            let restored = recover::restore(&environment, &config, kept, self.set_aside).await?;
+            config_marker::set(&environment, data, setup.is_built_in())?;
+            Ok(restored)
+        };
+        let Restored { contents, made } = owner.hand_over(out, restore.await)?;
+        let json = json!({
+            "backup": title, "node_id": config.node.id, "old_cluster_id": format!("{:032x}", contents.cluster),
+            "cluster_id": format!("{:032x}", made.cluster), "restored_revision": contents.revision,
+            "revision": made.revision, "before": made.before,
+        });
+        out.answer(&json, || {
+            let node = config.node.id;
+            let cluster = made.cluster;
+            let of = contents.cluster;
+            let mut lines = vec![
+                format!("Node {node} is the only voter of the new cluster {cluster:032x}."),
+                format!(
+                    "It has the data of cluster {of:032x} at revision {}, from {}; its own revision is {}.",
+                    contents.revision,
+                    visible(&title),
+                    made.revision
+                ),
+            ];
+            lines.extend(next_steps(&setup, &config, &made));
+            lines.join("\n")
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! The backup that a command reads: in a file, in a place, or from a pipe.
+
+use std::{
+    fs::{self, File},
+    io::{self, IsTerminal, Read},
+    os::unix::fs::FileTypeExt,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+use meshstore_node::backup::Kept;
+use meshstore_platform::{Environment, disk::OpenMode};
+use meshstore_server::backup::{self, Key, Named};
+
+use super::watched;
+use crate::{
+    failure::Failure,
+    input::{
+        self,
+        pipe::{self, STANDARD_INPUT},
+    },
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Which {
+    /// Backup to read: a file, - for standard input, PLACE/NAME.backup, or PLACE for the newest one in it
+    backup: String,
+    /// Cluster whose newest backup to read, if the place has backups of several: its ID, as `backup list` shows it
+    #[arg(long, value_name = "ID", value_parser = cluster_id)]
+    cluster: Option<String>,
+    /// File with a private key (from `age-keygen`) to decrypt the backup
+    #[arg(long, value_name = "FILE")]
+    pub(super) identity: Option<PathBuf>,
+}
+
+impl Which {
+    /// Finds the backup. A pipe is found as a file.
+    pub(super) async fn find(&self, environment: &Environment) -> Result<Named, Failure> {
+        // A directory named `-` is no place.
+        if pipe::is_dash(&self.backup) && self.cluster.is_none() {
+            return Ok(Named::File(self.backup.clone().into()));
+        }
+        Ok(backup::find_of_cluster(&environment.disk, &self.backup, self.cluster.as_deref()).await?)
+    }
+
+    /// Finds the backup and opens it. One from a pipe is copied to a temporary file in `room`.
+    pub(super) async fn open(&self, environment: &Environment, room: &Path) -> Result<Kept, Failure> {
+        self.open_found(environment, &self.find(environment).await?, room)
+    }
+
+    /// The same for what [`Self::find`] has returned.
+    pub(super) fn open_found(&self, environment: &Environment, named: &Named, room: &Path) -> Result<Kept, Failure> {
+        let key = self.identity.as_deref().map(private_key).transpose()?;
+        let Some(mut pipe) = self.pipe()? else { return Ok(named.open(&environment.disk, key.as_ref(), watched())?) };
+        let name = input::name(&self.backup);
+        // A backup is checked against its length, and decrypting seeks to its end.
+        let mut copy = || {
+            let temporary = tempfile::NamedTempFile::new_in(room)?;
+            let file = environment.disk.open(temporary.path(), OpenMode::Read)?;
+            // This removes the name before anything is written, so nothing remains however the command ends.
+            io::copy(&mut pipe, &mut temporary.into_file())?;
+            Ok(file)
+        };
+        let file = copy().map_err(|error: io::Error| {
+            Failure::Failed(format!("cannot copy {name} to a temporary file in {}: {error}", room.display()))
+        })?;
+        if file.is_empty()? {
+            return Err(Failure::Failed(format!("{name} is empty, so it is no backup")));
+        }
+        Ok(backup::open(file, name.into(), key.as_ref(), watched())?)
+    }
+
+    /// The pipe that the backup comes from, if it does: standard input, or a named one, such as `<(...)` of a shell.
+    fn pipe(&self) -> Result<Option<Box<dyn Read>>, Failure> {
+        if pipe::is_dash(&self.backup) {
+            if io::stdin().is_terminal() {
+                return Err(Failure::usage("standard input is a terminal: pipe a backup in, or name a file"));
+            }
+            return Ok(Some(Box::new(io::stdin().lock())));
+        }
+        match fs::metadata(&self.backup) {
+            Ok(metadata) if metadata.file_type().is_fifo() => Ok(Some(Box::new(File::open(&self.backup)?))),
+            _ => Ok(None),
+        }
+    }
+}
+
+/// The private keys in the file of `--identity`; `-` is standard input.
+pub(crate) fn private_key(path: &Path) -> Result<Key, Failure> {
+    if pipe::is_dash(path) {
+        return Ok(Key::parse(&pipe::settings()?, Path::new(STANDARD_INPUT))?);
+    }
+    Ok(Key::read(&Environment::real().disk, path)?)
+}
+
+fn cluster_id(text: &str) -> Result<String, &'static str> {
+    if (8..=32).contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Ok(text.to_ascii_lowercase());
+    }
+    Err("write the ID of a cluster, or its first 8 hex digits, as `meshstore backup list` shows them")
+}

@@ -1,0 +1,50 @@
+//! `meshstore backup status`: the state of scheduled backups.
+
+use meshstore_client::ScheduledBackups;
+use serde_json::Value;
+
+use crate::{
+    commands::status::scheduled_json,
+    failure::Failure,
+    input::options::Session,
+    output::{fields, time, visible},
+};
+
+pub(super) async fn show(session: &Session) -> Result<(), Failure> {
+    let status = session.reader()?.cluster().status(false).await?;
+    let json = status.backups.as_ref().map_or(Value::Null, scheduled_json);
+    session.out.answer(&json, || match &status.backups {
+        Some(backups) => text(backups),
+        None => "The cluster has made no scheduled backups. Configure them under [backup] in cluster.toml.".into(),
+    })?;
+    match status.backups.filter(|backups| !backups.alarm.is_empty()) {
+        Some(backups) => Err(Failure::Failed(visible(&backups.alarm).into_owned())),
+        None => Ok(()),
+    }
+}
+
+fn text(backups: &ScheduledBackups) -> String {
+    let mut lines = vec![("made", format!("{}, one every {} s", backups.made, backups.every_ms / 1_000))];
+    if let Some(last) = &backups.last {
+        lines.push(("last", visible(&last.backup).into_owned()));
+        let at = time(last.at_ms);
+        let took = last.took_ms;
+        lines.push(("", format!("{at}, by node {} in {took} ms: revision {}", last.node_id, last.revision)));
+    }
+    if let Some(failure) = &backups.failure {
+        let times = failure.times;
+        let at = time(failure.at_ms);
+        let node = failure.node_id;
+        lines.push(("failed", format!("{times} times, at {at} on node {node}: {}", visible(&failure.reason))));
+    }
+    if let Some(trial) = &backups.trial {
+        let what = match (trial.problem.as_str(), trial.restored) {
+            ("", true) => "restored on trial".into(),
+            ("", false) => "unchanged since it was written; not restored, because no node has its key".into(),
+            (problem, _) if trial.hindered => format!("could not be tried: {}", visible(problem)),
+            (problem, _) => format!("NOT RESTORABLE: {}", visible(problem)),
+        };
+        lines.push(("trial", format!("{}: {what}", visible(&trial.backup))));
+    }
+    fields(&lines)
+}

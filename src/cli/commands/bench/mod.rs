@@ -1,0 +1,354 @@
+//! `meshstore bench`: closed loops of clients against a running cluster.
+//!
+//! Each of N clients has one call under way at any time and begins the next when it has the answer. What is
+//! reported is what a caller sees: retries count into the latency of their call, failed calls are counted
+//! apart. A warm-up before each measurement is thrown away.
+
+mod fill;
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use clap::{Args, Subcommand, ValueEnum};
+use futures_util::future::join_all;
+use hdrhistogram::Histogram;
+use indicatif::{ProgressBar, ProgressStyle};
+use meshstore_api::Error;
+use meshstore_client::Client;
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use serde_json::{Value, json};
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    task::JoinSet,
+    time::{Instant, sleep_until},
+};
+
+use self::fill::Fill;
+use crate::{
+    failure::Failure,
+    input::options::{Session, duration},
+    output,
+};
+
+/// The longest latency that is recorded, in microseconds.
+const LONGEST_US: u64 = 600_000_000;
+
+#[derive(Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
+            The keys are bench/00000000 and so on. Before reads are measured, missing keys are written. In the end \
+            the keys are deleted, also after Ctrl-C or a failure.\n\n\
+            Examples:\n  \
+            meshstore bench\n  \
+            meshstore bench --clients 64 --op get --read stale:1s\n  \
+            meshstore bench --clients 1,64,256 --op mixed --seconds 30 \\\n    --value-bytes 1024 --json\n  \
+            meshstore bench fill --records 1000000"
+)]
+pub(crate) struct Bench {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    run: Run,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Write many small records as fast as possible
+    Fill(Fill),
+}
+
+#[derive(Args, Debug)]
+struct Run {
+    /// Number of concurrent clients; each number in the list is measured separately
+    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1,64,256",
+          value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    clients: Vec<u32>,
+    /// Operation to measure; mixed is half put, half get
+    #[arg(long, value_enum, default_value_t = Op::Put)]
+    op: Op,
+    /// Size of each value in bytes, up to 1048576
+    #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
+    value_bytes: u32,
+    /// Number of keys; each call picks one at random
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    keys: u64,
+    /// Duration of each measurement in seconds
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    seconds: u64,
+    /// How long the clients run before each measurement starts
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration)]
+    warm_up: Duration,
+    /// Connections to each node, shared by the clients
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
+    connections: u32,
+    /// Seed of the random numbers
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// Leave the keys in the shared state, so that the next run need not write them again
+    #[arg(long)]
+    keep: bool,
+}
+
+/// What a client does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Op {
+    Put,
+    Get,
+    Mixed,
+}
+
+/// The result of one measurement.
+struct Measured {
+    clients: u32,
+    seconds: f64,
+    latency_us: Histogram<u64>,
+    errors: BTreeMap<String, u64>,
+}
+
+/// What all clients of a measurement share.
+struct Course {
+    op: Op,
+    keys: u64,
+    value: Bytes,
+    measure_from: Instant,
+    end: Instant,
+    done: AtomicU64,
+}
+
+impl Bench {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        match self.command {
+            Some(Command::Fill(fill)) => fill.run(session).await,
+            None => self.run.run(session).await,
+        }
+    }
+}
+
+impl Run {
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        if self.op == Op::Put && session.options.read.is_some() {
+            return Err(Failure::usage("--read works only with commands that read, and --op put only writes"));
+        }
+        let clients = connect(session, self.connections).await?;
+        let mut signals = Signals::catch()?;
+        let measured = signals.until_next(self.measure_all(session, &clients)).await;
+        let cleaned = signals.until_next(self.clean_up(session, &clients)).await;
+        if cleaned.is_err() || self.keep {
+            session
+                .out
+                .note("keys may remain in the shared state; `meshstore state delete --prefix bench/` deletes them");
+        }
+        measured.and(cleaned)
+    }
+
+    /// Measures with each number of clients, and prints the results.
+    async fn measure_all(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
+        let value = value(self.value_bytes, self.seed);
+        if self.op != Op::Put {
+            fill::missing(clients, self.keys, &value).await?;
+        }
+        let mut results = Vec::new();
+        for count in &self.clients {
+            results.push(self.measure(*count, clients, value.clone()).await?);
+        }
+        let json = Value::Array(results.iter().map(|result| self.json(result)).collect());
+        session.out.answer(&json, || self.text(&results))
+    }
+
+    async fn clean_up(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
+        // The sessions end first: writes that were interrupted and are still on their way are then refused, instead of landing
+        // after the deletion. A session that cannot be closed expires by itself.
+        join_all(clients.iter().map(Client::close_session)).await;
+        if self.keep {
+            return Ok(());
+        }
+        fill::delete(&session.outside()?, self.keys).await
+    }
+
+    async fn measure(&self, count: u32, clients: &[Client], value: Bytes) -> Result<Measured, Failure> {
+        let measure_from = Instant::now() + self.warm_up;
+        let end = measure_from + Duration::from_secs(self.seconds);
+        let course =
+            Arc::new(Course { op: self.op, keys: self.keys, value, measure_from, end, done: AtomicU64::new(0) });
+        let mut loops = JoinSet::new();
+        for (number, client) in (0..count).zip(clients.iter().cycle()) {
+            let rng = StdRng::seed_from_u64(self.seed.wrapping_add(u64::from(number)));
+            loops.spawn(closed_loop(client.clone(), course.clone(), rng));
+        }
+        show_progress(&course, format!("{count} clients")).await;
+        let mut latency_us = histogram()?;
+        let mut errors = BTreeMap::new();
+        while let Some(joined) = loops.join_next().await {
+            let (latencies, failed) = joined.map_err(|error| Failure::Failed(error.to_string()))??;
+            latency_us.add(latencies).map_err(|error| Failure::Failed(error.to_string()))?;
+            for (kind, times) in failed {
+                *errors.entry(kind).or_insert(0) += times;
+            }
+        }
+        #[expect(clippy::cast_precision_loss, reason = "seconds of a measurement are few")]
+        let seconds = self.seconds as f64;
+        Ok(Measured { clients: count, seconds, latency_us, errors })
+    }
+
+    fn op_name(&self) -> &'static str {
+        match self.op {
+            Op::Put => "put",
+            Op::Get => "get",
+            Op::Mixed => "mixed",
+        }
+    }
+
+    fn json(&self, result: &Measured) -> Value {
+        let us = |quantile| result.latency_us.value_at_quantile(quantile);
+        json!({
+            "clients": result.clients, "op": self.op_name(), "value_bytes": self.value_bytes, "keys": self.keys,
+            "seconds": result.seconds, "operations": result.latency_us.len(),
+            "operations_per_second": result.rate(), "p50_us": us(0.5), "p99_us": us(0.99), "p999_us": us(0.999),
+            "max_us": result.latency_us.max(), "errors": result.errors.values().sum::<u64>(),
+            "errors_by_kind": result.errors,
+        })
+    }
+
+    fn text(&self, results: &[Measured]) -> String {
+        let columns = ["clients", "op", "ops/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"];
+        let rows = results.iter().map(|result| {
+            let quantiles = [0.5, 0.99, 0.999].map(|at| milliseconds(result.latency_us.value_at_quantile(at)));
+            let mut row = vec![result.clients.to_string(), self.op_name().into(), format!("{:.0}", result.rate())];
+            row.extend(quantiles);
+            row.extend([milliseconds(result.latency_us.max()), result.errors.values().sum::<u64>().to_string()]);
+            row
+        });
+        let mut text = output::table(&columns, rows);
+        for result in results {
+            for (kind, times) in &result.errors {
+                text.push_str(&format!("\n{} clients: {times} times {}", result.clients, output::visible(kind)));
+            }
+        }
+        text
+    }
+}
+
+/// The signals by which a user or a supervisor ends a command.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    /// From now on these signals no longer end the process.
+    fn catch() -> io::Result<Self> {
+        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+    }
+
+    /// Runs `work` until the next signal. Errors: also `Said`, with the exit code that shells use for that signal.
+    async fn until_next(&mut self, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+        tokio::select! {
+            done = work => done,
+            _ = self.interrupt.recv() => Err(Failure::Said(130)),
+            _ = self.terminate.recv() => Err(Failure::Said(143)),
+        }
+    }
+}
+
+impl Measured {
+    #[expect(clippy::cast_precision_loss, reason = "a rate is shown in few digits")]
+    fn rate(&self) -> f64 {
+        self.latency_us.len() as f64 / self.seconds
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "latencies are shown in few digits")]
+fn milliseconds(us: u64) -> String {
+    format!("{:.2}", us as f64 / 1_000.0)
+}
+
+fn histogram() -> Result<Histogram<u64>, Failure> {
+    Histogram::new_with_bounds(1, LONGEST_US, 3).map_err(|error| Failure::Failed(error.to_string()))
+}
+
+/// One client for each connection to a node; each has connections of its own.
+pub(crate) async fn connect(session: &Session, connections: u32) -> Result<Vec<Client>, Failure> {
+    let mut clients = Vec::new();
+    for _ in 0..connections {
+        clients.push(session.options.client()?.connect().await?);
+    }
+    Ok(clients)
+}
+
+/// Random bytes, which do not compress.
+pub(crate) fn value(bytes: u32, seed: u64) -> Bytes {
+    let mut rng = StdRng::seed_from_u64(seed);
+    (0..bytes).map(|_| rng.random::<u8>()).collect::<Vec<_>>().into()
+}
+
+/// The key with this number.
+pub(crate) fn key(number: u64) -> String {
+    format!("bench/{number:08}")
+}
+
+type Counted = (Histogram<u64>, BTreeMap<String, u64>);
+
+async fn closed_loop(client: Client, course: Arc<Course>, mut rng: StdRng) -> Result<Counted, Failure> {
+    let state = client.state();
+    let mut latency_us = histogram()?;
+    let mut errors = BTreeMap::new();
+    loop {
+        let began = Instant::now();
+        if began >= course.end {
+            return Ok((latency_us, errors));
+        }
+        let key = key(rng.random_range(0..course.keys));
+        let put = course.op == Op::Put || (course.op == Op::Mixed && rng.random());
+        let done =
+            if put { state.put(&key, course.value.clone()).await.map(drop) } else { state.get(&key).await.map(drop) };
+        course.done.fetch_add(1, Ordering::Relaxed);
+        if began < course.measure_from {
+            continue;
+        }
+        match done {
+            Ok(()) => {
+                let us = u64::try_from(began.elapsed().as_micros()).unwrap_or(LONGEST_US);
+                latency_us.saturating_record(us.clamp(1, LONGEST_US));
+            }
+            Err(error) => *errors.entry(kind(&error)).or_insert(0) += 1,
+        }
+    }
+}
+
+/// The kind of an error: its message without what differs from call to call.
+fn kind(error: &Error) -> String {
+    match error {
+        Error::DeadlineExceeded { deadline_ms, .. } => format!("deadline of {deadline_ms} ms passed"),
+        Error::NotFound { kind, .. } => format!("{kind} not found"),
+        error => error.to_string(),
+    }
+}
+
+/// Draws a bar until the measurement ends.
+async fn show_progress(course: &Course, what: String) {
+    let total = course.end.saturating_duration_since(Instant::now());
+    let bar = ProgressBar::new(u64::try_from(total.as_millis()).unwrap_or(u64::MAX)).with_prefix(what);
+    bar.set_style(style("{prefix:>14} [{bar:30}] {msg}"));
+    let began = Instant::now();
+    while Instant::now() < course.end {
+        bar.set_position(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
+        let phase = if Instant::now() < course.measure_from { "warming up" } else { "measuring" };
+        bar.set_message(format!("{phase}, {} calls", course.done.load(Ordering::Relaxed)));
+        sleep_until(course.end.min(Instant::now() + Duration::from_millis(200))).await;
+    }
+    bar.finish_and_clear();
+}
+
+/// A style of a bar; the plain one if the template is wrong.
+pub(crate) fn style(template: &str) -> ProgressStyle {
+    ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ")
+}

@@ -1,0 +1,225 @@
+//! `meshstore broker declare`: creates a collection, or changes its settings.
+
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressDrawTarget};
+use meshstore_api::model::{file_kind::FileKind, json::told_in};
+use meshstore_client::{Collection, CollectionSettings, Declaration, Documents, IndexSpec, IndexState, TextIndex};
+use serde_json::{json, value::RawValue};
+
+use crate::{
+    commands::bench,
+    failure::Failure,
+    input::{
+        self,
+        options::{Session, duration},
+        sort_order::{fields, written},
+    },
+    output,
+};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+            INDEX is a list of fields, separated by commas, with a minus before descending ones. `unique` or `text` \
+            may follow: 'email unique', 'title,body text'. An index with a name, a language, or a filter that \
+            limits it to some documents is written as JSON:\n\n  \
+            {\"name\": \"open\", \"fields\": [\"at\"], \"filter\": {\"open\": true}}\n  \
+            {\"fields\": [\"title\"], \"text\": {\"language\": \"german\", \"weights\": [3]}}\n\n\
+            Examples:\n  \
+            meshstore broker declare shop.orders --index item,-at --index 'number unique'\n  \
+            meshstore broker declare shop.users --schema @users.yaml\n  \
+            meshstore broker declare shop.cache --ttl 1h --max-documents 10000")]
+pub(super) struct Declare {
+    /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
+    pub(super) collection: String,
+    /// Purpose of the collection
+    #[arg(long, default_value = "", hide_default_value = true)]
+    description: String,
+    /// JSON object that describes the fields for human readers; it is not enforced
+    #[arg(long, value_name = "JSON", default_value = "", hide_default_value = true)]
+    schema_hint: String,
+    /// Schema that documents written from now on must fit, in YAML or JSON, or @FILE; {} removes it
+    #[arg(long, value_name = "SCHEMA")]
+    schema: Option<String>,
+    /// Index to create, see below. May be repeated
+    #[arg(long = "index", value_name = "INDEX")]
+    indexes: Vec<String>,
+    /// Drop all indexes that are not given with --index
+    #[arg(long)]
+    exactly: bool,
+    /// Delete documents this long after their last write, such as 12h or 30d; 0 keeps them forever
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    ttl: Option<Duration>,
+    /// Maximum number of documents; 0 for no limit
+    #[arg(long, value_name = "N")]
+    max_documents: Option<u64>,
+    /// Maximum size in bytes, counted as ID + document + 64 for each; 0 for no limit
+    #[arg(long, value_name = "BYTES")]
+    max_bytes: Option<u64>,
+    /// Do not wait until new indexes are built. Until then a unique index does not cover existing documents, and may
+    /// still fail
+    #[arg(long)]
+    no_wait: bool,
+}
+
+/// Parses an index as written on the command line.
+fn index(text: &str) -> Result<IndexSpec, Failure> {
+    let wrong = |why: &str| Failure::usage(format!("{text:?} is not an index: {why}"));
+    if text.trim_start().starts_with('{') {
+        #[derive(serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Written {
+            #[serde(default)]
+            name: String,
+            fields: Vec<String>,
+            #[serde(default)]
+            unique: bool,
+            #[serde(default)]
+            filter: Option<Box<RawValue>>,
+            #[serde(default)]
+            text: Option<WrittenText>,
+        }
+        #[derive(serde::Deserialize)]
+        #[serde(deny_unknown_fields, default)]
+        #[derive(Default)]
+        struct WrittenText {
+            language: String,
+            weights: Vec<u32>,
+        }
+        let parsed: Written = serde_json::from_str(text).map_err(|error| wrong(&told_in(text, &error)))?;
+        let Written { name, fields: of, unique, filter, text } = parsed;
+        let text = text.map(|WrittenText { language, weights }| TextIndex { language, weights });
+        let filter = filter.map_or(String::new(), |filter| filter.get().to_owned());
+        return Ok(IndexSpec { name, fields: fields(&of.join(","))?, unique, filter, text });
+    }
+    let mut of = text.trim();
+    let mut unique = false;
+    let mut words = false;
+    while let Some((before, flag)) = of.rsplit_once(char::is_whitespace) {
+        match flag {
+            "unique" => unique = true,
+            "text" => words = true,
+            _ => break,
+        }
+        of = before.trim_end();
+    }
+    let of = fields(of)?;
+    if of.is_empty() {
+        return Err(wrong("it names no field"));
+    }
+    if of.iter().any(|by| by.field.contains(char::is_whitespace)) {
+        return Err(wrong("separate fields with commas; only `unique` and `text` may follow them"));
+    }
+    Ok(IndexSpec { unique, text: words.then(TextIndex::default), ..IndexSpec::of(of) })
+}
+
+impl Declare {
+    pub(super) async fn run(self, session: &Session, documents: &Documents) -> Result<(), Failure> {
+        let Self { collection: _, description, schema_hint, schema, indexes, exactly, .. } = self;
+        let Self { ttl, max_documents, max_bytes, no_wait, .. } = self;
+        let before = match documents.show().await {
+            Ok(collection) => collection,
+            Err(meshstore_api::Error::NotFound { .. }) => Collection::default(),
+            Err(error) => return Err(error.into()),
+        };
+        let settings = if ttl.is_some() || max_documents.is_some() || max_bytes.is_some() {
+            let before = before.settings;
+            let ttl_ms = ttl.map_or(before.ttl_ms, |ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+            let max_documents = max_documents.unwrap_or(before.max_documents);
+            Some(CollectionSettings { ttl_ms, max_documents, max_bytes: max_bytes.unwrap_or(before.max_bytes) })
+        } else {
+            None
+        };
+        let named = !indexes.is_empty() || exactly;
+        let indexes = indexes.iter().map(|text| index(text)).collect::<Result<Vec<_>, _>>()?;
+        let schema_hint = if schema_hint.is_empty() { schema_hint } else { input::object(&schema_hint)? };
+        let schema =
+            schema.map(|schema| input::described_argument::<Box<RawValue>>(FileKind::Schema, &schema)).transpose()?;
+        let is_empty = |schema: &str| schema.split_whitespace().collect::<String>() == "{}";
+        let schema = schema.map(|schema| if is_empty(schema.get()) { String::new() } else { schema.get().to_owned() });
+        let indexes = named.then_some(indexes);
+        let declaration = Declaration { description, schema_hint, schema, settings, indexes };
+        let done = documents.declare_as(declaration, exactly).await?;
+        let json = json!({
+            "collection": done.collection_id, "created": done.created, "changed": done.changed,
+            "added_indexes": done.added_indexes, "dropped_indexes": done.dropped_indexes, "revision": done.revision,
+        });
+        session.out.answer(&json, || {
+            let what = match (done.created, done.changed) {
+                (true, _) => "created",
+                (false, true) => "changed",
+                (false, false) if done.added_indexes.is_empty() && done.dropped_indexes.is_empty() => "unchanged",
+                (false, false) => "indexes changed",
+            };
+            let mut lines = vec![format!("{}: {what} (revision {})", done.collection_id, done.revision)];
+            let spec =
+                |name: &str| before.indexes.iter().find(|index| index.spec.name == name).map(|index| &index.spec);
+            lines.extend(changed(&done.added_indexes, &done.dropped_indexes, spec));
+            lines.join("\n")
+        })?;
+        if no_wait { Ok(()) } else { wait(documents, &done.added_indexes).await }
+    }
+}
+
+/// Describes the changes of indexes, by their names. One that was both dropped and added had another declaration
+/// before: `before` returns it, if it is known.
+pub(super) fn changed<'s>(
+    added: &[String],
+    dropped: &[String],
+    before: impl Fn(&str) -> Option<&'s IndexSpec>,
+) -> Vec<String> {
+    let shown = |sign: &str, name: &String| format!("{sign} index {}", output::visible(name));
+    let replaced = |name: &String| {
+        let was = before(name).map(|spec| format!(" (was '{}')", as_written(spec))).unwrap_or_default();
+        format!("{} is rebuilt, because its declaration has changed{}", shown("~", name), output::visible(&was))
+    };
+    let gone = dropped.iter().filter(|name| !added.contains(name)).map(|name| shown("-", name));
+    let new = added.iter().map(|name| if dropped.contains(name) { replaced(name) } else { shown("+", name) });
+    gone.chain(new).collect()
+}
+
+/// An index in the form of `--index`, without its name and filter.
+fn as_written(spec: &IndexSpec) -> String {
+    let flags = [(spec.unique, " unique"), (spec.text.is_some(), " text"), (!spec.filter.is_empty(), " with a filter")];
+    let flags: String = flags.iter().filter(|(is, _)| *is).map(|(_, flag)| *flag).collect();
+    written(&spec.fields) + &flags
+}
+
+/// Waits until the indexes of a collection are built, and shows the progress.
+pub(super) async fn wait(documents: &Documents, added: &[String]) -> Result<(), Failure> {
+    let bar = ProgressBar::hidden().with_prefix("indexes");
+    let progress = |collection: &Collection| {
+        if bar.is_hidden() {
+            bar.set_draw_target(ProgressDrawTarget::stderr());
+            bar.set_style(bench::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} documents {eta}"));
+        }
+        let building = collection.indexes.iter().filter(|index| index.state == IndexState::Building);
+        bar.set_length(collection.documents);
+        bar.set_position(building.map(|index| index.built).min().unwrap_or_default());
+    };
+    let built = documents.until_built(added, progress).await;
+    bar.finish_and_clear();
+    Ok(built?)
+}
+
+#[cfg(test)]
+mod tests {
+    use meshstore_client::SortField;
+
+    use super::*;
+
+    #[test]
+    fn an_index_is_read_as_people_write_it() {
+        let both = IndexSpec::of([SortField::ascending("item"), SortField::descending("at")]);
+        assert_eq!(index("item,-at").unwrap(), both);
+        assert_eq!(index("item, at desc").unwrap(), both);
+        assert_eq!(index("email unique").unwrap(), IndexSpec::ascending("email").unique());
+        assert_eq!(index("item, -at unique").unwrap(), both.clone().unique());
+        let json = index(r#"{"name": "open", "fields": ["-at"], "filter": {"open": true}}"#).unwrap();
+        assert_eq!(json, IndexSpec::descending("at").named("open").only(r#"{"open": true}"#));
+        for wrong in ["", "a sparse", "{\"fields\": [\"a\"], \"sparse\": true}", "{}"] {
+            assert!(matches!(index(wrong), Err(Failure::Usage(_))), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! `meshstore data analyze`: statistics of queries from all nodes, the growth of collections, and suggestions.
+
+use clap::{Args, ValueEnum};
+use meshstore_client::{CollectionSize, OfAll, PastSize, Queries, ShapeUse};
+use meshstore_platform::Environment;
+use serde_json::{Value as Json, json};
+
+use super::{
+    retention::written,
+    suggest::{Suggestion, Unused, grouped, suggest, unused},
+};
+use crate::{
+    failure::Failure,
+    input::{options::Session, sort_order::written as sorted},
+    output::{Output, cell, table, time, visible},
+};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// The output format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Form {
+    Text,
+    Json,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+            Each node keeps statistics of its queries since it started. Queries that differ only in their values \
+            have the same shape and are counted together. Shapes that took the most time in total come first.\n\n\
+            The growth of collections is recorded daily, from feature level 13 of the cluster on. The first \
+            migration or `data retention set` raises the cluster to that level.\n\n\
+            Examples:\n  \
+            meshstore data analyze\n  \
+            meshstore data analyze --service shop --output json")]
+pub(crate) struct Analyze {
+    /// Maximum number of query shapes to show
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    limit: usize,
+    /// Output format; json is the same as --json
+    #[arg(long, value_enum, default_value = "text", hide_default_value = true)]
+    output: Form,
+}
+
+/// The result.
+struct Analysis {
+    queries: OfAll<Queries>,
+    sizes: Vec<CollectionSize>,
+    unused: Vec<Unused>,
+    suggestions: Vec<Suggestion>,
+}
+
+impl Analyze {
+    pub(crate) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
+        let broker = session.reader()?.broker(service);
+        let queries = broker.queries(service).await?;
+        let sizes = broker.all_sizes(service).await?;
+        let now_ms = Environment::real().clock.wall_ms();
+        let unused = unused(&queries.found, &sizes);
+        let suggestions = suggest((&queries.found, &sizes, &unused), now_ms);
+        let mut analysis = Analysis { queries, sizes, unused, suggestions };
+        analysis.queries.found.shapes.truncate(self.limit);
+        let out = Output::new(session.out.json || self.output == Form::Json);
+        out.answer(&analysis.object(), || analysis.text())
+    }
+}
+
+impl Analysis {
+    fn object(&self) -> Json {
+        let OfAll { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
+        let silent: Vec<&str> = silent.iter().map(|(address, _)| address.as_str()).collect();
+        let collections: Vec<Json> = self.sizes.iter().map(size_object).collect();
+        let unused = self
+            .unused
+            .iter()
+            .map(|one| json!({ "collection": one.collection, "index": one.index, "since_ms": one.since_ms }));
+        let suggestions =
+            self.suggestions.iter().map(|Suggestion { what, command }| json!({ "what": what, "command": command }));
+        json!({
+            "since_ms": since_ms, "nodes": nodes, "silent": silent, "forgotten_shapes": forgotten,
+            "queries": shapes.iter().map(shape_object).collect::<Vec<_>>(), "collections": collections,
+            "unused_indexes": unused.collect::<Vec<_>>(), "suggestions": suggestions.collect::<Vec<_>>(),
+        })
+    }
+
+    fn text(&self) -> String {
+        let OfAll { found: Queries { since_ms, shapes, forgotten, .. }, nodes, silent } = &self.queries;
+        let nodes = if *nodes == 1 { "1 node".into() } else { format!("{nodes} nodes") };
+        let mut parts = vec![match shapes.is_empty() {
+            true => format!("No queries since {} ({nodes})", time(*since_ms)),
+            false => {
+                let columns = ["query", "filter", "sort", "calls", "mean", "p99", "max", "examined per result", "by"];
+                format!("Queries since {} ({nodes})\n{}", time(*since_ms), table(&columns, shapes.iter().map(row)))
+            }
+        }];
+        if *forgotten > 0 {
+            parts.push(format!("{forgotten} other shapes were used so rarely that their statistics were dropped"));
+        }
+        let missing = silent.iter().map(|(address, error)| {
+            visible(&format!("{address} does not answer, so its queries are missing here: {error}")).into_owned()
+        });
+        parts.extend(missing);
+        if !self.sizes.is_empty() {
+            let columns = ["collection", "documents", "bytes", "growth per day", "growth per week", "kept"];
+            parts.push(format!("Collections\n{}", table(&columns, self.sizes.iter().map(size_row))));
+        }
+        if !self.unused.is_empty() {
+            let row =
+                |one: &Unused| vec![cell(&visible(&one.collection)), cell(&visible(&one.index)), time(one.since_ms)];
+            let columns = ["collection", "index", "since"];
+            parts.push(format!("Indexes that no query has used\n{}", table(&columns, self.unused.iter().map(row))));
+        }
+        let suggestion =
+            |Suggestion { what, command }: &Suggestion| format!("* {}\n  {}", visible(what), visible(command));
+        let suggestions: Vec<String> = self.suggestions.iter().map(suggestion).collect();
+        parts.push(match suggestions.is_empty() {
+            true => "Nothing to suggest".into(),
+            false => format!("Suggestions\n{}", suggestions.join("\n")),
+        });
+        parts.join("\n\n")
+    }
+}
+
+/// A duration with its unit, for people.
+fn took(us: u64) -> String {
+    match us {
+        0..1_000 => format!("{us} us"),
+        1_000..1_000_000 => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
+        _ => format!("{}.{} s", us / 1_000_000, us % 1_000_000 / 100_000),
+    }
+}
+
+fn by(one: &ShapeUse) -> String {
+    match (one.scans, one.index.as_str()) {
+        (0, "") => "ids".into(),
+        (0, index) => index.into(),
+        (scans, _) if scans == one.times.calls() => "all documents".into(),
+        (scans, "") => format!("all documents ({scans} times)"),
+        (scans, index) => format!("{index}, all documents {scans} times"),
+    }
+}
+
+fn row(one: &ShapeUse) -> Vec<String> {
+    let shape = &one.shape;
+    let times = &one.times;
+    let examined = match one.returned {
+        0 => format!("{} (no results)", one.examined),
+        returned => (one.examined / returned).to_string(),
+    };
+    vec![
+        cell(&visible(&format!("{} {}", shape.operation, shape.collection))),
+        cell(&visible(&shape.filter)),
+        cell(&visible(&shape.sort)),
+        times.calls().to_string(),
+        took(times.mean_us()),
+        took(times.p99_us()),
+        took(times.max_us),
+        examined,
+        cell(&visible(&by(one))),
+    ]
+}
+
+fn shape_object(one: &ShapeUse) -> Json {
+    let shape = &one.shape;
+    let times = &one.times;
+    json!({
+        "collection": shape.collection, "operation": shape.operation, "filter": shape.filter, "sort": shape.sort,
+        "calls": times.calls(), "mean_us": times.mean_us(), "p99_us": times.p99_us(), "max_us": times.max_us,
+        "examined": one.examined, "returned": one.returned, "scans": one.scans,
+        "index": Some(&one.index).filter(|index| !index.is_empty()), "wanted_index": sorted(&one.wanted),
+    })
+}
+
+fn size_object(size: &CollectionSize) -> Json {
+    let grown = |past: &Option<PastSize>, in_ms| {
+        past.as_ref().map(|past| {
+            let (documents, bytes) = past.growth(&size.collection, in_ms);
+            json!({ "documents": documents, "bytes": bytes })
+        })
+    };
+    json!({
+        "name": size.collection.name, "documents": size.collection.documents, "bytes": size.collection.bytes,
+        "in_a_day": grown(&size.day_ago, DAY_MS), "in_a_week": grown(&size.week_ago, 7 * DAY_MS),
+        "kept_ms": Some(size.kept_ms).filter(|kept_ms| *kept_ms > 0),
+    })
+}
+
+fn size_row(size: &CollectionSize) -> Vec<String> {
+    let grown = |past: &Option<PastSize>, in_ms| match past {
+        None => "not known yet".into(),
+        Some(past) => {
+            let (documents, bytes) = past.growth(&size.collection, in_ms);
+            format!("{documents:+} ({bytes:+} bytes)")
+        }
+    };
+    vec![
+        cell(&visible(&size.collection.name)),
+        grouped(size.collection.documents),
+        grouped(size.collection.bytes),
+        grown(&size.day_ago, DAY_MS),
+        grown(&size.week_ago, 7 * DAY_MS),
+        if size.kept_ms == 0 { "forever".into() } else { written(size.kept_ms) },
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_short_and_say_their_unit() {
+        let shown = [0, 999, 1_000, 1_260, 999_999, 1_000_000, 61_550_000].map(took);
+        assert_eq!(shown, ["0 us", "999 us", "1.0 ms", "1.2 ms", "999.9 ms", "1.0 s", "61.5 s"]);
+    }
+}

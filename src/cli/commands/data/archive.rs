@@ -1,0 +1,109 @@
+//! `meshstore data archive`: archives of expired documents.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use meshstore_client::{Documents, KeptArchive, OfAll};
+use meshstore_server::backup::archive::documents;
+use serde_json::json;
+
+use crate::{
+    commands::backup::private_key,
+    failure::Failure,
+    input::options::Session,
+    output::{List, parsed, time, visible},
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the archives of a collection, oldest first
+    #[command(after_help = "Example:\n  meshstore data archive list shop.orders")]
+    List(Of),
+    /// Print archived documents, one per line, as input for `meshstore doc insert --lines -`
+    #[command(after_help = "\
+            Examples:\n  \
+            meshstore data archive read shop.orders | grep customer-7\n  \
+            meshstore data archive read shop.orders --identity backup.key \\\n    \
+            --name 01KD0M5V3W9Q4T6X8Z2B4D6F8H-200")]
+    Read {
+        #[command(flatten)]
+        of: Of,
+        /// Only documents in this archive
+        #[arg(long, value_name = "NAME")]
+        name: Option<String>,
+        /// File with a private key (from `age-keygen`) to decrypt the archives
+        #[arg(long, value_name = "FILE")]
+        identity: Option<PathBuf>,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Of {
+    /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service. May have been dropped
+    collection: String,
+    /// Archives of another cluster, such as the one from which this one was restored: the first eight digits of its ID
+    #[arg(long, value_name = "DIGITS", default_value = "", hide_default_value = true)]
+    cluster: String,
+}
+
+impl Of {
+    /// Finds the archives. Nodes that do not answer are reported, since some archives may be only there.
+    async fn find(self, session: &Session, service: &str) -> Result<(Documents, Vec<KeptArchive>), Failure> {
+        let documents = session.reader()?.broker(service).collection(self.collection);
+        let OfAll { found, silent, .. } = documents.archives(&self.cluster).await?;
+        for (address, error) in silent {
+            eprintln!("{}", visible(&format!("cannot list the archives of {address}: {error}")));
+        }
+        Ok((documents, found))
+    }
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
+        match self {
+            Self::List(of) => {
+                let (_, found) = of.find(session, service).await?;
+                let item = |KeptArchive { archive, address, .. }: &KeptArchive| {
+                    json!({
+                        "name": archive.name, "at_ms": archive.at_ms, "documents": archive.documents, "bytes": archive.bytes,
+                        "endpoint": address,
+                    })
+                };
+                let row = |KeptArchive { archive, .. }: &KeptArchive| {
+                    vec![
+                        visible(&archive.name).into_owned(),
+                        time(archive.at_ms),
+                        archive.documents.to_string(),
+                        archive.bytes.to_string(),
+                    ]
+                };
+                let items = found.iter().map(item).collect();
+                let rows = found.iter().map(row).collect();
+                session
+                    .out
+                    .list(&["archive", "written at", "documents", "bytes"], List { items, rows, ..List::default() })
+            }
+            Self::Read { of, name, identity } => {
+                let key = identity.as_deref().map(private_key).transpose()?;
+                let (collection, mut found) = of.find(session, service).await?;
+                if let Some(name) = name {
+                    found.retain(|one| one.archive.name == name);
+                    if found.is_empty() {
+                        let missing =
+                            meshstore_api::Error::NotFound { kind: meshstore_api::model::kind::ARCHIVE, name };
+                        return Err(missing.into());
+                    }
+                }
+                let mut all = Vec::new();
+                for one in &found {
+                    let text = documents(&one.archive.name, collection.read_archive(one).await?, key.as_ref())?;
+                    match session.out.json {
+                        true => all.extend(text.lines().map(parsed)),
+                        false => session.out.raw(text.as_bytes())?,
+                    }
+                }
+                if session.out.json { session.out.line(&json!(all).to_string()) } else { Ok(()) }
+            }
+        }
+    }
+}

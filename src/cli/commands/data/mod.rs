@@ -1,0 +1,236 @@
+//! `meshstore data`: migrations and checks of a service's collections, their use and growth, and how long documents are kept.
+
+mod analyze;
+mod archive;
+mod check;
+mod generate;
+mod migrate;
+mod migration_file;
+mod retention;
+mod suggest;
+mod test_migration;
+mod types;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use meshstore_client::Migrations;
+
+use self::types::{Language, Print};
+use crate::{failure::Failure, input::options::Session, output};
+
+/// The arguments of `meshstore data`.
+#[derive(Args, Debug)]
+#[command(subcommand_value_name = "COMMAND")]
+pub(crate) struct Group {
+    /// Service that owns the collections; required except for analyze, retention and archive
+    #[arg(
+        long,
+        global = true,
+        env = "MESHSTORE_SERVICE",
+        default_value = "",
+        hide_default_value = true,
+        value_name = "SERVICE"
+    )]
+    service: String,
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// The directory of the migrations.
+#[derive(Args, Debug)]
+struct Directory {
+    /// Directory with the migrations, files such as 0001_users.yaml [default: migrations]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+impl Directory {
+    fn path(&self) -> &Path {
+        self.dir.as_deref().unwrap_or(Path::new("migrations"))
+    }
+
+    /// The directory to read migrations from. Errors: `Usage` if --dir names one that does not exist.
+    fn existing(&self) -> Result<&Path, Failure> {
+        match &self.dir {
+            Some(dir) if !dir.exists() => {
+                let shown = output::visible(&dir.to_string_lossy()).into_owned();
+                Err(Failure::usage(format!("--dir: there is no directory {shown}")))
+            }
+            _ => Ok(self.path()),
+        }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create a migration file: a template, or the changes that a manifest requires
+    #[command(after_help = "\
+            Read the file before you apply it. A renamed field looks like one removed and one added field: at a \
+            terminal you are asked, elsewhere use --rename.\n\n\
+            Examples:\n  \
+            meshstore data generate first --service accounts\n  \
+            meshstore data generate roles --manifest manifest.yaml --service accounts\n  \
+            meshstore data generate email --manifest manifest.yaml \\\n    \
+            --rename users.mail=email --service accounts")]
+    Generate {
+        /// Name of the migration: letters, digits, _ and -
+        name: String,
+        /// Manifest of the service; the migration changes the collections to match it
+        #[arg(long, value_name = "FILE")]
+        manifest: Option<PathBuf>,
+        /// Field that the manifest renames, with its new name. May be repeated
+        #[arg(long = "rename", value_name = "COLLECTION.FIELD=NAME", requires = "manifest")]
+        renames: Vec<String>,
+        /// Value for documents that lack a newly required field, as JSON or plain text. May be repeated
+        #[arg(long = "fill", value_name = "COLLECTION.FIELD=VALUE", requires = "manifest")]
+        fills: Vec<String>,
+        #[command(flatten)]
+        directory: Directory,
+    },
+    /// Apply all new migrations, in order
+    #[command(after_help = "\
+            Others can read and write meanwhile. All documents change at one revision, or none does. If this \
+            command is interrupted, the cluster continues the migration by itself.\n\n\
+            Examples:\n  \
+            meshstore data migrate --dry-run --service accounts\n  \
+            meshstore data migrate --service accounts")]
+    Migrate {
+        #[command(flatten)]
+        directory: Directory,
+        /// Apply migrations only up to this version
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u64>,
+        /// Show what would be done, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Undo the last migration, or all after a version
+    #[command(after_help = "\
+            The cluster stores with each migration how to undo it, so no files are needed.\n\n\
+            Examples:\n  \
+            meshstore data rollback --service accounts\n  \
+            meshstore data rollback --to 3 --service accounts")]
+    Rollback {
+        /// Undo all migrations after this version; 0 undoes all [default: only the last one]
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u64>,
+        /// Show what would be done, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Show all migrations that were started, and those in the directory that were not
+    Status {
+        #[command(flatten)]
+        directory: Directory,
+    },
+    /// Pause the running migration
+    Pause,
+    /// Resume the paused migration
+    Resume,
+    /// Cancel the running migration; all documents stay as they were
+    Cancel,
+    /// Check that all migrations are applied, all indexes are built, and all documents fit their schemas
+    #[command(after_help = "\
+            Exits with 5 if a check fails.\n\n\
+            Examples:\n  \
+            meshstore data check --service accounts\n  \
+            meshstore data check --manifest manifest.yaml --service accounts")]
+    Check {
+        #[command(flatten)]
+        directory: Directory,
+        /// Also check that the collections match this manifest
+        #[arg(long, value_name = "FILE")]
+        manifest: Option<PathBuf>,
+    },
+    /// Find documents that do not fit the schemas of their collections
+    #[command(after_help = "\
+            Exits with 5 if there are any.\n\n\
+            Example:\n  \
+            meshstore data validate --service accounts")]
+    Validate,
+    /// Test all new migrations on a copy of the data: apply, undo, and apply again
+    #[command(after_help = "\
+            The copy is a backup made now, and restored into a temporary node inside this command. The cluster is \
+            not changed.\n\n\
+            Example:\n  \
+            meshstore data test-migration --service accounts")]
+    TestMigration {
+        #[command(flatten)]
+        directory: Directory,
+        /// Where to keep the copy temporarily; needs as much space as a node
+        #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
+        room: PathBuf,
+    },
+    /// Print Rust types for all collections that have a schema
+    #[command(after_help = "Example:\n  meshstore data rust > src/accounts.rs --service accounts")]
+    Rust(Print),
+    /// Print TypeScript types for all collections that have a schema
+    #[command(after_help = "\
+            Examples:\n  \
+            meshstore data typescript --service accounts > src/accounts.ts\n  \
+            meshstore data typescript --service accounts --check src/accounts.ts")]
+    Typescript(Print),
+    /// Print Python dataclasses for all collections that have a schema
+    #[command(after_help = "\
+            Examples:\n  \
+            meshstore data python --service accounts > accounts.py\n  \
+            meshstore data python --service accounts --check accounts.py")]
+    Python(Print),
+    /// Show slow queries, unused indexes and growing collections, with suggestions
+    Analyze(analyze::Analyze),
+    /// Limit how long the documents of a collection are kept
+    #[command(subcommand)]
+    Retention(retention::Command),
+    /// List and read archives of expired documents
+    #[command(subcommand)]
+    Archive(archive::Command),
+}
+
+impl Group {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { service, command } = self;
+        let service = service.as_str();
+        match command {
+            // These work for all services; without --service the caller acts as itself.
+            Command::Analyze(analyze) => analyze.run(session, service).await,
+            Command::Retention(command) => command.run(session, service).await,
+            Command::Archive(command) => command.run(session, service).await,
+            _ if service.is_empty() => {
+                Err(Failure::usage("name the owner of the collections: pass --service, or set MESHSTORE_SERVICE"))
+            }
+            Command::Generate { name, manifest, renames, fills, directory } => {
+                let wanted = generate::Wanted {
+                    name: &name,
+                    manifest: manifest.as_deref(),
+                    directory: directory.path(),
+                    renames: &renames,
+                    fills: &fills,
+                };
+                generate::run(session, service, &wanted).await
+            }
+            Command::Migrate { directory, to, dry_run } => {
+                migrate::up(session, service, (directory.existing()?, to, dry_run)).await
+            }
+            Command::Rollback { to, dry_run } => migrate::down(session, service, (to, dry_run)).await,
+            Command::Status { directory } => migrate::status(session, service, directory.existing()?).await,
+            Command::Pause => migrate::steer(session, service, meshstore_api::model::migration::Steer::Pause).await,
+            Command::Resume => migrate::steer(session, service, meshstore_api::model::migration::Steer::Resume).await,
+            Command::Cancel => migrate::steer(session, service, meshstore_api::model::migration::Steer::Cancel).await,
+            Command::Check { directory, manifest } => {
+                check::all(session, service, (directory.existing()?, manifest.as_deref())).await
+            }
+            Command::Validate => check::validate(session, service).await,
+            Command::TestMigration { directory, room } => {
+                test_migration::run(session, service, (directory.existing()?, &room)).await
+            }
+            Command::Rust(print) => print.run(session, service, Language::Rust).await,
+            Command::Typescript(print) => print.run(session, service, Language::TypeScript).await,
+            Command::Python(print) => print.run(session, service, Language::Python).await,
+        }
+    }
+}
+
+fn migrations(session: &Session, service: &str) -> Result<Migrations, Failure> {
+    Ok(session.outside()?.migrations(service))
+}

@@ -1,0 +1,163 @@
+//! `meshstore data retention`: how long documents are kept.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use meshstore_client::{DocumentRetention, Documents, Retained, Written};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    failure::Failure,
+    input::options::{self, Session},
+    output::{fields, visible},
+};
+
+const DAY_MS: u64 = 86_400_000;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Delete documents automatically when they reach a certain age
+    #[command(after_help = "\
+            The leader deletes expired documents, with a delay of up to a hundredth of the age, at most a day. \
+            Documents to which others refer with `onDelete: restrict` stay.\n\n\
+            With --field, documents without a valid date in that field stay, too. Valid are strings such as \
+            2026-12-20 and 2026-12-20T17:25:20Z, and seconds or milliseconds since 1970. A year alone (2026) is no \
+            date, and neither is 0.\n\n\
+            If the collection has a limit already, the settings that are not given stay as they are.\n\n\
+            Examples:\n  \
+            meshstore data retention set shop.events --after 30d\n  \
+            meshstore data retention set shop.orders --after 365d --archive \\\n    \
+            --field closed_at")]
+    Set(Set),
+    /// Show the limit, how many documents were deleted, and how many stay and why
+    #[command(after_help = "Example:\n  meshstore data retention show shop.orders")]
+    Show {
+        /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
+        collection: String,
+    },
+    /// Remove the limit, so that documents are kept forever
+    #[command(after_help = "Example:\n  meshstore data retention clear shop.orders")]
+    Clear {
+        /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
+        collection: String,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Set {
+    /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
+    collection: String,
+    /// Age at which documents are deleted, such as 365d or 12h
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    after: Duration,
+    /// Field with the date from which the age counts; '' for the insertion [default: when the document was inserted]
+    #[arg(long, value_name = "FIELD")]
+    field: Option<String>,
+    /// Write documents to the place for backups that cluster.toml names before they are deleted
+    #[arg(long)]
+    archive: bool,
+    /// Stop archiving. Without either flag it stays as it is
+    #[arg(long, conflicts_with = "archive")]
+    no_archive: bool,
+}
+
+impl Set {
+    /// Changes the given settings of the collection's retention, and keeps the others.
+    async fn apply(self, documents: &Documents) -> meshstore_api::Result<Written> {
+        let present = match documents.retention().await {
+            Err(meshstore_api::Error::NotFound { .. }) => DocumentRetention::default(),
+            retained => retained?.retention,
+        };
+        let retention = DocumentRetention {
+            after_ms: u64::try_from(self.after.as_millis()).unwrap_or(u64::MAX),
+            field: self.field.unwrap_or(present.field),
+            archive: self.archive || present.archive && !self.no_archive,
+        };
+        documents.set_retention(retention).await
+    }
+}
+
+/// A duration.
+fn time(text: &str) -> Result<Duration, String> {
+    match text.strip_suffix('d').map(|days| days.parse::<u32>()) {
+        Some(Ok(days)) => Ok(Duration::from_millis(u64::from(days) * DAY_MS)),
+        Some(Err(_)) => Err("write a time like 365d, 12h or 10m".into()),
+        None => options::duration(text).map_err(|_| "write a time like 365d, 12h or 10m".into()),
+    }
+}
+
+/// A duration in its largest whole unit.
+pub(super) fn written(ms: u64) -> String {
+    let units = [(DAY_MS, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+    let whole = units.iter().find(|(unit, _)| ms >= *unit && ms.is_multiple_of(*unit));
+    whole.map_or_else(|| format!("{ms}ms"), |(unit, name)| format!("{}{name}", ms / unit))
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
+        let out = &session.out;
+        let write = |name: String| Ok::<Documents, Failure>(session.writer()?.broker(service).collection(name));
+        match self {
+            Self::Set(set) => {
+                let documents = write(set.collection.clone())?;
+                out.written(set.apply(&documents).await?)
+            }
+            Self::Show { collection } => {
+                let retained = session.reader()?.broker(service).collection(collection).retention().await?;
+                out.answer(&object(&retained), || lines(&retained))
+            }
+            Self::Clear { collection } => out.written(write(collection)?.clear_retention().await?),
+        }
+    }
+}
+
+fn object(retained: &Retained) -> Json {
+    let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
+    let DocumentRetention { after_ms, field, archive } = retention;
+    let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    json!({
+        "collection": collection, "after_ms": after_ms, "field": some(field), "archive": archive, "deleted": deleted,
+        "archived": archived, "held": held, "held_by": some(held_by), "undated": undated, "problem": some(problem),
+    })
+}
+
+fn lines(retained: &Retained) -> String {
+    let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
+    let DocumentRetention { after_ms, field, archive } = retention;
+    let since = if field.is_empty() { "they were inserted".into() } else { format!("the date in {field}") };
+    let then = if *archive { "archived and deleted" } else { "deleted" };
+    let mut lines = vec![
+        ("collection", visible(collection).into_owned()),
+        ("documents", format!("{then} {} after {}", written(*after_ms), visible(&since))),
+        ("deleted", format!("{deleted}, {archived} of them archived")),
+    ];
+    if *held > 0 {
+        lines.push((
+            "held",
+            format!("{held} stay because other documents refer to them, for example: {}", visible(held_by)),
+        ));
+    }
+    if *undated > 0 {
+        lines.push(("undated", format!("{undated} stay because there is no date in {}", visible(field))));
+    }
+    if !problem.is_empty() {
+        lines.push(("problem", visible(problem).into_owned()));
+    }
+    fields(&lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn days_are_understood_and_written() {
+        for (text, ms) in [("365d", 365 * DAY_MS), ("12h", 43_200_000), ("90s", 90_000), ("1500ms", 1_500)] {
+            assert_eq!(time(text), Ok(Duration::from_millis(ms)), "{text}");
+            assert_eq!(written(ms), text);
+        }
+        for wrong in ["", "d", "-1d", "1.5d", "365", "1y", "99999999999d"] {
+            assert!(time(wrong).is_err(), "{wrong}");
+        }
+    }
+}

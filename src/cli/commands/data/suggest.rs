@@ -1,0 +1,305 @@
+//! Suggestions for slow queries, unused indexes and growing collections, each with the command to run.
+
+use std::collections::BTreeMap;
+
+use meshstore_client::{CollectionSize, IndexSpec, IndexState, Queries, SortField};
+use serde_json::json;
+
+use crate::input::sort_order::written;
+
+/// Queries that examine fewer documents per call are fast enough.
+const EXAMINED: u64 = 100;
+/// Queries that examine fewer documents for each result have a suitable index.
+const IN_VAIN: u64 = 10;
+/// How long an index must be unused before it is suggested to drop it: some reports run only once a week.
+const UNUSED_MS: u64 = 8 * 86_400_000;
+/// Growth by fewer documents a day needs no retention.
+const GROWTH: i64 = 10_000;
+const DAY_MS: u64 = 86_400_000;
+/// The service that owns the collections of the contract registry.
+const OWN: &str = "registry";
+
+/// A suggestion, with the command that carries it out.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Suggestion {
+    pub(super) what: String,
+    pub(super) command: String,
+}
+
+/// An index that no query has used.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Unused {
+    pub(super) collection: String,
+    pub(super) index: String,
+    /// The time since which it is unused: when it was declared, or when the statistics began.
+    pub(super) since_ms: u64,
+}
+
+/// A number with commas between groups of three digits.
+pub(super) fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut shown = String::new();
+    for (at, digit) in digits.chars().enumerate() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            shown.push(',');
+        }
+        shown.push(digit);
+    }
+    shown
+}
+
+/// The indexes that no query has used, except unique ones, which are useful anyway.
+pub(super) fn unused(queries: &Queries, sizes: &[CollectionSize]) -> Vec<Unused> {
+    let mut found = Vec::new();
+    for size in sizes.iter().filter(|size| size.collection.owner != OWN) {
+        let name = &size.collection.name;
+        for (index, declared_ms) in size.collection.indexes.iter().zip(&size.indexed_at_ms) {
+            let serves = !index.spec.unique && index.state == IndexState::Ready;
+            if serves && !queries.has_used(name, &index.spec.name) {
+                let since_ms = queries.since_ms.max(*declared_ms);
+                found.push(Unused { collection: name.clone(), index: index.spec.name.clone(), since_ms });
+            }
+        }
+    }
+    found
+}
+
+/// Quotes a text for the shell if necessary.
+fn quoted(text: &str) -> String {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b',' | b'-' | b':');
+    if !text.is_empty() && text.bytes().all(plain) && !text.starts_with('-') {
+        return text.into();
+    }
+    format!("'{}'", text.replace('\'', "'\\''"))
+}
+
+/// The option `--index` that declares an index.
+fn option(spec: &IndexSpec) -> String {
+    let part = |SortField { field, descending }: &SortField| format!("{field}_{}", if *descending { -1 } else { 1 });
+    let usual = spec.fields.iter().map(part).collect::<Vec<_>>().join("_");
+    let fields = written(&spec.fields);
+    let text = if spec.filter.is_empty() && spec.text.is_none() && (spec.name == usual || spec.name.is_empty()) {
+        format!("{fields}{}", if spec.unique { " unique" } else { "" })
+    } else {
+        let fields: Vec<&str> = fields.split(',').collect();
+        let mut json = json!({ "name": spec.name, "fields": fields, "unique": spec.unique });
+        if let (Some(members), Some(text)) = (json.as_object_mut(), &spec.text) {
+            members.insert("text".into(), json!({ "language": text.language, "weights": text.weights }));
+        }
+        if let (Some(members), false) = (json.as_object_mut(), spec.filter.is_empty()) {
+            members.insert("filter".into(), spec.filter.parse().unwrap_or_default());
+        }
+        json.to_string()
+    };
+    // With a space instead of `=`, a leading minus would be taken for an option.
+    format!("--index={}", quoted(&text))
+}
+
+/// A missing index, and the cost of the queries that it would speed up.
+#[derive(Default)]
+struct Lacking {
+    fields: Vec<SortField>,
+    total_us: u64,
+    calls: u64,
+    scans: u64,
+    examined: u64,
+    returned: u64,
+}
+
+impl Lacking {
+    fn suggestion(self, name: &str, size: &CollectionSize) -> Suggestion {
+        let on: Vec<&str> = self.fields.iter().map(|by| by.field.as_str()).collect();
+        let calls = |number| format!("{} {}", grouped(number), if number == 1 { "call" } else { "calls" });
+        let why = match self.scans {
+            0 => {
+                let each = grouped(self.examined / self.returned.max(1));
+                format!("{} examined {each} documents per result", calls(self.calls))
+            }
+            scans => format!("{} went through all {} documents", calls(scans), grouped(size.collection.documents)),
+        };
+        let what = format!("declare an index on {name}.{}: {why}", on.join(" and "));
+        Suggestion { what, command: format!("meshstore broker declare {name} {}", option(&IndexSpec::of(self.fields))) }
+    }
+}
+
+/// All suggestions, the most useful first.
+pub(super) fn suggest(
+    (queries, sizes, unused): (&Queries, &[CollectionSize], &[Unused]),
+    now_ms: u64,
+) -> Vec<Suggestion> {
+    let of = |name: &str| sizes.iter().find(|size| size.collection.name == name);
+    let mut lacking: BTreeMap<(&str, String), Lacking> = BTreeMap::new();
+    for one in queries.shapes.iter().filter(|one| !one.wanted.is_empty()) {
+        let name = one.shape.collection.as_str();
+        let calls = one.times.calls();
+        // A query may examine many documents for few results even if it uses an index.
+        let in_vain = one.scans > 0 || one.examined / one.returned.max(1) >= IN_VAIN;
+        let is_slow = one.examined / calls.max(1) >= EXAMINED;
+        if !in_vain || !is_slow || of(name).is_none_or(|size| serves(size, &one.wanted)) {
+            continue;
+        }
+        let known = lacking.entry((name, written(&one.wanted))).or_default();
+        known.fields.clone_from(&one.wanted);
+        (known.total_us, known.calls) = (known.total_us + one.times.total_us, known.calls + calls);
+        (known.examined, known.returned) = (known.examined + one.examined, known.returned + one.returned);
+        known.scans += one.scans;
+    }
+    let mut lacking: Vec<_> = lacking.into_iter().collect();
+    lacking.sort_by_key(|(_, one)| std::cmp::Reverse(one.total_us));
+    let lacking = lacking.into_iter().filter_map(|((name, _), one)| Some(one.suggestion(name, of(name)?)));
+    let mut all: Vec<Suggestion> = lacking.collect();
+    let old = unused.iter().filter(|one| one.since_ms + UNUSED_MS <= now_ms);
+    all.extend(old.filter_map(|one| dropped(of(&one.collection)?, one, now_ms)));
+    all.extend(sizes.iter().filter_map(kept));
+    all
+}
+
+/// Whether there is an index that begins with these fields.
+fn serves(size: &CollectionSize, wanted: &[SortField]) -> bool {
+    let begins = |spec: &IndexSpec| {
+        spec.text.is_none()
+            && spec.filter.is_empty()
+            && spec.fields.len() >= wanted.len()
+            && spec.fields.iter().zip(wanted).all(|(one, other)| one.field == other.field)
+    };
+    size.collection.indexes.iter().any(|index| begins(&index.spec))
+}
+
+fn dropped(size: &CollectionSize, unused: &Unused, now_ms: u64) -> Option<Suggestion> {
+    let days = (now_ms - unused.since_ms) / DAY_MS;
+    let left = size.collection.indexes.iter().filter(|index| index.spec.name != unused.index);
+    let left: Vec<String> = left.map(|index| option(&index.spec)).collect();
+    let Unused { collection, index, .. } = unused;
+    let what = format!(
+        "drop the index {index} of {collection}: no query has used it for {days} days, and it slows down every write"
+    );
+    let command = format!("meshstore broker declare {collection} --exactly {}", left.join(" "));
+    Some(Suggestion { what, command: command.trim_end().into() })
+}
+
+fn kept(size: &CollectionSize) -> Option<Suggestion> {
+    let (documents, _) = size.day_ago?.growth(&size.collection, DAY_MS);
+    let settings = size.collection.settings;
+    let bounded = size.kept_ms > 0 || settings.ttl_ms > 0 || settings.max_documents > 0 || settings.max_bytes > 0;
+    (documents >= GROWTH && !bounded && size.collection.owner != OWN).then(|| {
+        let name = &size.collection.name;
+        let grown = grouped(documents.unsigned_abs());
+        let what = format!(
+            "limit how long the documents of {name} are kept: there are {grown} more each day, and none is ever deleted"
+        );
+        Suggestion { what, command: format!("meshstore data retention set {name} --after 365d --archive") }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use meshstore_client::{
+        Collection, CollectionIndex, CollectionSettings, PastSize, Shape, ShapeUse, TextIndex, Times,
+    };
+
+    use super::*;
+
+    fn size(indexes: Vec<IndexSpec>) -> CollectionSize {
+        let indexed_at_ms = indexes.iter().map(|_| 5).collect();
+        let named = |spec: IndexSpec| if spec.name.is_empty() { spec.named("item_1") } else { spec };
+        let index = |spec| CollectionIndex { spec: named(spec), state: IndexState::Ready, built: 0 };
+        let collection = Collection {
+            name: "shop.orders".into(),
+            owner: "shop".into(),
+            description: String::new(),
+            schema_hint: String::new(),
+            schema: String::new(),
+            settings: CollectionSettings::default(),
+            indexes: indexes.into_iter().map(index).collect(),
+            created_at_ms: 0,
+            create_revision: 0,
+            documents: 50_000,
+            bytes: 0,
+        };
+        CollectionSize { collection, indexed_at_ms, day_ago: None, week_ago: None, kept_ms: 0 }
+    }
+
+    fn scanned(wanted: &[SortField], calls: u64, examined: u64) -> ShapeUse {
+        let mut times = Times::default();
+        (0..calls).for_each(|_| times.note(1_000));
+        let shape = Shape { collection: "shop.orders".into(), ..Shape::default() };
+        ShapeUse {
+            shape,
+            times,
+            scans: calls,
+            examined: examined * calls,
+            wanted: wanted.to_vec(),
+            ..ShapeUse::default()
+        }
+    }
+
+    fn suggested(shapes: Vec<ShapeUse>, size: CollectionSize, now_ms: u64) -> Vec<Suggestion> {
+        let queries = Queries { since_ms: 7, shapes, ..Queries::default() };
+        let sizes = [size];
+        suggest((&queries, &sizes, &unused(&queries, &sizes)), now_ms)
+    }
+
+    #[test]
+    fn what_goes_through_everything_gets_an_index() {
+        let by_customer = [SortField::ascending("customer_id")];
+        let found = suggested(vec![scanned(&by_customer, 1_204, 50_000)], size(vec![]), 10);
+        let [Suggestion { what, command }] = found.as_slice() else { panic!("{found:?}") };
+        assert_eq!(what, "declare an index on shop.orders.customer_id: 1,204 calls went through all 50,000 documents");
+        assert_eq!(command, "meshstore broker declare shop.orders --index=customer_id");
+        let newest = [SortField::ascending("a"), SortField::descending("at")];
+        let found = suggested(vec![scanned(&newest, 1, 50_000)], size(vec![]), 10);
+        assert!(found[0].command.ends_with("--index=a,-at"), "{found:?}");
+        let by_other = ShapeUse { scans: 0, returned: 9, index: "at_1".into(), ..scanned(&newest, 3, 1_500) };
+        let found = suggested(vec![by_other.clone()], size(vec![]), 10);
+        assert!(found[0].what.ends_with(".a and at: 3 calls examined 500 documents per result"), "{found:?}");
+        let there = vec![IndexSpec::of([by_customer[0].clone(), newest[1].clone()]).named("both")];
+        for none in [
+            suggested(vec![scanned(&by_customer, 9, 50_000)], size(there), 10),
+            suggested(vec![scanned(&by_customer, 9, 50)], size(vec![]), 10),
+            suggested(vec![scanned(&[], 9, 50_000)], size(vec![]), 10),
+            suggested(vec![ShapeUse { returned: 4_000, ..by_other }], size(vec![]), 10),
+        ] {
+            assert_eq!(none, []);
+        }
+    }
+
+    #[test]
+    fn what_nobody_uses_can_go_and_the_others_stay() {
+        let text = TextIndex { language: "german".into(), weights: vec![1] };
+        let others = [
+            IndexSpec::ascending("item"),
+            IndexSpec::descending("at").named("at_-1"),
+            IndexSpec::ascending("email").unique().named("email_1"),
+            IndexSpec::ascending("n").only(r#"{"who":"o'neill"}"#).named("some"),
+            IndexSpec { text: Some(text), ..IndexSpec::ascending("title") }.named("title_text"),
+        ];
+        let size = || size(others.to_vec());
+        let looked = unused(&Queries { since_ms: 7, ..Queries::default() }, &[size()]);
+        let names: Vec<&str> = looked.iter().map(|one| one.index.as_str()).collect();
+        assert_eq!((names.as_slice(), looked[0].since_ms), (["item_1", "at_-1", "some", "title_text"].as_slice(), 7));
+        assert_eq!(suggested(vec![], size(), UNUSED_MS), [], "it was not looked for long enough");
+        let found = suggested(vec![], size(), UNUSED_MS + 7);
+        assert_eq!(found.len(), 4);
+        assert_eq!(
+            found[0].command,
+            r#"meshstore broker declare shop.orders --exactly --index='-at' --index='email unique' --index='{"fields":["n"],"filter":{"who":"o'\''neill"},"name":"some","unique":false}' --index='{"fields":["title"],"name":"title_text","text":{"language":"german","weights":[1]},"unique":false}'"#
+        );
+    }
+
+    #[test]
+    fn what_only_grows_is_kept_for_a_time() {
+        let grows = |kept_ms| {
+            let day_ago = Some(PastSize { ago_ms: DAY_MS, documents: 38_000, bytes: 0 });
+            suggested(vec![], CollectionSize { day_ago, kept_ms, ..size(vec![]) }, 10)
+        };
+        let found = grows(0);
+        assert!(found[0].what.contains("12,000 more each day"), "{found:?}");
+        assert_eq!(found[0].command, "meshstore data retention set shop.orders --after 365d --archive");
+        assert_eq!(grows(1), []);
+    }
+
+    #[test]
+    fn numbers_are_read_in_groups() {
+        assert_eq!([0, 999, 1_000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
+    }
+}

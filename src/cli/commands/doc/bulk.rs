@@ -1,0 +1,101 @@
+//! Many documents at once: printed line by line, changed and deleted in batches.
+
+use indicatif::ProgressBar;
+use meshstore_api::{
+    limits,
+    model::{json::one_line, text_file::Unreadable},
+};
+use meshstore_client::{Batched, Find, Unfinished};
+use serde_json::json;
+
+use crate::{commands::bench, failure::Failure, input::options::Session};
+
+/// A progress display with the number of processed documents.
+pub(super) fn counter() -> ProgressBar {
+    let bar = ProgressBar::new_spinner().with_prefix("documents");
+    bar.set_style(bench::style("{prefix:>14} {human_pos} {per_sec}"));
+    bar
+}
+
+/// How many documents are printed by default.
+pub(super) const PAGE: u32 = 100;
+
+/// How many documents to print.
+pub(super) enum Most {
+    All,
+    /// The number given with `--limit`.
+    Asked(u32),
+    /// No number was given: [`PAGE`] documents, with a note if there are more.
+    Unsaid,
+}
+
+impl From<Option<u32>> for Most {
+    fn from(limit: Option<u32>) -> Self {
+        limit.map_or(Self::Unsaid, Self::Asked)
+    }
+}
+
+/// Prints the JSON of documents, one per line, page by page.
+pub(super) async fn write(session: &Session, query: Find, wanted: Most) -> Result<(), Failure> {
+    let most = match wanted {
+        Most::All => usize::MAX,
+        Most::Asked(most) => most as usize,
+        Most::Unsaid => PAGE as usize,
+    };
+    let first = u32::try_from(most.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
+    let mut pages = query.limit(first).pages();
+    let mut left = most;
+    while let Some(page) = pages.next().await? {
+        let lines: String =
+            page.items.iter().take(left).map(|document| format!("{}\n", one_line(&document.json))).collect();
+        session.out.raw(lines.as_bytes())?;
+        left = left.saturating_sub(page.items.len());
+        if left == 0 {
+            if matches!(wanted, Most::Unsaid) && !page.next_cursor.is_empty() {
+                let note = format!(
+                    "only the first {PAGE} documents are shown: use --all for all, or --limit for another number"
+                );
+                session.out.note(&note);
+            }
+            break;
+        }
+    }
+    Ok(())
+}
+
+impl From<Unreadable> for Failure {
+    fn from(unreadable: Unreadable) -> Self {
+        match unreadable {
+            Unreadable::Wrong { .. } => Self::usage(unreadable.to_string()),
+            Unreadable::File(error) => error.into(),
+        }
+    }
+}
+
+/// Runs a change in batches, and prints its progress and result.
+pub(super) async fn in_batches<F>(
+    session: &Session,
+    changed: &str,
+    change: impl FnOnce(Box<dyn FnMut(&Batched)>) -> F,
+) -> Result<(), Failure>
+where
+    F: Future<Output = Result<Batched, Unfinished>>,
+{
+    let bar = counter();
+    let shown = bar.clone();
+    let done = change(Box::new(move |so_far| shown.set_position(so_far.matched))).await;
+    bar.finish_and_clear();
+    let Batched { matched, modified, behind } = done?;
+    let json = json!({ "matched": matched, "modified": modified, "behind": behind });
+    session.out.answer(&json, || format!("{matched} matched, {modified} {changed}"))
+}
+
+impl From<Unfinished> for Failure {
+    fn from(unfinished: Unfinished) -> Self {
+        let go_on = match unfinished.done.behind.as_str() {
+            "" => String::new(),
+            behind => format!("\ncontinue with --behind '{behind}'"),
+        };
+        Self::Partly { said: format!("{unfinished}{go_on}"), error: unfinished.error }
+    }
+}

@@ -1,0 +1,249 @@
+//! Reports which documents were inserted, part by part. Only a bounded number of results is held in memory.
+//!
+//! JSON is one object with a list, to which each part is added as it comes. In text, the ids are shown only if there is a single
+//! part: nobody reads more of them. Then their number is shown, and after it the refused documents. Since the number is known
+//! last, the lines of these documents wait in a temporary file.
+
+use std::io::{self, Seek, SeekFrom, Write};
+
+use meshstore_client::Inserted;
+use serde_json::json;
+use tempfile::SpooledTempFile;
+
+use crate::{failure::Failure, output::visible};
+
+/// How many bytes of lines wait in memory, before they go into a file.
+const IN_MEMORY: usize = 256 << 10;
+
+/// The report of an insertion, which is written to `out`.
+pub(super) struct Report<W> {
+    out: W,
+    json: bool,
+    parts: usize,
+    /// How many documents were inserted.
+    inserted: usize,
+    /// How many were refused, while others were inserted.
+    refused: usize,
+    /// Text only: the lines of the first part.
+    first: String,
+    /// Text only: the lines of the refused documents.
+    waiting: SpooledTempFile,
+    /// The first error of a write. The insertion goes on nevertheless, but nothing more is reported until its end.
+    error: Option<io::Error>,
+}
+
+impl<W: Write> Report<W> {
+    pub(super) fn new(out: W, json: bool) -> Self {
+        let waiting = SpooledTempFile::new(IN_MEMORY);
+        Self { out, json, parts: 0, inserted: 0, refused: 0, first: String::new(), waiting, error: None }
+    }
+
+    /// How many documents were reported.
+    pub(super) fn count(&self) -> usize {
+        self.inserted + self.refused
+    }
+
+    /// Adds the results of a part.
+    pub(super) fn add(&mut self, results: &[Inserted]) {
+        let before = self.count();
+        self.parts += 1;
+        let refused = results.iter().filter(|one| !one.error.is_empty()).count();
+        (self.inserted, self.refused) = (self.inserted + results.len() - refused, self.refused + refused);
+        if self.error.is_none() {
+            let added = if self.json { self.add_json(results, before == 0) } else { self.add_text(results) };
+            self.error = added.err();
+        }
+    }
+
+    fn add_json(&mut self, results: &[Inserted], first: bool) -> io::Result<()> {
+        if results.is_empty() {
+            return Ok(());
+        }
+        let items: Vec<String> =
+            results.iter().map(|Inserted { id, error }| json!({ "id": id, "error": error }).to_string()).collect();
+        write!(self.out, "{}{}", if first { "{\"results\":[" } else { "," }, items.join(","))?;
+        self.out.flush()
+    }
+
+    fn add_text(&mut self, results: &[Inserted]) -> io::Result<()> {
+        let mut all = String::new();
+        let mut refused = String::new();
+        for Inserted { id, error } in results {
+            if error.is_empty() {
+                all.push_str(&visible(id));
+                all.push('\n');
+            } else {
+                let line = format!("not inserted: {}\n", visible(error));
+                all.push_str(&line);
+                refused.push_str(&line);
+            }
+        }
+        self.first = if self.parts == 1 { all } else { String::new() };
+        self.waiting.write_all(refused.as_bytes())
+    }
+
+    /// Ends the report. Errors: `Unmet` if documents were refused, whether anybody reads the report or not; standard output
+    /// cannot be written.
+    pub(super) fn end(mut self) -> Result<(), Failure> {
+        let lost = self.error.take();
+        let ended = match &lost {
+            Some(_) if self.json => Ok(()),
+            _ => self.finish(),
+        };
+        let all = self.count();
+        match (self.refused, lost) {
+            (0, None) => Ok(ended?),
+            (0, Some(error)) => Err(error.into()),
+            (count, Some(error)) if !self.json => Err(Failure::Unmet(format!(
+                "{count} of {all} documents were not inserted, and not all of them are listed: {error}"
+            ))),
+            (count, _) => Err(Failure::Unmet(format!("{count} of {all} documents were not inserted"))),
+        }
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        match (self.json, self.parts) {
+            (true, _) if self.count() == 0 => writeln!(self.out, "{{\"results\":[]}}")?,
+            (true, _) => writeln!(self.out, "]}}")?,
+            (false, 1) => self.out.write_all(self.first.as_bytes())?,
+            (false, _) => {
+                writeln!(self.out, "{} inserted", self.inserted)?;
+                self.waiting.seek(SeekFrom::Start(0))?;
+                io::copy(&mut self.waiting, &mut self.out)?;
+            }
+        }
+        self.out.flush()
+    }
+
+    /// Ends the report of an insertion that failed, and returns the failure with the number of documents before it. JSON that
+    /// was begun is completed, so that it can be parsed; text is shown only of a complete insertion.
+    pub(super) fn broken_off(mut self, failure: Failure) -> Failure {
+        let all = self.count();
+        if all == 0 {
+            return failure;
+        }
+        if self.json && self.error.is_none() {
+            // The failure is more important than that nobody reads the output.
+            let _ = self.finish();
+        }
+        let rest = match &failure {
+            Failure::Answer(error) if error.may_have_applied() => "some of the later ones may have been, too",
+            _ => "none of the later ones was",
+        };
+        failure.after(&format!("of the first {all} documents, {} were inserted, and {rest}", self.inserted))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshstore_api::Error;
+
+    use super::*;
+
+    fn inserted(id: &str) -> Inserted {
+        Inserted { id: id.into(), error: String::new() }
+    }
+
+    fn refused(id: &str) -> Inserted {
+        Inserted { id: id.into(), error: format!("{id} exists") }
+    }
+
+    /// What is written for these parts, and how the command ends.
+    fn written(json: bool, parts: &[&[Inserted]]) -> (String, Option<String>) {
+        let mut out = Vec::new();
+        let mut report = Report::new(&mut out, json);
+        parts.iter().for_each(|part| report.add(part));
+        let end = report.end().err().map(|failure| failure.to_string());
+        (String::from_utf8(out).unwrap(), end)
+    }
+
+    #[test]
+    fn ids_are_shown_of_one_part_and_counted_of_more() {
+        let one = [inserted("a"), refused("b")];
+        let two = [inserted("c"), refused("d")];
+        let unmet = |said: &str| Some(said.to_owned());
+        assert_eq!(written(false, &[&one[..1]]), ("a\n".into(), None));
+        assert_eq!(
+            written(false, &[&one]),
+            ("a\nnot inserted: b exists\n".into(), unmet("1 of 2 documents were not inserted"))
+        );
+        assert_eq!(
+            written(false, &[&one, &two]),
+            (
+                "2 inserted\nnot inserted: b exists\nnot inserted: d exists\n".into(),
+                unmet("2 of 4 documents were not inserted")
+            )
+        );
+    }
+
+    #[test]
+    fn json_is_one_object_however_many_parts_there_are() {
+        let parts = [inserted("a"), refused("b"), inserted("c\"")];
+        let whole = json!({ "results": parts.iter().map(|one| json!({ "id": one.id, "error": one.error })).collect::<Vec<_>>() });
+        for parts in [&[&parts[..]][..], &[&parts[..1], &parts[1..]], &[&parts[..2], &parts[2..]]] {
+            assert_eq!(written(true, parts).0, format!("{whole}\n"));
+        }
+        assert_eq!(written(true, &[&[]]).0, "{\"results\":[]}\n");
+    }
+
+    #[test]
+    fn a_failure_says_what_was_done_before_it() {
+        for (json, shown) in [(true, "{\"results\":[{\"error\":\"\",\"id\":\"a\"}]}\n"), (false, "")] {
+            let mut out = Vec::new();
+            let mut report = Report::new(&mut out, json);
+            report.add(&[inserted("a")]);
+            let failure = report.broken_off(Failure::usage("line 2: no")).to_string();
+            assert_eq!(
+                failure,
+                "line 2: no; of the first 1 documents, 1 were inserted, and none of the later ones was"
+            );
+            assert_eq!(String::from_utf8(out).unwrap(), shown);
+            let mut out = Vec::new();
+            let failure = Report::new(&mut out, json).broken_off(Error::Unknown("gone".into()).into());
+            assert!(matches!(failure, Failure::Answer(_)) && out.is_empty(), "nothing was done before");
+        }
+    }
+
+    /// Accepts a number of writes, then nobody reads any more.
+    struct Closes(usize);
+
+    impl Write for Closes {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0 = self.0.checked_sub(1).ok_or(io::ErrorKind::BrokenPipe)?;
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn an_insertion_goes_on_when_nobody_reads_its_report() {
+        for json in [false, true] {
+            for writes in 0..4 {
+                let mut report = Report::new(Closes(writes), json);
+                (0..5).for_each(|_| report.add(&[inserted("a")]));
+                assert_eq!(report.count(), 5);
+                assert!(matches!(report.end(), Err(Failure::OutputClosed)) || !json && writes > 0);
+                let mut report = Report::new(Closes(writes), json);
+                (0..5).for_each(|_| report.add(&[refused("a")]));
+                assert!(matches!(report.end(), Err(Failure::Unmet(_))));
+            }
+        }
+    }
+
+    #[test]
+    fn a_million_results_are_not_held_in_memory() {
+        let part: Vec<Inserted> = (0..1_000).map(|n| if n % 2 == 0 { inserted("id") } else { refused("id") }).collect();
+        for json in [false, true] {
+            let mut report = Report::new(io::sink(), json);
+            for _ in 0..1_000 {
+                report.add(&part);
+                assert!(report.first.capacity() < 64 << 10);
+            }
+            assert_eq!((report.count(), report.refused), (1_000_000, 500_000));
+            assert_eq!(report.waiting.is_rolled(), !json, "the lines are in a file");
+        }
+    }
+}

@@ -1,0 +1,402 @@
+//! `meshstore doc`: documents of the data broker.
+
+mod bulk;
+mod insert;
+mod insert_report;
+
+use clap::{Args, Subcommand};
+use meshstore_client::{Document, Documents, FindAndUpdate, Modification, Modified};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    failure::Failure,
+    input::{
+        object as given,
+        options::{OfTransaction, Session, part},
+        sort_order::fields,
+    },
+    output::{self, List, explain, time},
+};
+
+const TEXTS: &str = "\
+COLLECTION is SERVICE.COLLECTION, or only COLLECTION for one that belongs to your service (see --service). \
+DOCUMENT, FILTER and UPDATE are JSON; they can also be read from a file with @FILE, or from standard input with -.
+
+Filters have the syntax of MongoDB:
+  {\"status\": \"open\", \"price\": {\"$gte\": 10}, \"name\": {\"$regex\": \"^A\"}}
+  {\"$or\": [{\"tags\": \"new\"}, {\"count\": 0}]}
+
+Full-text search needs a text index, and returns the best matches first:
+  {\"$text\": {\"$search\": \"coffee \\\"dark roast\\\" -milk espre*\"}}";
+
+#[derive(Args, Debug)]
+#[command(after_help = TEXTS)]
+pub(crate) struct Doc {
+    /// Act as this service [default: your own service, or an operator of the cluster if you are not a service]
+    #[arg(long, global = true, default_value = "", hide_default_value = true, value_name = "SERVICE")]
+    service: String,
+    #[command(flatten)]
+    pub(crate) of: OfTransaction,
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// The collection.
+#[derive(Args, Clone, Debug)]
+struct In {
+    /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
+    collection: String,
+}
+
+/// Selects fields of the result.
+#[derive(Args, Clone, Debug)]
+struct Parts {
+    /// Show only these fields and the ID; separate several with commas
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',', value_parser = name)]
+    only: Vec<String>,
+    /// Show all fields except these
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',', value_parser = name)]
+    without: Vec<String>,
+}
+
+/// One name of a comma-separated list; spaces around it are removed.
+fn name(text: &str) -> Result<String, &'static str> {
+    match text.trim() {
+        text if text.starts_with(['{', '[', '"']) => Err("separate the names with commas, like item,at"),
+        text => Ok(text.into()),
+    }
+}
+
+/// Options for changes that are too large for one transaction.
+#[derive(Args, Clone, Debug)]
+struct Batches {
+    /// Process any number of documents in batches, in the order of their IDs. Each batch is its own transaction: if
+    /// one fails, earlier ones stay in effect
+    #[arg(long)]
+    in_batches: bool,
+    /// Continue after this ID, where an earlier run with --in-batches stopped
+    #[arg(long, value_name = "ID", requires = "in_batches", default_value = "", hide_default_value = true)]
+    behind: String,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Insert documents; several are inserted together or not at all
+    #[command(after_help = "\
+            With --lines the documents are inserted in parts of up to 1000 documents and 1 MiB, each completely or \
+            not at all. This also reads the output of `meshstore doc find --all --raw`.\n\n\
+            Examples:\n  \
+            meshstore doc insert shop.orders '{\"item\": \"tea\", \"count\": 2}'\n  \
+            meshstore doc insert shop.orders @order.json\n  \
+            jq -c '.[]' orders.json | meshstore doc insert shop.orders --lines -\n  \
+            meshstore doc insert shop.orders --lines @orders.jsonl")]
+    Insert {
+        #[command(flatten)]
+        place: In,
+        /// JSON objects. Each may have its ID as the string `_id`; otherwise one is generated
+        #[arg(required = true, value_name = "DOCUMENT")]
+        documents: Vec<String>,
+        /// Insert any number of documents, in parts; for files with one document per line
+        #[arg(long)]
+        lines: bool,
+        /// Insert as many as possible, and report why the others were refused; exits with 5 if there are any
+        #[arg(long)]
+        each: bool,
+    },
+    /// Show a document by its ID
+    #[command(after_help = "Example:\n  meshstore doc get shop.orders 01KB2M --only item,count")]
+    Get {
+        #[command(flatten)]
+        place: In,
+        /// ID of the document
+        id: String,
+        #[command(flatten)]
+        parts: Parts,
+        /// Print only the document's JSON
+        #[arg(long, conflicts_with = "json")]
+        raw: bool,
+    },
+    /// Find documents that match a filter
+    #[command(after_help = "\
+            Dates are compared as plain strings, unless the schema declares the field as `datetime`, or the filter \
+            compares it with {\"$date\": \"2026-12-22T17:00:00Z\"}. Then they are compared as points in time.\n\n\
+            Examples:\n  \
+            meshstore doc find shop.orders '{\"item\": \"tea\"}' --sort -count --limit 10\n  \
+            meshstore doc find shop.orders '{\"count\": {\"$gt\": 1}}' --only item --raw\n  \
+            meshstore doc find shop.orders --all --raw > orders.jsonl\n  \
+            meshstore doc find shop.orders '{\"item\": \"tea\"}' --explain")]
+    Find {
+        #[command(flatten)]
+        place: In,
+        /// Filter as JSON, such as '{"item": "tea"}' [default: all documents]
+        #[arg(default_value = "", hide_default_value = true)]
+        filter: String,
+        #[command(flatten)]
+        parts: Parts,
+        /// Fields to sort by, such as item,-at; a minus or `desc` means descending order [default: by ID]
+        #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
+        sort: String,
+        /// Maximum number of documents, 0 to 1000 [default: 100]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1000))]
+        limit: Option<u32>,
+        /// Include related documents in `_related`: those that a field refers to, or those that refer to the result
+        /// through COLLECTION.FIELD
+        #[arg(long = "with", value_name = "RELATIONS", value_delimiter = ',', value_parser = name)]
+        related: Vec<String>,
+        /// Skip this many documents
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        skip: u64,
+        /// Continue after an earlier page, with the cursor that it printed
+        #[arg(long, value_name = "CURSOR", conflicts_with = "skip")]
+        cursor: Option<String>,
+        /// Return all documents instead of one page
+        #[arg(long, conflicts_with_all = ["limit", "skip", "cursor"])]
+        all: bool,
+        /// Show how the query is executed instead of its results
+        #[arg(long, conflicts_with = "all")]
+        explain: bool,
+        /// Print only the documents' JSON, one per line
+        #[arg(long, conflicts_with_all = ["json", "explain"])]
+        raw: bool,
+    },
+    /// Count the documents that match a filter
+    #[command(after_help = "Example:\n  meshstore doc count shop.orders '{\"item\": \"tea\"}'")]
+    Count {
+        #[command(flatten)]
+        place: In,
+        /// Filter as JSON, such as '{"item": "tea"}' [default: all documents]
+        #[arg(default_value = "", hide_default_value = true)]
+        filter: String,
+    },
+    /// List the distinct values of a field
+    #[command(after_help = "Example:\n  meshstore doc distinct shop.orders item '{\"count\": {\"$gt\": 1}}'")]
+    Distinct {
+        #[command(flatten)]
+        place: In,
+        /// Field whose values are listed
+        field: String,
+        /// Filter as JSON, to include only some documents [default: all documents]
+        #[arg(default_value = "", hide_default_value = true)]
+        filter: String,
+    },
+    /// Update the documents that match a filter
+    #[command(after_help = "\
+            UPDATE contains fields to set, or operators: $set, $setOnInsert, $unset, $rename, $inc, $mul, $min, \
+            $max, $currentDate, $push, $addToSet, $pull, $pullAll, $pop. Other fields stay as they are.\n\n\
+            Examples:\n  \
+            meshstore doc update shop.orders '{\"item\": \"tea\"}' '{\"sold\": true}'\n  \
+            meshstore doc update shop.orders '{\"_id\": \"o1\"}' '{\"$inc\": {\"n\": 1}}' --upsert\n  \
+            meshstore doc update shop.orders '{}' '{\"$unset\": {\"note\": \"\"}}' --in-batches")]
+    Update {
+        #[command(flatten)]
+        place: In,
+        /// Filter as JSON; {} for all documents
+        filter: String,
+        /// Fields to set, or update operators, as JSON
+        update: String,
+        /// Insert a document if none matches
+        #[arg(long, conflicts_with = "in_batches")]
+        upsert: bool,
+        /// Maximum number of documents, taken in the order of their IDs; 0 for all that match, which must be at most
+        /// 4000
+        #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "in_batches")]
+        limit: u64,
+        /// Only if all these documents were last written at this revision
+        #[arg(long, value_name = "REVISION", conflicts_with = "in_batches")]
+        if_revision: Option<u64>,
+        #[command(flatten)]
+        batches: Batches,
+    },
+    /// Update the first document that matches a filter, and show it
+    #[command(after_help = "\
+            Example:\n  \
+            meshstore doc find-and-update shop.jobs --sort at \\\n    \
+            '{\"state\": \"new\"}' '{\"state\": \"taken\"}'")]
+    FindAndUpdate {
+        #[command(flatten)]
+        place: In,
+        /// Filter as JSON; {} for all documents
+        filter: String,
+        /// Fields to set, or update operators, as JSON
+        update: String,
+        /// Fields that decide which document is first, such as at or -at [default: by ID]
+        #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
+        sort: String,
+        /// Insert a document if none matches
+        #[arg(long)]
+        upsert: bool,
+        /// Show the document as it was before the update
+        #[arg(long)]
+        before: bool,
+    },
+    /// Replace a whole document
+    #[command(
+        after_help = "Example:\n  meshstore doc replace shop.orders o1 '{\"item\": \"coffee\"}' --if-revision 42"
+    )]
+    Replace {
+        #[command(flatten)]
+        place: In,
+        /// ID of the document
+        id: String,
+        /// New content, a JSON object [default: standard input]
+        document: Option<String>,
+        /// Insert the document if it does not exist
+        #[arg(long)]
+        upsert: bool,
+        /// Only if the document was last written at this revision
+        #[arg(long, value_name = "REVISION")]
+        if_revision: Option<u64>,
+    },
+    /// Delete the documents that match a filter
+    #[command(
+        after_help = "Examples:\n  meshstore doc delete shop.orders '{\"_id\": \"o1\"}'\n  meshstore doc delete shop.orders '{\"at\": {\"$lt\": \"2025\"}}' --in-batches"
+    )]
+    Delete {
+        #[command(flatten)]
+        place: In,
+        /// Filter as JSON; {} for all documents
+        filter: String,
+        /// Maximum number of documents, taken in the order of their IDs; 0 for all that match, which must be at most
+        /// 4000
+        #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "in_batches")]
+        limit: u64,
+        /// Only if all these documents were last written at this revision
+        #[arg(long, value_name = "REVISION", conflicts_with = "in_batches")]
+        if_revision: Option<u64>,
+        #[command(flatten)]
+        batches: Batches,
+    },
+}
+
+impl Doc {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { service, of: _, command } = self;
+        let read = |place: In| Ok::<_, Failure>(session.reader()?.broker(&service).collection(place.collection));
+        let write = |place: In| Ok::<_, Failure>(session.writer()?.broker(&service).collection(place.collection));
+        match command {
+            Command::Insert { place, documents, lines, each } => {
+                insert::insert(session, &write(place)?, (documents, lines, each)).await
+            }
+            Command::Get { place, id, parts, raw } => {
+                let document = read(place)?.get_as(&id, (parts.only, parts.without)).await?;
+                match raw {
+                    true => session.out.line(&document.json),
+                    false => session.out.answer(&object(&document), || lines_of(&document)),
+                }
+            }
+            Command::Find { place, filter, parts, sort, related, limit, skip, cursor, all, explain, raw } => {
+                let query = read(place)?.find_text(given(&filter)?).only(parts.only).without(parts.without);
+                let query = query.sort(fields(&sort)?).with_related(related);
+                let from = query.clone().skip(skip).cursor(cursor.unwrap_or_default());
+                if raw {
+                    return bulk::write(session, from, if all { bulk::Most::All } else { limit.into() }).await;
+                }
+                let page = from.limit(limit.unwrap_or(bulk::PAGE));
+                if explain {
+                    return explain::answer(&session.out, &page.explain().await?.explanation, "documents");
+                }
+                let (found, next_cursor, revision) = part(all, query.all(), page.page()).await?;
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
+                session.out.list(&["id", "document", "changed", "owner"], List { items, rows, next_cursor, revision })
+            }
+            Command::Count { place, filter } => {
+                let count = read(place)?.count_text(given(&filter)?).await?;
+                session.out.answer(&json!({ "count": count }), || count.to_string())
+            }
+            Command::Distinct { place, field, filter } => {
+                let values = read(place)?.distinct_text(&field, given(&filter)?).await?;
+                let parsed: Vec<Json> = values.iter().map(|value| output::parsed(value)).collect();
+                session.out.answer(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
+            }
+            Command::Update { place, filter, update, upsert, limit, if_revision, batches } => {
+                let filter = given(&filter)?;
+                let update = given(&update)?;
+                let new_id = String::new();
+                let modification = Modification { filter, update, upsert, new_id, limit, if_revision };
+                self::update(session, &write(place)?, (modification, batches)).await
+            }
+            Command::FindAndUpdate { place, filter, update, sort, upsert, before } => {
+                let filter = given(&filter)?;
+                let update = given(&update)?;
+                let modification = Modification { filter, update, upsert, ..Modification::default() };
+                let wanted = FindAndUpdate { modification, sort: fields(&sort)?, before };
+                match write(place)?.find_and_update(wanted).await? {
+                    Some(document) => session.out.answer(&object(&document), || lines_of(&document)),
+                    None => session.out.answer(&Json::Null, || "none".into()),
+                }
+            }
+            Command::Replace { place, id, document, upsert, if_revision } => {
+                let document = given(&crate::input::or_piped(document)?)?;
+                session.out.written(write(place)?.replace_text(&id, document, (if_revision, upsert)).await?)
+            }
+            Command::Delete { place, filter, limit, if_revision, batches } => {
+                delete(session, &write(place)?, (given(&filter)?, limit, if_revision), batches).await
+            }
+        }
+    }
+}
+
+async fn update(
+    session: &Session,
+    documents: &Documents,
+    (modification, batches): (Modification, Batches),
+) -> Result<(), Failure> {
+    if batches.in_batches {
+        let all = documents.in_batches_text(&modification.filter)?.behind(batches.behind);
+        let change = |progress| all.update_text(&modification.update, progress);
+        return bulk::in_batches(session, "changed", change).await;
+    }
+    let Modified { matched, modified, upserted_id } = documents.modify(modification).await?;
+    let json = json!({ "matched": matched, "modified": modified, "upserted_id": upserted_id });
+    session.out.answer(&json, || match upserted_id.as_str() {
+        "" => format!("{matched} matched, {modified} changed"),
+        id => format!("none matched, so {} was inserted", output::visible(id)),
+    })
+}
+
+async fn delete(
+    session: &Session,
+    documents: &Documents,
+    (filter, limit, if_revision): (String, u64, Option<u64>),
+    batches: Batches,
+) -> Result<(), Failure> {
+    if batches.in_batches {
+        let all = documents.in_batches_text(&filter)?.behind(batches.behind);
+        return bulk::in_batches(session, "deleted", |progress| all.delete(progress)).await;
+    }
+    let deleted = documents.delete_text(filter, (limit, if_revision)).await?;
+    session.out.answer(&json!({ "deleted": deleted }), || format!("{deleted} deleted"))
+}
+
+pub(crate) fn object(document: &Document) -> Json {
+    let Document { id, json, created_at_ms, updated_at_ms, revision, version, owner, score_millionths } = document;
+    let mut object = json!({
+        "id": id, "document": output::parsed(json), "created_at_ms": created_at_ms, "updated_at_ms": updated_at_ms,
+        "revision": revision, "version": version, "owner": owner,
+    });
+    if let (1.., Some(members)) = (*score_millionths, object.as_object_mut()) {
+        members.insert("score_millionths".into(), json!(score_millionths));
+    }
+    object
+}
+
+fn lines_of(document: &Document) -> String {
+    let Document { id, json, created_at_ms, updated_at_ms, revision, version, owner, .. } = document;
+    output::fields(&[
+        ("id", output::visible(id).into_owned()),
+        ("document", output::visible(json).into_owned()),
+        ("owner", output::visible(owner).into_owned()),
+        ("created", time(*created_at_ms)),
+        ("changed", format!("{} (revision {revision}, version {version})", time(*updated_at_ms))),
+    ])
+}
+
+fn row(document: &Document) -> Vec<String> {
+    vec![
+        output::cell(&output::visible(&document.id)),
+        output::cell(&output::visible(&document.json)),
+        time(document.updated_at_ms),
+        output::cell(&output::visible(&document.owner)),
+    ]
+}

@@ -1,0 +1,287 @@
+//! Examines a running cluster: asks each member, and compares the answers.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use meshstore_api::{
+    Error,
+    proto::{status::is_of_address, v1::ExamineResponse},
+};
+use meshstore_client::{Client, Status};
+use meshstore_platform::{Clock, clock::RealClock};
+
+use super::{
+    Finding, Level,
+    quorum::{Quorum, reason},
+    rules::{self, Syncs, shown},
+    tls::{self, End},
+};
+use crate::{failure::Failure, input::options::Session, output::visible};
+
+/// A node that has answered.
+struct Examined {
+    status: Status,
+    answer: ExamineResponse,
+    /// When the question left and the answer came, by the clock of this machine, in milliseconds since 1970.
+    asked_ms: u64,
+    heard_ms: u64,
+}
+
+impl Examined {
+    fn name(&self) -> String {
+        format!("node {}", self.status.node_id)
+    }
+
+    /// The least and the most by which its clock is ahead of this machine's, in milliseconds.
+    fn ahead_ms(&self) -> (i128, i128) {
+        let between = |later: u64, earlier: u64| i128::from(later) - i128::from(earlier);
+        (between(self.answer.answered_at_ms, self.heard_ms), between(self.answer.received_at_ms, self.asked_ms))
+    }
+}
+
+/// The status of each address that was asked, or why it gave none.
+type Answers = [(String, meshstore_api::Result<Status>)];
+
+/// Errors: `Unavailable` if no node answers; the caller is not known or not allowed.
+pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> {
+    let client = &session.reader()?;
+    let answers = client.cluster().status_of_all(false).await;
+    let answered = answers.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
+    let statuses: BTreeMap<_, _> = answered.map(|(address, status)| (status.node_id, (address, status))).collect();
+    let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
+        return Err(nobody(&answers));
+    };
+    let mut nodes = Vec::new();
+    let mut unexamined = Vec::new();
+    let questions =
+        statuses.values().map(async |(address, status)| (status.node_id, ask(client, address, status).await));
+    for (id, answer) in join_all(questions).await {
+        match answer {
+            Ok(examined) => nodes.push(examined),
+            Err(error @ (Error::PermissionDenied(_) | Error::Unauthenticated(_))) => return Err(error.into()),
+            Err(error) => {
+                let seen = Finding::ok("members", format!("node {id} was not examined: {error}"));
+                unexamined.push(seen.warning("upgrade it if it runs an older program; otherwise read its log"));
+            }
+        }
+    }
+    let reached = nodes.iter().flat_map(|node| &node.answer.round_trips).filter(|trip| trip.problem.is_empty());
+    let quorum = Quorum {
+        voters: newest.members.iter().filter(|member| member.voter).map(|member| member.node_id).collect(),
+        running: statuses.keys().copied().chain(reached.map(|trip| trip.node_id)).collect(),
+        serves: nodes.is_empty() || nodes.iter().any(|node| node.answer.not_ready.is_empty()),
+    };
+    let mut findings = vec![quorum.finding()];
+    for member in newest.members.iter().filter(|member| !statuses.contains_key(&member.node_id)) {
+        let answer = answers.iter().find(|(address, _)| address.eq_ignore_ascii_case(&member.client_address));
+        findings.push(quorum.silent(member, answer.and_then(|(_, answer)| answer.as_ref().err())));
+    }
+    findings.extend(endpoints(&answers, newest));
+    findings.extend(unexamined);
+    // Without a quorum no node is ready, which says nothing new.
+    findings.extend(nodes.iter().filter(|_| !quorum.is_lost()).filter_map(unready));
+    findings
+        .push(versions(&statuses.values().map(|(_, status)| *status).collect::<Vec<_>>(), &nodes).needing_all_voters());
+    findings.extend(settings(&nodes).into_iter().map(Finding::needing_all_voters));
+    findings.extend(clocks(&nodes));
+    findings.extend(distances(&nodes));
+    findings.extend(reconnections(&nodes));
+    findings.extend(machines(&nodes));
+    findings.extend(credentials(&nodes, End::of_client(&session.options)?));
+    quorum.postpone(&mut findings);
+    Ok(findings)
+}
+
+async fn ask(client: &Client, address: &str, status: &Status) -> meshstore_api::Result<Examined> {
+    let asked_ms = RealClock.wall_ms();
+    let answer = client.clone().pin(address)?.cluster().examine().await?;
+    Ok(Examined { status: status.clone(), answer, asked_ms, heard_ms: RealClock.wall_ms() })
+}
+
+fn nobody(answers: &Answers) -> Failure {
+    let errors = || answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().err()?)));
+    if let Some((_, refusal)) = errors().find(|(_, error)| matches!(error, Error::Unauthenticated(_))) {
+        return refusal.clone().into();
+    }
+    let reasons: String = errors().map(|(address, error)| format!("  {address}: {}\n", reason(error))).collect();
+    Failure::Unavailable(format!(
+        "no node answers:\n{}`meshstore doctor machine` checks a machine whose node does not start",
+        visible(&reasons)
+    ))
+}
+
+/// Endpoints that belong to another cluster, and those that are no client address at all.
+fn endpoints(answers: &Answers, newest: &Status) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if answers.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
+        let seen = Finding::ok("members", "the nodes that answer belong to different clusters");
+        findings.push(
+            seen.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),
+        );
+    }
+    for (address, answer) in answers {
+        let is_member = newest.members.iter().any(|member| member.client_address.eq_ignore_ascii_case(address));
+        if let Some(error) = answer.as_ref().err().filter(|error| is_of_address(error) && !is_member) {
+            findings.push(Finding::ok("ports", error.to_string()).warning("correct this address in --endpoints"));
+        }
+    }
+    findings
+}
+
+fn unready(node: &Examined) -> Option<Finding> {
+    let reason = Some(&node.answer.not_ready).filter(|reason| !reason.is_empty())?;
+    let seen = Finding::ok("members", format!("{} is not ready: {reason}", node.name()));
+    Some(seen.problem("read its log; the section Health of the operations manual explains each reason"))
+}
+
+/// The nodes by a property, such as `100 on node 1, 2; 200 on node 3`. `None` if they all have the same.
+fn differences(values: impl Iterator<Item = (u64, String)>) -> Option<String> {
+    let mut nodes = BTreeMap::<_, Vec<_>>::new();
+    for (id, value) in values {
+        nodes.entry(value).or_default().push(id.to_string());
+    }
+    let all: Vec<_> = nodes.iter().map(|(value, ids)| format!("{value} on node {}", ids.join(", "))).collect();
+    (all.len() > 1).then(|| all.join("; "))
+}
+
+fn versions(statuses: &[&Status], nodes: &[Examined]) -> Finding {
+    let program =
+        |status: &Status| format!("meshstore {} (feature level {})", status.version, status.known_feature_level);
+    if let Some(differences) = differences(statuses.iter().map(|status| (status.node_id, program(status)))) {
+        return Finding::ok("versions", differences).warning("upgrade the older nodes, one after the other");
+    }
+    let seen = Finding::ok(
+        "versions",
+        statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that answer",
+    );
+    match nodes.iter().any(|node| node.answer.session_checks_off) {
+        true => seen.warning("the data is kept readable for the first release. Once you will not go back, run `meshstore member finish-upgrade`"),
+        false => seen,
+    }
+}
+
+fn settings(nodes: &[Examined]) -> Vec<Finding> {
+    let names: BTreeSet<_> = nodes.iter().flat_map(|node| node.answer.settings.keys()).collect();
+    let differing = names.into_iter().filter_map(|name| {
+        let values =
+            nodes.iter().filter_map(|node| Some((node.status.node_id, node.answer.settings.get(name)?.clone())));
+        let seen = Finding::ok("settings", format!("{name} is {}", differences(values)?));
+        Some(seen.problem("give all nodes the same cluster.toml, and restart them one after the other"))
+    });
+    let differing: Vec<_> = differing.collect();
+    if differing.is_empty() && nodes.len() > 1 {
+        vec![Finding::ok("settings", "equal on all nodes")]
+    } else {
+        differing
+    }
+}
+
+/// Compares the clocks of the nodes. Only a difference that the time on the network cannot explain counts.
+fn clocks(nodes: &[Examined]) -> Option<Finding> {
+    let first = nodes.iter().max_by_key(|node| node.ahead_ms().0).filter(|_| nodes.len() > 1)?;
+    let last = nodes.iter().min_by_key(|node| node.ahead_ms().1)?;
+    let time = |ms: i128| Duration::from_millis(u64::try_from(ms).unwrap_or_default());
+    let apart = time(first.ahead_ms().0 - last.ahead_ms().1);
+    let found = rules::clocks(format!("{} is {} ahead of {}", first.name(), shown(apart), last.name()), apart);
+    if found.level > Level::Ok {
+        return Some(found);
+    }
+    let at_most =
+        nodes.iter().map(|node| node.ahead_ms().1).max()? - nodes.iter().map(|node| node.ahead_ms().0).min()?;
+    Some(Finding::ok("clocks", format!("at most {} apart", shown(time(at_most + 1)))))
+}
+
+/// The members that cannot reach each other, and the longest round trip.
+fn distances(nodes: &[Examined]) -> Vec<Finding> {
+    let trips = || nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
+    let is_up = |id| nodes.iter().any(|node| node.status.node_id == id);
+    let cut = trips().filter(|(_, trip)| !trip.problem.is_empty() && is_up(trip.node_id)).map(|(node, trip)| {
+        let member = node.status.members.iter().find(|member| member.node_id == trip.node_id);
+        let address = member.map_or("", |member| &member.peer_address);
+        let seen = format!("{} cannot reach node {} at {address}: {}", node.name(), trip.node_id, trip.problem);
+        Finding::ok("ports", seen)
+            .problem("open this port between all members, and check that its host name resolves there")
+    });
+    let mut findings: Vec<_> = cut.collect();
+    if let Some((node, trip)) =
+        trips().filter(|(_, trip)| trip.problem.is_empty()).max_by_key(|(_, trip)| trip.microseconds)
+    {
+        if findings.is_empty() {
+            findings.push(Finding::ok("ports", "the nodes that answer reach each other"));
+        }
+        let election_ms = node.answer.settings.get("election_min_ms").and_then(|ms| ms.parse().ok());
+        let between = format!("{} to node {}, the farthest", node.name(), trip.node_id);
+        let round_trip = Duration::from_micros(trip.microseconds);
+        findings.extend(election_ms.map(|ms| rules::distance(&between, round_trip, Duration::from_millis(ms))));
+    }
+    findings
+}
+
+/// The members that reach each other only until their connection closes.
+fn reconnections(nodes: &[Examined]) -> Vec<Finding> {
+    let trips = nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
+    let failing = trips.filter(|(_, trip)| !trip.reconnect_problem.is_empty()).map(|(node, trip)| {
+        let seen = format!("{} cannot open a new connection to node {}, which {}", node.name(), trip.node_id, trip.reconnect_problem);
+        Finding::ok("ports", seen).problem(
+            "restart neither until this is mended: check that both have the same ca.crt and valid certificates, and that the \
+             port is open",
+        )
+    });
+    failing.collect()
+}
+
+/// The certificates, authorities and tokens of the nodes, and of the doctor as their client.
+fn credentials(nodes: &[Examined], client: Option<End>) -> Vec<Finding> {
+    let end = |node: &Examined| End {
+        name: node.name(),
+        expires_at_ms: node.answer.certificate_expires_at_ms,
+        report: node.answer.tls.clone(),
+    };
+    let nodes: Vec<End> = nodes.iter().map(end).collect();
+    let now_ms = RealClock.wall_ms();
+    let ends: Vec<&End> = nodes.iter().chain(&client).collect();
+    [tls::certificates(&ends, now_ms), tls::tokens(&nodes, now_ms)].concat()
+}
+
+/// The disk and limits of each node.
+fn machines(nodes: &[Examined]) -> Vec<Finding> {
+    let rules: [fn(&Examined) -> Option<Finding>; 3] = [
+        |node| {
+            let ExamineResponse { syncs, sync_median_us, sync_p99_us, .. } = node.answer;
+            let took = Syncs { median: Duration::from_micros(sync_median_us), p99: Duration::from_micros(sync_p99_us) };
+            (syncs > 0).then(|| rules::syncs(&node.name(), took))
+        },
+        |node| node.status.disk.as_ref().map(|disk| rules::space(&node.name(), disk.free_bytes, disk.needed_bytes)),
+        |node| Some(rules::open_files(&node.name(), node.answer.open_files_limit)),
+    ];
+    rules.into_iter().flat_map(|rule| nodes.iter().filter_map(rule)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(node_id: u64, ahead_ms: u64, way_ms: u64) -> Examined {
+        let at_ms = 1_000_000 + way_ms + ahead_ms;
+        Examined {
+            status: Status { node_id, ..Status::default() },
+            answer: ExamineResponse {
+                received_at_ms: at_ms,
+                answered_at_ms: at_ms + 500,
+                ..ExamineResponse::default()
+            },
+            asked_ms: 1_000_000,
+            heard_ms: 1_000_500 + way_ms,
+        }
+    }
+
+    #[test]
+    fn a_slow_answer_is_no_wrong_clock() {
+        assert_eq!(clocks(&[node(1, 0, 1), node(2, 0, 5_000)]).unwrap().level, Level::Ok);
+        let found = clocks(&[node(1, 0, 0), node(2, 3_000, 0), node(3, 10, 0)]).unwrap();
+        assert_eq!((found.level, found.seen.as_str()), (Level::Warning, "node 2 is 3000 ms ahead of node 1"));
+    }
+}

@@ -1,0 +1,167 @@
+//! Examines this machine for a node that does not run yet.
+
+use std::{io, os::unix::fs::FileExt, path::Path, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use meshstore_node::identity::identify;
+use meshstore_platform::{
+    Environment, Net,
+    config::{Address, Config},
+    net::{self, ChannelOptions},
+    security::{Callers, Security},
+};
+use tokio::time::Instant;
+
+use super::{
+    Finding,
+    rules::{self, Syncs},
+    tls::{self, End},
+};
+use crate::{commands::serve::Setup, failure::Failure, output::ownership::nearest_existing};
+
+/// So many blocks are written and synced one by one, unless that takes longer than [`PATIENCE`].
+const SYNCS: u64 = 50;
+const BLOCK: [u8; 4096] = [1; 4096];
+/// The most time for the disk, and for a connection.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// File systems by the numbers of `statfs`, and why they cannot hold a log.
+const UNFIT: [(u64, &str); 4] = [
+    (0x0102_1994, "is in memory (tmpfs), so a reboot deletes it"),
+    (0x8584_58f6, "is in memory (ramfs), so a reboot deletes it"),
+    (0x794c_7630, "is on an overlay file system, which a container loses when it is removed"),
+    (0x6969, "is on NFS, where syncs are slow and locks may fail"),
+];
+
+/// Errors: `Usage` if the configuration is wrong.
+pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
+    let config = setup.load(setup.flags())?;
+    let environment = setup.environment();
+    let node = &config.node;
+    let mut findings = Vec::new();
+    for (whom, address) in [("clients", &node.client), ("peers", &node.peer), ("HTTP", &node.http)] {
+        findings.push(port(&environment, whom, address).await);
+    }
+    // `None` if the node could not call others at all.
+    let peers = match config.tls.as_ref().map(|files| Security::open(files, node.id, &environment.clock)) {
+        None => Some(Arc::clone(&environment.net)),
+        Some(Ok(security)) => {
+            findings.extend(credentials(&security, &config, environment.clock.wall_ms()));
+            Some(security.net(&environment.net, Callers::Peers))
+        }
+        Some(Err(fault)) => {
+            let seen = Finding::ok("certificates", fault.to_string());
+            findings.push(seen.problem(
+                "copy the files of this node here, readable by its user; `meshstore security cert` makes new ones",
+            ));
+            None
+        }
+    };
+    let others = config.cluster.nodes.iter().filter(|other| other.id != node.id);
+    let others = others.map(|other| (format!("node {} at {}", other.id, other.peer), &other.peer));
+    let others = others.chain(config.join.iter().map(|member| (format!("the member at {member}"), member)));
+    findings.extend(
+        join_all(others.map(|(name, address)| way_to(&environment, peers.as_ref(), &config, name, address))).await,
+    );
+    findings.extend(disk(&environment, &config).unwrap_or_else(|error| {
+        let seen = Finding::ok("disks", format!("cannot write to {}: {error}", config.data_dir.display()));
+        vec![seen.problem("run this as the user of the node, and give that user the directory")]
+    }));
+    net::raise_file_limit();
+    findings.push(rules::open_files("this shell", net::file_limit()));
+    Ok(findings)
+}
+
+fn credentials(security: &Security, config: &Config, now_ms: u64) -> Vec<Finding> {
+    let node = End {
+        name: format!("node {}", config.node.id),
+        expires_at_ms: Some(security.expires_at_ms()),
+        report: Some(security.report(&config.tls_addresses())),
+    };
+    [tls::certificates(&[&node], now_ms), tls::tokens(&[node], now_ms)].concat()
+}
+
+async fn port(environment: &Environment, whom: &str, address: &Address) -> Finding {
+    let Err(error) = environment.net.listen(&address.to_string()).await else {
+        return Finding::ok("ports", format!("{address} is free for {whom}"));
+    };
+    Finding::ok("ports", format!("cannot listen for {whom} on {address}: {error}")).problem(match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            "stop the program that has this port, or choose another; if the node runs already, use `meshstore doctor`"
+        }
+        io::ErrorKind::PermissionDenied => "choose a port above 1023",
+        _ => "use a name or address of this machine; behind address translation pass --listen 0.0.0.0",
+    })
+}
+
+/// Times a connection to another node. A refusal takes a round trip, too, so that node need not run, unless it is to be joined.
+/// If it runs, it is called over `peers`, as the node will call it.
+async fn way_to(
+    environment: &Environment,
+    peers: Option<&Arc<dyn Net>>,
+    config: &Config,
+    name: String,
+    address: &Address,
+) -> Finding {
+    let election_min = config.cluster.raft.election_min;
+    let must_run = config.join.contains(address);
+    let found = tokio::net::lookup_host(address.to_string()).await.map(|mut all| all.next());
+    let Ok(Some(found)) = found else {
+        return Finding::ok("ports", format!("the host of {name} is not known here"))
+            .problem("add the name to DNS or /etc/hosts");
+    };
+    let began = Instant::now();
+    let failed = match tokio::time::timeout(PATIENCE, environment.net.connect(&found.to_string())).await {
+        Ok(Ok(_)) => {
+            let distance = rules::distance(&name, began.elapsed(), election_min);
+            let channel =
+                peers.and_then(|peers| net::channel(peers, &address.to_string(), &ChannelOptions::default()).ok());
+            let Some(channel) = channel else { return distance };
+            let Err(problem) = identify(channel).await else { return distance };
+            return Finding::ok("ports", format!("{name} {problem}"))
+                .problem("name its peer address, and give both nodes the same [tls] and ca.crt");
+        }
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused && !must_run => {
+            return rules::distance(&format!("{name}, which does not run yet"), began.elapsed(), election_min);
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no answer within {} s", PATIENCE.as_secs()),
+    };
+    Finding::ok("ports", format!("cannot reach {name}: {failed}"))
+        .problem("start that machine and its node, and open this port between all nodes")
+}
+
+fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> {
+    let name = config.data_dir.display().to_string();
+    let place = nearest_existing(&config.data_dir)?;
+    let mut findings = vec![rules::syncs(&name, time_syncs(&place)?)];
+    let kind = u64::try_from(i128::from(rustix::fs::statfs(&place)?.f_type)).unwrap_or_default();
+    if let Some((_, why)) = UNFIT.iter().find(|(unfit, _)| *unfit == kind) {
+        findings.push(
+            Finding::ok("disks", format!("{name} {why}")).warning("put the data directory on a local disk or a volume"),
+        );
+    }
+    let needed = config.cluster.storage.reserve_bytes + 2 * config.cluster.raft.segment_bytes;
+    findings.push(rules::space(&name, environment.disk.available_bytes(&place)?, needed));
+    Ok(findings)
+}
+
+/// Writes as the log does: into blocks that exist already, with `fdatasync`.
+fn time_syncs(directory: &Path) -> io::Result<Syncs> {
+    let file = tempfile::tempfile_in(directory)?;
+    let places = (0..SYNCS).map(|block| block * BLOCK.len() as u64);
+    places.clone().try_for_each(|at| file.write_all_at(&[0; BLOCK.len()], at))?;
+    file.sync_all()?;
+    let end = Instant::now() + PATIENCE;
+    let mut times = Vec::new();
+    for at in places.take_while(|at| *at == 0 || Instant::now() < end) {
+        file.write_all_at(&BLOCK, at)?;
+        let began = Instant::now();
+        file.sync_data()?;
+        times.push(began.elapsed());
+    }
+    times.sort();
+    Ok(Syncs {
+        median: times.get(times.len() / 2).copied().unwrap_or_default(),
+        p99: times.last().copied().unwrap_or_default(),
+    })
+}

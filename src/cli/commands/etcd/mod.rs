@@ -1,0 +1,122 @@
+//! `meshstore etcd`: moves keys and leases between an etcd cluster and this one. Both are called by etcd's API.
+
+mod copy;
+mod remote;
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use self::{
+    copy::{Copy, Differences},
+    remote::{Files, Remote},
+};
+use crate::{
+    failure::Failure,
+    input::options::Session,
+    output::{cell, fields},
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Copy the keys of an etcd cluster, with their leases, to the namespace etcd
+    #[command(
+        after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys get new revisions and versions. Leases keep their IDs, and begin their time anew. Without --timeout, each attempt of a call may take a minute.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
+    )]
+    Import(Other),
+    /// Copy the namespace etcd, with its leases, to an etcd cluster
+    #[command(
+        after_help = "The same as import, in the other direction.\n\nExample:\n  meshstore etcd export 10.0.0.1:2379"
+    )]
+    Export(Other),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Other {
+    /// Addresses of the etcd cluster
+    #[arg(value_name = "ETCD", required = true, value_delimiter = ',')]
+    etcd: Vec<String>,
+    /// Only keys that begin so
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Delete the keys that only the target has
+    #[arg(long)]
+    delete: bool,
+    /// Certificate of etcd's authority. Turns on TLS
+    #[arg(long, value_name = "FILE")]
+    etcd_ca: Option<PathBuf>,
+    /// Certificate that identifies you to etcd
+    #[arg(long, value_name = "FILE", requires_all = ["etcd_ca", "etcd_key"])]
+    etcd_cert: Option<PathBuf>,
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "etcd_cert")]
+    etcd_key: Option<PathBuf>,
+    /// User at etcd; set ETCDCTL_PASSWORD to the password
+    #[arg(long, value_name = "NAME")]
+    etcd_user: Option<String>,
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let (Self::Import(other) | Self::Export(other)) = &self;
+        let ours = ours(session).await?;
+        let theirs = other.connect(session.options.timeout).await?;
+        let (from, to) = if matches!(self, Self::Import(_)) { (theirs, ours) } else { (ours, theirs) };
+        let mut copy = Copy::new(from, to, other.prefix.as_bytes());
+        let done = copy.write(other.delete).await?;
+        let left = copy.compare().await?;
+        let deleted = if other.delete { done.extra } else { 0 };
+        let counts = [
+            ("keys", left.keys),
+            ("written", done.different),
+            ("deleted", deleted),
+            ("leases", copy.leases()),
+            ("differ", left.different + left.extra),
+        ];
+        let json = counts.iter().map(|(name, count)| ((*name).to_owned(), json!(count))).collect();
+        let text = || fields(&counts.map(|(name, count)| (name, count.to_string())));
+        session.out.answer(&serde_json::Value::Object(json), text)?;
+        let Differences { first: Some(key), different, .. } = left else { return Ok(()) };
+        let advice = match different {
+            0 => "only the target has them; --delete removes them",
+            _ => "the source is still being written to; stop its clients, and repeat the command",
+        };
+        Err(Failure::Unmet(format!("keys differ, such as {}: {advice}", cell(&String::from_utf8_lossy(&key)))))
+    }
+}
+
+impl Other {
+    async fn connect(&self, timeout: Option<Duration>) -> Result<Remote, Failure> {
+        let files =
+            Files { ca: self.etcd_ca.as_deref(), cert: self.etcd_cert.as_deref(), key: self.etcd_key.as_deref() };
+        let mut remote = Remote::new("etcd", &self.etcd, files, None, timeout)?;
+        if let Some(name) = &self.etcd_user {
+            let password = std::env::var("ETCDCTL_PASSWORD");
+            remote.log_in(name, password.map_err(|_| Failure::usage("--etcd-user needs ETCDCTL_PASSWORD"))?).await?;
+        }
+        Ok(remote)
+    }
+}
+
+async fn ours(session: &Session) -> Result<Remote, Failure> {
+    let options = &session.options;
+    if options.read.is_some() {
+        return Err(Failure::usage("--read does not apply: a copy always reads the newest data"));
+    }
+    let mut addresses = Vec::new();
+    let mut failure = None;
+    for (address, answer) in session.reader()?.cluster().status_of_all(false).await {
+        match answer {
+            Ok(_) => addresses.push(address),
+            Err(error) => failure = Some(error),
+        }
+    }
+    if let Some(error) = failure.filter(|_| addresses.is_empty()) {
+        return Err(error.into());
+    }
+    let files =
+        Files { ca: options.tls_ca.as_deref(), cert: options.tls_cert.as_deref(), key: options.tls_key.as_deref() };
+    let token = options.token()?.filter(|_| files.ca.is_some());
+    Remote::new("meshstore", &addresses, files, token, options.timeout)
+}

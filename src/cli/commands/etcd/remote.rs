@@ -1,0 +1,150 @@
+//! A cluster that is called by etcd's API. Calls are repeated at other addresses, so they must do no harm if executed twice.
+
+use std::{path::Path, time::Duration};
+
+use meshstore_api::model::pem::check_unencrypted;
+use meshstore_etcd::{
+    errors::INVALID_TOKEN,
+    wire::{AuthenticateRequest, AuthenticateResponse, path},
+};
+use prost::Message;
+use tonic::{
+    Code, Request, Status,
+    client::Grpc,
+    codegen::http::uri::PathAndQuery,
+    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
+};
+use tonic_prost::ProstCodec;
+
+use crate::{failure::Failure, input::options::file};
+
+/// How often a call is tried at each address, and the pause after a failure. Together they outlast an election.
+const ROUNDS: usize = 5;
+const PAUSE: Duration = Duration::from_millis(300);
+const CONNECT: Duration = Duration::from_secs(3);
+/// How long one attempt may take without `--timeout`. A page of a large range takes longer than an ordinary call.
+const CALL: Duration = Duration::from_secs(60);
+
+/// The files for TLS.
+#[derive(Clone, Copy)]
+pub(super) struct Files<'a> {
+    pub(super) ca: Option<&'a Path>,
+    pub(super) cert: Option<&'a Path>,
+    pub(super) key: Option<&'a Path>,
+}
+
+pub(super) struct Remote {
+    /// For messages.
+    name: String,
+    /// The first is the one that is tried next.
+    channels: Vec<Channel>,
+    token: Option<String>,
+    /// To get a new token when it has expired.
+    login: Option<AuthenticateRequest>,
+    /// The deadline of a call with all its retries, if the user has set one.
+    timeout: Option<Duration>,
+}
+
+impl Remote {
+    pub(super) fn new(
+        name: &str,
+        addresses: &[String],
+        files: Files<'_>,
+        token: Option<String>,
+        timeout: Option<Duration>,
+    ) -> Result<Self, Failure> {
+        let mut tls = None;
+        if let Some(ca) = files.ca {
+            let trusting = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(file(name, ca)?));
+            tls = Some(match files.cert.zip(files.key) {
+                Some((cert, key)) => {
+                    let key = file(name, key)?;
+                    check_unencrypted(&key).map_err(|rule| Failure::usage(format!("the key for {name} {rule}")))?;
+                    trusting.identity(Identity::from_pem(file(name, cert)?, key))
+                }
+                None => trusting,
+            });
+        }
+        let scheme = if tls.is_some() { "https://" } else { "http://" };
+        let channel = |address: &String| {
+            let wrong = |why: &dyn std::fmt::Display| Failure::usage(format!("cannot call {name} at {address}: {why}"));
+            let bare = address.trim().trim_start_matches(scheme);
+            if bare.contains("://") {
+                return Err(wrong(&"https:// needs --etcd-ca, and http:// excludes it"));
+            }
+            let endpoint = Endpoint::from_shared(format!("{scheme}{bare}")).map_err(|error| wrong(&error))?;
+            let endpoint = endpoint.connect_timeout(CONNECT).timeout(timeout.unwrap_or(CALL));
+            let secured = tls.clone().map_or(Ok(endpoint.clone()), |tls| endpoint.tls_config(tls));
+            Ok(secured.map_err(|error| wrong(&error))?.connect_lazy())
+        };
+        let channels = addresses.iter().map(channel).collect::<Result<_, _>>()?;
+        Ok(Self { name: format!("{name} at {}", addresses.join(",")), channels, token, login: None, timeout })
+    }
+
+    pub(super) async fn log_in(&mut self, name: &str, password: String) -> Result<(), Failure> {
+        self.login = Some(AuthenticateRequest { name: name.into(), password });
+        self.renew().await.map_err(|status| self.failure(&status))
+    }
+
+    pub(super) async fn call<Q, A>(&mut self, path: &'static str, request: &Q) -> Result<A, Status>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        match self.anywhere(path, request).await {
+            Err(status) if INVALID_TOKEN.is(&status) && self.login.is_some() => self.renew().await?,
+            answer => return answer,
+        }
+        self.anywhere(path, request).await
+    }
+
+    /// The failure of the command for a failed call.
+    pub(super) fn failure(&self, status: &Status) -> Failure {
+        Failure::Failed(format!("{}: {}; repeat the command to go on", self.name, status.message()))
+    }
+
+    async fn renew(&mut self) -> Result<(), Status> {
+        self.token = None;
+        let login = self.login.clone().unwrap_or_default();
+        self.token = Some(self.anywhere::<_, AuthenticateResponse>(path::AUTHENTICATE, &login).await?.token);
+        Ok(())
+    }
+
+    async fn anywhere<Q, A>(&mut self, path: &'static str, message: &Q) -> Result<A, Status>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let Some(timeout) = self.timeout else { return self.in_rounds(path, message, CALL).await };
+        let answer = tokio::time::timeout(timeout, self.in_rounds(path, message, timeout)).await;
+        answer.map_err(|_| Status::deadline_exceeded(format!("no answer within {} ms", timeout.as_millis())))?
+    }
+
+    async fn in_rounds<Q, A>(&mut self, path: &'static str, message: &Q, each: Duration) -> Result<A, Status>
+    where
+        Q: Message + Clone + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut last = Status::unavailable("there is no address");
+        for _ in 0..ROUNDS * self.channels.len() {
+            let Some(channel) = self.channels.first().cloned() else { break };
+            let mut request = Request::new(message.clone());
+            request.set_timeout(each);
+            if let Some(token) = self.token.as_ref().and_then(|token| token.trim().parse().ok()) {
+                request.metadata_mut().insert("token", token);
+            }
+            let mut grpc = Grpc::new(channel).max_decoding_message_size(usize::MAX);
+            grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+            match grpc.unary(request, PathAndQuery::from_static(path), ProstCodec::default()).await {
+                Ok(answer) => return Ok(answer.into_inner()),
+                Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) => {
+                    last = status
+                }
+                Err(status) => return Err(status),
+            }
+            self.channels.rotate_left(1);
+            tokio::time::sleep(PAUSE).await;
+        }
+        Err(last)
+    }
+}

@@ -1,0 +1,50 @@
+//! Starts a user's command so that it does not outlive this process: through a hidden command of this program.
+
+use std::{
+    ffi::{OsStr, OsString},
+    io,
+    os::unix::process::CommandExt,
+    process::Command,
+};
+
+use clap::Args;
+
+use crate::failure::Failure;
+
+/// A command that is killed when the thread that starts it ends.
+pub(crate) fn command(words: &[impl AsRef<OsStr>]) -> io::Result<Command> {
+    // This path still leads to the program after an upgrade has replaced its file.
+    let program = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
+    let mut command = Command::new(program);
+    command.arg(FOLLOW).arg(std::process::id().to_string()).arg("--").args(words);
+    Ok(command)
+}
+
+/// The hidden command that runs [`Follow`].
+const FOLLOW: &str = "follow";
+
+/// Replaces itself with a command that is killed when the parent process ends.
+#[derive(Args, Debug)]
+pub(crate) struct Follow {
+    parent: u32,
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+impl Follow {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let Some((program, arguments)) = self.command.split_first() else {
+            return Err(Failure::usage("COMMAND is missing"));
+        };
+        #[cfg(target_os = "linux")]
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
+            .map_err(|error| Failure::Failed(format!("cannot follow process {}: {error}", self.parent)))?;
+        // It may have gone before that counted.
+        let parent = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().get());
+        if parent.and_then(|parent| u32::try_from(parent).ok()) != Some(self.parent) {
+            return Err(Failure::Failed("meshstore has ended before the command began".into()));
+        }
+        let error = Command::new(program).args(arguments).exec();
+        Err(Failure::usage(format!("cannot run {}: {error}", program.display())))
+    }
+}

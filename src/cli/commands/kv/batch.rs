@@ -1,0 +1,171 @@
+//! Several values at once.
+
+use clap::Args;
+use meshstore_api::{
+    limits,
+    model::{file_kind::FileKind, json::told_of_line_in, text_file::Values},
+};
+use meshstore_client::{Condition, DeleteResult, Set, Value};
+use serde::Deserialize;
+use serde_json::{json, value::RawValue};
+
+use super::{In, render};
+use crate::{
+    failure::Failure,
+    input::{self, options::Session},
+    output::{self, List},
+};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+            FILE contains one JSON object for each value, or an array of them. `key` and `value` are required. \
+            Optional are `metadata` (attributes), `create` (true: do not overwrite), `if_version`, `if_revision` \
+            and `lease`, like the options of `meshstore kv set`:\n\n  \
+            {\"key\": \"user:1\", \"value\": {\"name\": \"Ada\"}, \"metadata\": {\"source\": \"import\"}}\n  \
+            {\"key\": \"user:2\", \"value\": {\"name\": \"Alan\"}, \"create\": true}\n\n\
+            Examples:\n  \
+            meshstore kv set-many users.jsonl -n users\n  \
+            meshstore kv set-many - -n users --each < users.jsonl")]
+pub(crate) struct SetMany {
+    /// File with up to 1,024 values; - reads standard input
+    file: String,
+    #[command(flatten)]
+    place: In,
+    /// Write as many as possible, and report why the others were refused; exits with 5 if there are any. Nothing is
+    /// written if the namespace has no room for all of them
+    #[arg(long)]
+    each: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line<'a> {
+    key: String,
+    #[serde(borrow)]
+    value: &'a RawValue,
+    #[serde(borrow)]
+    metadata: Option<&'a RawValue>,
+    #[serde(default)]
+    create: bool,
+    if_version: Option<u64>,
+    if_revision: Option<u64>,
+    lease: Option<u64>,
+}
+
+impl SetMany {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { file, place, each } = self;
+        let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;
+        let sets = sets(&text).map_err(|wrong| input::or_mistaken(FileKind::Values, &text, wrong).of_file(&file))?;
+        if sets.is_empty() {
+            return Err(Failure::usage("is empty: there are no values to write").of_file(&file));
+        }
+        let kv = place.write(session)?;
+        let results = if each { kv.set_each(sets).await? } else { kv.set_many(sets).await? };
+        let failed = results.iter().filter(|result| !result.error.is_empty()).count();
+        let items = results
+            .iter()
+            .map(|result| match result.error.is_empty() {
+                true => json!({ "key": result.key, "version": result.version }),
+                false => json!({ "key": result.key, "error": result.error }),
+            })
+            .collect();
+        let row = |result: &meshstore_client::SetResult| {
+            let what =
+                if result.error.is_empty() { format!("version {}", result.version) } else { result.error.clone() };
+            vec![output::cell(&output::visible(&result.key)), output::visible(&what).into_owned()]
+        };
+        let rows = results.iter().map(row).collect();
+        session.out.list(&["key", "result"], List { items, rows, ..List::default() })?;
+        if failed == 0 {
+            Ok(())
+        } else {
+            Err(Failure::Unmet(format!("{failed} of {} were not written", results.len())))
+        }
+    }
+}
+
+fn sets(text: &str) -> Result<Vec<Set>, Failure> {
+    let mut values = Values::new(text.as_bytes(), limits::TRANSACTION_BYTES);
+    let mut sets = Vec::new();
+    while let Some((begin, text)) = values.next_value()? {
+        let wrong = |line: u64, what: &str| Failure::usage(format!("line {line}: {what}"));
+        let line: Line<'_> = serde_json::from_str(text).map_err(|error| {
+            let (line, what) = told_of_line_in(text, &error);
+            wrong(begin + line - 1, &what)
+        })?;
+        let Line { key, value, metadata, create, if_version, if_revision, lease } = line;
+        if if_version.is_some() && if_revision.is_some() {
+            return Err(wrong(begin, "use either if_version or if_revision, not both"));
+        }
+        sets.push(Set {
+            key,
+            value: Value::Json(value.get().to_owned()),
+            attributes: metadata.map(|metadata| metadata.get().to_owned()),
+            overwrite: !create,
+            condition: if_version.map(Condition::Version).or(if_revision.map(Condition::ModRevision)),
+            lease,
+        });
+    }
+    Ok(sets)
+}
+
+/// Reads several values.
+pub(super) async fn get(session: &Session, place: &In, keys: Vec<String>) -> Result<(), Failure> {
+    let (entries, missing) = place.read(session)?.get_many(keys).await?;
+    let items: Vec<_> = entries.iter().map(render::object).collect();
+    session.out.answer(&json!({ "items": items, "missing": missing }), || {
+        let rows: Vec<_> = entries.iter().map(render::row).collect();
+        let mut text = if rows.is_empty() { "none".into() } else { output::table(&render::COLUMNS, rows) };
+        if !missing.is_empty() {
+            text.push_str(&format!("\n\nnot found: {}", output::visible(&missing.join(", "))));
+        }
+        text
+    })
+}
+
+/// Deletes several values.
+pub(super) async fn delete(session: &Session, place: &In, keys: Vec<String>, each: bool) -> Result<(), Failure> {
+    let deletions = keys.into_iter().map(Into::into).collect();
+    let results = place.write(session)?.delete_many_as(deletions, each).await?;
+    let item = |result: &DeleteResult| match result.error.is_empty() {
+        true => json!({ "key": result.key, "deleted": result.deleted }),
+        false => json!({ "key": result.key, "error": result.error }),
+    };
+    let row = |result: &DeleteResult| {
+        let what = match (result.deleted, result.error.as_str()) {
+            (true, _) => "deleted",
+            (false, "") => "there was nothing to delete",
+            (false, error) => error,
+        };
+        vec![output::cell(&output::visible(&result.key)), output::visible(what).into_owned()]
+    };
+    let items = results.iter().map(item).collect();
+    let rows = results.iter().map(row).collect();
+    session.out.list(&["key", "result"], List { items, rows, ..List::default() })?;
+    match results.iter().filter(|result| !result.error.is_empty()).count() {
+        0 => Ok(()),
+        failed => Err(Failure::Unmet(format!("{failed} of {} were not deleted", results.len()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_stand_one_after_the_other_or_in_an_array() {
+        let one = r#"{"key": "a", "value": 1}"#;
+        let two = r#"{"key": "b", "value": [2]}"#;
+        let both = sets(&format!("{one}\n{two}")).unwrap();
+        assert_eq!(both.iter().map(|set| set.key.as_str()).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(sets(&format!(" [{one}, {two}]")).unwrap(), both);
+        assert_eq!(sets("[]").unwrap(), []);
+        for (text, place) in [
+            (format!("{one}\n2"), "line 2: must be an object, is the number 2"),
+            (format!("[{one}, 2]"), "line 1: must be"),
+        ] {
+            assert!(sets(&text).unwrap_err().to_string().contains(place), "{text}");
+        }
+    }
+}

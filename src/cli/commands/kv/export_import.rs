@@ -1,0 +1,172 @@
+//! `meshstore kv export` and `import`: a namespace as a file of JSON lines.
+
+use std::{
+    fs::File,
+    io::{self, BufReader, BufWriter, Seek},
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, ValueEnum};
+use indicatif::ProgressBar;
+use meshstore_api::Error;
+use meshstore_client::storage::{
+    Remote,
+    transfer::{self, Exported, Imported, Progress},
+};
+use serde_json::json;
+
+use crate::{
+    commands::bench,
+    failure::Failure,
+    input::{self, options::Session},
+    output::atomic_file::{WholeFile, about},
+};
+
+/// How often an export is started at most: it starts again if its revision could not be kept until the end.
+const STARTS: u32 = 3;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+            The file has one JSON object per line for each value with its attributes, all as of one revision. The \
+            first line names that revision, the last one the number of values. Older versions, times and version \
+            numbers are not exported. The file gets its name only when it is complete.\n\n\
+            Examples:\n  \
+            meshstore kv export users users.jsonl\n  \
+            meshstore kv export users | jq -r '.key // empty'")]
+pub(crate) struct Export {
+    /// Namespace to export
+    namespace: String,
+    /// File to create; it must not exist yet. - is standard output [default: standard output]
+    file: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+            The file is an export, or has objects like these in any order, one per line or in an array:\n\n  \
+            {\"key\": \"user:1\", \"value\": {\"name\": \"Ada\"}, \"metadata\": {\"source\": \"import\"}}\n  \
+            {\"key\": \"logo\", \"bytes\": \"iVBORw0KGgo=\"}\n\n\
+            The whole file is checked before anything is written, and errors name the line. Then the values are \
+            written in batches. After an interruption, run the import again with --if-exists skip or overwrite.\n\n\
+            Examples:\n  \
+            meshstore kv import users users.jsonl\n  \
+            meshstore kv import users users.jsonl --if-exists skip\n  \
+            meshstore kv export users | meshstore kv import people -")]
+pub(crate) struct Import {
+    /// Namespace to import into; created if it does not exist
+    namespace: String,
+    /// File to import; - reads standard input
+    file: PathBuf,
+    /// What to do with a value whose key already exists
+    #[arg(long, value_enum, value_name = "WHAT", default_value_t)]
+    if_exists: IfExists,
+}
+
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum IfExists {
+    /// Overwrite it, and merge its attributes
+    Overwrite,
+    /// Keep the existing value
+    Skip,
+    /// Stop the import
+    #[default]
+    Fail,
+}
+
+impl From<IfExists> for transfer::IfExists {
+    fn from(what: IfExists) -> Self {
+        match what {
+            IfExists::Overwrite => Self::Overwrite,
+            IfExists::Skip => Self::Skip,
+            IfExists::Fail => Self::Fail,
+        }
+    }
+}
+
+/// A progress bar.
+fn bar() -> (ProgressBar, impl FnMut(Progress) + Send) {
+    let bar = ProgressBar::new(0).with_prefix("values");
+    bar.set_style(bench::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
+    let shown = bar.clone();
+    (bar, move |Progress { done, of }: Progress| {
+        shown.set_length(of.max(done));
+        shown.set_position(done);
+    })
+}
+
+impl Export {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let storage = Remote::new(session.reader()?);
+        let Self { namespace, file } = self;
+        let Some(file) = file.filter(|file| file != Path::new("-")) else {
+            let mut out = BufWriter::new(io::stdout());
+            transfer::export(&storage, &namespace, &mut out, &mut |_| ()).await?;
+            return Ok(());
+        };
+        let (bar, mut progress) = bar();
+        let mut starts = 1;
+        let (out, Exported { revision, values }) = loop {
+            let mut out = BufWriter::new(WholeFile::begin(&file, "an export")?);
+            match transfer::export(&storage, &namespace, &mut out, &mut progress).await {
+                Ok(exported) => break (out, exported),
+                Err(transfer::Failure::Answer(Error::ViewTooOld { .. })) if starts < STARTS => starts += 1,
+                Err(failure) => return Err(failure.into()),
+            }
+        };
+        let out = out.into_inner().map_err(|error| about(error.error(), &file))?;
+        out.end(|_| Ok(()))?;
+        bar.finish_and_clear();
+        let json = json!({ "file": file, "revision": revision, "values": values });
+        session.out.answer(&json, || format!("{values} values as of revision {revision} in {}", file.display()))
+    }
+}
+
+impl Import {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let storage = Remote::new(session.writer()?);
+        let Self { namespace, file, if_exists } = self;
+        let mut source = BufReader::new(source(&file)?);
+        let (bar, mut progress) = bar();
+        let done = transfer::import(&storage, &namespace, &mut source, if_exists.into(), &mut progress).await;
+        bar.finish_and_clear();
+        let Imported { written, skipped } = done.map_err(|failure| match failure {
+            transfer::Failure::Answer(_) | transfer::Failure::File(_) => failure.into(),
+            failure => Failure::from(failure).of_file(&file.to_string_lossy()),
+        })?;
+        if written + skipped == 0 {
+            session.out.note(&format!("{} is empty: it has no values", input::name(&file.to_string_lossy())));
+        }
+        session.out.answer(&json!({ "written": written, "skipped": skipped }), || match skipped {
+            0 => format!("{written} values written"),
+            _ => format!("{written} values written, {skipped} already existed"),
+        })
+    }
+}
+
+/// A file that can be read twice; standard input is first copied to a temporary file.
+fn source(file: &Path) -> Result<File, Failure> {
+    if file == Path::new("-") {
+        return kept(io::stdin().lock());
+    }
+    let opened = File::open(file);
+    let opened = opened.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
+    if opened.metadata()?.is_file() { Ok(opened) } else { kept(opened) }
+}
+
+fn kept(mut from: impl io::Read) -> Result<File, Failure> {
+    let mut kept = tempfile::tempfile()?;
+    io::copy(&mut from, &mut kept)?;
+    kept.rewind()?;
+    Ok(kept)
+}
+
+impl From<transfer::Failure> for Failure {
+    fn from(failure: transfer::Failure) -> Self {
+        match failure {
+            transfer::Failure::Answer(error) => Self::Answer(error),
+            transfer::Failure::Line { .. } => Self::usage(failure.to_string()),
+            transfer::Failure::Value { .. } | transfer::Failure::Batch { .. } => Self::Unmet(failure.to_string()),
+            // Also that nobody reads standard output any more.
+            transfer::Failure::File(error) => error.into(),
+        }
+    }
+}

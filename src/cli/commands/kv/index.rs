@@ -1,0 +1,81 @@
+//! Indexes of a namespace.
+
+use clap::Subcommand;
+use meshstore_client::Index;
+use serde_json::{Value as Json, json};
+
+use super::In;
+use crate::{
+    failure::Failure,
+    input::{options::Session, sort_order},
+    output::{self, List},
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create an index; queries use it as soon as it is built
+    #[command(after_help = "\
+            An index speeds up queries on its leading fields: = and `in` on any number of them, then one of >, >=, \
+            <, <= and ^= on the next. It also saves sorting by its fields. Existing values are added in the \
+            background; every later write updates the index.\n\n\
+            Examples:\n  \
+            meshstore kv index create by-age age -n users\n  \
+            meshstore kv index create by-city address.city,-age -n users")]
+    Create {
+        /// Name of the index
+        name: String,
+        /// Up to 4 fields, separated by commas; a minus stands before descending ones
+        #[arg(allow_hyphen_values = true)]
+        fields: String,
+        #[command(flatten)]
+        place: In,
+    },
+    /// Drop an index
+    #[command(after_help = "Example:\n  meshstore kv index drop by-age -n users")]
+    Drop {
+        /// Name of the index
+        name: String,
+        #[command(flatten)]
+        place: In,
+    },
+    /// List the indexes of a namespace, and the progress of building them
+    #[command(after_help = "Example:\n  meshstore kv index list -n users")]
+    List {
+        #[command(flatten)]
+        place: In,
+    },
+}
+
+impl Command {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        match self {
+            Self::Create { name, fields, place } => {
+                session.out.written(place.write(session)?.create_index(&name, sort_order::fields(&fields)?).await?)
+            }
+            Self::Drop { name, place } => session.out.written(place.write(session)?.drop_index(&name).await?),
+            Self::List { place } => {
+                let indexes = place.read(session)?.indexes().await?;
+                let items = indexes.iter().map(object).collect();
+                let rows = indexes.iter().map(row).collect();
+                session.out.list(&["name", "fields", "state"], List { items, rows, ..List::default() })
+            }
+        }
+    }
+}
+
+/// An index, for programs.
+pub(super) fn object(index: &Index) -> Json {
+    let Index { name, fields, ready, built } = index;
+    let fields: Vec<_> = fields.iter().map(|by| json!({ "field": by.field, "descending": by.descending })).collect();
+    json!({ "name": name, "fields": fields, "ready": ready, "built": built })
+}
+
+/// The progress of building it.
+pub(super) fn state(index: &Index) -> String {
+    if index.ready { "ready".into() } else { format!("being built: {} values so far", index.built) }
+}
+
+fn row(index: &Index) -> Vec<String> {
+    let fields = sort_order::written(&index.fields);
+    vec![output::cell(&output::visible(&index.name)), output::cell(&output::visible(&fields)), state(index)]
+}

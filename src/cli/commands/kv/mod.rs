@@ -1,0 +1,428 @@
+//! `meshstore kv`: the storage contract.
+
+mod batch;
+mod export_import;
+mod index;
+mod namespace;
+pub(super) mod query;
+pub(super) mod render;
+mod transaction;
+
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use meshstore_client::{Condition, KeyFilter, Kv, Saved, Set, Value};
+use serde_json::json;
+
+use crate::{
+    failure::Failure,
+    input::{
+        self,
+        keys::{Bare, Named, Which, deleted},
+        options::{Attached, Session, part},
+    },
+    output::{self, List, Output},
+};
+
+const VALUES: &str = "VALUE is JSON (with --bytes: any bytes). It can also be read from a file with @FILE, or from standard input with -.";
+
+/// The namespace.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct In {
+    /// Namespace
+    #[arg(long, short, default_value = "default", value_parser = NonEmptyStringValueParser::new())]
+    namespace: String,
+}
+
+impl In {
+    fn read(&self, session: &Session) -> Result<Kv, Failure> {
+        Ok(session.reader()?.kv(&self.namespace))
+    }
+
+    fn write(&self, session: &Session) -> Result<Kv, Failure> {
+        Ok(session.writer()?.kv(&self.namespace))
+    }
+}
+
+/// Conditions on the existing value.
+#[derive(Args, Clone, Debug)]
+#[group(multiple = false)]
+pub(crate) struct If {
+    /// Only if the value has version N; 0 means that it must not exist
+    #[arg(long, value_name = "N")]
+    if_version: Option<u64>,
+    /// Only if the value was last written at this revision; 0 means that it must not exist
+    #[arg(long, value_name = "REVISION")]
+    if_revision: Option<u64>,
+}
+
+impl If {
+    fn condition(&self) -> Option<Condition> {
+        let revision = self.if_revision.map(Condition::ModRevision);
+        self.if_version.map(Condition::Version).or(revision)
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Show a value
+    #[command(
+        after_help = "Examples:\n  meshstore kv get user:1 -n users\n  meshstore kv get user:1 -n users --raw | jq .\n  meshstore kv get user:1 -n users --as-of 1042"
+    )]
+    Get {
+        /// Key of the value
+        key: String,
+        #[command(flatten)]
+        place: In,
+        /// Show the version that was current at this revision, if the namespace still keeps it
+        #[arg(long, value_name = "REVISION")]
+        as_of: Option<u64>,
+        /// Print only the value, exactly as stored
+        #[arg(long, conflicts_with = "json")]
+        raw: bool,
+    },
+    /// Create or overwrite a value; also creates a missing namespace
+    #[command(after_help = format!("{VALUES}\n\nExamples:\n  meshstore kv set user:1 '{{\"name\": \"Ada\"}}' -n users\n  meshstore kv set user:1 @ada.json -n users --create \\\n    --metadata '{{\"source\": \"import\"}}'\n  meshstore kv set logo @logo.png --bytes"))]
+    Set {
+        /// Key, up to 1,024 bytes
+        key: String,
+        /// Value, up to 1 MiB [default: standard input]
+        #[arg(allow_hyphen_values = true)]
+        value: Option<String>,
+        #[command(flatten)]
+        place: In,
+        /// Store any bytes instead of JSON
+        #[arg(long)]
+        bytes: bool,
+        /// Attributes as a JSON object, merged with existing ones
+        #[arg(long, value_name = "JSON")]
+        metadata: Option<String>,
+        /// Fail if the value already exists
+        #[arg(long)]
+        create: bool,
+        #[command(flatten)]
+        only: If,
+        #[command(flatten)]
+        with: Attached,
+    },
+    /// Delete a value, or all that match a prefix or pattern
+    #[command(after_help = "\
+            It is no error if the value does not exist.\n\n\
+            Examples:\n  \
+            meshstore kv delete user:1 -n users\n  \
+            meshstore kv delete --prefix test/ -n users\n  \
+            meshstore kv delete --matching 'user:*:draft' -n users")]
+    Delete {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        place: In,
+        #[command(flatten)]
+        only: If,
+    },
+    /// Check whether a value exists; exits with 3 if not
+    #[command(after_help = "Example:\n  meshstore kv has user:1 -n users && echo yes")]
+    Has {
+        /// Key of the value
+        key: String,
+        #[command(flatten)]
+        place: In,
+    },
+    /// Show several values, as of one revision
+    #[command(after_help = "Example:\n  meshstore kv get-many user:1 user:2 -n users")]
+    GetMany {
+        /// Keys of the values, up to 1,000
+        #[arg(required = true)]
+        keys: Vec<String>,
+        #[command(flatten)]
+        place: In,
+    },
+    /// Write several values from a file, all or none
+    SetMany(batch::SetMany),
+    /// Delete several values, all or none
+    #[command(after_help = "\
+            To delete keys that another command prints, use `xargs -0`. For a prefix or pattern, `meshstore kv \
+            delete --prefix` or `--matching` is enough.\n\n\
+            Examples:\n  \
+            meshstore kv delete-many user:1 user:2 -n users\n  \
+            meshstore kv list 'user:*' -n users --all --null \\\n    \
+            | xargs -0 meshstore kv delete-many -n users")]
+    DeleteMany {
+        /// Keys of the values, up to 1,024
+        #[arg(required = true)]
+        keys: Vec<String>,
+        /// Delete as many as possible, and report why the others were refused; exits with 5 if there are any
+        #[arg(long)]
+        each: bool,
+        #[command(flatten)]
+        place: In,
+    },
+    /// List keys in sorted order
+    #[command(after_help = "\
+            In a pattern, * matches any number of characters, and \\* an asterisk.\n\n\
+            Examples:\n  \
+            meshstore kv list -n users\n  \
+            meshstore kv list 'user:*' -n users --limit 10 --offset 20\n  \
+            meshstore kv list --all --json\n  \
+            meshstore kv list 'user:*' -n users --all --null \\\n    \
+            | xargs -0 meshstore kv get-many -n users\n\n\
+            To delete them: meshstore kv delete --matching 'user:*' -n users")]
+    List {
+        /// Only keys that match this pattern, such as 'user:*' [default: all keys]
+        #[arg(default_value = "", hide_default_value = true)]
+        pattern: String,
+        #[command(flatten)]
+        place: In,
+        /// Maximum number of keys, 0 to 1000
+        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1000))]
+        #[arg(allow_negative_numbers = true)]
+        limit: u32,
+        /// Skip this many keys
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        #[arg(allow_negative_numbers = true)]
+        offset: u64,
+        /// Continue after an earlier page, with the cursor that it printed
+        #[arg(long, value_name = "CURSOR", conflicts_with = "offset")]
+        cursor: Option<String>,
+        /// Return all keys instead of one page
+        #[arg(long, conflicts_with_all = ["limit", "offset", "cursor"])]
+        all: bool,
+        #[command(flatten)]
+        bare: Bare,
+    },
+    /// Count the values of a namespace, or those that match a filter
+    #[command(after_help = "\
+            `meshstore kv query --help` describes filters and conditions.\n\n\
+            Examples:\n  \
+            meshstore kv count -n users\n  \
+            meshstore kv count -n users --where 'age>=18'")]
+    Count {
+        #[command(flatten)]
+        wanted: query::Wanted,
+        #[command(flatten)]
+        place: In,
+    },
+    /// Find values that match a filter
+    Query(query::Query),
+    /// Create, drop and list indexes of a namespace
+    #[command(subcommand)]
+    Index(index::Command),
+    /// Show when, by whom and at which revision a value was written, and its attributes
+    #[command(after_help = "Example:\n  meshstore kv metadata user:1 -n users")]
+    Metadata {
+        /// Key of the value
+        key: String,
+        #[command(flatten)]
+        place: In,
+    },
+    /// Set the attributes of a value
+    #[command(
+        after_help = "Examples:\n  meshstore kv set-metadata user:1 '{\"checked\": true}' -n users\n  meshstore kv set-metadata user:1 '{}' -n users --replace"
+    )]
+    SetMetadata {
+        /// Key of the value
+        key: String,
+        /// JSON object, up to 64 KiB; @FILE reads a file, - standard input [default: standard input]
+        #[arg(value_name = "JSON")]
+        attributes: Option<String>,
+        #[command(flatten)]
+        place: In,
+        /// Replace all existing attributes instead of merging
+        #[arg(long)]
+        replace: bool,
+        /// Only if the attributes were last written at this revision; 0 means that there must be none
+        #[arg(long, value_name = "REVISION")]
+        if_revision: Option<u64>,
+    },
+    /// Show all versions of a value that its namespace keeps
+    #[command(after_help = "Example:\n  meshstore kv history user:1 -n users")]
+    History {
+        /// Key of the value
+        key: String,
+        #[command(flatten)]
+        place: In,
+    },
+    /// Restore a value and its attributes as they were at a revision
+    #[command(after_help = "Example:\n  meshstore kv restore user:1 --as-of 1042 -n users")]
+    Restore {
+        /// Key of the value
+        key: String,
+        /// Revision to restore, if the namespace still keeps it
+        #[arg(long, value_name = "REVISION")]
+        as_of: u64,
+        #[command(flatten)]
+        place: In,
+        #[command(flatten)]
+        only: If,
+    },
+    /// Delete all values of a namespace, with their older versions
+    #[command(after_help = "Examples:\n  meshstore kv clear -n users\n  meshstore kv clear --all-namespaces")]
+    Clear {
+        /// Namespace
+        #[arg(long, short, required_unless_present = "all_namespaces", value_parser = NonEmptyStringValueParser::new())]
+        namespace: Option<String>,
+        /// Clear all namespaces
+        #[arg(long, conflicts_with = "namespace")]
+        all_namespaces: bool,
+    },
+    /// Export all values of a namespace to a file of JSON lines
+    Export(export_import::Export),
+    /// Import values from a file of JSON lines into a namespace
+    Import(export_import::Import),
+    /// Show how much is stored in all namespaces
+    #[command(after_help = "Example:\n  meshstore kv status")]
+    Status,
+    /// Begin a transaction, and print its ID
+    Begin(transaction::Begin),
+    /// Commit a transaction: all its changes at one revision, or none
+    #[command(after_help = "\
+            Nothing is written if others have changed data that the transaction read, or if its time is over. Nor \
+            if one of its commands was refused when it tried to change something: then commit with \
+            --despite-refusals, or roll back.\n\n\
+            Example:\n  \
+            meshstore kv commit $MESHSTORE_TRANSACTION")]
+    Commit {
+        /// ID of the transaction [default: the one from --transaction or MESHSTORE_TRANSACTION]
+        id: Option<String>,
+        /// Commit even if a change in the transaction was refused, without that change
+        #[arg(long)]
+        despite_refusals: bool,
+    },
+    /// Roll back a transaction, so that nothing is changed
+    #[command(after_help = "Example:\n  meshstore kv rollback $MESHSTORE_TRANSACTION")]
+    Rollback {
+        /// ID of the transaction [default: the one from --transaction or MESHSTORE_TRANSACTION]
+        id: Option<String>,
+    },
+    /// Create, show, change and delete namespaces
+    #[command(subcommand)]
+    Namespace(namespace::Command),
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let out = &session.out;
+        match self {
+            Self::Get { key, place, as_of, raw } => get(session, &place, &key, (as_of, raw)).await,
+            Self::Set { key, value, place, bytes, metadata, create, only, with } => {
+                let value = input::or_piped(value)?;
+                let value = match bytes {
+                    true => Value::Bytes(input::bytes(&value)?.into()),
+                    false => Value::Json(input::json(&value)?),
+                };
+                let condition = only.condition();
+                let lease = with.lease;
+                let set = Set { key, value, attributes: metadata, overwrite: !create, condition, lease };
+                saved(session, place.write(session)?.set(set).await?)
+            }
+            Self::Delete { which, place, only } => match which.named() {
+                Named::Key(key) => delete(session, &place, &key, &only).await,
+                Named::Matching(_) if only.condition().is_some() => {
+                    Err(Failure::usage("--if-version and --if-revision work only with a single key"))
+                }
+                Named::Matching(pattern) => deleted(out, place.write(session)?.delete_matching(&pattern).await?),
+            },
+            Self::Has { key, place } => {
+                let exists = place.read(session)?.has(&key).await?;
+                out.answer(&json!({ "exists": exists }), || if exists { "yes" } else { "no" }.into())?;
+                if exists { Ok(()) } else { Err(Failure::Said(crate::failure::NOT_FOUND)) }
+            }
+            Self::GetMany { keys, place } => batch::get(session, &place, keys).await,
+            Self::SetMany(many) => many.run(session).await,
+            Self::DeleteMany { keys, each, place } => batch::delete(session, &place, keys, each).await,
+            Self::List { pattern, place, limit, offset, cursor, all, bare } => {
+                let filter = KeyFilter { pattern, limit: Some(limit), offset, cursor: cursor.unwrap_or_default() };
+                list(session, &place, filter, (all, bare)).await
+            }
+            Self::Count { wanted, place } => {
+                let kv = place.read(session)?;
+                let filter = wanted.filter()?;
+                let count = if filter.is_empty() { kv.count().await? } else { kv.count_where(filter).await? };
+                out.answer(&json!({ "count": count }), || count.to_string())
+            }
+            Self::Metadata { key, place } => {
+                let metadata = place.read(session)?.metadata(&key).await?;
+                let json = serde_json::Value::Object(render::metadata(&metadata));
+                out.answer(&json, || output::fields(&render::metadata_lines(&metadata)))
+            }
+            Self::SetMetadata { key, attributes, place, replace, if_revision } => {
+                let kv = place.write(session)?;
+                let attributes = input::json(&input::or_piped(attributes)?)?;
+                out.written(match if_revision {
+                    Some(revision) => kv.set_metadata_if(&key, &attributes, !replace, revision).await?,
+                    None => kv.set_metadata(&key, &attributes, !replace).await?,
+                })
+            }
+            Self::History { key, place } => {
+                let versions = place.read(session)?.history(&key).await?;
+                render::history(session, &versions)
+            }
+            Self::Restore { key, as_of, place, only } => {
+                saved(session, place.write(session)?.restore_as(&key, (as_of, only.condition())).await?)
+            }
+            Self::Clear { namespace, .. } => clear(session, namespace).await,
+            Self::Export(export) => export.run(session).await,
+            Self::Import(import) => import.run(session).await,
+            Self::Status => render::status(session, &session.reader()?.namespaces().status().await?),
+            Self::Query(query) => query.run(session).await,
+            Self::Index(command) => command.run(session).await,
+            Self::Begin(begin) => begin.run(session).await,
+            Self::Commit { id, despite_refusals } => transaction::commit(session, id, despite_refusals).await,
+            Self::Rollback { id } => transaction::rollback(session, id).await,
+            Self::Namespace(command) => command.run(session).await,
+        }
+    }
+}
+
+/// Clears a namespace, or all of them.
+async fn clear(session: &Session, namespace: Option<String>) -> Result<(), Failure> {
+    let client = session.writer()?;
+    session.out.written(match namespace {
+        Some(namespace) => {
+            // Nobody clears what is not there but by a wrong name.
+            client.namespaces().show(&namespace).await?;
+            client.kv(namespace).clear().await?
+        }
+        None => client.namespaces().clear_all().await?,
+    })
+}
+
+async fn get(session: &Session, place: &In, key: &str, (as_of, raw): (Option<u64>, bool)) -> Result<(), Failure> {
+    let kv = place.read(session)?;
+    let entry = match as_of {
+        Some(revision) => kv.get_at(key, revision).await?,
+        None => kv.get(key).await?,
+    };
+    if raw {
+        return session.out.raw(render::bytes(&entry.value));
+    }
+    session.out.answer(&render::object(&entry), || render::lines(&entry))
+}
+
+async fn delete(session: &Session, place: &In, key: &str, only: &If) -> Result<(), Failure> {
+    let kv = place.write(session)?;
+    let deleted = match only.condition() {
+        Some(condition) => kv.delete_if(key, condition).await?,
+        None => kv.delete(key).await?,
+    };
+    let text = if deleted { "deleted" } else { "there was nothing to delete" };
+    session.out.answer(&json!({ "deleted": deleted }), || text.into())
+}
+
+async fn list(session: &Session, place: &In, filter: KeyFilter, (all, bare): (bool, Bare)) -> Result<(), Failure> {
+    let kv = place.read(session)?;
+    let pattern = filter.pattern.clone();
+    let (keys, next_cursor, revision) = part(all, kv.list_all(&pattern), kv.list(filter)).await?;
+    if bare.is_wanted() {
+        return bare.write(&session.out, keys.iter().map(String::as_str), &next_cursor);
+    }
+    let rows = keys.iter().map(|key| vec![output::key(key)]).collect();
+    let items = keys.into_iter().map(Into::into).collect();
+    session.out.list(&["key"], List { items, rows, next_cursor, revision })
+}
+
+fn saved(session: &Session, saved: Saved) -> Result<(), Failure> {
+    let Saved { revision, version } = saved;
+    session.out.answer(&json!({ "revision": revision, "version": version }), || match session.out.waits {
+        true => Output::waiting(revision),
+        false => format!("done at revision {revision}: version {version}"),
+    })
+}

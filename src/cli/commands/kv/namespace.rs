@@ -1,0 +1,206 @@
+//! `meshstore kv namespace`.
+
+use clap::Subcommand;
+use meshstore_client::{Namespace, NamespaceChange, NamespaceSettings, Page, PageRequest};
+use serde_json::{Value as Json, json};
+
+use super::index;
+use crate::{
+    failure::Failure,
+    input::{
+        options::{Part, Session},
+        sort_order,
+    },
+    output::{self, List, time},
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create a namespace
+    #[command(after_help = "\
+            A name must not contain / : or *, except in the form principal://ID.\n\n\
+            Examples:\n  \
+            meshstore kv namespace create users --history 5\n  \
+            meshstore kv namespace create cache --max-entries 10000 \\\n    \
+            --metadata '{\"owner\": \"billing\"}'")]
+    Create {
+        /// Name of the namespace
+        name: String,
+        /// Metadata of the namespace, a JSON object
+        #[arg(long, value_name = "JSON", default_value = "", hide_default_value = true)]
+        metadata: String,
+        /// Number of older versions to keep of each value, up to 64
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        #[arg(allow_negative_numbers = true)]
+        history: u32,
+        /// Maximum number of values; 0 for no limit
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        max_entries: u64,
+        /// Maximum size in bytes, counted as key + value + 64 for each; 0 for no limit
+        #[arg(long, value_name = "BYTES", default_value_t = 0)]
+        max_bytes: u64,
+    },
+    /// Change only the given settings of a namespace
+    #[command(after_help = "Example:\n  meshstore kv namespace modify users --history 10 --max-entries 0")]
+    Modify {
+        /// Name of the namespace
+        name: String,
+        /// Metadata of the namespace, a JSON object
+        #[arg(long, value_name = "JSON")]
+        metadata: Option<String>,
+        /// Number of older versions to keep of each value, up to 64
+        #[arg(long, value_name = "N")]
+        #[arg(allow_negative_numbers = true)]
+        history: Option<u32>,
+        /// Maximum number of values; 0 for no limit
+        #[arg(long, value_name = "N")]
+        max_entries: Option<u64>,
+        /// Maximum size in bytes, counted as key + value + 64 for each; 0 for no limit
+        #[arg(long, value_name = "BYTES")]
+        max_bytes: Option<u64>,
+    },
+    /// Delete a namespace
+    #[command(
+        after_help = "Examples:\n  meshstore kv namespace delete users\n  meshstore kv namespace delete users --recursive"
+    )]
+    Delete {
+        /// Name of the namespace
+        name: String,
+        /// Also delete all its values; otherwise the namespace must be empty
+        #[arg(long)]
+        recursive: bool,
+    },
+    /// Swap the names of two namespaces, at one revision; for example to put a restored copy in use
+    #[command(after_help = "Example:\n  meshstore kv namespace swap billing billing-before")]
+    Swap {
+        /// Name of the namespace
+        name: String,
+        /// Name of the other namespace
+        other: String,
+    },
+    /// Show the settings, indexes and size of a namespace
+    #[command(after_help = "Example:\n  meshstore kv namespace show users")]
+    Show {
+        /// Name of the namespace
+        name: String,
+    },
+    /// List namespaces, sorted by name
+    #[command(after_help = "Examples:\n  meshstore kv namespace list --all\n  meshstore kv namespace list 'billing*'")]
+    List {
+        /// Only those whose names match; * stands for any characters
+        pattern: Option<String>,
+        #[command(flatten)]
+        part: Part,
+    },
+    /// Count namespaces
+    #[command(after_help = "Example:\n  meshstore kv namespace count 'billing*'")]
+    Count {
+        /// Only those whose names match; * stands for any characters
+        pattern: Option<String>,
+    },
+}
+
+impl Command {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let out = &session.out;
+        match self {
+            Self::Create { name, metadata, history, max_entries, max_bytes } => {
+                let settings = NamespaceSettings { history, max_entries, max_bytes };
+                out.written(session.writer()?.namespaces().create(&name, &metadata, settings).await?)
+            }
+            Self::Modify { name, metadata, history, max_entries, max_bytes } => {
+                let change = NamespaceChange { metadata, history, max_entries, max_bytes };
+                if change == NamespaceChange::default() {
+                    return Err(Failure::usage(
+                        "nothing to change: pass --metadata, --history, --max-entries or --max-bytes",
+                    ));
+                }
+                out.written(session.writer()?.namespaces().modify(&name, change).await?)
+            }
+            Self::Delete { name, recursive } => {
+                out.written(session.writer()?.namespaces().delete(&name, recursive).await?)
+            }
+            Self::Swap { name, other } => out.written(session.writer()?.namespaces().swap(&name, &other).await?),
+            Self::Show { name } => {
+                let namespace = session.reader()?.namespaces().show(&name).await?;
+                out.answer(&object(&namespace), || lines(&namespace))
+            }
+            Self::List { pattern, part } => {
+                let namespaces = session.reader()?.namespaces();
+                let (found, next_cursor, revision) = match pattern {
+                    None => part.of(namespaces.list_all(), namespaces.list(part.request())).await?,
+                    Some(pattern) => {
+                        let page = async { Ok(namespaces.matching(&pattern, part.request()).await?.0) };
+                        part.of(namespaces.all_matching(&pattern), page).await?
+                    }
+                };
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
+                out.list(&["name", "values", "bytes", "history", "limits"], List { items, rows, next_cursor, revision })
+            }
+            Self::Count { pattern } => {
+                let one = PageRequest { limit: 1, cursor: String::new() };
+                let pattern = pattern.unwrap_or_default();
+                let (Page { revision, .. }, count) = session.reader()?.namespaces().matching(&pattern, one).await?;
+                out.answer(&json!({ "count": count, "revision": revision }), || count.to_string())
+            }
+        }
+    }
+}
+
+fn object(namespace: &Namespace) -> Json {
+    let Namespace { name, settings, metadata, entries, bytes, indexes } = namespace;
+    let indexes: Vec<_> = indexes.iter().map(index::object).collect();
+    let NamespaceSettings { history, max_entries, max_bytes } = settings;
+    let parsed = output::parsed(&metadata.value);
+    json!({
+        "name": name, "metadata": parsed, "entries": entries, "bytes": bytes, "history": history, "indexes": indexes,
+        "max_entries": max_entries, "max_bytes": max_bytes, "version": metadata.version,
+        "create_revision": metadata.create_revision, "mod_revision": metadata.mod_revision,
+        "created_at_ms": metadata.created_at_ms, "updated_at_ms": metadata.updated_at_ms,
+    })
+}
+
+/// The limits of a namespace.
+fn bounds(settings: &NamespaceSettings) -> String {
+    let bounds = [(settings.max_entries, "values"), (settings.max_bytes, "bytes")];
+    let bounds: Vec<_> =
+        bounds.iter().filter(|(most, _)| *most > 0).map(|(most, what)| format!("{most} {what}")).collect();
+    if bounds.is_empty() { "none".into() } else { bounds.join(", ") }
+}
+
+fn lines(namespace: &Namespace) -> String {
+    let Namespace { name, settings, metadata, entries, bytes, indexes } = namespace;
+    let mut lines = vec![
+        ("name", output::visible(name).into_owned()),
+        ("values", format!("{entries} ({bytes} bytes)")),
+        ("limits", bounds(settings)),
+        ("history", format!("{} older versions", settings.history)),
+        ("metadata", output::visible(&metadata.value).into_owned()),
+    ];
+    for index in indexes {
+        let fields = output::visible(&sort_order::written(&index.fields)).into_owned();
+        lines.push(("index", format!("{} on {fields} ({})", output::visible(&index.name), index::state(index))));
+    }
+    if metadata.version > 0 {
+        lines.push((
+            "created",
+            format!("{} ({})", time(metadata.created_at_ms), output::revision(metadata.create_revision)),
+        ));
+        lines.push((
+            "changed",
+            format!("{} ({})", time(metadata.updated_at_ms), output::revision(metadata.mod_revision)),
+        ));
+    }
+    output::fields(&lines)
+}
+
+fn row(namespace: &Namespace) -> Vec<String> {
+    vec![
+        output::cell(&output::visible(&namespace.name)),
+        namespace.entries.to_string(),
+        namespace.bytes.to_string(),
+        namespace.settings.history.to_string(),
+        bounds(&namespace.settings),
+    ]
+}

@@ -1,0 +1,108 @@
+//! `meshstore kv query`: finds values by their content.
+
+use clap::Args;
+use meshstore_client::{Filter, KvQuery};
+
+use super::{In, render};
+use crate::{
+    failure::Failure,
+    input::{
+        self, condition,
+        options::{Session, part},
+        sort_order,
+    },
+    output::{List, explain},
+};
+
+const CONDITIONS: &str = "\
+CONDITION is FIELD OPERATOR VALUE:
+  FIELD     Path such as address.city or tags.0; or $key, $value or $metadata
+  OPERATOR  = != > >= < <= ^= (begins with) $= (ends with) *= (contains); or a
+            word with spaces around it: eq ne gt gte lt lte startsWith endsWith
+            contains in nin
+  VALUE     JSON or plain text; in quotes it is always text
+
+FILTER is a condition as JSON, or an array of conditions that must all hold, also with `or` and `not`:
+  [{\"field\": \"age\", \"operator\": \"gte\", \"value\": 18},
+   {\"or\": [...]}, {\"not\": {...}}]";
+
+/// Selects values.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Wanted {
+    /// Filter as JSON; @FILE reads a file, - standard input [default: all values]
+    #[arg(value_name = "FILTER")]
+    filter: Option<String>,
+    /// Condition such as 'age>=18'. May be repeated; all must hold
+    #[arg(long = "where", short = 'w', value_name = "CONDITION", allow_hyphen_values = true)]
+    conditions: Vec<String>,
+}
+
+impl Wanted {
+    pub(super) fn filter(&self) -> Result<Filter, Failure> {
+        let mut all = match &self.filter {
+            None => Vec::new(),
+            Some(argument) => match Filter::parse(&input::text(argument)?)? {
+                Filter::All(all) => all,
+                one => vec![one],
+            },
+        };
+        for text in &self.conditions {
+            match condition::read(text).map_err(Failure::Usage)? {
+                Filter::All(several) => all.extend(several),
+                one => all.push(one),
+            }
+        }
+        Ok(Filter::All(all))
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = format!("\
+            {CONDITIONS}\n\n\
+            Examples:\n  \
+            meshstore kv query -n users --where 'age>=18' --where 'address.city=Rome' \\\n    \
+            --sort name,-age\n  \
+            meshstore kv query -n users \\\n    \
+            '{{\"field\": \"tags\", \"operator\": \"contains\", \"value\": \"admin\"}}'\n  \
+            meshstore kv query -n users --where 'age in [18, 21]' --explain"))]
+pub(crate) struct Query {
+    #[command(flatten)]
+    wanted: Wanted,
+    #[command(flatten)]
+    place: In,
+    /// Fields to sort by, such as name,-age; a minus or `desc` means descending order [default: by key]
+    #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
+    sort: String,
+    /// Maximum number of values, 0 to 1000
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1000))]
+    #[arg(allow_negative_numbers = true)]
+    limit: u32,
+    /// Skip this many values
+    #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+    offset: u64,
+    /// Continue after an earlier page, with the cursor that it printed
+    #[arg(long, value_name = "CURSOR", conflicts_with = "offset")]
+    cursor: Option<String>,
+    /// Return all values instead of one page
+    #[arg(long, conflicts_with_all = ["limit", "offset", "cursor"])]
+    all: bool,
+    /// Show how the query is executed instead of its results
+    #[arg(long, conflicts_with = "all")]
+    explain: bool,
+}
+
+impl Query {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let Self { wanted, place, sort, limit, offset, cursor, all, explain } = self;
+        let query = place.read(session)?.query(wanted.filter()?).sort(sort_order::fields(&sort)?);
+        let page: KvQuery = query.clone().limit(limit).offset(offset).cursor(cursor.unwrap_or_default());
+        if explain {
+            let explanation = page.explain().await?.explanation;
+            return explain::answer(&session.out, &explanation, "values");
+        }
+        let (entries, next_cursor, revision) = part(all, query.all(), page.page()).await?;
+        let items = entries.iter().map(render::object).collect();
+        let rows = entries.iter().map(render::row).collect();
+        session.out.list(&render::COLUMNS, List { items, rows, next_cursor, revision })
+    }
+}

@@ -1,0 +1,190 @@
+//! `meshstore lease`.
+
+use std::{
+    io::{self, IsTerminal},
+    time::Duration,
+};
+
+use clap::Subcommand;
+use meshstore_api::Error;
+use meshstore_client::{AttachedKey, Kept, Lease};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::{
+    failure::{Failure, NOT_FOUND},
+    input::options::{Part, Session, duration},
+    output::{self, List},
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create a lease, and print its ID
+    #[command(after_help = "\
+            The lease expires unless it is renewed with `meshstore lease keep-alive`. Keys that are written with \
+            --lease ID are deleted when the lease ends.\n\n\
+            Examples:\n  \
+            meshstore lease grant 30s\n  \
+            ID=$(meshstore lease grant 10s)\n  \
+            meshstore state put services/a up --lease $ID")]
+    Grant {
+        /// Time after which the lease expires unless renewed, such as 10s; 1s to 30d
+        #[arg(value_name = "TIME", value_parser = duration)]
+        ttl: Duration,
+        /// ID of the new lease, 1 or more [default: chosen automatically]
+        #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+        id: Option<u64>,
+    },
+    /// Renew leases for their full time; exits with 3 if one has expired
+    #[command(after_help = "Examples:\n  meshstore lease keep-alive 7 8\n  meshstore lease keep-alive 7 --forever &")]
+    KeepAlive {
+        /// IDs of the leases, up to 1,000
+        #[arg(required = true)]
+        ids: Vec<u64>,
+        /// Renew them again and again until interrupted, also through an outage of the cluster. They then expire by themselves
+        #[arg(long)]
+        forever: bool,
+        /// Renew them once, and exit; this is the default
+        #[arg(long, conflicts_with = "forever")]
+        once: bool,
+    },
+    /// End a lease, and delete all keys attached to it
+    #[command(after_help = "Example:\n  meshstore lease revoke 7")]
+    Revoke {
+        /// ID of the lease
+        id: u64,
+    },
+    /// Show a lease and the keys attached to it
+    #[command(after_help = "Example:\n  meshstore lease show 7")]
+    Show {
+        /// ID of the lease
+        id: u64,
+    },
+    /// List leases, sorted by ID
+    #[command(after_help = "Examples:\n  meshstore lease list\n  meshstore lease list --all --json")]
+    List {
+        #[command(flatten)]
+        part: Part,
+    },
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let out = &session.out;
+        match self {
+            Self::Grant { ttl, id } => {
+                let id = session.writer()?.leases().grant_only(ttl, id).await?;
+                out.answer(&json!({ "id": id, "ttl_ms": ms(ttl) }), || id.to_string())
+            }
+            Self::KeepAlive { ids, forever: true, .. } => tokio::select! {
+                failure = keep_alive_forever(session, ids) => Err(failure),
+                ended = tokio::signal::ctrl_c() => Ok(ended?),
+            },
+            Self::KeepAlive { ids, once, .. } => {
+                keep_alive(session, ids).await?;
+                if !once && !out.json && io::stderr().is_terminal() {
+                    out.note("renewed once; --forever goes on until you interrupt it");
+                }
+                Ok(())
+            }
+            Self::Revoke { id } => out.written(session.writer()?.leases().revoke(id).await?),
+            Self::Show { id } => {
+                let (lease, keys) = session.reader()?.leases().show(id).await?;
+                let mut object = object(&lease);
+                if let Value::Object(members) = &mut object {
+                    members.insert("keys".into(), keys.iter().map(AttachedKey::to_string).collect());
+                }
+                out.answer(&object, || lines(&lease, &keys))
+            }
+            Self::List { part } => {
+                let leases = session.reader()?.leases();
+                let (found, next_cursor, revision) = part.of(leases.list_all(), leases.list(part.request())).await?;
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
+                out.list(&["lease", "time", "granted", "by"], List { items, rows, next_cursor, revision })
+            }
+        }
+    }
+}
+
+/// The pause after a renewal that has failed.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// Renews leases after a third of the shortest one's time. Returns when one has ended, or the cluster refuses.
+async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
+    loop {
+        let began = Instant::now();
+        let pause = match keep_alive(session, ids.clone()).await {
+            Ok(shortest) => shortest / 3,
+            // The time of a lease stands still while the cluster has no leader.
+            Err(Failure::Answer(error)) if may_pass(&error) => {
+                session
+                    .out
+                    .note(&format!("the renewal has failed, trying again: {}", output::visible(&error.to_string())));
+                AGAIN
+            }
+            Err(failure) => return failure,
+        };
+        tokio::time::sleep_until(began + pause).await;
+    }
+}
+
+fn may_pass(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Unavailable { .. }
+            | Error::DeadlineExceeded { .. }
+            | Error::ResourceExhausted { .. }
+            | Error::Unknown(_)
+            | Error::SessionExpired { .. }
+    )
+}
+
+/// Renews leases once. Returns the time of the shortest.
+async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<Duration, Failure> {
+    let Kept { kept, missing } = session.writer()?.leases().keep_all_alive(ids).await?;
+    let json = json!({
+        "kept": kept.iter().map(|(id, ttl_ms)| json!({ "id": id, "ttl_ms": ttl_ms })).collect::<Vec<_>>(),
+        "missing": missing,
+    });
+    session.out.answer(&json, || {
+        let kept = kept.iter().map(|(id, ttl_ms)| format!("lease {id} now ends in {ttl_ms} ms"));
+        let missing = missing.iter().map(|id| format!("lease not found: {id}"));
+        kept.chain(missing).collect::<Vec<_>>().join("\n")
+    })?;
+    let shortest = kept.iter().map(|(_, ttl_ms)| *ttl_ms).min().filter(|_| missing.is_empty());
+    shortest.map(Duration::from_millis).ok_or(Failure::Said(NOT_FOUND))
+}
+
+fn ms(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn object(lease: &Lease) -> Value {
+    json!({
+        "id": lease.id, "ttl_ms": lease.ttl_ms, "remaining_ms": lease.remaining_ms, "principal": lease.principal,
+        "granted_at_ms": lease.granted_at_ms, "kept_at_ms": lease.kept_at_ms,
+        "create_revision": lease.create_revision, "mod_revision": lease.mod_revision, "version": lease.version,
+    })
+}
+
+fn time(lease: &Lease) -> String {
+    format!("{} ms, {} ms left", lease.ttl_ms, lease.remaining_ms)
+}
+
+fn lines(lease: &Lease, keys: &[AttachedKey]) -> String {
+    let mut lines = vec![
+        ("lease", lease.id.to_string()),
+        ("time", time(lease)),
+        ("granted", format!("{} (revision {})", output::time(lease.granted_at_ms), lease.create_revision)),
+        ("kept", format!("{} (revision {})", output::time(lease.kept_at_ms), lease.mod_revision)),
+        ("by", output::visible(&lease.principal).into_owned()),
+    ];
+    lines.extend(keys.iter().map(|key| ("attached", output::visible(&key.to_string()).into_owned())));
+    output::fields(&lines)
+}
+
+fn row(lease: &Lease) -> Vec<String> {
+    let by = output::cell(&output::visible(&lease.principal));
+    vec![lease.id.to_string(), time(lease), output::time(lease.granted_at_ms), by]
+}

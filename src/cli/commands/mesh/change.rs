@@ -1,0 +1,278 @@
+//! Changes of whole meshes: their members, and applying a file or restoring an earlier revision.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use meshstore_api::limits;
+use meshstore_client::topology::{Changed, JoinPolicy, MeshChange, NodeChange, Topology};
+use serde_json::json;
+
+use super::{By, file, item, key, names, planned, policy, port, render, writer};
+use crate::{
+    failure::Failure,
+    input::{
+        self,
+        options::{Session, duration},
+    },
+    output::Output,
+};
+
+/// The options for a new node.
+#[derive(Args, Debug)]
+pub(crate) struct NewNode {
+    /// Host name or IP address of the node, without a port
+    #[arg(long)]
+    address: String,
+    /// Port of the node
+    #[arg(long, default_value_t = 8443, value_parser = port, allow_negative_numbers = true)]
+    port: u32,
+    /// Description of the node
+    #[arg(long)]
+    node_description: Option<String>,
+    /// Name of the region of the node, which must exist; `mesh region add` creates one
+    #[arg(long)]
+    region: Option<String>,
+}
+
+impl NewNode {
+    async fn fields(self, topology: &Topology, name: &str) -> meshstore_api::Result<NodeChange> {
+        let region_id = match &self.region {
+            Some(region) => Some(item::region_id(topology, region).await?),
+            None => None,
+        };
+        Ok(NodeChange {
+            name: Some(name.into()),
+            ip_address: Some(self.address),
+            port: Some(self.port),
+            description: self.node_description,
+            region_id,
+            ..NodeChange::default()
+        })
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Change {
+    /// Create a mesh with its first node
+    #[command(
+        after_help = "Pass the join key as text, @FILE to read a file, or - to read standard input. Only its hash is stored.\n\nExamples:\n  meshstore mesh seed geant amsterdam --address 10.0.0.1 \\\n    --join-key @key.txt\n  meshstore mesh seed lab first --address lab-1 --join open"
+    )]
+    Seed {
+        /// Name of the mesh; no other mesh may have it
+        mesh: String,
+        /// Name of the first node; no other node of any mesh may have it
+        node: String,
+        #[command(flatten)]
+        new: NewNode,
+        /// Who may join: open (every node), key-required (nodes with the join key) or closed (none)
+        #[arg(long, value_parser = policy, default_value = "key-required")]
+        join: JoinPolicy,
+        /// Join key that joining nodes need; required with key-required
+        #[arg(long, value_name = "KEY")]
+        join_key: Option<String>,
+        /// Description of the mesh
+        #[arg(long)]
+        description: Option<String>,
+        #[command(flatten)]
+        by: By,
+    },
+    /// Add a node to a mesh
+    #[command(after_help = "Example:\n  meshstore mesh join geant paris --address 10.0.0.2 --join-key @key.txt")]
+    Join {
+        /// Name of the mesh
+        mesh: String,
+        /// Name of the node; no other node of any mesh may have it
+        node: String,
+        #[command(flatten)]
+        new: NewNode,
+        /// Join key, if the mesh requires one: the key itself, @FILE, or - for standard input
+        #[arg(long, value_name = "KEY")]
+        join_key: Option<String>,
+        #[command(flatten)]
+        by: By,
+    },
+    /// Remove a node from its mesh, with the routes from and to it
+    #[command(after_help = "Example:\n  meshstore mesh leave geant paris")]
+    Leave {
+        /// Name of the mesh
+        mesh: String,
+        /// Name of the node
+        node: String,
+        #[command(flatten)]
+        by: By,
+    },
+    /// Remove a node that others want to remove, as `leave` does; needs --reason
+    #[command(after_help = "Example:\n  meshstore mesh evict geant paris --reason 'it babbles'")]
+    Evict {
+        /// Name of the mesh
+        mesh: String,
+        /// Name of the node
+        node: String,
+        #[command(flatten)]
+        by: By,
+    },
+    /// Delete a mesh with its nodes and their routes
+    #[command(after_help = "Example:\n  meshstore mesh delete lab --reason 'it was a trial'")]
+    Delete {
+        /// Name of the mesh
+        mesh: String,
+        #[command(flatten)]
+        by: By,
+    },
+    /// Report which revision a node has applied, as mesh engines do; `converged` shows it
+    #[command(after_help = "Example:\n  meshstore mesh report paris 1042")]
+    Report {
+        /// Name of the node
+        node: String,
+        /// Revision that the node has applied; it must exist already
+        revision: u64,
+    },
+    /// Make a mesh match a file, in one change
+    #[command(
+        after_help = "FILE is YAML or JSON, as `mesh export` prints it. The mesh is created if it does not exist.\n\nWhat the file does not mention stays as it is: single fields, regions, all nodes if it has no `nodes:`, all routes if it has no `routes:`. If it has one of these two lists, nodes or routes that are not in the list are removed; `routes: []` removes all routes. `region: ''` takes a node out of its region.\n\nExamples:\n  meshstore mesh apply geant.yaml --dry-run\n  meshstore mesh apply geant.yaml --confirm-within 2m \\\n    && ./check && meshstore mesh confirm"
+    )]
+    Apply {
+        /// File that describes the mesh; - is standard input
+        file: String,
+        /// Only show what would change
+        #[arg(long)]
+        dry_run: bool,
+        /// Roll the change back unless it is confirmed within this time, 1s to 24h. Until then other changes are
+        /// refused
+        #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "dry_run")]
+        confirm_within: Option<Duration>,
+        #[command(flatten)]
+        by: By,
+    },
+    /// Confirm a change that was made with `apply --confirm-within`, so that it stays
+    #[command(after_help = "Examples:\n  meshstore mesh confirm\n  meshstore mesh confirm 1042")]
+    Confirm {
+        /// Revision of the change [default: the change that waits to be confirmed]
+        #[arg(default_value_t = 0, hide_default_value = true)]
+        revision: u64,
+        #[command(flatten)]
+        by: By,
+    },
+    /// Restore all meshes as they were at a revision, in one change
+    #[command(after_help = "Example:\n  meshstore mesh rollback 1000 --dry-run")]
+    Rollback {
+        /// Revision to restore
+        revision: u64,
+        /// Only show what would change
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        by: By,
+    },
+}
+
+/// The ids of a mesh and of a node in it, by their names.
+async fn ids(topology: &Topology, mesh: &str, node: &str) -> Result<(String, String), Failure> {
+    let mesh = topology.mesh_by_name(mesh).await?.value.id;
+    Ok((mesh, topology.node_by_name(node).await?.value.id))
+}
+
+async fn changed(session: &Session, topology: &Topology, done: &Changed, said: &str) -> Result<(), Failure> {
+    let Changed { revision, edits } = done;
+    let json = json!({ "revision": revision, "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
+    let names = names(topology, edits).await;
+    session.out.answer(&json, || {
+        let told = render::edits_text(edits, &names);
+        match (edits.is_empty(), session.out.waits) {
+            (true, _) => told,
+            (false, true) => format!("{told}\n{}", Output::waiting(*revision)),
+            (false, false) => format!("{told}\n{said}"),
+        }
+    })
+}
+
+impl Change {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        match self {
+            Self::Seed { mesh, node, new, join, join_key, description, by } => {
+                if join == JoinPolicy::KeyRequired && join_key.is_none() {
+                    return Err(Failure::usage(
+                        "the mesh needs a join key: pass --join-key KEY, or --join open or closed",
+                    ));
+                }
+                let change = MeshChange { join: Some(join), description, ..MeshChange::default() };
+                let topology = writer(session, by)?;
+                let join_key = key(join_key)?;
+                let fields = new.fields(&topology, &node).await?;
+                let (mesh_id, node_id) = topology.seed_mesh(&mesh, (change, join_key), fields).await?;
+                let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
+                session.out.answer(&json, || {
+                    format!("mesh {mesh} has ID {mesh_id}, and its first node {node} has ID {node_id}")
+                })
+            }
+            Self::Join { mesh, node, new, join_key, by } => {
+                let topology = writer(session, by)?;
+                let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
+                let fields = new.fields(&topology, &node).await?;
+                let node_id = topology.join_mesh(&mesh_id, key(join_key)?.as_deref(), fields).await?;
+                let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
+                session.out.answer(&json, || format!("node {node} of mesh {mesh} has ID {node_id}"))
+            }
+            Self::Leave { mesh, node, by } => {
+                let topology = writer(session, by)?;
+                let (mesh_id, node_id) = ids(&topology, &mesh, &node).await?;
+                session.out.written(topology.leave_mesh(&mesh_id, &node_id).await?)
+            }
+            Self::Evict { mesh, node, by } => {
+                let topology = writer(session, by)?;
+                let (mesh_id, node_id) = ids(&topology, &mesh, &node).await?;
+                session.out.written(topology.evict_node(&mesh_id, &node_id).await?)
+            }
+            Self::Delete { mesh, by } => {
+                let topology = writer(session, by)?;
+                let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
+                session.out.written(topology.delete_mesh(&mesh_id).await?)
+            }
+            Self::Report { node, revision } => {
+                let topology = session.writer()?.topology();
+                let node_id = topology.node_by_name(&node).await?.value.id;
+                session.out.written(topology.report_applied(&node_id, revision).await?)
+            }
+            Self::Apply { file, dry_run, confirm_within, by } => {
+                apply(session, file, (dry_run, confirm_within), by).await
+            }
+            Self::Confirm { revision, by } => session.out.written(writer(session, by)?.confirm(revision).await?),
+            Self::Rollback { revision, dry_run, by } => {
+                let topology = writer(session, by)?;
+                if dry_run {
+                    return planned(session, &topology, &topology.plan_rollback(revision).await?).await;
+                }
+                let done = topology.rollback(revision).await?;
+                let said = format!("restored the state of revision {revision}, at revision {}", done.revision);
+                changed(session, &topology, &done, &said).await
+            }
+        }
+    }
+}
+
+/// Makes the mesh match a file, or shows what that would change.
+async fn apply(
+    session: &Session,
+    file: String,
+    (dry_run, confirm_within): (bool, Option<Duration>),
+    by: By,
+) -> Result<(), Failure> {
+    let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;
+    let (spec, kept, join_key) = file::read(&text).map_err(|wrong| wrong.of_file(&file))?;
+    let topology = writer(session, by)?.keeping(kept);
+    match confirm_within {
+        _ if dry_run => planned(session, &topology, &topology.plan(spec, join_key).await?).await,
+        None => {
+            let done = topology.apply(spec, join_key).await?;
+            changed(session, &topology, &done, &format!("applied at revision {}", done.revision)).await
+        }
+        Some(within) => {
+            let done = topology.apply_to_confirm(spec, join_key, within).await?;
+            let said = format!(
+                "applied at revision {}; it is rolled back unless you confirm it within {within:?} (meshstore mesh confirm)",
+                done.revision
+            );
+            changed(session, &topology, &done, &said).await
+        }
+    }
+}

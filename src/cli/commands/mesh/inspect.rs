@@ -1,0 +1,170 @@
+//! Shows meshes, their history, and which of their nodes have applied the last change.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use meshstore_client::topology::{Applied, Convergence, Selector, Topology};
+use serde_json::json;
+
+use super::{file, planned, render};
+use crate::{
+    failure::Failure,
+    input::options::{Part, Session, duration},
+    output::{self, List},
+};
+
+/// How long `converged` waits by default.
+const CONVERGED: &str = "10s";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Look {
+    /// List all meshes
+    #[command(after_help = "Example:\n  meshstore mesh list")]
+    List,
+    /// Show a mesh with its nodes and routes
+    #[command(after_help = "Examples:\n  meshstore mesh show geant\n  meshstore mesh show geant --json")]
+    Show {
+        /// Name of the mesh
+        mesh: String,
+    },
+    /// List the nodes of a mesh
+    #[command(after_help = "Example:\n  meshstore mesh nodes geant")]
+    Nodes {
+        /// Name of the mesh
+        mesh: String,
+    },
+    /// Print a mesh as JSON, as `mesh apply` reads it
+    #[command(after_help = "Example:\n  meshstore mesh export geant > geant.json")]
+    Export {
+        /// Name of the mesh
+        mesh: String,
+    },
+    /// List the changes of all meshes, oldest first
+    #[command(
+        after_help = "Examples:\n  meshstore mesh history --last 10\n  meshstore mesh history --since 1000 --all"
+    )]
+    History {
+        /// List only the last N changes
+        #[arg(long, value_name = "N", conflicts_with_all = ["limit", "cursor", "all"])]
+        last: Option<usize>,
+        /// List only changes after this revision
+        #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
+        since: u64,
+        #[command(flatten)]
+        part: Part,
+    },
+    /// Show the differences between two revisions
+    #[command(after_help = "Examples:\n  meshstore mesh diff 1000\n  meshstore mesh diff 1000 1042")]
+    Diff {
+        /// Earlier revision
+        from: u64,
+        /// Later revision [default: the current one]
+        #[arg(default_value_t = 0, hide_default_value = true)]
+        to: u64,
+    },
+    /// Wait until all nodes of a mesh have applied its last change, and list them; exits with 4 if some have not
+    #[command(
+        after_help = "Examples:\n  meshstore mesh converged geant\n  meshstore mesh converged geant --within 1m --revision 1042"
+    )]
+    Converged {
+        /// Name of the mesh
+        mesh: String,
+        /// How long to wait, up to 5m
+        #[arg(long, value_name = "TIME", value_parser = duration, default_value = CONVERGED)]
+        within: Duration,
+        /// Revision to wait for [default: that of the last change]
+        #[arg(long, default_value_t = 0, hide_default_value = true)]
+        revision: u64,
+    },
+}
+
+impl Look {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let topology = session.reader()?.topology();
+        let out = &session.out;
+        let id_of = async |name: &str| topology.mesh_by_name(name).await.map(|mesh| mesh.value.id);
+        match self {
+            Self::List => {
+                let meshes = topology.meshes().await?;
+                let items = meshes.iter().map(|mesh| render::mesh_json(&mesh.value)).collect();
+                let rows = meshes.iter().map(render::mesh_row).collect();
+                out.list(&["mesh", "id", "join", "status", "updated"], List { items, rows, ..List::default() })
+            }
+            Self::Nodes { mesh } => {
+                let nodes = topology.nodes(&id_of(&mesh).await?).await?;
+                let items = nodes.iter().map(|node| render::node_json(&node.value)).collect();
+                let rows = nodes.iter().map(render::node_row).collect();
+                out.list(&["node", "id", "address", "status", "updated"], List { items, rows, ..List::default() })
+            }
+            Self::Show { mesh } => {
+                let shown = topology.show(&id_of(&mesh).await?).await?;
+                out.answer(&render::topology_json(&shown), || render::topology_text(&shown))
+            }
+            Self::Export { mesh } => out.line(&file::write(&topology.show(&id_of(&mesh).await?).await?)?),
+            Self::History { since, last, part } => history(session, &topology, since, (last, part)).await,
+            Self::Diff { from, to } => planned(session, &topology, &topology.diff(from, to).await?).await,
+            Self::Converged { mesh, within, revision } => {
+                let nodes = Selector { mesh_id: id_of(&mesh).await?, ..Selector::default() };
+                let told = topology.wait_until_applied(nodes, revision, within).await?;
+                converged(session, &told)
+            }
+        }
+    }
+}
+
+async fn history(
+    session: &Session,
+    topology: &Topology,
+    since: u64,
+    (last, part): (Option<usize>, Part),
+) -> Result<(), Failure> {
+    let mut entries = Vec::new();
+    let mut page = part.request();
+    let next_cursor = loop {
+        let found = topology.history(since, page.clone()).await?;
+        entries.extend(found.items);
+        if let Some(last) = last {
+            entries.drain(..entries.len().saturating_sub(last));
+        }
+        page.cursor = found.next_cursor;
+        if !(part.all || last.is_some()) || page.cursor.is_empty() {
+            break page.cursor;
+        }
+    };
+    let items: Vec<_> = entries.iter().map(render::entry_json).collect();
+    session.out.answer(&json!({ "items": items, "next_cursor": next_cursor }), || {
+        let names = render::names(&entries);
+        let mut text: Vec<_> = entries.iter().map(|entry| render::entry_text(entry, &names)).collect();
+        if text.is_empty() {
+            text.push("no changes".into());
+        }
+        if !next_cursor.is_empty() {
+            text.push(format!("\nmore with --cursor {next_cursor} (or all with --all)"));
+        }
+        text.join("\n")
+    })
+}
+
+fn converged(session: &Session, told: &Convergence) -> Result<(), Failure> {
+    let Convergence { revision, converged, nodes } = told;
+    let item = |node: &Applied| {
+        json!({
+            "node_id": node.node_id, "node_name": node.node_name, "revision": node.revision,
+            "reported_at_ms": node.reported_at_ms,
+        })
+    };
+    let items: Vec<_> = nodes.iter().map(item).collect();
+    let json = json!({ "revision": revision, "converged": converged, "nodes": items });
+    session.out.answer(&json, || {
+        let rows = nodes.iter().map(|node| {
+            let behind = if node.revision >= *revision { "" } else { "behind" };
+            vec![output::cell(&node.node_name), node.revision.to_string(), behind.into()]
+        });
+        output::table(&["node", "applied revision", ""], rows)
+    })?;
+    let late = nodes.iter().filter(|node| node.revision < *revision).count();
+    if *converged {
+        return Ok(());
+    }
+    Err(Failure::Unavailable(format!("{late} of {} nodes have not applied revision {revision}", nodes.len())))
+}

@@ -1,0 +1,92 @@
+//! `meshstore mesh`: the definition of meshes.
+
+mod change;
+mod file;
+mod inspect;
+mod item;
+pub(super) mod render;
+
+use clap::{Args, Subcommand};
+use meshstore_client::topology::{Edit, JoinPolicy, Status, Topology};
+use serde_json::json;
+
+use crate::{
+    failure::Failure,
+    input::{self, options::Session},
+};
+
+/// Author and reason of a change.
+#[derive(Args, Debug)]
+pub(crate) struct By {
+    /// Author of the change [default: the caller]
+    #[arg(long, default_value = "", hide_default_value = true)]
+    author: String,
+    /// Reason for the change; `mesh history` shows both
+    #[arg(long, default_value = "", hide_default_value = true)]
+    reason: String,
+}
+
+/// Parses a number. Whether it is a port is checked by the node, which can also name the place in a file.
+fn port(text: &str) -> Result<u32, &'static str> {
+    text.parse().map_err(|_| "must be a port from 1 to 65535")
+}
+
+fn policy(text: &str) -> Result<JoinPolicy, &'static str> {
+    JoinPolicy::named(&constant(text)).ok_or("must be open, key-required or closed")
+}
+
+fn status(text: &str) -> Result<Status, &'static str> {
+    Status::named(&constant(text)).ok_or("must be a status like pending, healthy or disconnected")
+}
+
+/// A word as the API spells it: `key-required` is `KEY_REQUIRED`.
+fn constant(word: &str) -> String {
+    word.trim().to_uppercase().replace(['-', ' '], "_")
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    #[command(flatten)]
+    Change(change::Change),
+    #[command(flatten)]
+    Item(item::Item),
+    #[command(flatten)]
+    Look(inspect::Look),
+}
+
+fn key(argument: Option<String>) -> Result<Option<String>, Failure> {
+    let text = argument.map(|argument| input::text(&argument)).transpose()?;
+    Ok(text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
+}
+
+fn writer(session: &Session, by: By) -> Result<Topology, Failure> {
+    Ok(session.writer()?.topology().by(by.author, by.reason))
+}
+
+/// The names of the nodes at the ends of changed routes, as far as the edits do not contain them.
+async fn names(topology: &Topology, edits: &[Edit]) -> render::Names {
+    let mut names = render::Names::new();
+    for id in render::unnamed(edits) {
+        // A node that no longer exists is shown by its id.
+        if let Ok(node) = topology.node(&id).await {
+            names.insert(id, node.value.name);
+        }
+    }
+    names
+}
+
+async fn planned(session: &Session, topology: &Topology, edits: &[Edit]) -> Result<(), Failure> {
+    let json = json!({ "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
+    let names = names(topology, edits).await;
+    session.out.answer(&json, || render::edits_text(edits, &names))
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        match self {
+            Self::Change(change) => change.run(session).await,
+            Self::Item(item) => item.run(session).await,
+            Self::Look(look) => look.run(session).await,
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! `meshstore policy`: permissions, roles and quotas.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use meshstore_client::{Explained, Granted, Held, PolicyGrant, Principal, Quota, Role, Rule};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    failure::Failure,
+    input::options::{Part, Session, duration},
+    output::{self, List, time},
+};
+
+const RULES: &str = "\
+Permissions: read; write, which includes read; admin, which includes both and the right to grant them to others.
+
+Resources: messages, state, node-state, route, config, topology, namespace, collection, registry, lease, lock, log, \
+audit, cluster, policy, or * for everything. For state, node-state, route, config, namespace, collection, lock and log \
+you can add a name, or the beginning of names with a star: namespace:billing, 'namespace:billing*'.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Grant a permission or a role
+    #[command(
+        after_help = format!("{RULES}\n\nExamples:\n  meshstore policy grant service/billing write 'namespace:billing*'\n  meshstore policy grant service/billing role writer \\\n    --ttl 8h --reason 'month end'\n  meshstore policy grant 'person/*' read '*'")
+    )]
+    Grant {
+        /// Who gets it: service/NAME, person/NAME, service/*, person/*, or * for every authenticated caller
+        to: String,
+        #[command(flatten)]
+        what: What,
+        /// Reason for the grant, shown by `policy list`
+        #[arg(long, default_value = "", hide_default_value = true)]
+        reason: String,
+        /// End the grant after this time, such as 8h; 1s to 30d [default: when it is revoked]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        ttl: Option<Duration>,
+    },
+    /// Revoke a grant; watches and transactions that depend on it end
+    #[command(after_help = "Examples:\n  meshstore policy revoke service/billing write 'namespace:billing*'")]
+    Revoke {
+        /// Who has it, written as in the grant
+        to: String,
+        #[command(flatten)]
+        what: What,
+    },
+    /// List grants
+    #[command(after_help = "Examples:\n  meshstore policy list --to service/billing")]
+    List {
+        /// List only grants to exactly this name, such as service/billing
+        #[arg(long, default_value = "", hide_default_value = true, value_name = "WHO")]
+        to: String,
+        #[command(flatten)]
+        part: Part,
+    },
+    /// Tell whether a service or person may do something, and list all its permissions
+    #[command(after_help = "Examples:\n  meshstore policy why-denied service/billing write namespace:orders")]
+    WhyDenied {
+        /// Who wants to do it: service/NAME or person/NAME
+        #[arg(value_parser = principal)]
+        who: Principal,
+        /// Permission to check: read, write or admin
+        permission: String,
+        /// Resource to check, such as namespace:orders
+        resource: String,
+    },
+    /// Manage roles, which are named lists of permissions
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// Manage quotas, which limit calls, and the documents of services
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum QuotaCommand {
+    /// Create a quota, or change only the given limits of an existing one
+    #[command(
+        after_help = "The defaults are those of a new quota.\n\nExamples:\n  meshstore policy quota put service/billing --calls 500 --documents 1000000\n  meshstore policy quota put 'service/*' --bytes 10000000000"
+    )]
+    Put {
+        /// Whom it limits: service/NAME, person/NAME, or each caller that matches service/*, person/* or *. Only the
+        /// most specific quota counts
+        of: String,
+        /// Calls per second that each node accepts; 0 lifts the limit [default: no limit]
+        #[arg(long, value_name = "N")]
+        calls: Option<u32>,
+        /// Documents in all collections of a service; 0 lifts the limit [default: no limit]
+        #[arg(long, value_name = "N")]
+        documents: Option<u64>,
+        /// Bytes of these documents and their ids, plus 64 for each document; 0 lifts the limit [default: no limit]
+        #[arg(long, value_name = "BYTES")]
+        bytes: Option<u64>,
+    },
+    /// Delete a quota
+    Delete {
+        /// Whom it limits, written as in `quota put`
+        of: String,
+    },
+    /// List all quotas
+    List,
+}
+
+impl QuotaCommand {
+    async fn run(self, session: &Session) -> Result<(), Failure> {
+        let out = &session.out;
+        match self {
+            Self::Put { of, calls, documents, bytes } => {
+                let policy = session.writer()?.policy();
+                let present = policy.quotas().await?.into_iter().find(|quota| quota.of == of).unwrap_or_default();
+                let quota = Quota {
+                    of,
+                    calls_per_second: calls.unwrap_or(present.calls_per_second),
+                    max_documents: documents.unwrap_or(present.max_documents),
+                    max_bytes: bytes.unwrap_or(present.max_bytes),
+                };
+                out.written(policy.put_quota(quota).await?)
+            }
+            Self::Delete { of } => out.written(session.writer()?.policy().delete_quota(&of).await?),
+            Self::List => {
+                let quotas = session.reader()?.policy().quotas().await?;
+                let object = |quota: &Quota| {
+                    let Quota { of, calls_per_second, max_documents, max_bytes } = quota;
+                    json!({ "of": of, "calls_per_second": calls_per_second, "max_documents": max_documents, "max_bytes": max_bytes })
+                };
+                let bound = |most: u64| if most == 0 { String::new() } else { most.to_string() };
+                let row = |quota: &Quota| {
+                    let Quota { of, calls_per_second, max_documents, max_bytes } = quota;
+                    vec![of.clone(), bound((*calls_per_second).into()), bound(*max_documents), bound(*max_bytes)]
+                };
+                let columns = ["of", "calls a second", "documents", "bytes"];
+                out.answer(&Json::from(quotas.iter().map(object).collect::<Vec<_>>()), || match quotas.is_empty() {
+                    true => "none".into(),
+                    false => output::table(&columns, quotas.iter().map(row)),
+                })
+            }
+        }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RoleCommand {
+    /// Create a role, or replace its permissions
+    #[command(
+        after_help = format!("{RULES}\n\nExamples:\n  meshstore policy role put till 'write collection:shop.*' 'read config' \\\n    --description 'sells things'")
+    )]
+    Put {
+        /// Name of the role
+        name: String,
+        /// Permissions, each with its resource, such as 'write namespace:billing*'
+        #[arg(required = true, value_parser = rule)]
+        rules: Vec<Rule>,
+        /// What the role is for [default: as it is]
+        #[arg(long)]
+        description: Option<String>,
+    },
+    /// Delete a role, and revoke it from everybody
+    Delete {
+        /// Name of the role
+        name: String,
+    },
+    /// List all roles
+    List,
+}
+
+/// A permission on a resource, or a role.
+#[derive(Args, Debug)]
+pub(crate) struct What {
+    /// read, write or admin; or the word role
+    #[arg(value_name = "PERMISSION")]
+    how: String,
+    /// Resource that it applies to, such as 'namespace:billing*'; after the word role, the name of the role
+    #[arg(value_name = "RESOURCE")]
+    of: String,
+}
+
+fn rule(text: &str) -> Result<Rule, String> {
+    text.parse()
+}
+
+fn principal(text: &str) -> Result<Principal, String> {
+    text.parse()
+}
+
+impl What {
+    fn granted(&self) -> Result<Granted, Failure> {
+        format!("{} {}", self.how, self.of).parse().map_err(|why: String| Failure::usage(why))
+    }
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let out = &session.out;
+        match self {
+            Self::Grant { to, what, reason, ttl } => {
+                out.written(session.writer()?.policy().grant(&to, what.granted()?, (&reason, ttl)).await?)
+            }
+            Self::Revoke { to, what } => out.written(session.writer()?.policy().revoke(&to, what.granted()?).await?),
+            Self::List { to, part } => {
+                let policy = session.reader()?.policy();
+                let page = policy.grants(&to, part.request());
+                let (found, next_cursor, revision) = part.of(policy.all_grants(&to), page).await?;
+                let items = found.iter().map(object).collect();
+                let rows = found.iter().map(row).collect();
+                out.list(&["to", "granted", "by", "at", "until", "reason"], List { items, rows, next_cursor, revision })
+            }
+            Self::WhyDenied { who, permission, resource } => {
+                let needed: Rule =
+                    format!("{permission} {resource}").parse().map_err(|why: String| Failure::usage(why))?;
+                let explained = session.reader()?.policy().explain(&who, &needed).await?;
+                out.answer(&explained_object(&explained, &needed), || explained_lines(&explained, (&who, &needed)))
+            }
+            Self::Quota(command) => command.run(session).await,
+            Self::Role(RoleCommand::Put { name, rules, description }) => {
+                let policy = session.writer()?.policy();
+                let present = policy.roles().await?.into_iter().find(|role| role.name == name);
+                let description = description.or(present.map(|role| role.description)).unwrap_or_default();
+                out.written(policy.put_role(Role { name, description, rules, is_system: false }).await?)
+            }
+            Self::Role(RoleCommand::Delete { name }) => {
+                out.written(session.writer()?.policy().delete_role(&name).await?)
+            }
+            Self::Role(RoleCommand::List) => {
+                let roles = session.reader()?.policy().roles().await?;
+                let rules = |role: &Role| role.rules.iter().map(Rule::to_string).collect::<Vec<_>>();
+                let object = |role: &Role| json!({ "name": role.name, "description": role.description, "rules": rules(role), "system": role.is_system });
+                let line = |role: &Role| {
+                    let kept = if role.is_system { " (built in)" } else { "" };
+                    format!("{}{kept}: {}\n    {}", role.name, role.description, rules(role).join("\n    "))
+                };
+                let text = || output::visible(&roles.iter().map(line).collect::<Vec<_>>().join("\n")).into_owned();
+                out.answer(&Json::from(roles.iter().map(object).collect::<Vec<_>>()), text)
+            }
+        }
+    }
+}
+
+/// When a grant expires, if it does.
+fn until(grant: &PolicyGrant) -> Option<String> {
+    (grant.ttl_ms > 0).then(|| time(grant.granted_at_ms.saturating_add(grant.ttl_ms)))
+}
+
+fn object(grant: &PolicyGrant) -> Json {
+    let PolicyGrant { to, granted, reason, granted_by, granted_at_ms, .. } = grant;
+    json!({
+        "to": to, "granted": granted.to_string(), "reason": reason, "granted_by": granted_by,
+        "granted_at": time(*granted_at_ms), "until": until(grant),
+    })
+}
+
+fn row(grant: &PolicyGrant) -> Vec<String> {
+    let cell = |text: &str| output::cell(&output::visible(text));
+    vec![
+        grant.to.clone(),
+        cell(&grant.granted.to_string()),
+        grant.granted_by.clone(),
+        time(grant.granted_at_ms),
+        until(grant).unwrap_or_default(),
+        cell(&grant.reason),
+    ]
+}
+
+fn explained_object(Explained { allowed, held }: &Explained, needed: &Rule) -> Json {
+    let held = held.iter().map(|Held { rule, through, to }| {
+        json!({ "rule": rule.to_string(), "through": through, "to": to, "enough": rule.covers(needed) })
+    });
+    json!({ "allowed": allowed, "held": held.collect::<Vec<_>>() })
+}
+
+fn explained_lines(Explained { allowed, held }: &Explained, (who, needed): (&Principal, &Rule)) -> String {
+    let mut lines = vec![match allowed {
+        true => format!("{who} has this permission: {needed}"),
+        false => format!("{who} lacks this permission: {needed}"),
+    }];
+    let mark = |rule: &Rule| if rule.covers(needed) { '+' } else { ' ' };
+    lines.extend(held.iter().map(|Held { rule, through, to }| format!("{} {rule} ({through}, to {to})", mark(rule))));
+    if held.is_empty() {
+        lines.push("no permission was granted to it, or to a group that includes it".into());
+    }
+    if !allowed {
+        lines.push(format!("to allow it: meshstore policy grant {who} {} '{}'", needed.permission, needed.resource));
+    }
+    output::visible(&lines.join("\n")).into_owned()
+}

@@ -1,0 +1,63 @@
+//! What the registry answers, with all digits of its numbers.
+
+use meshstore_api::Result;
+use meshstore_client::{
+    repositories::{Calls, Command, Items, Question},
+    storage::async_trait,
+};
+
+use crate::output::digits;
+
+/// A registry whose answers hold their numbers as [`digits`] does, so that they are shown as they were written.
+pub(super) struct Exact<C>(pub(super) C);
+
+/// Keeps all digits of the numbers in an answer. Typed members stay equal: the registry writes them as they are read.
+fn exact(item: String) -> String {
+    digits::read(&item).map_or(item, |value| value.to_string())
+}
+
+#[async_trait]
+impl<C: Calls> Calls for Exact<C> {
+    async fn execute(&self, by: &str, command: Command) -> Result<String> {
+        self.0.execute(by, command).await.map(exact)
+    }
+
+    async fn ask(&self, question: Question) -> Result<Items> {
+        let Items { items, total } = self.0.ask(question).await?;
+        Ok(Items { items: items.into_iter().map(exact).collect(), total })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshstore_client::repositories::{Push, Registry, StorageBackend};
+    use meshstore_embedded::Memory;
+
+    use super::*;
+    use crate::commands::registry::yaml;
+
+    #[tokio::test]
+    async fn a_contract_is_shown_with_the_digits_that_its_file_has() {
+        let registry = Registry::new(Exact(Memory::new().unwrap()));
+        let contract = |maximum: &str| {
+            format!(
+                "{{apiVersion: v3.1.0, kind: DataContract, id: z, version: 1.0.0, status: draft, schema: [{{name: t, properties: [{{name: a, \
+                 logicalType: number, logicalTypeOptions: {{maximum: {maximum}, multipleOf: 0.10}}}}]}}]}}"
+            )
+        };
+        let push = async |maximum: &str| registry.contracts().push(&contract(maximum), Push::default()).await;
+        push("12345678901234567890.123456789").await.unwrap();
+        let document = registry.contracts().get("z").await.unwrap().unwrap().document;
+        let text = yaml::of(&document).unwrap();
+        let text = digits::written(&text);
+        assert!(
+            text.contains("maximum: 12345678901234567890.123456789\n") && text.contains("multipleOf: 0.10\n"),
+            "{text}"
+        );
+        assert!(digits::written(&document.to_string()).contains(r#""maximum":12345678901234567890.123456789,"#));
+        // The same file changes nothing, another bound does.
+        assert!(!push("12345678901234567890.1234567890").await.unwrap().changed);
+        let told = push("12345678901234567890.999999999").await.unwrap_err().to_string();
+        assert!(told.contains("with other content"), "{told}");
+    }
+}

@@ -1,0 +1,229 @@
+//! Shows the answers of the registry, as text or JSON.
+
+use meshstore_client::repositories::{
+    Change, Contract, ContractHit, ContractStatus, ContractVersion, Defaults, Detail, Difference, Finding, Pushed,
+    SchemaEntry, Settings, Statistics,
+};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::{
+    failure::Failure,
+    output::{self, List, Output, digits, fields, table, time},
+};
+
+/// Findings that are shown one by one.
+const FINDINGS: usize = 10;
+
+fn value(item: &impl Serialize) -> Value {
+    serde_json::to_value(item).unwrap_or_default()
+}
+
+/// The text for a value of the registry, such as `active`.
+fn name(item: &impl Serialize) -> String {
+    value(item).as_str().unwrap_or_default().replace('_', " ")
+}
+
+fn cell(text: &str) -> String {
+    output::cell(&output::visible(text))
+}
+
+fn visible(text: &str) -> String {
+    output::visible(text).into_owned()
+}
+
+pub(super) const CONTRACTS: [&str; 6] = ["id", "name", "version", "status", "owner", "updated"];
+
+pub(super) fn contracts(found: &[Contract]) -> List {
+    let row = |one: &Contract| {
+        vec![
+            cell(&one.id),
+            cell(&one.name),
+            one.version.clone(),
+            name(&one.status),
+            cell(&one.owner),
+            time(one.updated_at_ms),
+        ]
+    };
+    List { items: found.iter().map(value).collect(), rows: found.iter().map(row).collect(), ..List::default() }
+}
+
+pub(super) const VERSIONS: [&str; 5] = ["version", "by", "at", "breaking", "notes"];
+
+pub(super) fn versions(found: &[ContractVersion]) -> List {
+    let row = |one: &ContractVersion| {
+        let breaking = if one.is_breaking { "yes" } else { "" };
+        vec![one.version.clone(), cell(&one.created_by), time(one.created_at_ms), breaking.into(), cell(&one.notes)]
+    };
+    List { items: found.iter().map(value).collect(), rows: found.iter().map(row).collect(), ..List::default() }
+}
+
+pub(super) const SCHEMAS: [&str; 6] = ["schema", "contract", "version", "fields", "key", "personal"];
+
+pub(super) fn schemas(found: &[SchemaEntry]) -> List {
+    let row = |one: &SchemaEntry| {
+        let personal = if one.has_pii { "yes" } else { "" };
+        let contract = if one.contract_name.is_empty() { &one.contract_id } else { &one.contract_name };
+        let version = one.contract_version.clone();
+        let fields = one.field_count.to_string();
+        vec![cell(&one.name), cell(contract), version, fields, cell(&one.primary_key_field), personal.into()]
+    };
+    List { items: found.iter().map(value).collect(), rows: found.iter().map(row).collect(), ..List::default() }
+}
+
+pub(super) fn hits(out: &Output, hits: &[ContractHit]) -> Result<(), Failure> {
+    let row = |hit: &ContractHit| {
+        let score = format!("{:.2}", hit.score);
+        vec![cell(&hit.contract_id), cell(&hit.contract_name), hit.version.clone(), name(&hit.status), score]
+    };
+    out.answer(&value(&hits), || match hits.is_empty() {
+        true => "none".into(),
+        false => table(&["id", "name", "version", "status", "score"], hits.iter().map(row)),
+    })
+}
+
+pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure> {
+    let Contract { id, version, status, owner, compatibility, review, deprecation, document, .. } = contract;
+    let schemas = document.get("schema").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+    let names: Vec<&str> = schemas.iter().filter_map(|schema| schema.get("name")?.as_str()).collect();
+    out.answer(&value(contract), || {
+        let mut lines = vec![
+            ("contract", visible(&format!("{id} {version}"))),
+            ("name", visible(&contract.name)),
+            ("status", name(status)),
+            ("owner", visible(owner)),
+            ("schemas", cell(&names.join(", "))),
+            ("compatibility", name(compatibility)),
+            ("created", format!("{} by {}", time(contract.created_at_ms), visible(&contract.created_by))),
+            ("updated", format!("{} by {}", time(contract.updated_at_ms), visible(&contract.updated_by))),
+        ];
+        if let Some(review) = review {
+            let told = match (review.decided_by.as_str(), review.approved) {
+                ("", _) if *status == ContractStatus::PendingReview => {
+                    format!("waiting for {}", review.reviewers.join(", "))
+                }
+                ("", _) => format!("rejected by {}", review.rejected_by),
+                (by, true) => format!("approved by {by} {}", review.feedback),
+                (by, false) => format!("rejected by {by}: {}", review.feedback),
+            };
+            lines.push(("review", visible(told.trim_end())));
+        }
+        if let Some(deprecation) = deprecation {
+            let instead = match deprecation.replacement.as_str() {
+                "" => String::new(),
+                id => format!(" (use {id})"),
+            };
+            lines.push(("deprecated", visible(&format!("{}{instead}", deprecation.reason))));
+        }
+        lines.retain(|(_, value)| !value.is_empty());
+        fields(&lines)
+    })
+}
+
+fn change(Change { kind, field, from, to, breaking, hint }: &Change) -> String {
+    let sides = match (from, to) {
+        (Value::Null, Value::Null) => String::new(),
+        (Value::Null, to) => format!(": {to}"),
+        (from, Value::Null) => format!(": {from}"),
+        (from, to) => format!(": {from} -> {to}"),
+    };
+    let told = if *breaking { format!(" (breaks consumers: {hint})") } else { String::new() };
+    visible(&format!("  {} {}{sides}{told}", if *breaking { "!" } else { " " }, format_args!("{field} {}", name(kind))))
+}
+
+fn detail(Detail { field, from, to }: &Detail) -> String {
+    let shown = |value: &Value| cell(&digits::written(&value.to_string()));
+    let told = match (from, to) {
+        (Value::Null, to) => format!("added: {}", shown(to)),
+        (from, Value::Null) => format!("removed: {}", shown(from)),
+        (from, to) => format!("changed: {} -> {}", shown(from), shown(to)),
+    };
+    format!("    {} {told}", visible(field))
+}
+
+/// All that differs between two versions, line by line.
+fn differing((changes, details): (&[Change], &[Detail]), sections: &[String]) -> Vec<String> {
+    let mut lines: Vec<String> = changes.iter().map(change).chain(details.iter().map(detail)).collect();
+    let is_told = |section: &&String| *section == "schema" && !details.is_empty();
+    let others: Vec<&str> = sections.iter().filter(|section| !is_told(section)).map(String::as_str).collect();
+    if !others.is_empty() {
+        lines.push(format!("  other sections: {}", visible(&others.join(", "))));
+    }
+    lines
+}
+
+pub(super) fn pushed(out: &Output, pushed: &Pushed, dry_run: bool) -> Result<(), Failure> {
+    let Pushed { id, version, before, changed, .. } = pushed;
+    let would = if dry_run { "would be " } else { "" };
+    let told = match (changed, before.as_str()) {
+        (false, _) => format!("{id} {version}: nothing has changed"),
+        (true, "") => format!("{id} {version}: {would}created"),
+        (true, before) => format!("{id} {version}: {would}changed, was {before}"),
+    };
+    out.answer(&value(pushed), || looked_over(&told, pushed))
+}
+
+/// A contract that could be pushed.
+pub(super) fn checked(out: &Output, pushed: &Pushed) -> Result<(), Failure> {
+    let Pushed { id, version, before, changed, .. } = pushed;
+    let told = match (changed, before.as_str()) {
+        (false, _) => format!("{id} {version}: nothing has changed"),
+        (true, "") => format!("{id} {version}: valid"),
+        (true, before) => format!("{id} {version}: valid as the successor of {before}"),
+    };
+    out.answer(&value(pushed), || looked_over(&told, pushed))
+}
+
+/// The text for a pushed contract, with its changes and recommendations.
+fn looked_over(told: &str, Pushed { changes, details, sections, findings, .. }: &Pushed) -> String {
+    let mut lines = vec![visible(told)];
+    lines.extend(differing((changes, details), sections));
+    let finding = |Finding { place, message, rule }: &Finding| visible(&format!("  {place}: {message} ({rule})"));
+    if !findings.is_empty() {
+        lines.push("recommendations:".into());
+    }
+    lines.extend(findings.iter().take(FINDINGS).map(finding));
+    if findings.len() > FINDINGS {
+        lines.push(format!("  and {} more (all with --json)", findings.len() - FINDINGS));
+    }
+    lines.join("\n")
+}
+
+pub(super) fn difference(out: &Output, difference: &Difference) -> Result<(), Failure> {
+    let Difference { from, to, changes, details, sections } = difference;
+    out.answer(&value(difference), || {
+        let mut lines = vec![format!("{from} -> {to}")];
+        lines.extend(differing((changes, details), sections));
+        if lines.len() == 1 {
+            lines.push("  no differences".into());
+        }
+        lines.join("\n")
+    })
+}
+
+pub(super) fn statistics(out: &Output, found: &Statistics) -> Result<(), Failure> {
+    out.answer(&value(found), || {
+        fields(&[
+            ("validations", format!("{} in {} days", found.total_runs, found.period_days)),
+            ("passed", format!("{} ({:.1} %)", found.passed_runs, found.pass_rate * 100.0)),
+            ("failed", found.failed_runs.to_string()),
+            ("rows", format!("{}, {} errors", found.total_rows, found.total_errors)),
+            ("mean time", format!("{:.1} ms", found.avg_duration_ms)),
+        ])
+    })
+}
+
+pub(super) fn settings(out: &Output, settings: &Settings, defaults: &Defaults) -> Result<(), Failure> {
+    let Settings { unique_names, refuse_findings } = settings;
+    let Defaults { compatibility } = defaults;
+    let json = json!({
+        "unique_names": unique_names, "refuse_findings": refuse_findings, "compatibility": compatibility,
+    });
+    out.answer(&json, || {
+        fields(&[
+            ("unique names", unique_names.to_string()),
+            ("refuse findings", refuse_findings.to_string()),
+            ("compatibility", name(compatibility)),
+        ])
+    })
+}

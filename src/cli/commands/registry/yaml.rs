@@ -1,0 +1,95 @@
+//! A contract as people write it: in YAML, its members in the order in which the standard's examples have them, whatever the order
+//! in which they were sent.
+
+use meshstore_domain::yaml;
+use serde::{Serialize, Serializer, ser::SerializeMap};
+use serde_json::Value;
+
+use crate::failure::Failure;
+
+/// Members that come first, in this order; the others follow, ordered by name.
+const FIRST: [&str; 27] = [
+    "apiVersion",
+    "kind",
+    "id",
+    "uuid",
+    "name",
+    "table",
+    "column",
+    "version",
+    "status",
+    "domain",
+    "tenant",
+    "dataProduct",
+    "description",
+    "purpose",
+    "usage",
+    "limitations",
+    "physicalName",
+    "physicalType",
+    "businessName",
+    "logicalType",
+    "logicalTypeOptions",
+    "primaryKey",
+    "primaryKeyPosition",
+    "required",
+    "unique",
+    "property",
+    "value",
+];
+/// Members that come last, because they are long.
+const LAST: [&str; 5] = ["schema", "items", "properties", "dataset", "columns"];
+
+/// A value whose members are written in that order.
+struct Ordered<'v>(&'v Value);
+
+impl Serialize for Ordered<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Value::Object(members) => {
+                let place = |name: &str| {
+                    let first = FIRST.iter().position(|known| *known == name);
+                    let last = LAST.iter().position(|known| *known == name).map(|at| FIRST.len() + 1 + at);
+                    first.or(last).unwrap_or(FIRST.len())
+                };
+                let mut names: Vec<&String> = members.keys().collect();
+                names.sort_by_key(|name| (place(name), *name));
+                let mut map = to.serialize_map(Some(members.len()))?;
+                for name in names {
+                    map.serialize_entry(name, &Ordered(members.get(name).unwrap_or(&Value::Null)))?;
+                }
+                map.end()
+            }
+            Value::Array(elements) => to.collect_seq(elements.iter().map(Ordered)),
+            other => other.serialize(to),
+        }
+    }
+}
+
+/// The text of a contract file.
+pub(super) fn of(contract: &Value) -> Result<String, Failure> {
+    yaml::written(&Ordered(contract)).map_err(Failure::Failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_people_look_for_stands_in_front_and_all_is_read_back() {
+        let contract = json!({
+            "schema": [{"properties": [{"required": true, "name": "a", "tags": ["x: y", "- z", "1.0"]}], "name": "t"}],
+            "version": "1.0.0", "id": "c", "apiVersion": "v3.1.0", "contractCreatedTs": "2026-01-01", "status": "yes",
+        });
+        let text = of(&contract).unwrap();
+        let names: Vec<&str> = text
+            .lines()
+            .filter(|line| !line.starts_with([' ', '-']))
+            .map(|line| line.split(':').next().unwrap())
+            .collect();
+        assert_eq!(names, ["apiVersion", "id", "version", "status", "contractCreatedTs", "schema"]);
+        assert_eq!(yaml::read(&text).unwrap(), contract, "{text}");
+    }
+}

@@ -1,0 +1,416 @@
+//! `meshstore security`: creates a certificate authority in a directory, and the certificates and tokens that it issues.
+//! It contacts no node; the operator copies the files to the nodes.
+//!
+//! Nothing is overwritten unless `--replace` says so, and then each file is replaced as a whole, so that a node that
+//! reads it again finds the old one or the new one. Keys and tokens can be read by their owner only.
+
+use std::{
+    fmt::Display,
+    fs::{self, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use meshstore_api::model::{Principal, text_file};
+use meshstore_platform::{
+    Environment,
+    config::{self, Cluster},
+    security::{
+        issue::{Authority, Issued},
+        tokens::{Token, Tokens, date},
+    },
+};
+use serde_json::json;
+
+use super::serve::load_cluster;
+use crate::{
+    failure::Failure,
+    output::{Output, table},
+};
+
+const CA_CERT: &str = "ca.crt";
+const CA_KEY: &str = "ca.key";
+const TOKENS: &str = "tokens.toml";
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a certificate lasts by default.
+const DAYS: u32 = 365;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create a certificate authority, certificates for all nodes, and a certificate and token for the first
+    /// administrator
+    #[command(
+        after_help = "Never copy ca.key to a node: it signs every certificate, so whoever has it can impersonate anybody.\n\nExamples:\n  meshstore security init tls --config cluster.toml\n  meshstore security init tls --node 1=node-1.example,10.0.0.1 \\\n    --node 2=10.0.0.2 --node 3=10.0.0.3"
+    )]
+    Init {
+        /// Directory for all files; it must be new or empty
+        dir: PathBuf,
+        /// Configuration file that lists the nodes; not read if --node is given
+        #[arg(long, env = "MESHSTORE_CONFIG", value_name = "FILE", default_value = "cluster.toml")]
+        config: PathBuf,
+        /// Id of a node, with the host names and IP addresses at which it is reached; repeat --node for each
+        #[arg(long, value_name = "ID=HOST,...", value_parser = node)]
+        node: Vec<Node>,
+        #[command(flatten)]
+        lasts: Lasts,
+    },
+    /// Create a certificate for a node, a service or a person, or replace one
+    #[command(
+        after_help = "Examples:\n  meshstore security cert tls --service billing\n  meshstore security cert tls --node 4=node-4.example,10.0.0.4\n  meshstore security cert tls --node 1=node-1.example,10.0.0.1 --replace"
+    )]
+    Cert {
+        /// Directory with ca.crt and ca.key, as `security init` created it
+        dir: PathBuf,
+        /// Node that it is for, with the host names and IP addresses at which the node is reached
+        #[arg(long, value_name = "ID=HOST,...", value_parser = node, conflicts_with_all = ["service", "person"])]
+        node: Option<Node>,
+        #[command(flatten)]
+        client: Client,
+        #[command(flatten)]
+        lasts: Lasts,
+        /// Overwrite the earlier certificate and its key
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Manage tokens, for clients without certificates
+    #[command(subcommand)]
+    Token(TokenCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TokenCommand {
+    /// Create a token and print it; it is stored nowhere, so it cannot be shown again
+    #[command(
+        after_help = "Then copy tokens.toml to all nodes. They read it without a restart.\n\nExample:\n  meshstore security token add tls --service billing --days 90 > billing.token"
+    )]
+    Add {
+        /// Directory with tokens.toml
+        dir: PathBuf,
+        #[command(flatten)]
+        client: Client,
+        /// Days until the token expires, up to 36500 [default: valid until it is revoked]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36_500))]
+        days: Option<u32>,
+    },
+    /// List all tokens, without their secrets
+    #[command(after_help = "Example:\n  meshstore security token list tls")]
+    List {
+        /// Directory with tokens.toml
+        dir: PathBuf,
+    },
+    /// Revoke a token
+    #[command(
+        after_help = "Then copy tokens.toml to all nodes. They read it without a restart, and refuse the token from then on.\n\nExample:\n  meshstore security token revoke tls 3fa94c10"
+    )]
+    Revoke {
+        /// Directory with tokens.toml
+        dir: PathBuf,
+        /// Id of the token, as `token list` shows it. It is also the part of the token between the underscores
+        id: String,
+    },
+}
+
+/// The client that gets a certificate or token.
+#[derive(Args, Debug)]
+pub(crate) struct Client {
+    /// Name of the service (a program) that it is for
+    #[arg(long, value_name = "NAME", conflicts_with = "person")]
+    service: Option<String>,
+    /// Name of the person that it is for
+    #[arg(long, value_name = "NAME")]
+    person: Option<String>,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct Lasts {
+    /// Days until a certificate expires, up to 3650
+    #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    days: u32,
+}
+
+/// A node, and the hosts at which it is reached.
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    id: u64,
+    hosts: Vec<String>,
+}
+
+fn node(text: &str) -> Result<Node, String> {
+    let shape = "write it like 1=node-1.example,10.0.0.1";
+    let (id, hosts) = text.split_once('=').ok_or(shape)?;
+    let id = id.parse().ok().filter(|id| *id > 0).ok_or(shape)?;
+    let host = |host: &str| {
+        // The configuration knows what a host is; it has a port there.
+        let bracketed = if host.contains(':') { format!("[{host}]:1") } else { format!("{host}:1") };
+        let address: Result<config::Address, _> = bracketed.parse();
+        address.map(|address| address.host().to_owned()).map_err(|_| format!("\"{host}\" is not a host; {shape}"))
+    };
+    Ok(Node { id, hosts: hosts.split(',').map(host).collect::<Result<_, _>>()? })
+}
+
+impl Client {
+    fn principal(&self) -> Result<Option<Principal>, Failure> {
+        let text = match (&self.service, &self.person) {
+            (Some(name), _) => format!("service/{name}"),
+            (None, Some(name)) => format!("person/{name}"),
+            (None, None) => return Ok(None),
+        };
+        text.parse().map(Some).map_err(Failure::usage)
+    }
+
+    fn required(&self) -> Result<Principal, Failure> {
+        self.principal()?
+            .ok_or_else(|| Failure::usage("name the owner of the token: pass --service NAME or --person NAME"))
+    }
+}
+
+impl Command {
+    pub(crate) fn run(self, json: bool) -> Result<(), Failure> {
+        let out = Output::new(json);
+        let now_ms = Environment::real().clock.wall_ms();
+        match self {
+            Self::Init { dir, config, node, lasts } => init(&out, &dir, &config, node, lasts, now_ms),
+            Self::Cert { dir, node, client, lasts, replace } => {
+                let authority = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
+                let authority = authority.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))?;
+                let lasts = lasts.days * DAY;
+                let (name, issued) = match (node, client.principal()?) {
+                    (Some(Node { id, hosts }), _) => (format!("node-{id}"), authority.node(id, &hosts, now_ms, lasts)),
+                    (None, Some(principal)) => (file_name(&principal), authority.client(&principal, now_ms, lasts)),
+                    (None, None) => {
+                        return Err(Failure::usage(
+                            "name the owner of the certificate: pass --node, --service or --person",
+                        ));
+                    }
+                };
+                let issued = issued.map_err(Failure::Failed)?;
+                let files = pair(&dir, &name, &issued);
+                write_all(&files, replace)?;
+                let names: Vec<_> = files.iter().map(|file| file.path.display().to_string()).collect();
+                out.answer(&json!({ "files": names }), || format!("wrote {}", names.join(" and ")))
+            }
+            Self::Token(command) => command.run(&out, now_ms),
+        }
+    }
+}
+
+/// A file to be written.
+struct File<'a> {
+    path: PathBuf,
+    content: &'a str,
+    mode: u32,
+}
+
+fn pair<'a>(dir: &Path, name: &str, issued: &'a Issued) -> [File<'a>; 2] {
+    // The key first: until its certificate follows a node keeps what it had.
+    [
+        File { path: dir.join(format!("{name}.key")), content: &issued.key, mode: 0o600 },
+        File { path: dir.join(format!("{name}.crt")), content: &issued.cert, mode: 0o644 },
+    ]
+}
+
+/// A name for the files of a client; those of nodes are `node-ID`, and no client's begin so.
+fn file_name(principal: &Principal) -> String {
+    principal.to_string().replace('/', "-")
+}
+
+fn init(out: &Output, dir: &Path, config: &Path, nodes: Vec<Node>, lasts: Lasts, now_ms: u64) -> Result<(), Failure> {
+    let nodes = if nodes.is_empty() { nodes_of(&load_cluster(config)?) } else { nodes };
+    let mut ids: Vec<u64> = nodes.iter().map(|node| node.id).collect();
+    ids.sort_unstable();
+    let twice = ids.iter().zip(ids.iter().skip(1)).find(|(one, next)| one == next);
+    if let Some((id, _)) = twice {
+        return Err(Failure::usage(format!(
+            "node {id} is given twice: list all its hosts in one --node, with commas between them"
+        )));
+    }
+    let names = create(dir, &nodes, lasts, now_ms)?;
+    out.answer(&json!({ "files": names, "nodes": ids }), || next_steps(dir, &ids))
+}
+
+/// Creates what `security init` does, for the nodes of a cluster. Returns the paths of the files.
+pub(crate) fn create_for(cluster: &Cluster, dir: &Path) -> Result<Vec<String>, Failure> {
+    create(dir, &nodes_of(cluster), Lasts { days: DAYS }, Environment::real().clock.wall_ms())
+}
+
+fn create(dir: &Path, nodes: &[Node], lasts: Lasts, now_ms: u64) -> Result<Vec<String>, Failure> {
+    match fs::read_dir(dir).map(|mut entries| entries.next().is_none()) {
+        Ok(true) => {}
+        Ok(false) => {
+            let rule =
+                format!("{} is not empty; nothing was written. An authority is created only once", dir.display());
+            return Err(Failure::Failed(rule));
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| unwritable(dir, &error))?;
+        }
+        Err(error) => return Err(unwritable(dir, &error)),
+    }
+    let failed = Failure::Failed;
+    let (authority, ca) = Authority::found("meshstore", now_ms).map_err(failed)?;
+    let admin = Principal::Person("admin".into());
+    let mut tokens = Tokens::default();
+    let token = format!("{}\n", tokens.add(admin.clone(), now_ms, None).map_err(failed)?);
+    let list = tokens.text();
+    let lasts = lasts.days * DAY;
+    let mut issued = Vec::new();
+    for Node { id, hosts } in nodes {
+        issued.push((format!("node-{id}"), authority.node(*id, hosts, now_ms, lasts).map_err(failed)?));
+    }
+    issued.push(("admin".into(), authority.client(&admin, now_ms, lasts).map_err(failed)?));
+    let mut files = vec![
+        File { path: dir.join(CA_KEY), content: &ca.key, mode: 0o600 },
+        File { path: dir.join(CA_CERT), content: &ca.cert, mode: 0o644 },
+        File { path: dir.join(TOKENS), content: &list, mode: 0o600 },
+        File { path: dir.join("admin.token"), content: &token, mode: 0o600 },
+    ];
+    files.extend(issued.iter().flat_map(|(name, issued)| pair(dir, name, issued)));
+    write_all(&files, false)?;
+    Ok(files.iter().map(|file| file.path.display().to_string()).collect())
+}
+
+fn nodes_of(cluster: &Cluster) -> Vec<Node> {
+    let hosts = |node: &config::Node| {
+        let mut hosts: Vec<String> = [&node.client, &node.peer, &node.http].map(|of| of.host().to_owned()).into();
+        hosts.sort();
+        hosts.dedup();
+        hosts
+    };
+    cluster.nodes.iter().map(|node| Node { id: node.id, hosts: hosts(node) }).collect()
+}
+
+fn next_steps(dir: &Path, ids: &[u64]) -> String {
+    let shown = dir.display();
+    let ids = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    format!(
+        "created an authority, certificates for the nodes {ids}, and a certificate and a token for person/admin
+
+Next:
+1. Keep {shown}/ca.key in a safe place, not on a node: whoever has it can impersonate anybody.
+2. Add to cluster.toml (paths are relative to it):
+
+   [tls]
+   ca = \"{shown}/ca.crt\"
+   cert = \"{shown}/node-{{node}}.crt\"
+   key = \"{shown}/node-{{node}}.key\"
+
+   [auth]
+   tokens = \"{shown}/tokens.toml\"
+
+3. Copy to each node: ca.crt, tokens.toml, and its own node-ID.crt and node-ID.key. Start the nodes.
+4. Try it: meshstore --ca {shown}/ca.crt --token-file {shown}/admin.token status
+5. person/admin may do everything, others only what you grant them: meshstore policy grant --help"
+    )
+}
+
+impl TokenCommand {
+    fn run(self, out: &Output, now_ms: u64) -> Result<(), Failure> {
+        match self {
+            Self::Add { dir, client, days } => {
+                let path = dir.join(TOKENS);
+                let principal = client.required()?;
+                let mut tokens = read(&path)?;
+                let expires_ms =
+                    days.map(|days| now_ms.saturating_add(u64::try_from((days * DAY).as_millis()).unwrap_or(u64::MAX)));
+                let token = tokens.add(principal.clone(), now_ms, expires_ms).map_err(Failure::Failed)?;
+                write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
+                out.answer(&json!({ "token": token, "principal": principal.to_string() }), || token.clone())
+            }
+            Self::List { dir } => {
+                let tokens = read(&dir.join(TOKENS))?;
+                let mut tokens: Vec<&Token> = tokens.iter().collect();
+                tokens.sort_by_key(|token| (token.created_ms, &token.id));
+                let items: Vec<_> = tokens.iter().map(|token| token_json(token, now_ms)).collect();
+                out.answer(&json!({ "items": items }), || match tokens.is_empty() {
+                    true => "none".into(),
+                    false => table(
+                        &["id", "principal", "created", "expires"],
+                        tokens.iter().map(|token| token_row(token, now_ms)),
+                    ),
+                })
+            }
+            Self::Revoke { dir, id } => {
+                let path = dir.join(TOKENS);
+                let mut tokens = read(&path)?;
+                let revoked = tokens.revoke(&id).ok_or_else(|| {
+                    Failure::Answer(meshstore_api::Error::NotFound { kind: "token", name: id.clone() })
+                })?;
+                write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
+                out.answer(&json!({ "id": id, "principal": revoked.principal.to_string() }), || {
+                    format!(
+                        "revoked {id} of {}: copy tokens.toml to all nodes, which reload it automatically",
+                        revoked.principal
+                    )
+                })
+            }
+        }
+    }
+}
+
+fn token_json(token: &Token, now_ms: u64) -> serde_json::Value {
+    json!({
+        "id": token.id, "principal": token.principal.to_string(), "created_ms": token.created_ms,
+        "expires_ms": token.expires_ms, "expired": token.has_expired(now_ms),
+    })
+}
+
+fn token_row(token: &Token, now_ms: u64) -> Vec<String> {
+    let ends = match token.expires_ms {
+        None => "never".into(),
+        Some(ms) if token.has_expired(now_ms) => format!("{} (expired)", date(ms)),
+        Some(ms) => date(ms),
+    };
+    vec![token.id.clone(), token.principal.to_string(), date(token.created_ms), ends]
+}
+
+fn read(path: &Path) -> Result<Tokens, Failure> {
+    Tokens::parse(&text(path)?, path).map_err(Failure::Failed)
+}
+
+fn text(path: &Path) -> Result<String, Failure> {
+    let cannot = |why: &dyn Display| Failure::Failed(format!("cannot read {}: {why}", path.display()));
+    text_file::text(fs::read(path).map_err(|error| cannot(&error))?).map_err(|why| cannot(&why))
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::Failed(format!("cannot write {}: {error}", path.display()))
+}
+
+/// Writes all of these, or, if one is there already and may not be replaced, none.
+fn write_all(files: &[File<'_>], replace: bool) -> Result<(), Failure> {
+    if let Some(there) = files.iter().find(|file| !replace && file.path.exists()) {
+        let rule = format!("{} already exists; nothing was written. Pass --replace to renew it", there.path.display());
+        return Err(Failure::Failed(rule));
+    }
+    for File { path, content, mode } in files {
+        // Beside the old one, then over it: nobody finds half a file.
+        let mut new = path.clone().into_os_string();
+        new.push(".new");
+        let written = || {
+            let _ = fs::remove_file(&new);
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(*mode).open(&new)?;
+            file.write_all(content.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&new, path)
+        };
+        written().map_err(|error| unwritable(path, &error))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_an_id_and_hosts() {
+        let parsed = node("3=Node-3.example,10.0.0.3,::1").unwrap();
+        assert_eq!((parsed.id, parsed.hosts.join(" ")), (3, "node-3.example 10.0.0.3 ::1".into()));
+        for wrong in ["", "3", "3=", "=a", "0=a", "x=a", "3=a,,b", "3=a b", "3=0.0.0.0", "3=a:1"] {
+            assert!(node(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! `meshstore serve`.
+
+mod bootstrap_check;
+pub(super) mod config_marker;
+mod setup;
+mod sighup;
+mod welcome;
+
+use std::{
+    env,
+    ffi::OsStr,
+    io::{self, IsTerminal},
+    os::unix::{ffi::OsStrExt, process::CommandExt},
+    path::{Path, PathBuf},
+    process,
+    time::Duration,
+};
+
+use clap::Args;
+use meshstore_api::telemetry;
+use meshstore_node::Node;
+use meshstore_platform::config::{Config, Engine, Flags, Log};
+use opentelemetry::KeyValue;
+use tracing_subscriber::EnvFilter;
+
+pub(super) use self::setup::{FILE, LAST_ID, PORTS, Setup, WhichNode, built_in_data_dir, load_cluster};
+use self::sighup::Hangups;
+use crate::{
+    failure::Failure,
+    input::{options::duration, pipe},
+    output::Output,
+    traces::Traces,
+};
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The node runs until it gets SIGINT or SIGTERM, then it stops cleanly. On SIGHUP it reloads its certificates and tokens, if it has any. It logs to standard error. A node that is not in the file needs --node, --peer, --client and --http.\n\nWithout a cluster.toml it runs alone, at 127.0.0.1:7401 and with its data in meshstore-data. With --node N and --join it then joins others, at port 7400 + N and with its data in meshstore-data-N.\n\nExamples:\n  meshstore serve\n  meshstore serve --node 2 --join 127.0.0.1:7501\n  meshstore serve --config cluster.toml --node 1 --data data/1\n  MESHSTORE_NODE=2 MESHSTORE_DATA=/var/lib/meshstore meshstore serve\n  meshstore serve --node 3 --data data/3 --log-level info,meshstore=debug\n  meshstore serve --node 4 --data data/4 --join 127.0.0.1:7501 \\\n    --peer 127.0.0.1:7504 --client 127.0.0.1:7404 --http 127.0.0.1:7604"
+)]
+pub(crate) struct Serve {
+    #[command(flatten)]
+    setup: Setup,
+    /// Engine of the index: sled or memory [default: engine in the file]
+    #[arg(long, env = "MESHSTORE_ENGINE", value_name = "ENGINE")]
+    engine: Option<Engine>,
+    /// What to log: error, warn, info, debug or trace, also for each module, such as info,meshstore=debug [default:
+    /// info,openraft=error]
+    #[arg(long, env = "MESHSTORE_LOG", value_name = "FILTER")]
+    log_level: Option<String>,
+    /// Log in JSON, one object per line
+    #[arg(long)]
+    log_json: bool,
+    /// Log calls that take this long or longer, such as 200ms
+    #[arg(long, env = "MESHSTORE_SLOW_CALL", value_name = "TIME", default_value = "1s", value_parser = duration)]
+    slow_call: Duration,
+    /// With --join: remain a learner, which has all data but no vote
+    #[arg(long)]
+    learner: bool,
+    /// Use the addresses in the file, although the members have recorded others. Start every node once with --moved if
+    /// so many have moved that none can lead, and no node is left at its old address
+    #[arg(long)]
+    moved: bool,
+}
+
+impl Serve {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let hangups = Hangups::catch()?;
+        if pipe::is_dash(self.setup.file()) {
+            return Err(Failure::usage(
+                "--config -: a node reads its file again when it restarts itself, so name a file",
+            ));
+        }
+        let config = self.setup.load(Flags {
+            engine: self.engine,
+            log_filter: self.log_level,
+            log_json: self.log_json,
+            slow_call: Some(self.slow_call),
+            learner: self.learner,
+            moved: self.moved,
+            ..self.setup.flags()
+        })?;
+        start_log(&config.log)?;
+        // A node with TLS reloads its files on SIGHUP, and logs that itself.
+        if config.tls.is_none() {
+            hangups.log()?;
+        }
+        let is_built_in = self.setup.is_built_in();
+        if is_built_in {
+            bootstrap_check::refuse_second_cluster(&self.setup.environment(), &config)?;
+        }
+        config_marker::update(&self.setup.environment(), &config, is_built_in)?;
+        if is_built_in {
+            tracing::info!(data = %config.data_dir.display(), "there is no {FILE}, so this node has the default settings");
+        }
+        let welcomed = (is_built_in && !config.log.json).then(|| config.clone());
+        let when_ready = move |node: &Node| {
+            if let Some(config) = welcomed {
+                Output::new(false).note(&welcome::text(&config, node.status(false).members.len()));
+            }
+        };
+        let traces = start_traces(&config);
+        let ended = meshstore_server::run_in(self.setup.environment(), config, Box::new(when_ready));
+        drop(traces);
+        match ended {
+            Err(fault) if fault.asks_for_rebuild() => Err(start_again()),
+            ended => Ok(ended?),
+        }
+    }
+}
+
+fn start_traces(config: &Config) -> Option<Traces> {
+    let node = KeyValue::new("service.instance.id", config.node.id.to_string());
+    let attributes = vec![node, KeyValue::new("meshstore.cluster", config.cluster.name.clone())];
+    let traces = Traces::start("meshstore", attributes, |warning| tracing::warn!("{warning}"))?;
+    telemetry::turn_on();
+    tracing::info!("sending traces to an OpenTelemetry collector");
+    Some(traces)
+}
+
+/// Replaces this process by a new one with the same arguments and the same process id. Returns only if that fails, with
+/// the reason.
+fn start_again() -> Failure {
+    tracing::warn!("restarting");
+    let cannot = |error: io::Error| Failure::Failed(format!("the node cannot restart itself: {error}"));
+    let mut arguments = env::args_os();
+    let program = env::current_exe();
+    match program.map(|program| still_there(program, Path::new(RUNNING))) {
+        Ok(program) => {
+            let name = arguments.next().unwrap_or_else(|| program.clone().into());
+            cannot(process::Command::new(program).arg0(name).args(arguments).exec())
+        }
+        Err(error) => cannot(error),
+    }
+}
+
+/// The program of this process, even if its file was removed or replaced.
+const RUNNING: &str = "/proc/self/exe";
+/// What the system appends to the name of such a file.
+const DELETED: &[u8] = b" (deleted)";
+
+/// The path from which to start the program of this process again: its file, or `running` if that was removed or
+/// replaced. A replaced file is not used, because the operator decides when the new version starts.
+fn still_there(program: PathBuf, running: &Path) -> PathBuf {
+    let is_gone = |name: &OsStr| name.as_bytes().ends_with(DELETED);
+    if is_gone(program.as_os_str()) && !program.exists() { running.to_owned() } else { program }
+}
+
+/// These modules log an error for each message that reaches Raft or its state machine while they stop. If that is for a fault, the
+/// node logs the fault.
+const QUIET: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_append=off,openraft::core::sm::worker=off";
+
+fn start_log(log: &Log) -> Result<(), Failure> {
+    let filter = EnvFilter::builder()
+        .parse(format!("{QUIET},{}", log.filter))
+        .map_err(|error| Failure::usage(error.to_string()))?;
+    // Colours are for people, not for files; NO_COLOR is theirs to say (no-color.org).
+    let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(colours);
+    // It would report a line that cannot be written to standard error, too, and panic because that fails as well.
+    let subscriber = subscriber.log_internal_errors(false);
+    let started = if log.json { subscriber.json().try_init() } else { subscriber.try_init() };
+    started.map_err(|error| Failure::Failed(format!("cannot start the log: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_whose_file_was_replaced_is_started_from_the_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let running = Path::new("running");
+        let replaced = directory.path().join("meshstore (deleted)");
+        assert_eq!(still_there(replaced.clone(), running), running);
+        std::fs::write(&replaced, "a program of that name").unwrap();
+        assert_eq!(still_there(replaced.clone(), running), replaced);
+        assert_eq!(still_there("/bin/meshstore".into(), running), Path::new("/bin/meshstore"));
+    }
+}

@@ -1,0 +1,119 @@
+//! `meshstore state`.
+
+use clap::Subcommand;
+use meshstore_client::Stored;
+use serde_json::{Map, Value};
+
+use crate::{
+    failure::Failure,
+    input::{
+        self,
+        keys::{Bare, Named, Which, deleted},
+        options::{Attached, Part, Session},
+    },
+    output::{self, List},
+};
+
+const VALUES: &str = "Pass VALUE as text, @FILE to read a file, or - to read standard input. Write @@ for a leading @.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create or overwrite a value
+    #[command(after_help = format!("{VALUES}\n\nExamples:\n  meshstore state put greeting hello\n  meshstore state put logo @logo.png\n  date | meshstore state put now"))]
+    Put {
+        /// Key, at most 1,024 bytes
+        key: String,
+        /// Value, at most 1 MiB [default: standard input]
+        #[arg(allow_hyphen_values = true)]
+        value: Option<String>,
+        #[command(flatten)]
+        with: Attached,
+    },
+    /// Print a value
+    #[command(
+        after_help = "Examples:\n  meshstore state get greeting\n  meshstore state get logo --raw > logo.png\n  meshstore state get greeting --read stale:1s"
+    )]
+    Get {
+        /// Key of the value
+        key: String,
+        /// Print only the value, exactly as it was stored
+        #[arg(long, conflicts_with = "json")]
+        raw: bool,
+    },
+    /// List keys and values, ordered by key
+    #[command(
+        after_help = "Examples:\n  meshstore state list\n  meshstore state list user/ --limit 10\n  meshstore state list --all --json\n  meshstore state list user/ --all --null | xargs -0 -n 1 meshstore state get"
+    )]
+    List {
+        /// List only keys that begin with this text [default: all]
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        #[command(flatten)]
+        part: Part,
+        #[command(flatten)]
+        bare: Bare,
+    },
+    /// Delete a value, or all values whose keys match
+    #[command(
+        after_help = "Examples:\n  meshstore state delete greeting\n  meshstore state delete --prefix user/\n  meshstore state delete --matching 'user/*/draft'"
+    )]
+    Delete {
+        #[command(flatten)]
+        which: Which,
+    },
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let out = &session.out;
+        match self {
+            Self::Put { key, value, with } => {
+                let value = input::bytes(&input::or_piped(value)?)?;
+                out.written(with.writer(session)?.state().put(&key, value).await?)
+            }
+            Self::Get { key, raw } => {
+                let stored = session.reader()?.state().get(&key).await?;
+                if raw {
+                    return out.raw(&stored.value);
+                }
+                out.answer(&object(&key, &stored), || {
+                    let key = output::visible(&key).into_owned();
+                    let mut lines = vec![("key", key), ("value", output::shown(&stored.value))];
+                    lines.extend(output::version_fields(&stored));
+                    output::fields(&lines)
+                })
+            }
+            Self::List { prefix, part, bare } => {
+                let state = session.reader()?.state();
+                let (values, next_cursor, revision) =
+                    part.of(state.list_all(&prefix), state.list(&prefix, part.request())).await?;
+                if bare.is_wanted() {
+                    return bare.write(out, values.iter().map(|(key, _)| key.as_str()), &next_cursor);
+                }
+                let items = values.iter().map(|(key, stored)| object(key, stored)).collect();
+                let rows = values.iter().map(|(key, stored)| row(key, stored)).collect();
+                let list = List { items, rows, next_cursor, revision };
+                out.list(&["key", "value", "version", "revision", "updated"], list)
+            }
+            Self::Delete { which } => match which.named() {
+                Named::Key(key) => out.written(session.writer()?.state().delete(&key).await?),
+                Named::Matching(pattern) => deleted(out, session.writer()?.state().delete_matching(&pattern).await?),
+            },
+        }
+    }
+}
+
+pub(crate) fn object(key: &str, stored: &Stored<bytes::Bytes>) -> Value {
+    let mut object = Map::new();
+    object.insert("key".into(), key.into());
+    output::put_bytes(&mut object, "value", &stored.value);
+    output::put_version(&mut object, stored);
+    Value::Object(object)
+}
+
+fn row(key: &str, stored: &Stored<bytes::Bytes>) -> Vec<String> {
+    let version = stored.version.to_string();
+    let revision = stored.mod_revision.to_string();
+    let value = output::cell(&output::shown(&stored.value));
+    vec![output::cell(&output::key(key)), value, version, revision, output::time(stored.updated_at_ms)]
+}

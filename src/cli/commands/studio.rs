@@ -1,0 +1,48 @@
+//! `meshstore studio`.
+
+use std::{
+    env,
+    process::{Command, Stdio},
+};
+
+use clap::Args;
+use serde_json::json;
+
+use crate::{failure::Failure, input::options::Session, output::visible};
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Every node serves the console at its HTTP address. The command prints the address of one that answers, and opens it with the program in BROWSER, or else with your default browser.\n\nExamples:\n  meshstore studio\n  meshstore studio --no-open --endpoints 10.0.0.1:7401"
+)]
+pub(crate) struct Studio {
+    /// Only print the address
+    #[arg(long)]
+    no_open: bool,
+}
+
+impl Studio {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        if session.options.read.is_some() {
+            return Err(Failure::usage("--read does not apply: the console chooses how it reads"));
+        }
+        let answers = session.reader()?.cluster().status_of_all(false).await;
+        let mut urls = answers.iter().filter_map(|(_, answer)| Some(answer.as_ref().ok()?.console_url.as_str()));
+        // Anything else could name a program or a file to the opener.
+        let Some(url) = urls.find(|url| url.starts_with("http://") || url.starts_with("https://")) else {
+            let answered: Result<Vec<_>, _> = answers.into_iter().map(|(_, answer)| answer).collect();
+            answered?;
+            return Err(Failure::Failed("no node serves the console; a node's HTTP address says why".into()));
+        };
+        session.out.answer(&json!({ "url": url }), || visible(url).into_owned())?;
+        if self.no_open {
+            return Ok(());
+        }
+        let usual = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+        let opener = env::var_os("BROWSER").filter(|name| !name.is_empty()).unwrap_or_else(|| usual.into());
+        let mut open = Command::new(&opener);
+        if let Err(error) = open.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
+            session.out.note(&format!("cannot start {}: {error}; open the address in a browser", opener.display()));
+        }
+        Ok(())
+    }
+}

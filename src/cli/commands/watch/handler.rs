@@ -1,0 +1,99 @@
+//! `watch ... -- COMMAND`: runs a command for each change, one after the other.
+//!
+//! Keys and values reach it in variables and on standard input, never in its arguments, so no shell reads them as code.
+
+use std::{
+    io::{self, Write},
+    os::unix::process::ExitStatusExt,
+    process::{Command, ExitStatus, Stdio},
+};
+
+use serde_json::Value;
+
+use crate::{
+    commands::follow,
+    failure::Failure,
+    output::{Output, digits},
+};
+
+/// The longest text in a variable, in bytes. Linux refuses to start a program with one of 128 KiB.
+const VARIABLE_BYTES: usize = 64 << 10;
+
+pub(super) const HELP: &str = "\
+COMMAND gets the change as one line of JSON on standard input, and these environment variables:
+  MESHSTORE_WATCH_EVENT     created, changed or deleted; with --current also there. Others: attributes, topology,
+                            namespace_created, namespace_cleared, namespace_deleted
+  MESHSTORE_WATCH_KEY       Key that has changed, if the change has one
+  MESHSTORE_WATCH_VALUE     Its new value, if that is text or JSON of at most 64 KiB
+  MESHSTORE_WATCH_REVISION  Revision of the change
+If it fails, the watch ends with its exit code. On Ctrl-C the watch waits for the command; if the watch is
+killed, so is the command.";
+
+/// Runs the command, if there is one, for a change as `--json` shows it. Errors: the command cannot be started, or has failed.
+pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Result<(), Failure> {
+    let Some(program) = command.first() else { return Ok(()) };
+    let mut child = follow::command(command)?;
+    child.stdin(Stdio::piped());
+    let revision = change.get("revision").and_then(Value::as_u64).unwrap_or_default();
+    let value = ["value", "bytes", "content", "document"].iter().find_map(|name| change.get("now")?.get(name));
+    let event = change.get("event");
+    let key = change.get("key");
+    for (name, field) in [("EVENT", event), ("KEY", key), ("VALUE", value), ("REVISION", change.get("revision"))] {
+        let name = format!("MESHSTORE_WATCH_{name}");
+        match field.map(text).filter(|text| text.len() <= VARIABLE_BYTES && !text.contains('\0')) {
+            Some(text) => child.env(name, text),
+            None => child.env_remove(name),
+        };
+    }
+    let line = format!("{}\n", digits::written(&change.to_string()));
+    let ended = tokio::task::spawn_blocking(move || feed(child, &line)).await.map_err(io::Error::from)?;
+    let status = ended.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+    let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
+    if code == 0 {
+        return Ok(());
+    }
+    let again = way_to_repeat(change, revision);
+    out.note(&format!(
+        "{program} has failed with exit code {code} at revision {revision}; to repeat that, pass {again}"
+    ));
+    Err(Failure::Said(u8::try_from(code).unwrap_or(1)))
+}
+
+/// The option with which a new watch shows this change again.
+fn way_to_repeat(change: &Value, revision: u64) -> String {
+    if change.get("resynced").is_some() {
+        // Its revision is that of the comparison. The change itself is older, and no longer kept.
+        "--current, which shows all values but no deletions".into()
+    } else if change.get("event").is_some_and(|event| event == "there") {
+        "--current".into()
+    } else {
+        format!("--after {}", revision.saturating_sub(1))
+    }
+}
+
+fn text(value: &Value) -> String {
+    digits::written(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)).into_owned()
+}
+
+fn feed(mut command: Command, line: &str) -> io::Result<ExitStatus> {
+    let mut child = command.spawn()?;
+    if let Some(mut input) = child.stdin.take() {
+        // A command need not read it.
+        let _ = input.write_all(line.as_bytes());
+    }
+    child.wait()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_change_that_was_found_by_comparing_is_not_repeated_by_its_revision() {
+        assert_eq!(way_to_repeat(&json!({"event": "changed"}), 7), "--after 6");
+        assert_eq!(way_to_repeat(&json!({"event": "there"}), 7), "--current");
+        assert!(way_to_repeat(&json!({"event": "changed", "resynced": true}), 7).starts_with("--current, "));
+    }
+}

@@ -1,0 +1,394 @@
+//! `meshstore watch`: shows changes as they happen.
+//!
+//! A line for each change: `+` is new, `~` is different, `-` is gone, `=` is current content. With `--json` each line is an object.
+
+mod handler;
+
+use std::{
+    io::{self, IsTerminal},
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use meshstore_client::{Changed, Document, Event, Keys, Message, NamespaceEvent, Stored, Target, Watched, Watching};
+use serde_json::{Map, Value, json};
+
+use self::handler::HELP;
+use super::{doc, kv, mesh, message, state};
+use crate::{
+    failure::Failure,
+    input::{
+        self,
+        options::{Session, duration},
+    },
+    output::{self, Output, cell, parsed, shown, visible},
+};
+
+/// The keys to watch.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Which {
+    /// Watch only this key. It is the id of a message or node, or the destination of a route
+    #[arg(value_name = "KEY")]
+    only: Option<String>,
+    /// Watch only keys that begin with this text
+    #[arg(long, value_name = "PREFIX", conflicts_with = "only")]
+    prefix: Option<String>,
+}
+
+impl Which {
+    /// A single word after `--` is the key if none was named, as with every other command. So a key is never run as a program.
+    fn keys(self, span: &mut Span, out: &Output) -> Keys {
+        let is_key = self.only.is_none() && self.prefix.is_none() && span.command.len() == 1;
+        let only = if is_key { span.command.pop() } else { self.only };
+        if let Some(key) = only.as_ref().filter(|_| is_key && !out.json && io::stderr().is_terminal()) {
+            out.note(&format!(
+                "watching the key {}; to run it as a command for all keys, add --prefix ''",
+                visible(key)
+            ));
+        }
+        match (only, self.prefix) {
+            (Some(key), _) => Keys::One(key),
+            (None, Some(prefix)) => Keys::Prefix(prefix),
+            (None, None) => Keys::All,
+        }
+    }
+}
+
+/// Where the watch begins, and when it ends.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Span {
+    /// Begin with the first change after this revision [default: with the next change]
+    #[arg(long, value_name = "REVISION")]
+    after: Option<u64>,
+    /// End after this many changes, but show the last transaction completely. Values shown by --current count, too
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    /// Print at this interval up to which revision all changes have been shown, such as 5s; 50ms to 60s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    progress: Option<Duration>,
+    /// Command to run for each change, with its arguments. Name KEY or --prefix before it; --prefix '' means all keys
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// Whether the current content is shown first.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct First {
+    /// Show the current content first, then its changes
+    #[arg(long, conflicts_with = "after")]
+    current: bool,
+}
+
+/// The options of a watch on keys.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Keyed {
+    #[command(flatten)]
+    which: Which,
+    #[command(flatten)]
+    first: First,
+    #[command(flatten)]
+    span: Span,
+}
+
+impl Keyed {
+    fn of(mut self, table: impl FnOnce(Keys) -> Target, out: &Output) -> (Target, Option<First>, Span) {
+        (table(self.which.keys(&mut self.span, out)), Some(self.first), self.span)
+    }
+}
+
+const EXAMPLES: &str = "The watch runs until you press Ctrl-C. If its node fails, it continues at another one. If no node still has all \
+                        changes since then, it shows the differences from what it showed before, marked (resynced).";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Watch the values of a namespace, which need not exist yet
+    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExamples:\n  meshstore watch kv -n users\n  meshstore watch kv user:1 -n users --current\n  meshstore watch kv -n users --prefix user: --after 1042 --json"))]
+    Kv {
+        #[command(flatten)]
+        which: Which,
+        /// Namespace to watch
+        #[arg(long, short, default_value = "default")]
+        namespace: String,
+        /// Also show the attributes of values, and changes of attributes alone
+        #[arg(long)]
+        metadata: bool,
+        #[command(flatten)]
+        first: First,
+        #[command(flatten)]
+        span: Span,
+    },
+    /// Watch shared state, by key
+    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch state --prefix flags/ --current"))]
+    State(Keyed),
+    /// Watch messages, by id
+    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch messages --json | jq ."))]
+    Messages(Keyed),
+    /// Watch the routing table, by destination
+    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch routes --current"))]
+    Routes(Keyed),
+    /// Watch the runtime state of mesh nodes, by node id
+    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch node-state node-1"))]
+    NodeState(Keyed),
+    /// Watch runtime configuration, by key
+    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExamples:\n  meshstore watch config --prefix log.\n  meshstore watch config --prefix proxy/ -- systemctl reload proxy"))]
+    Config(Keyed),
+    /// Watch the documents of a collection
+    #[command(
+        after_help = format!("{EXAMPLES} It also ends when the collection is dropped, or when you may no longer read it.\n\nWith FILTER you see only documents that match. One that begins to match appears as new, one that no longer matches as deleted.\n\n{HELP}\n\nExamples:\n  meshstore watch documents shop.orders --current\n  meshstore watch documents shop.orders '{{\"state\": \"new\"}}' --json")
+    )]
+    Documents {
+        /// Collection, as SERVICE.COLLECTION; for your own service the name of the collection is enough
+        #[arg(required_unless_present = "command")]
+        collection: Option<String>,
+        /// Filter as JSON, such as '{"state": "new"}'; @FILE reads a file, - standard input [default: all documents]
+        #[arg(default_value = "", hide_default_value = true)]
+        filter: String,
+        /// Watch on behalf of this service [default: the service that you are authenticated as, if any]
+        #[arg(long, default_value = "", hide_default_value = true, value_name = "SERVICE")]
+        service: String,
+        #[command(flatten)]
+        first: First,
+        #[command(flatten)]
+        span: Span,
+    },
+    /// Watch the definition of meshes: their nodes, routes and regions
+    #[command(
+        after_help = format!("The watch runs until you press Ctrl-C. The whole history is kept, so --after 0 shows all of it.\n\n{HELP}\n\nExample:\n  meshstore watch topology --after 0")
+    )]
+    Topology {
+        #[command(flatten)]
+        span: Span,
+    },
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
+        let (target, first, span) = match self {
+            Self::Kv { which, namespace, metadata, first, mut span } => (
+                Target::Values { namespace, keys: which.keys(&mut span, &session.out), attributes: metadata },
+                Some(first),
+                span,
+            ),
+            Self::State(keyed) => keyed.of(Target::State, &session.out),
+            Self::Messages(keyed) => keyed.of(Target::Messages, &session.out),
+            Self::Routes(keyed) => keyed.of(Target::Routes, &session.out),
+            Self::NodeState(keyed) => keyed.of(Target::NodeStates, &session.out),
+            Self::Config(keyed) => keyed.of(Target::Config, &session.out),
+            Self::Documents { collection, filter, service, first, mut span } => {
+                let (collection, filter) = arguments_of_documents(collection, filter, &mut span.command);
+                let filter = input::object(&filter)?;
+                (Target::Documents { service, collection, filter }, Some(first), span)
+            }
+            Self::Topology { span } => (Target::Topology, None, span),
+        };
+        let mut watching = session.reader()?.watch(target);
+        if first.is_some_and(|first| first.current) {
+            watching = watching.current();
+        }
+        if let Some(revision) = span.after {
+            watching = watching.after(revision);
+        }
+        if let Some(every) = span.progress {
+            watching = watching.progress(every);
+        }
+        tokio::select! {
+            done = show(session, watching, &span) => done,
+            // Ctrl-C is the normal end of a watch, and no error.
+            ended = tokio::signal::ctrl_c() => Ok(ended?),
+        }
+    }
+}
+
+/// The collection and the filter, which may stand after `--`, too. A single word there that looks like a filter is one.
+fn arguments_of_documents(collection: Option<String>, filter: String, words: &mut Vec<String>) -> (String, String) {
+    let is_escaped = collection.is_none();
+    let collection = collection.unwrap_or_else(|| words.drain(..words.len().min(1)).collect());
+    let looks_like_filter = |word: &str| word.is_empty() || word.trim_start().starts_with(['{', '@', '-']);
+    match words.as_slice() {
+        [word] if filter.is_empty() && (is_escaped || looks_like_filter(word)) => {
+            (collection, words.drain(..).collect())
+        }
+        _ => (collection, filter),
+    }
+}
+
+async fn show(session: &Session, watching: Watching, span: &Span) -> Result<(), Failure> {
+    let out = &session.out;
+    let mut watch = watching.start().await?;
+    let mut count = 0;
+    while span.count.is_none_or(|most| count < most) {
+        match watch.next().await? {
+            Event::Content { revision, records } => {
+                let left = span.count.map_or(usize::MAX, |most| usize::try_from(most - count).unwrap_or(usize::MAX));
+                count += records.len() as u64;
+                for record in records.iter().take(left) {
+                    let object = object(revision, "there", record, false);
+                    out.answer(&object, || line(revision, '=', record, false))?;
+                    handler::run(out, &span.command, &object).await?;
+                }
+            }
+            Event::Changes { revision, changes, resynced } => {
+                count += changes.len() as u64;
+                for change in &changes {
+                    let (name, sign) = kind(change, resynced);
+                    let object = object(revision, name, change, resynced);
+                    out.answer(&object, || line(revision, sign, change, resynced))?;
+                    handler::run(out, &span.command, &object).await?;
+                }
+            }
+            Event::Current { revision } => out.answer(&json!({ "event": "current", "revision": revision }), || {
+                format!("revision {revision}  end of the current content; changes follow")
+            })?,
+            Event::Reset { after, complete } => {
+                let told = if complete { "" } else { ", without deletions" };
+                out.answer(&json!({ "event": "reset", "after_revision": after, "complete": complete }), || {
+                    format!("the changes after revision {after} are no longer kept; the differences follow{told}")
+                })?;
+            }
+            Event::Progress { revision } if span.progress.is_some() => {
+                out.answer(&json!({ "event": "progress", "revision": revision }), || {
+                    format!("revision {revision}  all changes shown")
+                })?;
+            }
+            Event::Progress { .. } => {}
+        }
+    }
+    Ok(())
+}
+
+/// The name of a change in JSON, and its sign. After a resync nobody knows whether a record is new, so it counts as
+/// changed.
+fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
+    let of = |now: bool, before: bool| match (now, before) {
+        (true, false) if !resynced => ("created", '+'),
+        (true, _) => ("changed", '~'),
+        (false, _) => ("deleted", '-'),
+    };
+    match change {
+        // Whether there was one before is known even if it is not shown.
+        Watched::Value { now, before, .. } => {
+            let first = now.as_ref().is_some_and(|entry| entry.metadata.version == 1);
+            of(now.is_some(), before.is_some() || !first)
+        }
+        Watched::Attributes { .. } => ("attributes", '~'),
+        Watched::Namespace(NamespaceEvent::Created) => ("namespace_created", '+'),
+        Watched::Namespace(NamespaceEvent::Cleared) => ("namespace_cleared", '-'),
+        Watched::Namespace(NamespaceEvent::Deleted) => ("namespace_deleted", '-'),
+        Watched::Message(changed) => of_stored(changed, of),
+        Watched::State(changed) => of_stored(changed, of),
+        Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => of_stored(changed, of),
+        Watched::Topology(_) => ("topology", '~'),
+        // A document that begins to match the filter counts as new, however often it was written before.
+        Watched::Document { now, before, .. } => of(now.is_some(), before.is_some()),
+    }
+}
+
+fn of_stored<T>(changed: &Changed<T>, of: impl Fn(bool, bool) -> (&'static str, char)) -> (&'static str, char) {
+    let first = changed.now.as_ref().is_some_and(|stored| stored.version == 1);
+    of(changed.now.is_some(), changed.before.is_some() || !first)
+}
+
+fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value {
+    let mut object = Map::from_iter([("event".to_owned(), event.into()), ("revision".to_owned(), revision.into())]);
+    if let Some(key) = change.key() {
+        object.insert("key".into(), key.into());
+    }
+    if resynced {
+        object.insert("resynced".into(), true.into());
+    }
+    let (now, before) = match change {
+        Watched::Value { now, before, .. } => {
+            (now.as_ref().map(kv::render::object), before.as_ref().map(kv::render::object))
+        }
+        Watched::Attributes { now, before, .. } => (now.as_deref().map(parsed), before.as_deref().map(parsed)),
+        Watched::Namespace(_) => (None, None),
+        Watched::Message(Changed { now, before, .. }) => {
+            (now.as_ref().map(message::object), before.as_ref().map(message::object))
+        }
+        Watched::State(Changed { key, now, before }) => {
+            let of = |stored: &Option<_>| stored.as_ref().map(|stored| state::object(key, stored));
+            (of(now), of(before))
+        }
+        Watched::NodeState(Changed { key, now, before }) => (json("node_id", key, now), json("node_id", key, before)),
+        Watched::Route(Changed { key, now, before }) => {
+            (json("destination", key, now), json("destination", key, before))
+        }
+        Watched::Config(Changed { key, now, before }) => (json("key", key, now), json("key", key, before)),
+        Watched::Topology(entry) => (Some(mesh::render::entry_json(entry)), None),
+        Watched::Document { now, before, .. } => (now.as_ref().map(doc::object), before.as_ref().map(doc::object)),
+    };
+    object.extend(now.map(|now| ("now".to_owned(), now)));
+    object.extend(before.map(|before| ("before".to_owned(), before)));
+    Value::Object(object)
+}
+
+fn json(key_name: &'static str, key: &str, stored: &Option<Stored<String>>) -> Option<Value> {
+    let stored = stored.as_ref()?;
+    let mut object = Map::from_iter([(key_name.to_owned(), key.into()), ("value".to_owned(), parsed(&stored.value))]);
+    output::put_version(&mut object, stored);
+    Some(Value::Object(object))
+}
+
+fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
+    let mark = if resynced { "  (resynced)" } else { "" };
+    let (now, before) = match change {
+        Watched::Value { now, before, .. } => {
+            let text = |entry: &Option<meshstore_client::Entry>| {
+                entry.as_ref().map(|entry| {
+                    let attributes = entry.metadata.attributes.as_deref().filter(|it| *it != "{}");
+                    let value = cell(&shown(kv::render::bytes(&entry.value)));
+                    attributes.map_or(value.clone(), |it| format!("{value}  metadata {}", cell(&visible(it))))
+                })
+            };
+            (text(now), text(before))
+        }
+        Watched::Attributes { now, before, .. } => {
+            let text = |text: &Option<String>| text.as_ref().map(|text| format!("metadata {}", cell(&visible(text))));
+            (text(now), text(before))
+        }
+        Watched::Namespace(event) => {
+            let what = match event {
+                NamespaceEvent::Created => "is created",
+                NamespaceEvent::Cleared => "is cleared: all its values are deleted",
+                NamespaceEvent::Deleted => "is deleted, with all its values",
+            };
+            return format!("revision {revision}  {sign} the namespace {what}{mark}");
+        }
+        Watched::Message(Changed { now, before, .. }) => {
+            (now.as_ref().map(of_message), before.as_ref().map(of_message))
+        }
+        Watched::State(Changed { now, before, .. }) => {
+            let text = |stored: &Option<Stored<bytes::Bytes>>| stored.as_ref().map(|it| cell(&shown(&it.value)));
+            (text(now), text(before))
+        }
+        Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => {
+            let text = |stored: &Option<Stored<String>>| stored.as_ref().map(|it| cell(&visible(&it.value)));
+            (text(&changed.now), text(&changed.before))
+        }
+        Watched::Document { now, before, .. } => {
+            let text = |document: &Option<Document>| document.as_ref().map(|it| cell(&visible(&it.json)));
+            (text(now), text(before))
+        }
+        Watched::Topology(entry) => {
+            return mesh::render::entry_text(entry, &mesh::render::names(std::slice::from_ref(entry)));
+        }
+    };
+    let key = visible(change.key().unwrap_or_default()).into_owned();
+    let mut line = format!("revision {revision}  {sign} {}", cell(&key));
+    if let Some(now) = now {
+        line.push_str(&format!("  {now}"));
+    }
+    if let Some(before) = before {
+        line.push_str(&format!("  (was {before})"));
+    }
+    line + mark
+}
+
+fn of_message(stored: &Stored<Message>) -> String {
+    let Message { from, to, content, timestamp, large, .. } = &stored.value;
+    let content = match large {
+        Some(large) => format!("({} bytes)", large.size),
+        None => cell(&shown(content)),
+    };
+    format!("{} -> {} at {timestamp}: {content}", visible(from), visible(to))
+}

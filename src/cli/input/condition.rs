@@ -1,0 +1,218 @@
+//! Conditions as people write them: `age>=18`, `status != 'done'`, `name startsWith A`.
+//!
+//! Forms of other languages that would be misread, such as `=>` and `!==`, are refused, and the error shows the right form. So is
+//! an unquoted text that may contain another condition.
+
+use meshstore_api::model::lookalike;
+use meshstore_client::{Filter, Operator};
+use serde_json::Value as Json;
+
+/// Longer signs come before their own prefixes.
+const SIGNS: [(&str, Operator); 10] = [
+    (">=", Operator::Gte),
+    ("<=", Operator::Lte),
+    ("!=", Operator::Ne),
+    ("^=", Operator::StartsWith),
+    ("$=", Operator::EndsWith),
+    ("*=", Operator::Contains),
+    ("==", Operator::Eq),
+    ("=", Operator::Eq),
+    (">", Operator::Gt),
+    ("<", Operator::Lt),
+];
+const OPERATORS: &str = "eq ne gt gte lt lte contains startsWith endsWith in nin, = != > >= < <= ^= $= *=";
+/// Operators of other languages. They are refused, because before a sign such as `=` they would be read as part of the
+/// field's name.
+const FOREIGN: [&str; 14] =
+    ["like", "ilike", "is", "not", "between", "matches", "regex", "equals", "has", "exists", "and", "or", "&&", "||"];
+
+/// Parses a condition. Errors: what is wrong, and what to write instead.
+pub(crate) fn read(text: &str) -> Result<Filter, String> {
+    let text = text.trim();
+    let mut words = text.splitn(3, char::is_whitespace);
+    if let (Some(field), Some(Ok(operator))) = (words.next(), words.next().map(str::parse))
+        && !SIGNS.iter().any(|(sign, _)| field.contains(sign))
+    {
+        return made(text, (field, operator), words.next().unwrap_or_default());
+    }
+    // The first sign in the text; if two begin at the same place, the longer one.
+    let found = SIGNS.iter().filter_map(|(sign, operator)| text.find(sign).map(|at| (at, *sign, *operator)));
+    let found = found.min_by_key(|(at, sign, _)| (*at, std::cmp::Reverse(sign.len())));
+    let word = text.split_whitespace().nth(1).unwrap_or_default();
+    let Some((at, sign, operator)) = found else {
+        return Err(match text.split_whitespace().count() {
+            3.. => format!("{word:?} is not an operator in {text:?}; use one of: {OPERATORS}"),
+            _ => format!(
+                "{text:?} is not a condition: write FIELD OPERATOR VALUE, like 'age>=18' or 'name startsWith A'"
+            ),
+        });
+    };
+    let field = text.get(..at).unwrap_or_default();
+    let value = text.get(at + sign.len()..).unwrap_or_default();
+    if value.starts_with(['=', '<', '>', '!', '~']) || field.ends_with(['!', '~', '&', '|']) {
+        let begin = field.trim_end_matches(|char: char| "=<>!~&|".contains(char)).len();
+        let signs: String = text.chars().skip(text.get(..begin).unwrap_or_default().chars().count()).collect();
+        let signs: String = signs.chars().take_while(|char| "=<>!~&|".contains(*char)).collect();
+        let meant = match signs.as_str() {
+            "=>" => "; greater or equal is >=",
+            "=<" => "; less or equal is <=",
+            "!==" | "<>" | "=!" => "; not equal is !=",
+            "===" => "; equal is =",
+            "=~" | "~=" => "; contains is *=, begins with is ^=, ends with is $=",
+            _ => "",
+        };
+        return Err(format!(
+            "{signs:?} is not an operator in {text:?}{meant}. Put a value that begins with such a sign in quotes, like 'a=\"<b>\"'"
+        ));
+    }
+    if field.split_whitespace().nth(1).is_some_and(|word| FOREIGN.contains(&word.to_lowercase().as_str())) {
+        return Err(format!("{word:?} is not an operator in {text:?}; use one of: {OPERATORS}"));
+    }
+    made(text, (field, operator), value)
+}
+
+fn made(text: &str, (field, operator): (&str, Operator), value: &str) -> Result<Filter, String> {
+    let field = field.trim();
+    let field = quoted(field, '"').or_else(|| quoted(field, '\'')).unwrap_or(field);
+    if field.is_empty() {
+        return Err(format!("{text:?} names no field: write FIELD OPERATOR VALUE, like 'age>=18'"));
+    }
+    let mut value = value.trim();
+    let mut second = None;
+    if let Some((first, joint, other)) = two(value).filter(|_| !operand(value).is_json) {
+        let first = first.trim();
+        if !joint.eq_ignore_ascii_case("and") && joint != "&&" {
+            return Err(format!("{text:?}: for `or`, write {{\"or\": [...]}} in the JSON form, which --help shows"));
+        }
+        // It is not clear where a plain text ends.
+        if !operand(first).is_json {
+            let before = text.get(..text.len() - value.len()).unwrap_or_default();
+            return Err(format!(
+                "{text:?} may mean one condition or two: put text in quotes, or write --where '{before}{first}' --where '{other}'"
+            ));
+        }
+        (value, second) = (first, Some(read(other)?));
+    }
+    if value.starts_with(lookalike::is_quote) && value.ends_with(lookalike::is_quote) {
+        return Err(format!("{text:?} has typographic quotes: replace them with straight ones, like 'name=\"Ada\"'"));
+    }
+    let operand = operand(value);
+    if matches!(operator, Operator::In | Operator::Nin) && !operand.json.starts_with('[') {
+        return Err(format!(
+            "{text:?}: in and nin need a list, like 'age in [18, 21]' or 'name in [\"Ada\", \"Ben\"]'"
+        ));
+    }
+    let first = Filter::field(field, operator, operand.json);
+    Ok(match second {
+        None => first,
+        Some(Filter::All(others)) => Filter::All([vec![first], others].concat()),
+        Some(other) => Filter::All(vec![first, other]),
+    })
+}
+
+/// The text between two quotation marks.
+fn quoted(text: &str, quote: char) -> Option<&str> {
+    text.strip_prefix(quote)?.strip_suffix(quote)
+}
+
+struct Operand {
+    json: String,
+    /// Whether it was written as JSON or in quotes, so that it is clear where it ends.
+    is_json: bool,
+}
+
+/// Parses a value: JSON, a string in single quotes, or otherwise a plain string.
+fn operand(text: &str) -> Operand {
+    if serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() {
+        return Operand { json: text.to_owned(), is_json: true };
+    }
+    let inner = quoted(text, '\'').filter(|inner| !inner.contains('\''));
+    Operand { json: Json::from(inner.unwrap_or(text)).to_string(), is_json: inner.is_some() }
+}
+
+/// Splits a value that is followed by another condition: the value, the word between, and that condition.
+fn two(value: &str) -> Option<(&str, &str, &str)> {
+    let joints = [" and ", " or ", " && ", " || ", " AND ", " OR "];
+    let found = joints.iter().filter_map(|joint| Some((value.find(joint)?, *joint)));
+    let (at, joint) = found.min()?;
+    let first = value.get(..at)?;
+    let second = value.get(at + joint.len()..)?.trim();
+    let has_sign = SIGNS.iter().any(|(sign, _)| second.contains(sign));
+    let has_word = second.split_whitespace().nth(1).is_some_and(|word| word.parse::<Operator>().is_ok());
+    (has_sign || has_word).then_some((first, joint.trim(), second))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_is_read_as_people_write_it() {
+        for (text, field, operator, operand) in [
+            ("age>=18", "age", Operator::Gte, "18"),
+            ("age >= 18", "age", Operator::Gte, "18"),
+            ("age<18", "age", Operator::Lt, "18"),
+            ("name=Ada", "name", Operator::Eq, "\"Ada\""),
+            ("name==Ada", "name", Operator::Eq, "\"Ada\""),
+            ("name=\"18\"", "name", Operator::Eq, "\"18\""),
+            ("name!=", "name", Operator::Ne, "\"\""),
+            ("name=a=b", "name", Operator::Eq, "\"a=b\""),
+            ("$key^=user:", "$key", Operator::StartsWith, "\"user:\""),
+            ("file$=.rs", "file", Operator::EndsWith, "\".rs\""),
+            ("tags*=x", "tags", Operator::Contains, "\"x\""),
+            ("age in [1, 2]", "age", Operator::In, "[1, 2]"),
+            ("name startsWith A >= B", "name", Operator::StartsWith, "\"A >= B\""),
+            ("a eq null", "a", Operator::Eq, "null"),
+            ("n=-1", "n", Operator::Eq, "-1"),
+            ("title=a eq b", "title", Operator::Eq, "\"a eq b\""),
+            ("status != 'done'", "status", Operator::Ne, "\"done\""),
+            ("status ne 'done'", "status", Operator::Ne, "\"done\""),
+            ("zip='01234'", "zip", Operator::Eq, "\"01234\""),
+            ("name=O'Brien", "name", Operator::Eq, "\"O'Brien\""),
+            ("\"address.city\" = Rome", "address.city", Operator::Eq, "\"Rome\""),
+            ("first name=Ada", "first name", Operator::Eq, "\"Ada\""),
+            ("title=war and peace", "title", Operator::Eq, "\"war and peace\""),
+            ("title=\"a and b=c\"", "title", Operator::Eq, "\"a and b=c\""),
+            ("html=\"<b>\"", "html", Operator::Eq, "\"<b>\""),
+        ] {
+            assert_eq!(read(text).unwrap(), Filter::field(field, operator, operand), "{text}");
+        }
+    }
+
+    #[test]
+    fn conditions_with_and_between_must_all_hold() {
+        let wanted = [("age", Operator::Gt, "17"), ("age", Operator::Lt, "20"), ("name", Operator::Eq, "\"Ada\"")];
+        let wanted = Filter::All(wanted.map(|(field, operator, value)| Filter::field(field, operator, value)).into());
+        for text in ["age>17 and age<20 and name=Ada", "age > 17 && age lt 20 AND name='Ada'"] {
+            assert_eq!(read(text).unwrap(), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_none_is_refused_with_what_works() {
+        for (text, part) in [
+            ("age", "FIELD OPERATOR VALUE"),
+            ("age like 18", "\"like\" is not an operator"),
+            ("name like 'a=b'", "\"like\" is not an operator"),
+            ("a and b", "\"and\" is not an operator"),
+            ("age=>18", "\"=>\" is not an operator in \"age=>18\"; greater or equal is >="),
+            ("age =< 18", "less or equal is <="),
+            ("age!==18", "\"!==\" is not an operator in \"age!==18\"; not equal is !="),
+            ("age===18", "\"===\" is not an operator"),
+            ("age<>18", "not equal is !="),
+            ("name=~A", "\"=~\" is not an operator"),
+            ("name~=A", "\"~=\" is not an operator"),
+            ("name=Ada and age<20", "--where 'name=Ada' --where 'age<20'"),
+            ("name eq Ada and age lt 20", "--where 'name eq Ada' --where 'age lt 20'"),
+            ("age>17 and age=>20", "\"=>\" is not an operator"),
+            ("age<3 or age>9", "JSON form"),
+            ("=5", "names no field"),
+            ("name=“Ada”", "typographic quotes"),
+            ("age in 18", "a list, like"),
+            ("", "FIELD OPERATOR VALUE"),
+        ] {
+            let why = read(text).unwrap_err();
+            assert!(why.contains(part), "{text}: {why}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The grammar of the command line as a whole: other names of commands, errors of usage, completions and manual pages.
+
+use std::{ffi::OsString, path::Path};
+
+use clap::{ArgMatches, Command, CommandFactory, error::ErrorKind};
+use meshstore_api::model::lookalike;
+
+use super::{pipe, trailing_options};
+use crate::{Cli, failure::Failure, output::Output};
+
+/// The names that people know from shells, `etcdctl` and `consul`, and the commands for which they stand. In each group a name
+/// goes to the first of these commands that exists, unless the group has a command of that name.
+const OTHER_NAMES: [(&str, &[&str]); 5] = [
+    ("ls", &["list"]),
+    ("rm", &["delete", "remove", "drop"]),
+    ("del", &["delete"]),
+    ("get", &["show"]),
+    ("put", &["set", "save", "store"]),
+];
+
+/// All commands, with their other names.
+pub(crate) fn command() -> Command {
+    with_other_names(Cli::command())
+}
+
+fn with_other_names(mut group: Command) -> Command {
+    for (other, names) in OTHER_NAMES {
+        let meant = names.iter().copied().find(|name| group.find_subcommand(name).is_some());
+        if let Some(meant) = meant.filter(|_| group.find_subcommand(other).is_none()) {
+            group = group.mut_subcommands(|one| if one.get_name() == meant { one.visible_alias(other) } else { one });
+        }
+    }
+    group.mut_subcommands(with_other_names)
+}
+
+/// Parses the command line. Errors: also help and version.
+pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
+    let all = command();
+    let arguments = trailing_options::arranged(&all, arguments);
+    let matches = all.try_get_matches_from(&arguments).map_err(|error| {
+        if !error.use_stderr() {
+            return error;
+        }
+        // In the usage line of an error, clap shows options that come from the environment as if they had to be typed.
+        let plain = without_environment(command()).try_get_matches_from(&arguments).err();
+        plain.filter(|plain| plain.kind() == error.kind()).unwrap_or(error)
+    })?;
+    // Building the grammar again takes time, and most command lines have no pipe.
+    if arguments.iter().any(|argument| argument.as_encoded_bytes().ends_with(b"-")) {
+        pipe::check(&command(), &matches)?;
+    }
+    Ok(matches)
+}
+
+fn without_environment(command: Command) -> Command {
+    command.mut_args(|argument| argument.env(None)).mut_subcommands(without_environment)
+}
+
+/// The names of the commands that were given, such as `meshstore state put`.
+pub(crate) fn name(matches: &ArgMatches) -> String {
+    let inner = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    inner.fold("meshstore".into(), |outer, (name, _)| format!("{outer} {name}"))
+}
+
+/// A tip for a mistake that the error does not show: a no-break space in a command that was pasted, or a missing value that was
+/// taken for an option because it begins with `--`.
+pub(crate) fn way_out(error: &clap::Error) -> String {
+    if let Some(space) = std::env::args_os().find_map(|argument| lookalike::odd_space_in(&argument.to_string_lossy())) {
+        return format!("\n  tip: the command line has {space}\n");
+    }
+    let typed: Vec<_> = std::env::args_os().skip(1).take_while(|argument| argument != "--").collect();
+    let option = typed.last().and_then(|last| last.to_str()).filter(|last| last.starts_with("--"));
+    match (error.kind(), option) {
+        (ErrorKind::MissingRequiredArgument, Some(option)) => {
+            format!("\n  tip: to pass '{option}' as a value, use '-- {option}' after all options\n")
+        }
+        _ => String::new(),
+    }
+}
+
+pub(crate) fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command(), "meshstore", &mut script);
+    Output::new(false).raw(&script)
+}
+
+/// Writes a manual page for each command.
+pub(crate) fn manual(dir: &Path, json: bool) -> Result<(), Failure> {
+    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command(), dir));
+    written.map_err(|error| Failure::Failed(format!("cannot write into {}: {error}", dir.display())))?;
+    let first = dir.join("meshstore.1").display().to_string();
+    Output::new(json)
+        .answer(&serde_json::json!({ "file": first }), || format!("wrote the manual; read it with: man -l {first}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_names_work_in_every_group() {
+        command().debug_assert();
+        for (typed, meant) in [
+            ("state ls", "state list"),
+            ("state rm a", "state delete"),
+            ("kv put a 1", "kv set"),
+            ("kv del a", "kv delete"),
+            ("kv namespace ls", "kv namespace list"),
+            ("route put a 1", "route save"),
+            ("member rm 3", "member remove"),
+            ("lease get 7", "lease show"),
+            ("broker rm a.b", "broker drop"),
+        ] {
+            let matches = parse(format!("meshstore {typed}").split(' ').map(OsString::from)).unwrap();
+            assert_eq!(name(&matches), format!("meshstore {meant}"));
+        }
+    }
+}

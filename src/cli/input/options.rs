@@ -1,0 +1,365 @@
+//! The flags that all commands share, and the client and output made from them.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::OnceLock,
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use meshstore_api::model::text_file;
+use meshstore_client::{
+    Builder, Client, Fence, ReadMode, Tls,
+    connection_string::{self, SCHEME},
+};
+use meshstore_platform::{Clock, clock::RealClock};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use super::pipe;
+use crate::{failure::Failure, output::Output};
+
+/// The environment variable with the token itself, for systems without files. There is no flag for it, because
+/// everybody on the machine could read that.
+const TOKEN: &str = "MESHSTORE_TOKEN";
+
+/// The nodes that a command calls unless others are named.
+pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Options {
+    /// Addresses of nodes; one is enough to find the others. Or a connection string, such as
+    /// meshstore://host1,host2/?read=stale&max_age=5s
+    #[arg(
+        long,
+        global = true,
+        env = "MESHSTORE_ENDPOINTS",
+        value_name = "HOST:PORT,...",
+        value_delimiter = ',',
+        default_value = DEFAULT_ENDPOINTS,
+        hide_env_values = true,
+        help_heading = "Global options"
+    )]
+    pub(crate) endpoints: Vec<String>,
+    /// Print the answer as one JSON value, and errors as JSON on standard error
+    #[arg(long, global = true, help_heading = "Global options")]
+    pub(crate) json: bool,
+    /// How fresh reads must be: linearizable, stale[:AGE] (at most AGE old; 5s if omitted), or at-least:REVISION
+    /// [default: linearizable]
+    #[arg(long, global = true, value_name = "MODE", value_parser = read_mode, help_heading = "Global options")]
+    pub(crate) read: Option<ReadMode>,
+    /// Deadline of each call with all its retries, such as 500ms or 2m; at most 5m [default: 10s]
+    #[arg(
+        long,
+        global = true,
+        value_name = "TIME",
+        value_parser = duration,
+        help_heading = "Global options"
+    )]
+    pub(crate) timeout: Option<Duration>,
+    /// Refuse the write unless LOCK is held with this fencing token; see `meshstore lock --help`
+    #[arg(long, global = true, value_name = "LOCK:TOKEN", value_parser = fence, help_heading = "Global options")]
+    fence: Option<Fence>,
+    // Commands have arguments of their own that are called `key`: the names of these are longer.
+    /// Certificate of the cluster's authority. Turns on TLS; without it connections use plain text
+    #[arg(long = "ca", global = true, env = "MESHSTORE_CA", value_name = "FILE", help_heading = "Global options")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// Certificate that identifies you; needs --key and --ca
+    #[arg(long = "cert", global = true, env = "MESHSTORE_CERT", value_name = "FILE", help_heading = "Global options")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// Private key of that certificate
+    #[arg(long = "key", global = true, env = "MESHSTORE_KEY", value_name = "FILE", help_heading = "Global options")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// File with the token that identifies you; needs --ca. Or set MESHSTORE_TOKEN to the token itself
+    #[arg(long, global = true, env = "MESHSTORE_TOKEN_FILE", value_name = "FILE", help_heading = "Global options")]
+    pub(crate) token_file: Option<PathBuf>,
+}
+
+/// The environment variable that names the transaction if there is no flag.
+pub(crate) const TRANSACTION: &str = "MESHSTORE_TRANSACTION";
+
+/// Commands that may be part of a transaction.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Within<C: Subcommand> {
+    #[command(flatten)]
+    pub(crate) of: OfTransaction,
+    #[command(subcommand)]
+    pub(crate) command: C,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct OfTransaction {
+    /// Run the command in this transaction; `meshstore kv begin` prints the ID
+    #[arg(long, global = true, env = TRANSACTION, value_name = "ID", hide_env_values = true)]
+    pub(crate) transaction: Option<String>,
+}
+
+impl Options {
+    /// A client for the cluster and the identity that the flags name.
+    pub(crate) fn client(&self) -> Result<Builder, Failure> {
+        let mut builder = match self.endpoints.first() {
+            // Its hosts are separated as endpoints are.
+            Some(first) if first.starts_with(SCHEME) => Builder::parse(&self.endpoints.join(","))?,
+            _ => Client::builder().endpoints(self.endpoints.iter().map(|endpoint| endpoint.trim())),
+        };
+        // Flags win over what a connection string says.
+        if let Some(timeout) = self.timeout {
+            builder = builder.deadline(timeout);
+        }
+        if let Some(mode) = self.read {
+            builder = builder.read_mode(mode);
+        }
+        let Some(ca) = &self.tls_ca else {
+            return match (&self.tls_cert, &self.tls_key, &self.token_file) {
+                (None, None, None) => Ok(builder),
+                _ => Err(Failure::usage("--cert, --key and --token-file need TLS: pass --ca, too")),
+            };
+        };
+        let mut tls = Tls::new(file("--ca", ca)?);
+        match (&self.tls_cert, &self.tls_key) {
+            (Some(cert), Some(key)) => tls = tls.identity(file("--cert", cert)?, file("--key", key)?),
+            (None, None) => {}
+            _ => return Err(Failure::usage("--cert and --key belong together: pass both")),
+        }
+        if let Some(token) = self.token()? {
+            builder = builder.token(token);
+        }
+        Ok(builder.tls(tls))
+    }
+
+    /// The token that identifies the user, if there is one.
+    pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
+        let Some(path) = &self.token_file else { return Ok(std::env::var(TOKEN).ok()) };
+        let text = text_file::text(file("--token-file", path)?);
+        text.map(Some).map_err(|why| Failure::usage(format!("--token-file: {}: {why}", path.display())))
+    }
+}
+
+/// The content of a file with certificates, a key or a token; `-` is standard input.
+pub(crate) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
+    if pipe::is_dash(path) {
+        return pipe::settings();
+    }
+    std::fs::read(path).map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))
+}
+
+/// The options, output and client of a command.
+pub(crate) struct Session {
+    pub(crate) options: Options,
+    pub(crate) out: Output,
+    client: OnceLock<Client>,
+    transaction: Option<String>,
+}
+
+impl Session {
+    pub(crate) fn new(options: Options, transaction: Option<String>) -> Self {
+        let out = Output { json: options.json, waits: transaction.is_some() };
+        Self { options, out, client: OnceLock::new(), transaction }
+    }
+
+    /// The id of the transaction in which the command runs: the one given as argument, or else the one of the option.
+    pub(crate) fn transaction(&self, named: Option<String>) -> Result<String, Failure> {
+        let missing = "name the transaction: pass its ID or --transaction, or set MESHSTORE_TRANSACTION";
+        named.or_else(|| self.transaction.clone()).ok_or_else(|| Failure::usage(missing))
+    }
+
+    /// The client for a command that reads; in the transaction, if the command runs in one.
+    pub(crate) fn reader(&self) -> Result<Client, Failure> {
+        if self.options.fence.is_some() {
+            return Err(Failure::usage("--fence works only with commands that write"));
+        }
+        self.inside()
+    }
+
+    /// The client; in the transaction, if the command runs in one.
+    fn inside(&self) -> Result<Client, Failure> {
+        let client = self.outside()?;
+        Ok(match &self.transaction {
+            Some(transaction) => client.inside(transaction)?,
+            None => client,
+        })
+    }
+
+    /// The client, outside of any transaction.
+    pub(crate) fn outside(&self) -> Result<Client, Failure> {
+        if let Some(client) = self.client.get() {
+            return Ok(client.clone());
+        }
+        let client = self.options.client()?.connect_lazy()?;
+        Ok(self.client.get_or_init(|| client).clone())
+    }
+
+    /// The client for a command that writes; in the transaction, if the command runs in one.
+    pub(crate) fn writer(&self) -> Result<Client, Failure> {
+        if self.options.read.is_some() {
+            return Err(Failure::usage("--read works only with commands that read"));
+        }
+        let client = self.inside()?;
+        Ok(match &self.options.fence {
+            Some(fence) => client.with_fence(fence.clone()),
+            None => client,
+        })
+    }
+
+    /// Closes the session on the cluster.
+    pub(crate) async fn end(&self) {
+        if let Some(client) = self.client.get() {
+            // The session expires by itself if nobody is there to end it.
+            let _ = client.clone().with_deadline(Duration::from_secs(1)).close_session().await;
+        }
+    }
+}
+
+/// `10s`, `500ms`, `2m`, `1h`, `30d`, `2w`, and 0 of whatever.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let none = (text == "0").then_some(Duration::ZERO);
+    none.or_else(|| connection_string::time(text))
+        .ok_or_else(|| "write a time like 500ms, 10s, 2m, 1h or 30d".to_owned())
+}
+
+/// Parses a date, or how long ago it was. Returns milliseconds since 1970.
+pub(crate) fn moment(text: &str) -> Result<u64, &'static str> {
+    if let Ok(ago) = duration(text) {
+        return Ok(RealClock.wall_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)));
+    }
+    let whole = if text.len() == "2026-12-18".len() { format!("{text}T00:00:00Z") } else { text.replacen(' ', "T", 1) };
+    let read = |text: &str| {
+        let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+        u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
+    };
+    read(&whole).ok_or(match read(&format!("{whole}Z")).or_else(|| read(&format!("{whole}:00Z"))) {
+        Some(_) => "the time zone is missing: append Z for UTC, like 2026-12-18T12:00:00Z, or an offset like +01:00",
+        None => "write a time like 2026-12-18T12:00:00Z or 2026-12-18, or how long ago, like 1h or 30d",
+    })
+}
+
+/// `LOCK:TOKEN`.
+fn fence(text: &str) -> Result<Fence, String> {
+    let parsed = text.rsplit_once(':').and_then(|(lock, token)| Some((lock, token.parse().ok()?)));
+    match parsed {
+        Some((lock, token)) if !lock.is_empty() && token > 0 => Ok(Fence { lock: lock.into(), token }),
+        _ => Err("write the name of a lock and a token, like deploy:42".into()),
+    }
+}
+
+/// `linearizable`, `stale`, `stale:5s`, `at-least:42`.
+pub(crate) fn read_mode(text: &str) -> Result<ReadMode, String> {
+    match text.split_once(':') {
+        None if text == "linearizable" => Ok(ReadMode::Linearizable),
+        None if text == "stale" => Ok(ReadMode::Stale(Duration::from_secs(5))),
+        Some(("stale", age)) => duration(age).map(ReadMode::Stale),
+        Some(("at-least", revision)) => revision
+            .parse()
+            .map(ReadMode::AtLeast)
+            .map_err(|_| "the revision in at-least:REVISION must be a number".into()),
+        _ => Err("must be linearizable, stale, stale:AGE (like stale:5s) or at-least:REVISION".into()),
+    }
+}
+
+/// See [`Part::of`].
+pub(crate) async fn part<T>(
+    all: bool,
+    every: impl Future<Output = meshstore_api::Result<Vec<T>>>,
+    page: impl Future<Output = meshstore_api::Result<meshstore_client::Page<T>>>,
+) -> meshstore_api::Result<(Vec<T>, String, Option<u64>)> {
+    if all {
+        return Ok((every.await?, String::new(), None));
+    }
+    let meshstore_client::Page { items, next_cursor, revision } = page.await?;
+    Ok((items, next_cursor, Some(revision)))
+}
+
+/// The lease to which a write is attached.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Attached {
+    /// Delete what is written when this lease ends. Without --lease it stays, even if it was attached to a lease before
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) lease: Option<u64>,
+}
+
+impl Attached {
+    /// The client for a command whose writes are attached to the lease.
+    pub(crate) fn writer(&self, session: &Session) -> Result<Client, Failure> {
+        Ok(session.writer()?.with_lease(self.lease.unwrap_or_default()))
+    }
+}
+
+/// The part of a list to show.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Part {
+    /// Maximum number of items, up to 1000
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(allow_negative_numbers = true)]
+    limit: u32,
+    /// Continue after the page that printed this cursor
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
+    /// List all items, however many pages there are
+    #[arg(long, conflicts_with_all = ["limit", "cursor"])]
+    pub(crate) all: bool,
+}
+
+impl Part {
+    /// Fetches the part: all items with `every`, or one page with `page`. Returns the items, the cursor of the next
+    /// page, and the revision of the page.
+    pub(crate) async fn of<T>(
+        &self,
+        every: impl Future<Output = meshstore_api::Result<Vec<T>>>,
+        page: impl Future<Output = meshstore_api::Result<meshstore_client::Page<T>>>,
+    ) -> meshstore_api::Result<(Vec<T>, String, Option<u64>)> {
+        part(self.all, every, page).await
+    }
+
+    pub(crate) fn request(&self) -> meshstore_client::PageRequest {
+        meshstore_client::PageRequest { limit: self.limit, cursor: self.cursor.clone().unwrap_or_default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moment_is_a_date_or_so_long_ago() {
+        assert_eq!(moment("1970-01-02"), Ok(86_400_000));
+        assert_eq!(moment("1970-01-01T00:00:01.5Z"), Ok(1_500));
+        assert_eq!(moment("1970-01-01 00:00:01Z"), Ok(1_000));
+        assert_eq!(moment("1970-01-01T01:00:00+01:00"), Ok(0));
+        assert!(moment("1h").unwrap() > moment("30d").unwrap());
+        for wrong in ["", "yesterday", "1969-12-31", "2026-13-01", "12:00"] {
+            assert!(moment(wrong).is_err(), "{wrong}");
+        }
+        for local in ["2026-12-18T12:00:00", "2026-12-18 12:00", "2026-12-18T12:00:00.123456"] {
+            assert!(moment(local).unwrap_err().contains("zone is missing"), "{local}");
+        }
+    }
+
+    #[test]
+    fn times_and_read_modes_are_understood_or_refused() {
+        for (text, ms) in [
+            ("500ms", 500),
+            ("10s", 10_000),
+            ("2m", 120_000),
+            ("1h", 3_600_000),
+            ("30d", 2_592_000_000),
+            ("2w", 1_209_600_000),
+            ("0s", 0),
+            ("0", 0),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(ms)));
+        }
+        for wrong in ["", "10", "s", "-1s", "1.5s", "10 s", "1y", "99999999999999999999s", "9999999999999999999h"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+        assert_eq!(read_mode("linearizable"), Ok(ReadMode::Linearizable));
+        assert_eq!(read_mode("stale"), Ok(ReadMode::Stale(Duration::from_secs(5))));
+        assert_eq!(read_mode("stale:200ms"), Ok(ReadMode::Stale(Duration::from_millis(200))));
+        assert_eq!(read_mode("at-least:42"), Ok(ReadMode::AtLeast(42)));
+        assert_eq!(fence("a:b:7"), Ok(Fence { lock: "a:b".into(), token: 7 }));
+        for wrong in ["", "a", "a:", ":7", "a:0", "a:-1", "a:x", "7"] {
+            assert!(fence(wrong).is_err(), "{wrong}");
+        }
+        for wrong in ["", "fresh", "stale:", "stale:5", "at-least", "at-least:x", "linearizable:1"] {
+            assert!(read_mode(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! `-` in place of a file: standard input or standard output, and never a file or directory of that name.
+//!
+//! Values and the files that hold them are read by `input.rs`. This has the rest: keys, certificates, `cluster.toml`, and the
+//! check that refuses `-` where it cannot be a pipe.
+
+use std::{path::Path, sync::OnceLock};
+
+use clap::{Arg, ArgMatches, Command, error::ErrorKind};
+use meshstore_api::model::text_file;
+
+use crate::{failure::Failure, input};
+
+/// The name of standard input in messages.
+pub(crate) const STANDARD_INPUT: &str = "standard input";
+/// The most bytes of keys, certificates or a configuration on standard input.
+const SETTINGS_BYTES: usize = 4 << 20;
+
+/// Whether an argument stands for standard input or output.
+pub(crate) fn is_dash(path: impl AsRef<Path>) -> bool {
+    path.as_ref().as_os_str() == "-"
+}
+
+/// All of standard input, as keys, certificates or a configuration. It is kept, since a command may read its settings repeatedly.
+pub(crate) fn settings() -> Result<Vec<u8>, Failure> {
+    static READ: OnceLock<Vec<u8>> = OnceLock::new();
+    if let Some(read) = READ.get() {
+        return Ok(read.clone());
+    }
+    let read = input::file("-", SETTINGS_BYTES)?;
+    Ok(READ.get_or_init(|| read).clone())
+}
+
+/// The same as text.
+pub(crate) fn settings_text() -> Result<String, Failure> {
+    text_file::text(settings()?).map_err(|why| Failure::usage(why).of_file("-"))
+}
+
+/// Errors: `-` is given for a directory; or for the file of an option and for another argument, which would find the pipe empty.
+pub(crate) fn check(command: &Command, matches: &ArgMatches) -> Result<(), clap::Error> {
+    let dashes = dashes(command, matches);
+    let takes =
+        |argument: &Arg, kind: &str| argument.get_value_names().unwrap_or_default().iter().any(|name| name == kind);
+    let refused = |text: String| Err(clap::Error::raw(ErrorKind::InvalidValue, text + "\n"));
+    if let Some(directory) = dashes.iter().find(|argument| takes(argument, "DIR") || takes(argument, "PLACE")) {
+        return refused(format!("{} cannot be a pipe: for a directory named -, write ./-", name(directory)));
+    }
+    let is_file_option = |argument: &&Arg| !argument.is_positional() && takes(argument, "FILE");
+    match dashes.as_slice() {
+        [one, other, ..] if dashes.iter().any(is_file_option) => {
+            refused(format!("only one argument can be a pipe, but {} and {} are both -", name(one), name(other)))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The arguments of a command and its subcommands that were given as `-`.
+fn dashes<'a>(command: &'a Command, matches: &ArgMatches) -> Vec<&'a Arg> {
+    let is_given = |argument: &&Arg| {
+        let values = matches.try_get_raw(argument.get_id().as_str());
+        values.ok().flatten().is_some_and(|mut values| values.any(is_dash))
+    };
+    let mut found: Vec<_> = command.get_arguments().filter(is_given).collect();
+    if let Some((name, matches)) = matches.subcommand()
+        && let Some(command) = command.find_subcommand(name)
+    {
+        found.extend(dashes(command, matches));
+    }
+    found
+}
+
+fn name(argument: &Arg) -> String {
+    let value = || argument.get_value_names().and_then(<[_]>::first).map(ToString::to_string).unwrap_or_default();
+    argument.get_long().map_or_else(value, |long| format!("--{long}"))
+}

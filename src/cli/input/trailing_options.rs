@@ -1,0 +1,102 @@
+//! Recognises options after words that may begin with a minus.
+//!
+//! In a list like the words of a search (`orders -archive`) or the fields of an index (`-age`), clap takes everything after the first
+//! word for further words, options too. So this module moves the options in front of the list before clap parses the command line.
+//! Everything after `--` is a word.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+
+/// Returns the command line with the options in front of such a list.
+pub(crate) fn arranged(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut arguments = arguments.into_iter();
+    let mut arranged: Vec<OsString> = arguments.by_ref().take(1).collect();
+    let mut path = vec![command];
+    let is_list = |path: &[&Command]| {
+        let mut all = path.last().into_iter().flat_map(|command| command.get_positionals());
+        all.any(|one| {
+            one.is_allow_hyphen_values_set() && one.get_num_args().is_some_and(|count| count.max_values() > 1)
+        })
+    };
+    while !is_list(&path) {
+        let Some(argument) = arguments.next() else { return arranged };
+        let text = argument.to_string_lossy().into_owned();
+        let inner = path.last().and_then(|command| command.find_subcommand(&text));
+        let is_option = text.starts_with('-');
+        arranged.push(argument);
+        match inner {
+            _ if takes_next(&path, &text) => arranged.extend(arguments.next()),
+            Some(inner) => path.push(inner),
+            None if is_option && text != "--" => {}
+            // The rest belongs to a command without such a list.
+            None => {
+                arranged.extend(arguments);
+                return arranged;
+            }
+        }
+    }
+    let mut words = Vec::new();
+    while let Some(argument) = arguments.next() {
+        match argument.to_string_lossy().as_ref() {
+            "--" => words.extend(arguments.by_ref()),
+            text if text.starts_with("--") || option(&path, text).is_some() => {
+                let takes_next = takes_next(&path, text);
+                arranged.push(argument);
+                arranged.extend(arguments.by_ref().take(usize::from(takes_next)));
+            }
+            _ => words.push(argument),
+        }
+    }
+    if !words.is_empty() {
+        arranged.push("--".into());
+    }
+    arranged.extend(words);
+    arranged
+}
+
+/// The option that an argument names, also if it belongs to an outer command.
+fn option<'c>(path: &[&'c Command], text: &str) -> Option<&'c Arg> {
+    let long = text.strip_prefix("--");
+    let short = text.strip_prefix('-').filter(|short| short.chars().count() == 1);
+    let mut all = path.iter().flat_map(|command| command.get_arguments());
+    all.find(|one| match long {
+        Some(long) => one.get_long().is_some_and(|name| name == long),
+        None => one.get_short().is_some_and(|name| short.is_some_and(|short| short.starts_with(name))),
+    })
+}
+
+/// Whether the next argument is the value of this option.
+fn takes_next(path: &[&Command], text: &str) -> bool {
+    text != "--" && option(path, text).is_some_and(|one| one.get_action().takes_values())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_behind_words_are_options() {
+        let arranged = |line: &str| {
+            let line = line.split(' ').map(OsString::from);
+            let all = arranged(&crate::input::grammar::command(), line);
+            all.iter().map(|one| one.to_str().unwrap()).collect::<Vec<_>>().join(" ")
+        };
+        for (typed, meant) in [
+            ("m registry search typed --json", "m registry search --json -- typed"),
+            ("m registry search a -b --status active c", "m registry search --status active -- a -b c"),
+            (
+                "m --timeout 1s registry --by ada search a --limit=3",
+                "m --timeout 1s registry --by ada search --limit=3 -- a",
+            ),
+            ("m registry search a -- --json", "m registry search -- a --json"),
+            ("m registry search --json", "m registry search --json"),
+            // Nothing else is touched.
+            ("m registry list --status active", "m registry list --status active"),
+            ("m state put search --json", "m state put search --json"),
+            ("m --version", "m --version"),
+        ] {
+            assert_eq!(arranged(typed), meant, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Numbers of any length in the JSON output of commands.
+//!
+//! The output is built from [`Value`]s, whose numbers have 64 bits. A number that would change is therefore held as a string with a
+//! random mark, which no stored string can have, and becomes a number again when the output is written.
+
+use std::{borrow::Cow, sync::LazyLock};
+
+use meshstore_api::model::digits::{is_changed, replaced};
+use meshstore_platform::{Clock, clock::RealClock};
+use serde_json::Value;
+
+/// The mark at the start of such strings. It is different in each process.
+static MARK: LazyLock<String> = LazyLock::new(|| format!("number-{:032x}:", RealClock.random()));
+
+/// Parses JSON, and keeps all digits of its numbers. Errors: it is not JSON.
+pub(crate) fn read(text: &str) -> Result<Value, serde_json::Error> {
+    replaced(text, |number| is_changed(number).then(|| format!("\"{}{number}\"", *MARK))).parse()
+}
+
+/// The output, with the numbers as they were read.
+pub(crate) fn written(answer: &str) -> Cow<'_, str> {
+    if !answer.contains(MARK.as_str()) {
+        return Cow::Borrowed(answer);
+    }
+    let quoted = format!("\"{}", *MARK);
+    let mut written = String::with_capacity(answer.len());
+    let mut rest = answer;
+    while let Some((before, from)) = rest.split_once(&quoted) {
+        let (number, behind) = from.split_once('"').unwrap_or((from, ""));
+        written.extend([before, number]);
+        rest = behind;
+    }
+    written.push_str(rest);
+    // YAML, for example, writes such strings without quotes.
+    Cow::Owned(written.replace(MARK.as_str(), ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn numbers_keep_their_digits() {
+        for text in [
+            r#"{"a":[12345678901234567890123,0.10,-1.50E+3,1,-2.5],"b":"12345678901234567890123 \" 0.10","c\\":1.0}"#,
+            "12345678901234567890123",
+            "-0",
+            "\"é 1.00\"",
+            "[]",
+        ] {
+            let value = json!({ "is": read(text).unwrap() });
+            assert_eq!(written(&value.to_string()), format!("{{\"is\":{text}}}"));
+        }
+        assert_eq!(read("{\"a\": 1}").unwrap(), json!({ "a": 1 }));
+        assert!(read("1.2.3").is_err());
+        assert!(read("{\"a").is_err());
+    }
+}

@@ -1,0 +1,294 @@
+//! Prints every answer in one of two forms: text for people, or one JSON value for programs.
+
+pub(crate) mod atomic_file;
+pub(crate) mod digits;
+pub(crate) mod explain;
+pub(crate) mod ownership;
+
+use std::{
+    borrow::Cow,
+    io::{self, IsTerminal, Write},
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use comfy_table::{ContentArrangement, Table, presets};
+use meshstore_api::model::isolation::UNCOMMITTED;
+use meshstore_client::{Json, Stored, Written};
+use serde_json::{Map, Value, json};
+
+use crate::failure::Failure;
+
+/// Longest value that a table shows, in characters.
+const CELL: usize = 80;
+
+/// The output of a command, as text or JSON.
+pub(crate) struct Output {
+    pub(crate) json: bool,
+    /// Whether the command runs in a transaction, so that its writes take effect only at the commit.
+    pub(crate) waits: bool,
+}
+
+impl Output {
+    pub(crate) fn new(json: bool) -> Self {
+        Self { json, waits: false }
+    }
+
+    /// Writes exactly these bytes.
+    pub(crate) fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
+        let mut stdout = io::stdout().lock();
+        stdout.write_all(bytes)?;
+        Ok(stdout.flush()?)
+    }
+
+    /// Writes a note about the answer to standard error.
+    pub(crate) fn note(&self, text: &str) {
+        // The answer is complete without the note.
+        let _ = writeln!(io::stderr().lock(), "{text}");
+    }
+
+    /// Clears the screen, if standard output is a terminal and shows text.
+    pub(crate) fn clear(&self) -> Result<(), Failure> {
+        if self.json || !io::stdout().is_terminal() {
+            return Ok(());
+        }
+        // To the upper left, and delete to the end.
+        self.raw(b"\x1b[H\x1b[2J")
+    }
+
+    /// Writes a line of text.
+    pub(crate) fn line(&self, text: &str) -> Result<(), Failure> {
+        let mut stdout = io::stdout().lock();
+        writeln!(stdout, "{}", digits::written(text))?;
+        Ok(stdout.flush()?)
+    }
+
+    /// Writes the JSON value, or the text, as the user has chosen.
+    pub(crate) fn answer(&self, json: &Value, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        self.line(&if self.json { json.to_string() } else { text() })
+    }
+
+    /// Writes the result of a write.
+    pub(crate) fn written(&self, written: Written) -> Result<(), Failure> {
+        let Written { revision, leader_id } = written;
+        self.answer(&json!({ "revision": revision, "leader_id": leader_id }), || match self.waits {
+            true => Self::waiting(revision),
+            false => format!("done at revision {revision} (leader: node {leader_id})"),
+        })
+    }
+
+    /// The text for a write that takes effect at the commit of its transaction.
+    pub(crate) fn waiting(revision: u64) -> String {
+        format!("takes effect at the commit (the transaction reads revision {revision})")
+    }
+
+    /// Writes a list, as JSON objects or as a table.
+    pub(crate) fn list(&self, columns: &[&str], list: List) -> Result<(), Failure> {
+        let List { items, rows, next_cursor, revision } = list;
+        let json = json!({ "items": items, "next_cursor": next_cursor, "revision": revision });
+        self.answer(&json, || {
+            let mut text = if rows.is_empty() { "none".into() } else { table(columns, rows) };
+            if !next_cursor.is_empty() {
+                text.push_str(&format!("\n\nmore with --cursor {next_cursor} (or all with --all)"));
+            }
+            text
+        })
+    }
+}
+
+/// A list, both as JSON and as rows of a table.
+#[derive(Default)]
+pub(crate) struct List {
+    pub(crate) items: Vec<Value>,
+    pub(crate) rows: Vec<Vec<String>>,
+    pub(crate) next_cursor: String,
+    /// `None` if all pages were fetched together, which does not tell the revision.
+    pub(crate) revision: Option<u64>,
+}
+
+/// A table, as wide as the terminal at most.
+pub(crate) fn table(columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    if let Some(width) = terminal_width() {
+        table.set_width(width);
+    }
+    table.set_header(columns.iter().map(|column| column.to_uppercase()));
+    table.add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    table.trim_fmt()
+}
+
+fn terminal_width() -> Option<u16> {
+    let stdout = io::stdout();
+    if !stdout.is_terminal() {
+        return None;
+    }
+    let size = rustix::termios::tcgetwinsize(stdout).ok()?;
+    (size.ws_col > 0).then_some(size.ws_col)
+}
+
+/// Lines of `name  value`, the values in one column.
+pub(crate) fn fields(fields: &[(&str, String)]) -> String {
+    let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    let lines: Vec<String> = fields.iter().map(|(name, value)| format!("{name:width$}  {value}")).collect();
+    lines.join("\n")
+}
+
+/// The text with its control characters escaped, so that it cannot control the terminal.
+pub(crate) fn visible(text: &str) -> Cow<'_, str> {
+    let controls = |char: char| char.is_control() && char != '\n' && char != '\t';
+    if !text.contains(controls) {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(
+        text.chars().map(|char| if controls(char) { char.escape_default().to_string() } else { char.into() }).collect(),
+    )
+}
+
+/// Bytes for people: as text if they are UTF-8, else in base64.
+pub(crate) fn shown(bytes: &[u8]) -> String {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => visible(text).into_owned(),
+        Err(_) => format!("({} bytes, base64) {}", bytes.len(), BASE64_STANDARD.encode(bytes)),
+    }
+}
+
+/// The text as one line, shortened to fit into a table.
+pub(crate) fn cell(text: &str) -> String {
+    let mut line: String =
+        text.chars().map(|char| if char.is_whitespace() { ' ' } else { char }).take(CELL + 1).collect();
+    if line.chars().count() > CELL {
+        line.pop();
+        line.push('…');
+    }
+    line
+}
+
+/// Bytes under `name` if they are text, else under `name_base64`.
+pub(crate) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => object.insert(name.into(), text.into()),
+        Err(_) => object.insert(format!("{name}_base64"), BASE64_STANDARD.encode(bytes).into()),
+    };
+}
+
+/// Adds the version, revisions and times of a value, as JSON members.
+pub(crate) fn put_version<T>(object: &mut Map<String, Value>, stored: &Stored<T>) {
+    object.insert("version".into(), stored.version.into());
+    object.insert("create_revision".into(), stored.create_revision.into());
+    object.insert("mod_revision".into(), stored.mod_revision.into());
+    object.insert("created_at_ms".into(), stored.created_at_ms.into());
+    object.insert("updated_at_ms".into(), stored.updated_at_ms.into());
+}
+
+/// The version, revisions and times of a value, as lines.
+pub(crate) fn version_fields<T>(stored: &Stored<T>) -> Vec<(&'static str, String)> {
+    vec![
+        ("version", stored.version.to_string()),
+        ("created", format!("{} ({})", time(stored.created_at_ms), revision(stored.create_revision))),
+        ("updated", format!("{} ({})", time(stored.updated_at_ms), revision(stored.mod_revision))),
+    ]
+}
+
+/// A revision for people; a change that waits for its commit has none.
+pub(crate) fn revision(revision: u64) -> String {
+    if revision == UNCOMMITTED { "not committed".into() } else { format!("revision {revision}") }
+}
+
+/// The same for the column of a table.
+pub(crate) fn revision_cell(revision: u64) -> String {
+    if revision == UNCOMMITTED { "not committed".into() } else { revision.to_string() }
+}
+
+/// A key as one line, even if it contains line breaks.
+pub(crate) fn key(key: &str) -> String {
+    key.chars().map(|char| if char.is_control() { char.escape_default().to_string() } else { char.into() }).collect()
+}
+
+/// Parses JSON, and keeps all digits of its numbers. The store contains only valid JSON; any other text would be shown
+/// unchanged.
+pub(crate) fn parsed(text: &str) -> Value {
+    digits::read(text).unwrap_or_else(|_| text.into())
+}
+
+/// A JSON value with its version, revisions and times, both as JSON and as text.
+pub(crate) fn stored_json(
+    key_name: &'static str,
+    key: &str,
+    name: &'static str,
+    stored: &Stored<Json>,
+) -> (Value, String) {
+    let mut object = Map::new();
+    object.insert(key_name.into(), key.into());
+    object.insert(name.into(), parsed(stored.value.raw()));
+    put_version(&mut object, stored);
+    let mut lines = vec![(key_name, visible(key).into_owned()), (name, visible(stored.value.raw()).into_owned())];
+    lines.extend(version_fields(stored));
+    (Value::Object(object), fields(&lines))
+}
+
+/// The columns of [`json_row`].
+pub(crate) fn json_row(key: &str, stored: &Stored<Json>) -> Vec<String> {
+    let key = self::key(key);
+    let value = visible(stored.value.raw());
+    vec![
+        cell(&key),
+        cell(&value),
+        stored.version.to_string(),
+        stored.mod_revision.to_string(),
+        time(stored.updated_at_ms),
+    ]
+}
+
+/// Milliseconds since 1970 as a date and time of day, UTC.
+pub(crate) fn time(ms: u64) -> String {
+    let days = ms / 86_400_000;
+    let in_day = ms % 86_400_000;
+    // Days to a civil date, by eras of 400 years that begin on 1 March.
+    let z = days + 719_468;
+    let era = z / 146_097;
+    let day_of_era = z % 146_097;
+    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
+    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
+    let year = year_of_era + era * 400 + u64::from(month <= 2);
+    let hour = in_day / 3_600_000;
+    let minute = in_day / 60_000 % 60;
+    let second = in_day / 1_000 % 60;
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", in_day % 1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_utc() {
+        assert_eq!(time(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(time(951_782_400_000), "2000-02-29T00:00:00.000Z");
+        assert_eq!(time(1_735_689_599_999), "2024-12-31T23:59:59.999Z");
+        assert_eq!(time(1_709_164_800_000 + 3_661_001), "2024-02-29T01:01:01.001Z");
+        assert!(time(u64::MAX).starts_with("584556019-"));
+    }
+
+    #[test]
+    fn a_value_cannot_control_the_terminal() {
+        assert_eq!(visible("a\u{1b}[2Jb\n"), "a\\u{1b}[2Jb\n");
+        assert_eq!(shown(&[0xff, 0]), "(2 bytes, base64) /wA=");
+        assert_eq!(cell("a\nb"), "a b");
+        assert_eq!(key("a\nb\tc"), "a\\nb\\tc");
+        assert_eq!(cell(&"é".repeat(200)).chars().count(), CELL + 1);
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_are_base64_in_json() {
+        let mut object = Map::new();
+        put_bytes(&mut object, "value", b"text");
+        put_bytes(&mut object, "content", &[0xff]);
+        assert_eq!(Value::Object(object), json!({ "value": "text", "content_base64": "/w==" }));
+    }
+}

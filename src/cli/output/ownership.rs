@@ -1,0 +1,91 @@
+//! Gives the files that root writes into a data directory to the owner of that directory.
+//!
+//! Operators restore with `sudo`, but the node runs as a user of its own, who could not open root's files. A directory that does
+//! not exist yet gets the owner of the one in which it is created.
+
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    os::unix::fs::{MetadataExt, lchown},
+    path::{Path, PathBuf},
+};
+
+use super::{Output, atomic_file::about};
+use crate::failure::Failure;
+
+/// The owner of a data directory, as found before anything is written.
+pub(crate) struct Owner {
+    uid: u32,
+    gid: u32,
+    /// The data directory.
+    data: PathBuf,
+    /// The outermost directory on the way to it that does not exist yet.
+    missing: Option<PathBuf>,
+    /// What is in it already.
+    before: BTreeSet<PathBuf>,
+}
+
+impl Owner {
+    pub(crate) fn of(data: &Path) -> Result<Self, Failure> {
+        let look = || {
+            let data = std::path::absolute(data)?;
+            let metadata = fs::metadata(nearest_existing(&data)?)?;
+            let missing = data.ancestors().take_while(|path| !path.exists()).last().map(Path::to_owned);
+            let before = if data.is_dir() { entries(&data)? } else { BTreeSet::new() };
+            Ok(Self { uid: metadata.uid(), gid: metadata.gid(), data, missing, before })
+        };
+        look().map_err(|error: io::Error| about(&error, data))
+    }
+
+    /// Gives the owner what a command has written, and passes on the command's result. Only root can do that, and needs to.
+    pub(crate) fn hand_over<T>(&self, out: &Output, result: Result<T, Failure>) -> Result<T, Failure> {
+        if !rustix::process::geteuid().is_root() || self.uid == 0 {
+            return result;
+        }
+        let given = self.give_written(result.is_ok());
+        let value = result?;
+        let Self { uid, gid, .. } = self;
+        let data = self.data.display();
+        given.map_err(|error| {
+            Failure::Failed(format!(
+                "{data} is complete, but belongs to root: {error}; run `chown -R {uid}:{gid} {data}`"
+            ))
+        })?;
+        out.note(&format!("The files in {data} belong to user {uid}, who owns the directory."));
+        Ok(value)
+    }
+
+    fn give_written(&self, has_succeeded: bool) -> io::Result<()> {
+        if let Some(created) = &self.missing {
+            return self.give(created);
+        }
+        // A failed command leaves its lock file. It may also have refused a directory that is no node's, whose files must stay
+        // as they are.
+        let is_ours =
+            |path: &&PathBuf| if has_succeeded { !path.ends_with("lost+found") } else { !self.before.contains(*path) };
+        entries(&self.data)?.iter().filter(is_ours).try_for_each(|path| self.give(path))
+    }
+
+    /// Gives away what root owns at and below a path. Follows no link. A directory comes after its content, so that the new
+    /// owner cannot change it meanwhile.
+    fn give(&self, path: &Path) -> io::Result<()> {
+        let metadata = fs::symlink_metadata(path)?;
+        if metadata.uid() != 0 {
+            return Ok(());
+        }
+        if metadata.is_dir() {
+            entries(path)?.iter().try_for_each(|inner| self.give(inner))?;
+        }
+        lchown(path, Some(self.uid), Some(self.gid))
+    }
+}
+
+fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+/// The directory, or else the one in which it would be created.
+pub(crate) fn nearest_existing(directory: &Path) -> io::Result<PathBuf> {
+    let absolute = std::path::absolute(directory)?;
+    absolute.ancestors().find(|place| place.exists()).map(Path::to_owned).ok_or_else(|| io::ErrorKind::NotFound.into())
+}

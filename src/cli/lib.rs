@@ -12,6 +12,7 @@ mod commands;
 mod failure;
 mod input;
 mod output;
+mod session;
 mod traces;
 
 use std::{
@@ -25,15 +26,16 @@ use opentelemetry::trace::FutureExt;
 
 use self::{
     commands::{
-        audit, backup, bench, broker, config, data, doc, doctor, etcd, follow, init, kv, lease, lock, log, member,
-        mesh, message, node_state, policy, recover, registry, route, security, serve, state, status, studio, txn,
-        verify, watch,
+        audit, backup, bench, broker, completions, config, data, doc, doctor, election, etcd, follow, init, kv, lease,
+        lock, log, manual, member, mesh, message, node_state, policy, recover, registry, route, security, serve, state,
+        status, studio, txn, verify, watch,
     },
     failure::Failure,
     input::{
         grammar,
-        options::{Options, Session, TRANSACTION, Within},
+        options::{Options, TRANSACTION, Within},
     },
+    session::Session,
     traces::Traces,
 };
 
@@ -114,7 +116,7 @@ enum Command {
     Follow(follow::Follow),
     /// Run a command as the elected leader, or show who is elected
     #[command(subcommand)]
-    Election(lock::Command),
+    Election(election::Command),
     /// Read and write the runtime state of mesh nodes: JSON by node ID
     NodeState(Within<node_state::Command>),
     /// Read and write the routing table: JSON by destination
@@ -220,8 +222,8 @@ fn run(cli: Cli, name: String) -> Result<(), Failure> {
         Command::Follow(follow) => return follow.run(),
         Command::Recover(recover) => return recover.run(options.json),
         Command::Verify(verify) => return verify.run(options.json),
-        Command::Completions { shell } => return grammar::completions(shell),
-        Command::Manual { dir } => return grammar::manual(&dir, options.json),
+        Command::Completions { shell } => return completions::run(shell),
+        Command::Manual { dir } => return manual::run(&dir, options.json),
         Command::Init(init) => return init.run(options.json),
         Command::Security(security) => return security.run(options.json),
         other => other,

@@ -17,18 +17,15 @@ use meshstore_api::{
 use meshstore_client::{AuditFilter, AuditOutcome, Audited, PageRequest, Verified};
 use serde_json::{Value as Json, json};
 
-use super::bench;
 use crate::{
     failure::Failure,
-    input::{
-        options::{Part, Session, moment},
-        pipe,
-    },
+    input::{options::moment, paging::Part, pipe},
     output::{
         self, List,
         atomic_file::{WholeFile, about},
-        digits, time,
+        digits, progress, time,
     },
+    session::Session,
 };
 
 /// How many operations one request of an export reads.
@@ -183,7 +180,7 @@ fn row(Audited { entry, .. }: &Audited) -> Vec<String> {
 
 async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
     let bar = ProgressBar::new_spinner().with_prefix("operations");
-    bar.set_style(bench::style("{prefix:>14} {human_pos} {per_sec}"));
+    bar.set_style(progress::style("{prefix:>14} {human_pos} {per_sec}"));
     let found = session.reader()?.audit().verify(seal, |found| bar.set_position(found.operations)).await?;
     bar.finish_and_clear();
     let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &found;
@@ -222,7 +219,7 @@ async fn export(session: &Session, file: Option<PathBuf>, filter: AuditFilter) -
         return Ok(out.flush()?);
     };
     let bar = ProgressBar::new(0).with_prefix("revisions");
-    bar.set_style(bench::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {eta}"));
+    bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {eta}"));
     let mut out = BufWriter::new(WholeFile::begin(&file, "an export")?);
     let (count, revision) = write_all(session, &filter, &mut out, &bar).await?;
     bar.finish_and_clear();

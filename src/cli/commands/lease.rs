@@ -13,8 +13,9 @@ use tokio::time::Instant;
 
 use crate::{
     failure::{Failure, NOT_FOUND},
-    input::options::{Part, Session, duration},
+    input::{options::duration, paging::Part},
     output::{self, List},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

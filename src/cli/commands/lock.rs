@@ -1,4 +1,4 @@
-//! `meshstore lock` and `meshstore election`: a command that runs while a lock is held.
+//! `meshstore lock`: runs a command while holding a lock. `election campaign` uses the same code.
 
 use std::{
     ffi::OsString,
@@ -7,10 +7,9 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, Subcommand};
-use meshstore_client::{self, Holder, LockGuard};
+use clap::Args;
+use meshstore_client::{self, LockGuard};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use serde_json::{Value, json};
 use tokio::{
     signal::unix::{Signal as UnixSignal, SignalKind, signal},
     time::Instant,
@@ -19,11 +18,12 @@ use tokio::{
 use super::follow;
 use crate::{
     failure::Failure,
-    input::options::{Session, duration},
+    input::options::duration,
     output::{self, Output},
+    session::Session,
 };
 
-const ENVIRONMENT: &str = "\
+pub(super) const ENVIRONMENT: &str = "\
 COMMAND runs with these environment variables:
   MESHSTORE_LOCK           Name of the lock
   MESHSTORE_FENCING_TOKEN  Number greater than those of all earlier holders.
@@ -40,7 +40,7 @@ is that of COMMAND, to which signals are forwarded.";
 pub(crate) struct While {
     /// How long the lock stays taken if this process dies; 1s to 30d
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
-    ttl: Duration,
+    pub(super) ttl: Duration,
     /// How long to wait for the lock; 0s does not wait, and exits with 5 if it is taken
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     wait: Duration,
@@ -72,7 +72,7 @@ impl Lock {
 
 impl While {
     /// Takes the lock and runs the command.
-    async fn run(self, out: &Output, lock: meshstore_client::Lock, what: &str) -> Result<(), Failure> {
+    pub(super) async fn run(self, out: &Output, lock: meshstore_client::Lock, what: &str) -> Result<(), Failure> {
         // From here on no signal ends this process before it has let go of the lock, or of its place.
         let mut signals = Signals::listen()?;
         let guard = if self.wait.is_zero() {
@@ -105,110 +105,6 @@ async fn tell_of_waiting(out: &Output, lock: &meshstore_client::Lock, what: &str
             output::visible(what),
             holder.lease
         ));
-    }
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Become a candidate, and run a command while elected leader
-    #[command(after_help = format!("{ENVIRONMENT}\n\nExample:\n  meshstore election campaign scheduler host-7 --wait 1h -- ./scheduler"))]
-    Campaign {
-        /// Name of the election, up to 255 bytes; locks use the same names
-        name: String,
-        /// Value that others see while this candidate leads, up to 56 KiB
-        value: String,
-        #[command(flatten)]
-        held: While,
-    },
-    /// Show the leader, or the holder of a lock; exits with 3 if there is none
-    #[command(after_help = "Example:\n  meshstore election leader scheduler")]
-    Leader {
-        /// Name of the election or lock
-        name: String,
-    },
-    /// Print the leader now and after each change, one line each
-    #[command(
-        after_help = "Examples:\n  meshstore election observe scheduler\n  meshstore election observe scheduler --lines 1 --json"
-    )]
-    Observe {
-        /// Name of the election or lock
-        name: String,
-        /// Exit after N lines
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-        lines: Option<u64>,
-    },
-    /// Remove the leader or a candidate, by ending its lease
-    #[command(after_help = "Example:\n  meshstore election resign scheduler --of 7")]
-    Resign {
-        /// Name of the election or lock
-        name: String,
-        /// ID of the lease, as shown by `meshstore election leader`
-        #[arg(long, value_name = "LEASE")]
-        of: u64,
-    },
-}
-
-impl Command {
-    pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let out = &session.out;
-        match self {
-            Self::Campaign { name, value, held } => {
-                let candidate = session.writer()?.election(&name).with_ttl(held.ttl).candidate(value);
-                held.run(out, candidate, &format!("the election {name}")).await
-            }
-            Self::Leader { name } => {
-                let (holder, waiting) = session.reader()?.lock(&name).show().await?;
-                let mut json = object(holder.as_ref());
-                if let Value::Object(members) = &mut json {
-                    members.insert("waiting".into(), waiting.into());
-                }
-                out.answer(&json, || lines(holder.as_ref(), waiting))?;
-                if holder.is_some() { Ok(()) } else { Err(Failure::Said(crate::failure::NOT_FOUND)) }
-            }
-            Self::Observe { name, lines } => {
-                let mut observer = session.reader()?.election(&name).observe();
-                let mut left = lines;
-                while left != Some(0) {
-                    let holder = observer.next().await?;
-                    out.answer(&object(holder.as_ref()), || line(holder.as_ref()))?;
-                    left = left.map(|left| left - 1);
-                }
-                Ok(())
-            }
-            Self::Resign { name, of } => out.written(session.writer()?.election(&name).resign(of).await?),
-        }
-    }
-}
-
-fn object(holder: Option<&Holder>) -> Value {
-    let Some(Holder { token, lease, principal, value, since_ms }) = holder else { return json!({ "token": null }) };
-    let mut object = serde_json::Map::new();
-    object.insert("token".into(), (*token).into());
-    object.insert("lease".into(), (*lease).into());
-    object.insert("principal".into(), principal.as_str().into());
-    object.insert("held_at_ms".into(), (*since_ms).into());
-    output::put_bytes(&mut object, "value", value);
-    Value::Object(object)
-}
-
-fn lines(holder: Option<&Holder>, waiting: u64) -> String {
-    let Some(Holder { token, lease, principal, value, since_ms }) = holder else {
-        return format!("nobody ({waiting} waiting)");
-    };
-    output::fields(&[
-        ("value", output::shown(value)),
-        ("token", token.to_string()),
-        ("lease", lease.to_string()),
-        ("by", output::visible(principal).into_owned()),
-        ("since", output::time(*since_ms)),
-        ("waiting", waiting.to_string()),
-    ])
-}
-
-fn line(holder: Option<&Holder>) -> String {
-    match holder {
-        None => "nobody".into(),
-        Some(Holder { token, value, .. }) => format!("token {token}: {}", output::cell(&output::shown(value))),
     }
 }
 

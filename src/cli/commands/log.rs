@@ -6,11 +6,9 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        options::{Part, Session},
-    },
+    input::{self, paging::Part},
     output::{self, List, table},
+    session::Session,
 };
 
 const JSON: &str = "JSON can also be read from a file with @FILE, or from standard input with -.";

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Failure,
-    input::options::Session,
     output::{self, table},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

@@ -4,11 +4,9 @@ use clap::Subcommand;
 
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        options::{Attached, Part, Session},
-    },
+    input::{self, options::Attached, paging::Part},
     output::{self, List},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

@@ -8,8 +8,9 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::options::{Part, Session, duration},
+    input::{options::duration, paging::Part},
     output::{self, List, time},
+    session::Session,
 };
 
 const RULES: &str = "\

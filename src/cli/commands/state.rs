@@ -9,9 +9,11 @@ use crate::{
     input::{
         self,
         keys::{Bare, Named, Which, deleted},
-        options::{Attached, Part, Session},
+        options::Attached,
+        paging::Part,
     },
     output::{self, List},
+    session::Session,
 };
 
 const VALUES: &str = "Pass VALUE as text, @FILE to read a file, or - to read standard input. Write @@ for a leading @.";

@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 use serde_json::json;
 
-use crate::{failure::Failure, input::options::Session, output::visible};
+use crate::{failure::Failure, output::visible, session::Session};
 
 #[derive(Args, Debug)]
 #[command(

@@ -1,12 +1,12 @@
 //! The grammar of the command line as a whole: other names of commands, errors of usage, completions and manual pages.
 
-use std::{ffi::OsString, path::Path};
+use std::ffi::OsString;
 
 use clap::{ArgMatches, Command, CommandFactory, error::ErrorKind};
 use meshstore_api::model::lookalike;
 
 use super::{pipe, trailing_options};
-use crate::{Cli, failure::Failure, output::Output};
+use crate::Cli;
 
 /// The names that people know from shells, `etcdctl` and `consul`, and the commands for which they stand. In each group a name
 /// goes to the first of these commands that exists, unless the group has a command of that name.
@@ -76,21 +76,6 @@ pub(crate) fn way_out(error: &clap::Error) -> String {
         }
         _ => String::new(),
     }
-}
-
-pub(crate) fn completions(shell: clap_complete::Shell) -> Result<(), Failure> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut command(), "meshstore", &mut script);
-    Output::new(false).raw(&script)
-}
-
-/// Writes a manual page for each command.
-pub(crate) fn manual(dir: &Path, json: bool) -> Result<(), Failure> {
-    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command(), dir));
-    written.map_err(|error| Failure::Failed(format!("cannot write into {}: {error}", dir.display())))?;
-    let first = dir.join("meshstore.1").display().to_string();
-    Output::new(json)
-        .answer(&serde_json::json!({ "file": first }), || format!("wrote the manual; read it with: man -l {first}"))
 }
 
 #[cfg(test)]

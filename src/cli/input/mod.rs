@@ -7,6 +7,7 @@ pub(crate) mod condition;
 pub(crate) mod grammar;
 pub(crate) mod keys;
 pub(crate) mod options;
+pub(crate) mod paging;
 pub(crate) mod pipe;
 pub(crate) mod sort_order;
 pub(crate) mod trailing_options;

@@ -2,7 +2,6 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::OnceLock,
     time::Duration,
 };
 
@@ -16,7 +15,7 @@ use meshstore_platform::{Clock, clock::RealClock};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::pipe;
-use crate::{failure::Failure, output::Output};
+use crate::{failure::Failure, session::Session};
 
 /// The environment variable with the token itself, for systems without files. There is no flag for it, because
 /// everybody on the machine could read that.
@@ -58,7 +57,7 @@ pub(crate) struct Options {
     pub(crate) timeout: Option<Duration>,
     /// Refuse the write unless LOCK is held with this fencing token; see `meshstore lock --help`
     #[arg(long, global = true, value_name = "LOCK:TOKEN", value_parser = fence, help_heading = "Global options")]
-    fence: Option<Fence>,
+    pub(crate) fence: Option<Fence>,
     // Commands have arguments of their own that are called `key`: the names of these are longer.
     /// Certificate of the cluster's authority. Turns on TLS; without it connections use plain text
     #[arg(long = "ca", global = true, env = "MESHSTORE_CA", value_name = "FILE", help_heading = "Global options")]
@@ -142,73 +141,6 @@ pub(crate) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))
 }
 
-/// The options, output and client of a command.
-pub(crate) struct Session {
-    pub(crate) options: Options,
-    pub(crate) out: Output,
-    client: OnceLock<Client>,
-    transaction: Option<String>,
-}
-
-impl Session {
-    pub(crate) fn new(options: Options, transaction: Option<String>) -> Self {
-        let out = Output { json: options.json, waits: transaction.is_some() };
-        Self { options, out, client: OnceLock::new(), transaction }
-    }
-
-    /// The id of the transaction in which the command runs: the one given as argument, or else the one of the option.
-    pub(crate) fn transaction(&self, named: Option<String>) -> Result<String, Failure> {
-        let missing = "name the transaction: pass its ID or --transaction, or set MESHSTORE_TRANSACTION";
-        named.or_else(|| self.transaction.clone()).ok_or_else(|| Failure::usage(missing))
-    }
-
-    /// The client for a command that reads; in the transaction, if the command runs in one.
-    pub(crate) fn reader(&self) -> Result<Client, Failure> {
-        if self.options.fence.is_some() {
-            return Err(Failure::usage("--fence works only with commands that write"));
-        }
-        self.inside()
-    }
-
-    /// The client; in the transaction, if the command runs in one.
-    fn inside(&self) -> Result<Client, Failure> {
-        let client = self.outside()?;
-        Ok(match &self.transaction {
-            Some(transaction) => client.inside(transaction)?,
-            None => client,
-        })
-    }
-
-    /// The client, outside of any transaction.
-    pub(crate) fn outside(&self) -> Result<Client, Failure> {
-        if let Some(client) = self.client.get() {
-            return Ok(client.clone());
-        }
-        let client = self.options.client()?.connect_lazy()?;
-        Ok(self.client.get_or_init(|| client).clone())
-    }
-
-    /// The client for a command that writes; in the transaction, if the command runs in one.
-    pub(crate) fn writer(&self) -> Result<Client, Failure> {
-        if self.options.read.is_some() {
-            return Err(Failure::usage("--read works only with commands that read"));
-        }
-        let client = self.inside()?;
-        Ok(match &self.options.fence {
-            Some(fence) => client.with_fence(fence.clone()),
-            None => client,
-        })
-    }
-
-    /// Closes the session on the cluster.
-    pub(crate) async fn end(&self) {
-        if let Some(client) = self.client.get() {
-            // The session expires by itself if nobody is there to end it.
-            let _ = client.clone().with_deadline(Duration::from_secs(1)).close_session().await;
-        }
-    }
-}
-
 /// `10s`, `500ms`, `2m`, `1h`, `30d`, `2w`, and 0 of whatever.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let none = (text == "0").then_some(Duration::ZERO);
@@ -255,19 +187,6 @@ pub(crate) fn read_mode(text: &str) -> Result<ReadMode, String> {
     }
 }
 
-/// See [`Part::of`].
-pub(crate) async fn part<T>(
-    all: bool,
-    every: impl Future<Output = meshstore_api::Result<Vec<T>>>,
-    page: impl Future<Output = meshstore_api::Result<meshstore_client::Page<T>>>,
-) -> meshstore_api::Result<(Vec<T>, String, Option<u64>)> {
-    if all {
-        return Ok((every.await?, String::new(), None));
-    }
-    let meshstore_client::Page { items, next_cursor, revision } = page.await?;
-    Ok((items, next_cursor, Some(revision)))
-}
-
 /// The lease to which a write is attached.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Attached {
@@ -280,37 +199,6 @@ impl Attached {
     /// The client for a command whose writes are attached to the lease.
     pub(crate) fn writer(&self, session: &Session) -> Result<Client, Failure> {
         Ok(session.writer()?.with_lease(self.lease.unwrap_or_default()))
-    }
-}
-
-/// The part of a list to show.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Part {
-    /// Maximum number of items, up to 1000
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    #[arg(allow_negative_numbers = true)]
-    limit: u32,
-    /// Continue after the page that printed this cursor
-    #[arg(long, value_name = "CURSOR")]
-    cursor: Option<String>,
-    /// List all items, however many pages there are
-    #[arg(long, conflicts_with_all = ["limit", "cursor"])]
-    pub(crate) all: bool,
-}
-
-impl Part {
-    /// Fetches the part: all items with `every`, or one page with `page`. Returns the items, the cursor of the next
-    /// page, and the revision of the page.
-    pub(crate) async fn of<T>(
-        &self,
-        every: impl Future<Output = meshstore_api::Result<Vec<T>>>,
-        page: impl Future<Output = meshstore_api::Result<meshstore_client::Page<T>>>,
-    ) -> meshstore_api::Result<(Vec<T>, String, Option<u64>)> {
-        part(self.all, every, page).await
-    }
-
-    pub(crate) fn request(&self) -> meshstore_client::PageRequest {
-        meshstore_client::PageRequest { limit: self.limit, cursor: self.cursor.clone().unwrap_or_default() }
     }
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod atomic_file;
 pub(crate) mod digits;
 pub(crate) mod explain;
 pub(crate) mod ownership;
+pub(crate) mod progress;
 
 use std::{
     borrow::Cow,

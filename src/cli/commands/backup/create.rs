@@ -12,11 +12,12 @@ use meshstore_platform::{Environment, disk::OpenMode};
 use meshstore_server::backup::{self, Place, Recipients, Sealing};
 use serde_json::json;
 
-use super::{bar, inspect};
+use super::{bar, inspect, list};
 use crate::{
     failure::Failure,
-    input::{options::Session, pipe},
+    input::pipe,
     output::{atomic_file::WholeFile, fields, visible},
+    session::Session,
 };
 
 pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -> Result<(), Failure> {
@@ -108,7 +109,7 @@ async fn into_place(
     let now_ms = environment.clock.wall_ms();
     let (name, description) = backup::make(&place, recipients, (now_ms, about), pieces.boxed()).await?;
     bar.finish_and_clear();
-    let json = inspect::described_json(&name, &description);
+    let json = list::described_json(&name, &description);
     session.out.answer(&json, || {
         let mut shown = vec![
             ("backup", visible(&format!("{place}/{name}.backup, {} bytes", description.bytes)).into_owned()),

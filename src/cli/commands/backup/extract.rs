@@ -22,7 +22,7 @@ use meshstore_platform::Environment;
 use serde_json::json;
 
 use super::{Which, bar, in_private};
-use crate::{failure::Failure, input::options::Session, output::visible};
+use crate::{failure::Failure, output::visible, session::Session};
 
 #[derive(Args, Debug)]
 pub(crate) struct Extract {

@@ -3,9 +3,12 @@
 mod create;
 mod extract;
 mod inspect;
+mod list;
+mod prune;
 mod restore;
 mod source;
 mod status;
+mod verify;
 
 use std::{
     fs,
@@ -21,7 +24,7 @@ use meshstore_server::backup::{Keep, Told};
 
 use self::source::Which;
 pub(super) use self::{create::fetched, source::private_key};
-use crate::{failure::Failure, input::options::Session, output::atomic_file::about};
+use crate::{failure::Failure, output::atomic_file::about, session::Session};
 
 /// The exit code after Ctrl-C, as in shells.
 const INTERRUPTED: i32 = 130;
@@ -148,17 +151,17 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Create { to, recipient } => create::create(session, &to, &recipient).await,
-            Self::List { place } => inspect::list(&session.out, &place).await,
+            Self::List { place } => list::list(&session.out, &place).await,
             Self::Inspect(which) => inspect::inspect(&session.out, &which).await,
             Self::Verify { which, restore, room } => {
-                inspect::verify(&session.out, &which, restore.then(|| room.unwrap_or_else(std::env::temp_dir))).await
+                verify::verify(&session.out, &which, restore.then(|| room.unwrap_or_else(std::env::temp_dir))).await
             }
             Self::Restore(restore) => restore.run(&session.out).await,
             Self::Extract(extract) => extract.run(session).await,
             Self::Status => status::show(session).await,
             Self::Prune { place, keep_daily, keep_monthly, dry_run } => {
                 let keep = Keep { daily: keep_daily, monthly: keep_monthly };
-                inspect::prune(&session.out, &place, keep, dry_run).await
+                prune::prune(&session.out, &place, keep, dry_run).await
             }
         }
     }

@@ -6,8 +6,8 @@ use serde_json::Value;
 use crate::{
     commands::status::scheduled_json,
     failure::Failure,
-    input::options::Session,
     output::{fields, time, visible},
+    session::Session,
 };
 
 pub(super) async fn show(session: &Session) -> Result<(), Failure> {

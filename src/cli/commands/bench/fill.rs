@@ -16,7 +16,7 @@ use meshstore_client::Client;
 use serde_json::json;
 use tokio::{task::JoinSet, time::Instant};
 
-use crate::{commands::bench, failure::Failure, input::options::Session};
+use crate::{commands::bench, failure::Failure, output::progress, session::Session};
 
 /// Prefix of the marker key which says that so many keys of a benchmark are there.
 const FILLED: &str = "bench/filled/";
@@ -104,7 +104,7 @@ async fn write(
     value: &Bytes,
 ) -> Result<(), Failure> {
     let bar = ProgressBar::new(numbers.end.saturating_sub(numbers.start)).with_prefix("records");
-    bar.set_style(bench::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
+    bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
     let next = Arc::new(AtomicU64::new(numbers.start));
     let mut tasks = JoinSet::new();
     for (_, client) in (0..writers).zip(clients.iter().cycle()) {

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use meshstore_api::Error;
 use meshstore_client::Client;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -34,8 +34,9 @@ use tokio::{
 use self::fill::Fill;
 use crate::{
     failure::Failure,
-    input::options::{Session, duration},
-    output,
+    input::options::duration,
+    output::{self, progress},
+    session::Session,
 };
 
 /// The longest latency that is recorded, in microseconds.
@@ -337,7 +338,7 @@ fn kind(error: &Error) -> String {
 async fn show_progress(course: &Course, what: String) {
     let total = course.end.saturating_duration_since(Instant::now());
     let bar = ProgressBar::new(u64::try_from(total.as_millis()).unwrap_or(u64::MAX)).with_prefix(what);
-    bar.set_style(style("{prefix:>14} [{bar:30}] {msg}"));
+    bar.set_style(progress::style("{prefix:>14} [{bar:30}] {msg}"));
     let began = Instant::now();
     while Instant::now() < course.end {
         bar.set_position(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
@@ -346,9 +347,4 @@ async fn show_progress(course: &Course, what: String) {
         sleep_until(course.end.min(Instant::now() + Duration::from_millis(200))).await;
     }
     bar.finish_and_clear();
-}
-
-/// A style of a bar; the plain one if the template is wrong.
-pub(crate) fn style(template: &str) -> ProgressStyle {
-    ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ")
 }

@@ -9,14 +9,14 @@ use meshstore_client::{Collection, CollectionSettings, Declaration, Documents, I
 use serde_json::{json, value::RawValue};
 
 use crate::{
-    commands::bench,
     failure::Failure,
     input::{
         self,
-        options::{Session, duration},
+        options::duration,
         sort_order::{fields, written},
     },
-    output,
+    output::{self, progress},
+    session::Session,
 };
 
 #[derive(Args, Debug)]
@@ -192,7 +192,7 @@ pub(super) async fn wait(documents: &Documents, added: &[String]) -> Result<(), 
     let progress = |collection: &Collection| {
         if bar.is_hidden() {
             bar.set_draw_target(ProgressDrawTarget::stderr());
-            bar.set_style(bench::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} documents {eta}"));
+            bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} documents {eta}"));
         }
         let building = collection.indexes.iter().filter(|index| index.state == IndexState::Building);
         bar.set_length(collection.documents);

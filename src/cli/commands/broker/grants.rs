@@ -9,8 +9,9 @@ use serde_json::{Value as Json, json};
 use super::permission;
 use crate::{
     failure::Failure,
-    input::options::{Part, Session, duration},
+    input::{options::duration, paging::Part},
     output::{self, List, time},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

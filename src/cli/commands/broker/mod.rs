@@ -16,12 +16,9 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        options::{Part, Session, duration},
-        sort_order::written,
-    },
+    input::{self, options::duration, paging::Part, sort_order::written},
     output::{self, List, time},
+    session::Session,
 };
 
 #[derive(Args, Debug)]

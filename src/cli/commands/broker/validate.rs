@@ -6,8 +6,8 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    input::options::Session,
     output::{cell, table, visible},
+    session::Session,
 };
 
 pub(super) async fn run(session: &Session, documents: &Documents) -> Result<(), Failure> {

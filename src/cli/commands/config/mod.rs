@@ -9,9 +9,11 @@ use crate::{
     input::{
         self,
         keys::{Bare, Named, Which, deleted},
-        options::{Attached, Part, Session},
+        options::Attached,
+        paging::Part,
     },
     output::{self, List},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

@@ -11,8 +11,9 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    input::{options::Session, sort_order::written as sorted},
+    input::sort_order::written as sorted,
     output::{Output, cell, table, time, visible},
+    session::Session,
 };
 
 const DAY_MS: u64 = 86_400_000;

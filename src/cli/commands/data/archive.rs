@@ -10,8 +10,8 @@ use serde_json::json;
 use crate::{
     commands::backup::private_key,
     failure::Failure,
-    input::options::Session,
     output::{List, parsed, time, visible},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

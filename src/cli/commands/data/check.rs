@@ -10,8 +10,9 @@ use serde_json::json;
 use super::migration_file;
 use crate::{
     failure::Failure,
-    input::{self, options::Session},
+    input,
     output::{cell, table, visible},
+    session::Session,
 };
 
 /// The exit code if a check fails.

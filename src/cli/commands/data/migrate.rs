@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::{migration_file, migrations};
 use crate::{
     failure::Failure,
-    input::options::Session,
     output::{cell, table, time, visible},
+    session::Session,
 };
 
 /// A migration that was run, or would be.

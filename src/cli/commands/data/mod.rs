@@ -17,7 +17,7 @@ use clap::{Args, Subcommand};
 use meshstore_client::Migrations;
 
 use self::types::{Language, Print};
-use crate::{failure::Failure, input::options::Session, output};
+use crate::{failure::Failure, output, session::Session};
 
 /// The arguments of `meshstore data`.
 #[derive(Args, Debug)]

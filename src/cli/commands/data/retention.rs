@@ -8,8 +8,9 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::options::{self, Session},
+    input::options,
     output::{fields, visible},
+    session::Session,
 };
 
 const DAY_MS: u64 = 86_400_000;

@@ -18,8 +18,8 @@ use super::{
 use crate::{
     commands::backup::{fetched, in_private},
     failure::Failure,
-    input::options::Session,
     output::{parsed, visible},
+    session::Session,
 };
 
 /// How many documents that differ after undoing are named.

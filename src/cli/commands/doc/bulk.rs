@@ -8,12 +8,12 @@ use meshstore_api::{
 use meshstore_client::{Batched, Find, Unfinished};
 use serde_json::json;
 
-use crate::{commands::bench, failure::Failure, input::options::Session};
+use crate::{failure::Failure, output::progress, session::Session};
 
 /// A progress display with the number of processed documents.
 pub(super) fn counter() -> ProgressBar {
     let bar = ProgressBar::new_spinner().with_prefix("documents");
-    bar.set_style(bench::style("{prefix:>14} {human_pos} {per_sec}"));
+    bar.set_style(progress::style("{prefix:>14} {human_pos} {per_sec}"));
     bar
 }
 

@@ -14,11 +14,7 @@ use meshstore_api::{
 use meshstore_client::{Documents, batches::parts};
 
 use super::{bulk::counter, insert_report::Report};
-use crate::{
-    commands::bench,
-    failure::Failure,
-    input::{self, options::Session},
-};
+use crate::{failure::Failure, input, output::progress, session::Session};
 
 /// How many bytes of documents are read before they are sent.
 const READ: usize = limits::PAGE_BYTES;
@@ -44,7 +40,7 @@ pub(super) async fn insert(
     let bar = match sources.iter().map(|(_, bytes)| *bytes).sum::<Option<u64>>() {
         Some(bytes) => {
             let bar = ProgressBar::new(bytes).with_prefix("documents");
-            bar.set_style(bench::style("{prefix:>14} [{bar:30}] {bytes}/{total_bytes} {eta} {msg}"));
+            bar.set_style(progress::style("{prefix:>14} [{bar:30}] {bytes}/{total_bytes} {eta} {msg}"));
             bar
         }
         None => counter(),

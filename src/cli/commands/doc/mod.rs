@@ -10,12 +10,9 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{
-        object as given,
-        options::{OfTransaction, Session, part},
-        sort_order::fields,
-    },
+    input::{object as given, options::OfTransaction, paging::part, sort_order::fields},
     output::{self, List, explain, time},
+    session::Session,
 };
 
 const TEXTS: &str = "\

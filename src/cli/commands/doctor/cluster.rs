@@ -19,7 +19,7 @@ use super::{
     rules::{self, Syncs, shown},
     tls::{self, End},
 };
-use crate::{failure::Failure, input::options::Session, output::visible};
+use crate::{failure::Failure, output::visible, session::Session};
 
 /// A node that has answered.
 struct Examined {

@@ -18,8 +18,8 @@ use serde_json::json;
 use super::serve::Setup;
 use crate::{
     failure::{CONFLICT, Failure},
-    input::options::Session,
     output::visible,
+    session::Session,
 };
 
 #[derive(Args, Debug)]

@@ -14,8 +14,8 @@ use self::{
 };
 use crate::{
     failure::Failure,
-    input::options::Session,
     output::{cell, fields},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

@@ -12,8 +12,9 @@ use serde_json::{json, value::RawValue};
 use super::{In, render};
 use crate::{
     failure::Failure,
-    input::{self, options::Session},
+    input,
     output::{self, List},
+    session::Session,
 };
 
 #[derive(Args, Debug)]

@@ -16,10 +16,13 @@ use meshstore_client::storage::{
 use serde_json::json;
 
 use crate::{
-    commands::bench,
     failure::Failure,
-    input::{self, options::Session},
-    output::atomic_file::{WholeFile, about},
+    input,
+    output::{
+        atomic_file::{WholeFile, about},
+        progress,
+    },
+    session::Session,
 };
 
 /// How often an export is started at most: it starts again if its revision could not be kept until the end.
@@ -85,7 +88,7 @@ impl From<IfExists> for transfer::IfExists {
 /// A progress bar.
 fn bar() -> (ProgressBar, impl FnMut(Progress) + Send) {
     let bar = ProgressBar::new(0).with_prefix("values");
-    bar.set_style(bench::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
+    bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}"));
     let shown = bar.clone();
     (bar, move |Progress { done, of }: Progress| {
         shown.set_length(of.max(done));

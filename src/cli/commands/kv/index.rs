@@ -7,8 +7,9 @@ use serde_json::{Value as Json, json};
 use super::In;
 use crate::{
     failure::Failure,
-    input::{options::Session, sort_order},
+    input::sort_order,
     output::{self, List},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

@@ -17,9 +17,11 @@ use crate::{
     input::{
         self,
         keys::{Bare, Named, Which, deleted},
-        options::{Attached, Session, part},
+        options::Attached,
+        paging::part,
     },
     output::{self, List, Output},
+    session::Session,
 };
 
 const VALUES: &str = "VALUE is JSON (with --bytes: any bytes). It can also be read from a file with @FILE, or from standard input with -.";

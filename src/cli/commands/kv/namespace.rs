@@ -7,11 +7,9 @@ use serde_json::{Value as Json, json};
 use super::index;
 use crate::{
     failure::Failure,
-    input::{
-        options::{Part, Session},
-        sort_order,
-    },
+    input::{paging::Part, sort_order},
     output::{self, List, time},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

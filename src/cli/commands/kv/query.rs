@@ -6,12 +6,9 @@ use meshstore_client::{Filter, KvQuery};
 use super::{In, render};
 use crate::{
     failure::Failure,
-    input::{
-        self, condition,
-        options::{Session, part},
-        sort_order,
-    },
+    input::{self, condition, paging::part, sort_order},
     output::{List, explain},
+    session::Session,
 };
 
 const CONDITIONS: &str = "\

@@ -5,8 +5,8 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::options::Session,
     output::{self, List, time},
+    session::Session,
 };
 
 /// The bytes of a value.

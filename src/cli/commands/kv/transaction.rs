@@ -7,10 +7,7 @@ use meshstore_api::model::isolation::Begun;
 use meshstore_client::Isolation;
 use serde_json::json;
 
-use crate::{
-    failure::Failure,
-    input::options::{Session, duration},
-};
+use crate::{failure::Failure, input::options::duration, session::Session};
 
 /// The isolation of a transaction.
 #[derive(Clone, Copy, Debug, ValueEnum)]

@@ -10,11 +10,9 @@ use serde_json::json;
 use super::{By, file, item, key, names, planned, policy, port, render, writer};
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        options::{Session, duration},
-    },
+    input::{self, options::duration},
     output::Output,
+    session::Session,
 };
 
 /// The options for a new node.

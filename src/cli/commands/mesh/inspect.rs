@@ -9,8 +9,9 @@ use serde_json::json;
 use super::{file, planned, render};
 use crate::{
     failure::Failure,
-    input::options::{Part, Session, duration},
+    input::{options::duration, paging::Part},
     output::{self, List},
+    session::Session,
 };
 
 /// How long `converged` waits by default.

@@ -10,8 +10,8 @@ use serde_json::json;
 use super::{By, policy, port, render, status, writer};
 use crate::{
     failure::Failure,
-    input::options::Session,
     output::{self, List},
+    session::Session,
 };
 
 /// The options for a changed node.

@@ -10,10 +10,7 @@ use clap::{Args, Subcommand};
 use meshstore_client::topology::{Edit, JoinPolicy, Status, Topology};
 use serde_json::json;
 
-use crate::{
-    failure::Failure,
-    input::{self, options::Session},
-};
+use crate::{failure::Failure, input, session::Session};
 
 /// Author and reason of a change.
 #[derive(Args, Debug)]

@@ -13,12 +13,9 @@ use serde_json::{Map, Value};
 
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        options::{Part, Session, moment},
-        pipe,
-    },
+    input::{self, options::moment, paging::Part, pipe},
     output::{self, List},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

@@ -8,8 +8,9 @@ use serde_json::{Map, Value};
 
 use crate::{
     failure::Failure,
-    input::options::{self, Part, Session},
+    input::{options, paging::Part},
     output::{self, List},
+    session::Session,
 };
 
 #[derive(Debug, Subcommand)]

@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use super::Slice;
 use crate::{
     failure::Failure,
-    input::{self, options::Session},
+    input,
     output::{self, List, parsed},
+    session::Session,
 };
 
 const KINDS: &str = "docs/registry.md lists the members, filters and actions of each kind of item.";

@@ -17,8 +17,9 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    input::{self, options::Session},
+    input,
     output::{List, Output, table},
+    session::Session,
 };
 
 /// The options of all commands on the registry.

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use self::compare::{Comparison, compare, settle, without_quorum};
 use crate::{
     failure::Failure,
-    input::options::{Session, duration},
+    input::options::duration,
     output::{self, table},
+    session::Session,
 };
 
 #[derive(Args, Debug)]

@@ -10,10 +10,7 @@ use meshstore_api::limits;
 use meshstore_client::{Transacted, Written, transaction::Unmet};
 
 use self::file::{Asked, read};
-use crate::{
-    failure::Failure,
-    input::{self, options::Session},
-};
+use crate::{failure::Failure, input, session::Session};
 
 const EXAMPLE: &str = "\
 FILE is YAML or JSON. `require` lists conditions, and `change` the changes to make if all of them hold. Either all \

@@ -17,11 +17,9 @@ use self::handler::HELP;
 use super::{doc, kv, mesh, message, state};
 use crate::{
     failure::Failure,
-    input::{
-        self,
-        options::{Session, duration},
-    },
+    input::{self, options::duration},
     output::{self, Output, cell, parsed, shown, visible},
+    session::Session,
 };
 
 /// The keys to watch.

@@ -27,8 +27,9 @@ use super::migration_file;
 use crate::{
     commands::backup::in_private,
     failure::Failure,
-    input::{self, options::Session},
+    input,
     output::{digits::written, parsed, visible},
+    session::Session,
 };
 
 const EMPTY: &str = "\

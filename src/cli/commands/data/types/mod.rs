@@ -16,10 +16,7 @@ use meshstore_api::model::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    failure::Failure,
-    input::{self, options::Session},
-};
+use crate::{failure::Failure, input, session::Session};
 
 /// Largest file that `--check` reads, in bytes.
 const FILE_BYTES: usize = 64 << 20;

@@ -1,0 +1,24 @@
+//! `meshstore backup prune`: deletes the backups that the retention rules do not keep.
+
+use meshstore_platform::Environment;
+use meshstore_server::backup::{Keep, Place, expendable};
+use serde_json::json;
+
+use crate::{failure::Failure, output::Output};
+
+pub(super) async fn prune(out: &Output, place: &str, keep: Keep, dry_run: bool) -> Result<(), Failure> {
+    let place = Place::open(&Environment::real().disk, place)?;
+    let names = place.names().await?;
+    let gone = expendable(&names, keep);
+    for name in gone.iter().filter(|_| !dry_run) {
+        place.delete(name).await?;
+    }
+    let files: Vec<String> = gone.iter().map(|name| format!("{name}.backup")).collect();
+    let kept = names.len() - gone.len();
+    out.answer(&json!({ "deleted": files, "kept": kept, "dry_run": dry_run }), || {
+        let done = if dry_run { "would be deleted" } else { "deleted" };
+        let mut lines: Vec<String> = files.iter().map(|file| format!("{file} {done}")).collect();
+        lines.push(format!("{} {done}, {kept} kept", gone.len()));
+        lines.join("\n")
+    })
+}

@@ -1,0 +1,47 @@
+//! `meshstore backup verify`: checks a backup, optionally by a trial restore.
+
+use std::path::PathBuf;
+
+use meshstore_node::recover;
+use meshstore_platform::Environment;
+use meshstore_server::backup::Named;
+use serde_json::json;
+
+use super::{Which, in_private, watched};
+use crate::{
+    failure::Failure,
+    output::{Output, visible},
+};
+
+/// Checks a backup; with `room`, also by restoring it in that directory.
+pub(super) async fn verify(out: &Output, which: &Which, room: Option<PathBuf>) -> Result<(), Failure> {
+    let environment = Environment::real();
+    let named = which.find(&environment).await?;
+    if let (Named::Stored(_, _, description), None, None) = (&named, &which.identity, &room)
+        && !description.recipients.is_empty()
+    {
+        named.compare(&environment.disk, watched())?;
+        let what = "unchanged since it was written; pass --identity to check whether it can be restored";
+        let json = json!({ "backup": named.title(), "whole": true, "opened": false, "restored": false });
+        return out.answer(&json, || format!("{}: {what}", visible(&named.title())));
+    }
+    let kept = which.open_found(&environment, &named, &room.clone().unwrap_or_else(std::env::temp_dir))?;
+    let title = kept.path.display().to_string();
+    let restored = room.is_some();
+    let (contents, pairs) = match room {
+        Some(room) => {
+            let rehearse = async |directory: PathBuf| Ok(recover::rehearse(&environment, kept, &directory).await?);
+            in_private(&environment, &room, rehearse).await?
+        }
+        None => kept.inspect().map(|(contents, pairs, _)| (contents, pairs))?,
+    };
+    let hash = format!("{:032x}", contents.state_hash);
+    let json = json!({
+        "backup": title, "whole": true, "opened": true, "restored": restored, "revision": contents.revision,
+        "state_hash": hash, "pairs": pairs,
+    });
+    out.answer(&json, || {
+        let what = if restored { "intact, and restored on trial" } else { "intact" };
+        format!("{}: {what}; revision {}, {pairs} pairs, state hash {hash}", visible(&title), contents.revision)
+    })
+}

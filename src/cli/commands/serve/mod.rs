@@ -32,6 +32,9 @@ use crate::{
     traces::Traces,
 };
 
+/// Operators filter logs by target, so it does not follow the module path.
+const LOG_TARGET: &str = "meshstore_cli::serve";
+
 #[derive(Args, Debug)]
 #[command(
     after_help = "The node runs until it gets SIGINT or SIGTERM, then it stops cleanly. On SIGHUP it reloads its certificates and tokens, if it has any. It logs to standard error. A node that is not in the file needs --node, --peer, --client and --http.\n\nWithout a cluster.toml it runs alone, at 127.0.0.1:7401 and with its data in meshstore-data. With --node N and --join it then joins others, at port 7400 + N and with its data in meshstore-data-N.\n\nExamples:\n  meshstore serve\n  meshstore serve --node 2 --join 127.0.0.1:7501\n  meshstore serve --config cluster.toml --node 1 --data data/1\n  MESHSTORE_NODE=2 MESHSTORE_DATA=/var/lib/meshstore meshstore serve\n  meshstore serve --node 3 --data data/3 --log-level info,meshstore=debug\n  meshstore serve --node 4 --data data/4 --join 127.0.0.1:7501 \\\n    --peer 127.0.0.1:7504 --client 127.0.0.1:7404 --http 127.0.0.1:7604"
@@ -89,7 +92,7 @@ impl Serve {
         }
         config_marker::update(&self.setup.environment(), &config, is_built_in)?;
         if is_built_in {
-            tracing::info!(data = %config.data_dir.display(), "there is no {FILE}, so this node has the default settings");
+            tracing::info!(target: LOG_TARGET, data = %config.data_dir.display(), "there is no {FILE}, so this node has the default settings");
         }
         let welcomed = (is_built_in && !config.log.json).then(|| config.clone());
         let when_ready = move |node: &Node| {
@@ -110,16 +113,16 @@ impl Serve {
 fn start_traces(config: &Config) -> Option<Traces> {
     let node = KeyValue::new("service.instance.id", config.node.id.to_string());
     let attributes = vec![node, KeyValue::new("meshstore.cluster", config.cluster.name.clone())];
-    let traces = Traces::start("meshstore", attributes, |warning| tracing::warn!("{warning}"))?;
+    let traces = Traces::start("meshstore", attributes, |warning| tracing::warn!(target: LOG_TARGET, "{warning}"))?;
     telemetry::turn_on();
-    tracing::info!("sending traces to an OpenTelemetry collector");
+    tracing::info!(target: LOG_TARGET, "sending traces to an OpenTelemetry collector");
     Some(traces)
 }
 
 /// Replaces this process by a new one with the same arguments and the same process id. Returns only if that fails, with
 /// the reason.
 fn start_again() -> Failure {
-    tracing::warn!("restarting");
+    tracing::warn!(target: LOG_TARGET, "restarting");
     let cannot = |error: io::Error| Failure::Failed(format!("the node cannot restart itself: {error}"));
     let mut arguments = env::args_os();
     let program = env::current_exe();

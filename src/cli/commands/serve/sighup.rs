@@ -7,6 +7,9 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
+/// Operators filter logs by target, so it does not follow the module path.
+const LOG_TARGET: &str = "meshstore_cli::serve::hangup";
+
 /// The signals since [`Hangups::catch`]. They stay harmless after this is dropped, since tokio never removes a handler.
 pub(super) struct Hangups {
     signal: Signal,
@@ -26,7 +29,7 @@ impl Hangups {
         let Self { mut signal, runtime } = self;
         let log = async move {
             while signal.recv().await.is_some() {
-                tracing::info!("SIGHUP: without TLS there is nothing to reload; changed settings need a restart");
+                tracing::info!(target: LOG_TARGET, "SIGHUP: without TLS there is nothing to reload; changed settings need a restart");
             }
         };
         thread::Builder::new().name("hangups".into()).spawn(move || runtime.block_on(log)).map(drop)

@@ -1,11 +1,11 @@
 //! Generates code from the option that each `rpc` in `proto/` has. `options.proto` defines what it can say: who may make the
 //! call, whether only the leader serves it, whether it may be part of a transaction, and whether it may be repeated.
 //!
-//! * `methods.rs`, for `src/server/rpc/methods.rs`: a table of all calls.
-//! * `needs.rs`, for `src/server/rpc/needs.rs`: the permissions that each request needs.
-//! * `handlers.rs`, for `src/server/rpc/handlers.rs`: a trait for each service, and the registration of its handlers.
-//! * `requests.rs`, for `src/client/rpc.rs`: how a client makes each call.
-//! * `paths.rs`, for `src/client/by_path.rs`: the same as a table, for calls with encoded messages.
+//! * `methods.rs`, for `src/server/protocol/methods.rs`: a table of all calls.
+//! * `needs.rs`, for `src/server/door/required_permissions.rs`: the permissions that each request needs.
+//! * `handlers.rs`, for `src/server/services/handlers.rs`: a trait for each service, and the registration of its handlers.
+//! * `requests.rs`, for `src/client/transport/rpc.rs`: how a client makes each call.
+//! * `paths.rs`, for `src/client/transport/by_path.rs`: the same as a table, for calls with encoded messages.
 //! * `storage_calls.rs`, for `proto/storage_service.rs`: the calls of the storage contract, which embedded stores answer, too.
 //!
 //! So a call is declared once, and a call without its option does not compile. To add one, write its `rpc` and messages, its
@@ -149,7 +149,7 @@ fn write_method(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The permissions that a request needs. Generates nothing if `src/server/rpc/needs.rs` defines them.
+/// The permissions that a request needs. Generates nothing if `src/server/door/required_permissions.rs` defines them.
 fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error>> {
     let request = call.method.input();
     let name = request.name();
@@ -189,7 +189,7 @@ fn write_permissions(call: &Call, code: &mut String) -> Result<(), Box<dyn Error
     Ok(())
 }
 
-/// How a client makes a call. Generates nothing for streams, which `src/client/rpc.rs` defines.
+/// How a client makes a call. Generates nothing for streams, which `src/client/transport/rpc.rs` defines.
 fn write_client_call(call: &Call, code: &mut String, paths: &mut String) -> Result<(), Box<dyn Error>> {
     if call.is_streaming() {
         return Ok(());

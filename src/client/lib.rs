@@ -335,7 +335,7 @@ impl Client {
 
     /// The key-value store of a namespace. An empty name means the namespace `default`.
     pub fn kv(&self, namespace: impl Into<String>) -> Kv {
-        Kv::of(self.clone(), namespace.into())
+        Kv::new(self.clone(), namespace.into())
     }
 
     /// The data broker (documents in collections) on behalf of a service. An empty name means the caller itself: the service that
@@ -361,7 +361,7 @@ impl Client {
 
     /// Creates, lists and deletes key-value namespaces.
     pub fn namespaces(&self) -> Namespaces {
-        Namespaces::of(self.clone())
+        Namespaces::new(self.clone())
     }
 
     /// Leases: keys that are attached to a lease are deleted when it ends.

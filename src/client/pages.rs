@@ -5,14 +5,14 @@ use meshstore_api::{Error, Result, limits};
 use crate::{Page, PageRequest};
 
 /// Limit on the attempts to read a list. It is restarted when its revision expires (`ViewTooOld`) before the last page.
-pub(crate) const MOST_STARTS: u32 = 3;
+pub(crate) const MAX_STARTS: u32 = 3;
 
 /// Reads all items of a list, at one revision. `fetch_page` reads one page.
 pub(crate) async fn all<T, F>(fetch_page: impl Fn(PageRequest) -> F) -> Result<Vec<T>>
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    collect(usize::MAX, MOST_STARTS, fetch_page).await
+    collect(usize::MAX, MAX_STARTS, fetch_page).await
 }
 
 /// Reads the first items of a list, at most `max_items`, at one revision.
@@ -20,7 +20,7 @@ pub(crate) async fn first<T, F>(max_items: usize, fetch_page: impl Fn(PageReques
 where
     F: Future<Output = Result<Page<T>>>,
 {
-    collect(max_items, MOST_STARTS, fetch_page).await
+    collect(max_items, MAX_STARTS, fetch_page).await
 }
 
 /// Reads all items after a cursor. Such a list cannot be restarted at a newer revision, since the items before the cursor are

@@ -35,7 +35,7 @@ pub struct Kv {
 }
 
 impl Kv {
-    pub(super) fn of(client: Client, namespace: String) -> Self {
+    pub(super) fn new(client: Client, namespace: String) -> Self {
         Self { storage: Remote::new(client), namespace }
     }
 
@@ -271,7 +271,7 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    pub(super) fn of(client: Client) -> Self {
+    pub(super) fn new(client: Client) -> Self {
         Self { storage: Remote::new(client) }
     }
 

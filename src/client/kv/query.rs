@@ -1,17 +1,20 @@
 //! Queries over the values of a namespace, and its indexes.
 
 use meshstore_api::{
-    Result, limits,
+    Result,
     model::{
         filter::Filter,
         kv::Entry,
-        query::{Explanation, Found, Index, Query, SortField},
+        query::{Found, Index, Query, SortField},
     },
-    proto::{convert::expected, query::fields, v1},
+    proto::{query::fields, v1},
 };
 
 use super::Kv;
-use crate::{Page, PageRequest, Written, pages};
+use crate::{
+    Page, PageRequest, Written, pages,
+    storage::{CountOptions, QueryOptions, Storage},
+};
 
 /// The pages of a query; see [`KvQuery::pages`].
 #[derive(Clone, Debug)]
@@ -59,24 +62,11 @@ impl Kv {
         KvQuery { kv: self.clone(), query: Query { filter, attributes: true, ..Query::default() } }
     }
 
-    /// Runs a complete query, and returns a page.
-    pub(crate) async fn query_as(&self, query: Query) -> Result<Page<Entry>> {
-        KvQuery { kv: self.clone(), query }.page().await
-    }
-
-    /// Runs a complete query, and returns a page and the query plan.
-    pub(crate) async fn explain_as(&self, query: Query) -> Result<Found> {
-        KvQuery { kv: self.clone(), query }.explain().await
-    }
-
     /// Counts the values that match a filter. If no index can be used, all values are read.
     ///
     /// Errors: `NotFound` if the namespace does not exist; `InvalidArgument` if the filter is invalid.
     pub async fn count_where(&self, filter: Filter) -> Result<u64> {
-        filter.check()?;
-        let filter = Some(filter.into());
-        let request = v1::StorageCountRequest { read: None, namespace: self.name().to_owned(), filter };
-        Ok(self.client().read(request).await?.count)
+        self.storage.count(CountOptions { filter: Some(filter), ..self.name().into() }).await
     }
 
     /// Creates an index on fields of the values. It is built in the background, and queries use it once it is complete; see
@@ -105,8 +95,7 @@ impl Kv {
     ///
     /// Errors: `NotFound` if there is no such namespace.
     pub async fn indexes(&self) -> Result<Vec<Index>> {
-        let request = v1::ListIndexesRequest { read: None, namespace: self.name().to_owned() };
-        Ok(fields(self.client().read(request).await?.indexes))
+        self.storage.list_indexes(self.name()).await
     }
 }
 
@@ -152,13 +141,8 @@ impl KvQuery {
     /// invalid; `Refused` if the values to be sorted need too much memory; `ViewTooOld` if the revision of an earlier page can
     /// no longer be read.
     pub async fn page(self) -> Result<Page<Entry>> {
-        if self.query.limit == Some(0) {
-            return self.fetch().await;
-        }
-        let default = u32::try_from(limits::PAGE_DEFAULT).unwrap_or(u32::MAX);
-        let limit = self.query.limit.unwrap_or(default);
-        let cursor = self.query.cursor.clone();
-        pages::whole(PageRequest { limit, cursor }, |request| self.for_page(request).fetch()).await
+        let (filter, options) = split(self.kv.namespace, self.query);
+        self.kv.storage.query(filter, options).await
     }
 
     /// The query for one request of a page.
@@ -209,11 +193,13 @@ impl KvQuery {
     ///
     /// Errors: as for [`page`](Self::page).
     pub async fn explain(self) -> Result<Found> {
-        let Self { kv, query } = self;
-        query.filter.check()?;
-        let response = kv.client().read(v1::StorageQueryRequest::of(kv.name(), query, true)).await?;
-        let explanation: Explanation = expected("explanation", response.explanation.clone())?.try_into()?;
-        let Page { items: entries, next_cursor, .. } = response.try_into()?;
-        Ok(Found { entries, next_cursor, explanation })
+        let (filter, options) = split(self.kv.namespace, self.query);
+        self.kv.storage.explain(filter, options).await
     }
+}
+
+/// Splits a query into the arguments of [`Storage::query`].
+fn split(namespace: String, query: Query) -> (Filter, QueryOptions) {
+    let Query { filter, sort, limit, offset, cursor, attributes: include_metadata } = query;
+    (filter, QueryOptions { namespace, sort, limit, offset, cursor, include_metadata, transaction: None })
 }

@@ -220,7 +220,7 @@ impl<T: Transport> Storage for T {
         let mut starts = 1;
         loop {
             match read_history(self, key, &options).await {
-                Err(Error::ViewTooOld { .. }) if starts < pages::MOST_STARTS => starts += 1,
+                Err(Error::ViewTooOld { .. }) if starts < pages::MAX_STARTS => starts += 1,
                 result => return result,
             }
         }

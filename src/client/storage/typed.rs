@@ -9,12 +9,10 @@ use super::{
     Condition, DeleteOptions, Entry, Filter, GetOptions, Metadata, QueryOptions, Saved, SetOptions, SortField, Storage,
     Value, walk::Walk,
 };
-use crate::transport::backoff::Jitter;
+use crate::{pages::MAX_STARTS, transport::backoff::Jitter};
 
 /// How often a read-modify-write is tried before it gives up because of conflicts.
 const MAX_ATTEMPTS: u32 = 32;
-/// How often a list is started, if its revision can no longer be read before the end.
-const MAX_STARTS: u32 = 3;
 
 impl dyn Storage {
     /// Accesses the values of a namespace as values of the type `T`.

@@ -19,7 +19,11 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{options::moment, paging::Part, pipe},
+    input::{
+        options::moment,
+        paging::{Listing, Part},
+        pipe,
+    },
     output::{
         self, List,
         atomic_file::{WholeFile, about},
@@ -137,9 +141,9 @@ impl Command {
             Self::List { which, last, part } => {
                 let filter = which.into();
                 let page = audit.list(&filter, part.request());
-                let (found, next_cursor, revision) = match last {
-                    Some(last) => (audit.last(&filter, last).await?, String::new(), None),
-                    None => part.of(audit.list_all(&filter), page).await?,
+                let Listing { items: found, next_cursor, revision } = match last {
+                    Some(last) => Listing::complete(audit.last(&filter, last).await?),
+                    None => part.fetch(audit.list_all(&filter), page).await?,
                 };
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();

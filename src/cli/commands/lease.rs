@@ -13,7 +13,10 @@ use tokio::time::Instant;
 
 use crate::{
     failure::{Failure, NOT_FOUND},
-    input::{options::duration, paging::Part},
+    input::{
+        options::duration,
+        paging::{Listing, Part},
+    },
     output::{self, List},
     session::Session,
 };
@@ -99,7 +102,8 @@ impl Command {
             }
             Self::List { part } => {
                 let leases = session.reader()?.leases();
-                let (found, next_cursor, revision) = part.of(leases.list_all(), leases.list(part.request())).await?;
+                let Listing { items: found, next_cursor, revision } =
+                    part.fetch(leases.list_all(), leases.list(part.request())).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
                 out.list(&["lease", "time", "granted", "by"], List { items, rows, next_cursor, revision })

@@ -87,7 +87,7 @@ impl While {
                 None => return Err(Failure::Said(told.map_or(1, exit_code_of))),
             }
         };
-        under(guard, (what, &self.command), self.grace, signals).await
+        under(guard, what, &self.command, self.grace, signals).await
     }
 }
 
@@ -111,7 +111,8 @@ async fn tell_of_waiting(out: &Output, lock: &meshstore_client::Lock, what: &str
 /// Runs a command while a lock is held.
 async fn under(
     guard: LockGuard,
-    (what, command): (&str, &[OsString]),
+    what: &str,
+    command: &[OsString],
     grace: Duration,
     signals: Signals,
 ) -> Result<(), Failure> {

@@ -6,7 +6,10 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     failure::Failure,
-    input::{self, paging::Part},
+    input::{
+        self,
+        paging::{Listing, Part},
+    },
     output::{self, List, table},
     session::Session,
 };
@@ -287,7 +290,8 @@ fn proposal_json(proposal: &RaftProposal) -> Value {
 async fn list_group(session: &Session, group: &str, first: u64, last: u64, part: Part) -> Result<(), Failure> {
     let log = session.reader()?.group_log(group);
     let indexes = Indexes { first, last };
-    let (entries, next_cursor, revision) = part.of(log.list_all(indexes), log.list(indexes, part.request())).await?;
+    let Listing { items: entries, next_cursor, revision } =
+        part.fetch(log.list_all(indexes), log.list(indexes, part.request())).await?;
     let rows = entries.iter().map(|entry| {
         let value = output::cell(&output::visible(entry.stored.value.raw()));
         vec![entry.index.to_string(), entry.term.to_string(), value, output::time(entry.stored.created_at_ms)]

@@ -4,7 +4,11 @@ use clap::Subcommand;
 
 use crate::{
     failure::Failure,
-    input::{self, options::Attached, paging::Part},
+    input::{
+        self,
+        options::Attached,
+        paging::{Listing, Part},
+    },
     output::{self, List},
     session::Session,
 };
@@ -67,7 +71,8 @@ impl Command {
             }
             Self::List { part } => {
                 let states = session.reader()?.node_state();
-                let (found, next_cursor, revision) = part.of(states.list_all(), states.list(part.request())).await?;
+                let Listing { items: found, next_cursor, revision } =
+                    part.fetch(states.list_all(), states.list(part.request())).await?;
                 let object = |(key, stored): &(String, _)| output::stored_json("node_id", key, "state", stored).0;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(|(key, stored)| output::json_row(key, stored)).collect();

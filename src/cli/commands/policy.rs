@@ -8,7 +8,10 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{options::duration, paging::Part},
+    input::{
+        options::duration,
+        paging::{Listing, Part},
+    },
     output::{self, List, time},
     session::Session,
 };
@@ -201,7 +204,7 @@ impl Command {
             Self::List { to, part } => {
                 let policy = session.reader()?.policy();
                 let page = policy.grants(&to, part.request());
-                let (found, next_cursor, revision) = part.of(policy.all_grants(&to), page).await?;
+                let Listing { items: found, next_cursor, revision } = part.fetch(policy.all_grants(&to), page).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
                 out.list(&["to", "granted", "by", "at", "until", "reason"], List { items, rows, next_cursor, revision })
@@ -210,7 +213,7 @@ impl Command {
                 let needed: Rule =
                     format!("{permission} {resource}").parse().map_err(|why: String| Failure::usage(why))?;
                 let explained = session.reader()?.policy().explain(&who, &needed).await?;
-                out.answer(&explained_object(&explained, &needed), || explained_lines(&explained, (&who, &needed)))
+                out.answer(&explained_object(&explained, &needed), || explained_lines(&explained, &who, &needed))
             }
             Self::Quota(command) => command.run(session).await,
             Self::Role(RoleCommand::Put { name, rules, description }) => {
@@ -269,7 +272,7 @@ fn explained_object(Explained { allowed, held }: &Explained, needed: &Rule) -> J
     json!({ "allowed": allowed, "held": held.collect::<Vec<_>>() })
 }
 
-fn explained_lines(Explained { allowed, held }: &Explained, (who, needed): (&Principal, &Rule)) -> String {
+fn explained_lines(Explained { allowed, held }: &Explained, who: &Principal, needed: &Rule) -> String {
     let mut lines = vec![match allowed {
         true => format!("{who} has this permission: {needed}"),
         false => format!("{who} lacks this permission: {needed}"),

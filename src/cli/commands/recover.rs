@@ -90,7 +90,7 @@ fn position_json(position: Option<Position>) -> Value {
 }
 
 /// What was found in a directory, with one more member that the command adds.
-pub(crate) fn survivor_json(survivor: &Survivor, beside: (&str, Value)) -> Value {
+pub(crate) fn survivor_json(survivor: &Survivor, extra_name: &str, extra_value: Value) -> Value {
     let at = position_json;
     let mut found = json!({
         "data": survivor.path, "node_id": survivor.node, "cluster_id": survivor.cluster.map(|id| hex(Some(id))),
@@ -98,7 +98,7 @@ pub(crate) fn survivor_json(survivor: &Survivor, beside: (&str, Value)) -> Value
         "flushed_revision": survivor.revision, "damage": survivor.damage,
     });
     if let Some(found) = found.as_object_mut() {
-        found.insert(beside.0.into(), beside.1);
+        found.insert(extra_name.into(), extra_value);
     }
     found
 }
@@ -107,7 +107,7 @@ fn survey_json(survey: &Survey) -> Value {
     let at = position_json;
     let survivors = survey.survivors.iter().map(|survivor| {
         let vote = survivor.vote.map(|vote| json!({ "term": vote.term, "node_id": vote.node }));
-        survivor_json(survivor, ("vote", vote.into()))
+        survivor_json(survivor, "vote", vote.into())
     });
     json!({
         "survivors": survivors.collect::<Vec<_>>(),

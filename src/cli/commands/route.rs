@@ -4,7 +4,11 @@ use clap::Subcommand;
 
 use crate::{
     failure::Failure,
-    input::{self, options::Attached, paging::Part},
+    input::{
+        self,
+        options::Attached,
+        paging::{Listing, Part},
+    },
     output::{self, List},
     session::Session,
 };
@@ -72,8 +76,8 @@ impl Command {
             }
             Self::List { prefix, part } => {
                 let routes = session.reader()?.routes();
-                let (found, next_cursor, revision) =
-                    part.of(routes.list_all(&prefix), routes.list(&prefix, part.request())).await?;
+                let Listing { items: found, next_cursor, revision } =
+                    part.fetch(routes.list_all(&prefix), routes.list(&prefix, part.request())).await?;
                 let object = |(key, stored): &(String, _)| output::stored_json("destination", key, "route", stored).0;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(|(key, stored)| output::json_row(key, stored)).collect();

@@ -10,7 +10,7 @@ use crate::{
         self,
         keys::{Bare, Named, Which, deleted},
         options::Attached,
-        paging::Part,
+        paging::{Listing, Part},
     },
     output::{self, List},
     session::Session,
@@ -87,8 +87,8 @@ impl Command {
             }
             Self::List { prefix, part, bare } => {
                 let state = session.reader()?.state();
-                let (values, next_cursor, revision) =
-                    part.of(state.list_all(&prefix), state.list(&prefix, part.request())).await?;
+                let Listing { items: values, next_cursor, revision } =
+                    part.fetch(state.list_all(&prefix), state.list(&prefix, part.request())).await?;
                 if bare.is_wanted() {
                     return bare.write(out, values.iter().map(|(key, _)| key.as_str()), &next_cursor);
                 }

@@ -45,7 +45,7 @@ impl Verify {
 }
 
 fn whole_json(survivor: &Survivor) -> Value {
-    survivor_json(survivor, ("whole", survivor.damage.is_none().into()))
+    survivor_json(survivor, "whole", survivor.damage.is_none().into())
 }
 
 fn text(survivor: &Survivor) -> String {

@@ -30,10 +30,11 @@ const FOREIGN: [&str; 14] =
 pub(crate) fn read(text: &str) -> Result<Filter, String> {
     let text = text.trim();
     let mut words = text.splitn(3, char::is_whitespace);
-    if let (Some(field), Some(Ok(operator))) = (words.next(), words.next().map(str::parse))
+    if let Some(field) = words.next()
+        && let Some(Ok(operator)) = words.next().map(str::parse)
         && !SIGNS.iter().any(|(sign, _)| field.contains(sign))
     {
-        return made(text, (field, operator), words.next().unwrap_or_default());
+        return made(text, field, operator, words.next().unwrap_or_default());
     }
     // The first sign in the text; if two begin at the same place, the longer one.
     let found = SIGNS.iter().filter_map(|(sign, operator)| text.find(sign).map(|at| (at, *sign, *operator)));
@@ -68,10 +69,10 @@ pub(crate) fn read(text: &str) -> Result<Filter, String> {
     if field.split_whitespace().nth(1).is_some_and(|word| FOREIGN.contains(&word.to_lowercase().as_str())) {
         return Err(format!("{word:?} is not an operator in {text:?}; use one of: {OPERATORS}"));
     }
-    made(text, (field, operator), value)
+    made(text, field, operator, value)
 }
 
-fn made(text: &str, (field, operator): (&str, Operator), value: &str) -> Result<Filter, String> {
+fn made(text: &str, field: &str, operator: Operator, value: &str) -> Result<Filter, String> {
     let field = field.trim();
     let field = quoted(field, '"').or_else(|| quoted(field, '\'')).unwrap_or(field);
     if field.is_empty() {
@@ -91,7 +92,8 @@ fn made(text: &str, (field, operator): (&str, Operator), value: &str) -> Result<
                 "{text:?} may mean one condition or two: put text in quotes, or write --where '{before}{first}' --where '{other}'"
             ));
         }
-        (value, second) = (first, Some(read(other)?));
+        value = first;
+        second = Some(read(other)?);
     }
     if value.starts_with(lookalike::is_quote) && value.ends_with(lookalike::is_quote) {
         return Err(format!("{text:?} has typographic quotes: replace them with straight ones, like 'name=\"Ada\"'"));

@@ -18,14 +18,13 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Fetches the part: all items with `every`, or one page with `page`. Returns the items, the cursor of the next
-    /// page, and the revision of the page.
-    pub(crate) async fn of<T>(
+    /// Fetches all items or one page, as the options say.
+    pub(crate) async fn fetch<T>(
         &self,
-        every: impl Future<Output = meshstore_api::Result<Vec<T>>>,
+        all_items: impl Future<Output = meshstore_api::Result<Vec<T>>>,
         page: impl Future<Output = meshstore_api::Result<meshstore_client::Page<T>>>,
-    ) -> meshstore_api::Result<(Vec<T>, String, Option<u64>)> {
-        part(self.all, every, page).await
+    ) -> meshstore_api::Result<Listing<T>> {
+        fetch_listing(self.all, all_items, page).await
     }
 
     pub(crate) fn request(&self) -> meshstore_client::PageRequest {
@@ -33,15 +32,30 @@ impl Part {
     }
 }
 
-/// See [`Part::of`].
-pub(crate) async fn part<T>(
+/// One page of a list, or the whole list.
+pub(crate) struct Listing<T> {
+    pub(crate) items: Vec<T>,
+    /// Empty after the last page.
+    pub(crate) next_cursor: String,
+    /// The revision of the page; `None` for a whole list.
+    pub(crate) revision: Option<u64>,
+}
+
+impl<T> Listing<T> {
+    pub(crate) fn complete(items: Vec<T>) -> Self {
+        Self { items, next_cursor: String::new(), revision: None }
+    }
+}
+
+/// Awaits `all_items` if `all` is set, and otherwise `page`.
+pub(crate) async fn fetch_listing<T>(
     all: bool,
-    every: impl Future<Output = meshstore_api::Result<Vec<T>>>,
+    all_items: impl Future<Output = meshstore_api::Result<Vec<T>>>,
     page: impl Future<Output = meshstore_api::Result<meshstore_client::Page<T>>>,
-) -> meshstore_api::Result<(Vec<T>, String, Option<u64>)> {
+) -> meshstore_api::Result<Listing<T>> {
     if all {
-        return Ok((every.await?, String::new(), None));
+        return Ok(Listing::complete(all_items.await?));
     }
     let meshstore_client::Page { items, next_cursor, revision } = page.await?;
-    Ok((items, next_cursor, Some(revision)))
+    Ok(Listing { items, next_cursor, revision: Some(revision) })
 }

@@ -37,7 +37,8 @@ pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -
             let opened = environment.disk.open(file, OpenMode::Read)?;
             Ok(Kept { file: opened, path: file.into() }.inspect()?)
         };
-        return inspect::answer(&session.out, to, &out.end(look)?);
+        let (contents, pairs, bytes) = out.end(look)?;
+        return inspect::print_contents(&session.out, to, &contents, pairs, bytes);
     }
     // It cannot be inspected without the private key.
     let bytes = out.end(|file| Ok(std::fs::metadata(file)?.len()))?;

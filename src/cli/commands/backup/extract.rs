@@ -87,9 +87,9 @@ impl Extract {
                 let copied = transfer::copy(source, (&target, to), transfer::IfExists::Fail, &mut progress).await;
                 let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
                 bar.finish_and_clear();
-                taken(session, (name, to), copied.written)
+                taken(session, name, to, copied.written)
             }
-            (None, Some(name), to) => self.take_collection(session, &from, (name, to.as_deref())).await,
+            (None, Some(name), to) => self.take_collection(session, &from, name, to.as_deref()).await,
             (None, None, _) => Err(Failure::usage("pass --namespace or --collection")),
         }
     }
@@ -98,7 +98,8 @@ impl Extract {
         &self,
         session: &Session,
         from: &Client,
-        (name, to): (&str, Option<&str>),
+        name: &str,
+        to: Option<&str>,
     ) -> Result<(), Failure> {
         let source = collection(from, name)?;
         let Some(to) = to else {
@@ -130,7 +131,7 @@ impl Extract {
         })?;
         bar.finish_and_clear();
         live.declare(Declaration { schema: Some(shown.schema), ..Declaration::default() }).await?;
-        taken(session, (name, to), written)?;
+        taken(session, name, to, written)?;
         match schema.owner_field == OWNER && !session.out.json {
             true => session.out.line(&format!("the copies belong to {}, which has inserted them", visible(owner(to)))),
             false => Ok(()),
@@ -231,7 +232,7 @@ impl<'a> Pages<'a> {
     }
 }
 
-fn taken(session: &Session, (name, to): (&str, &str), written: u64) -> Result<(), Failure> {
+fn taken(session: &Session, name: &str, to: &str, written: u64) -> Result<(), Failure> {
     session.out.answer(&json!({ "from": name, "to": to, "written": written }), || {
         format!("copied {written} from {} to {}", visible(name), visible(to))
     })

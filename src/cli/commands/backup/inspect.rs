@@ -14,12 +14,18 @@ use crate::{
 pub(super) async fn inspect(out: &Output, which: &Which) -> Result<(), Failure> {
     let kept = which.open(&Environment::real(), &std::env::temp_dir()).await?;
     let title = kept.path.display().to_string();
-    answer(out, &title, &kept.inspect()?)
+    let (contents, pairs, bytes) = kept.inspect()?;
+    print_contents(out, &title, &contents, pairs, bytes)
 }
 
-pub(super) type Inspected = (Contents, u64, u64);
-
-pub(super) fn answer(out: &Output, file: &str, (contents, pairs, bytes): &Inspected) -> Result<(), Failure> {
+/// Prints the contents of a backup that has `pairs` key-value pairs in `bytes` bytes.
+pub(super) fn print_contents(
+    out: &Output,
+    file: &str,
+    contents: &Contents,
+    pairs: u64,
+    bytes: u64,
+) -> Result<(), Failure> {
     let Contents { cluster, position, revision, log_time_ms, state_hash, members, sessions, keyspaces } = contents;
     let json = json!({
         "file": file, "bytes": bytes, "cluster_id": format!("{cluster:032x}"), "revision": revision,

@@ -17,7 +17,9 @@ use crate::{
 pub(super) async fn verify(out: &Output, which: &Which, room: Option<PathBuf>) -> Result<(), Failure> {
     let environment = Environment::real();
     let named = which.find(&environment).await?;
-    if let (Named::Stored(_, _, description), None, None) = (&named, &which.identity, &room)
+    if let Named::Stored(_, _, description) = &named
+        && which.identity.is_none()
+        && room.is_none()
         && !description.recipients.is_empty()
     {
         named.compare(&environment.disk, watched())?;

@@ -108,7 +108,10 @@ async fn write(
     let next = Arc::new(AtomicU64::new(numbers.start));
     let mut tasks = JoinSet::new();
     for (_, client) in (0..writers).zip(clients.iter().cycle()) {
-        let (state, value, next, bar) = (client.state(), value.clone(), next.clone(), bar.clone());
+        let state = client.state();
+        let value = value.clone();
+        let next = next.clone();
+        let bar = bar.clone();
         let end = numbers.end;
         tasks.spawn(async move {
             loop {

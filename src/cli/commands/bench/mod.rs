@@ -189,9 +189,9 @@ impl Run {
         let mut latency_us = histogram()?;
         let mut errors = BTreeMap::new();
         while let Some(joined) = loops.join_next().await {
-            let (latencies, failed) = joined.map_err(|error| Failure::Failed(error.to_string()))??;
-            latency_us.add(latencies).map_err(|error| Failure::Failed(error.to_string()))?;
-            for (kind, times) in failed {
+            let stats = joined.map_err(|error| Failure::Failed(error.to_string()))??;
+            latency_us.add(stats.latency_us).map_err(|error| Failure::Failed(error.to_string()))?;
+            for (kind, times) in stats.errors {
                 *errors.entry(kind).or_insert(0) += times;
             }
         }
@@ -296,16 +296,20 @@ pub(crate) fn key(number: u64) -> String {
     format!("bench/{number:08}")
 }
 
-type Counted = (Histogram<u64>, BTreeMap<String, u64>);
+/// What one client has measured.
+struct ClientStats {
+    latency_us: Histogram<u64>,
+    errors: BTreeMap<String, u64>,
+}
 
-async fn closed_loop(client: Client, course: Arc<Course>, mut rng: StdRng) -> Result<Counted, Failure> {
+async fn closed_loop(client: Client, course: Arc<Course>, mut rng: StdRng) -> Result<ClientStats, Failure> {
     let state = client.state();
     let mut latency_us = histogram()?;
     let mut errors = BTreeMap::new();
     loop {
         let began = Instant::now();
         if began >= course.end {
-            return Ok((latency_us, errors));
+            return Ok(ClientStats { latency_us, errors });
         }
         let key = key(rng.random_range(0..course.keys));
         let put = course.op == Op::Put || (course.op == Op::Mixed && rng.random());

@@ -9,7 +9,10 @@ use serde_json::{Value as Json, json};
 use super::permission;
 use crate::{
     failure::Failure,
-    input::{options::duration, paging::Part},
+    input::{
+        options::duration,
+        paging::{Listing, Part},
+    },
     output::{self, List, time},
     session::Session,
 };
@@ -69,7 +72,7 @@ impl Command {
             Self::List { collection, part } => {
                 let documents = session.reader()?.broker(service).collection(collection);
                 let page = documents.grants(part.request());
-                let (found, next_cursor, revision) = part.of(documents.all_grants(), page).await?;
+                let Listing { items: found, next_cursor, revision } = part.fetch(documents.all_grants(), page).await?;
                 let items = found.iter().map(grant).collect();
                 let rows = found.iter().map(grant_row).collect();
                 let columns = ["service", "may", "granted", "by", "valid for", "reason"];
@@ -79,7 +82,8 @@ impl Command {
                 let broker = session.reader()?.broker(service);
                 let of = (owner.as_str(), denied);
                 let page = broker.access_requests(of, part.request());
-                let (found, next_cursor, revision) = part.of(broker.all_access_requests(of), page).await?;
+                let Listing { items: found, next_cursor, revision } =
+                    part.fetch(broker.all_access_requests(of), page).await?;
                 let items = found.iter().map(request).collect();
                 let rows = found.iter().map(request_row).collect();
                 let columns = ["collection", "service", "asks for", "since", "denied by", "reason"];

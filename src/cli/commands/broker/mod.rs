@@ -16,7 +16,12 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{self, options::duration, paging::Part, sort_order::written},
+    input::{
+        self,
+        options::duration,
+        paging::{Listing, Part},
+        sort_order::written,
+    },
     output::{self, List, time},
     session::Session,
 };
@@ -157,7 +162,8 @@ impl Broker {
             Command::List { owner, part } => {
                 let broker = session.reader()?.broker(&service);
                 let page = broker.collections(&owner, part.request());
-                let (found, next_cursor, revision) = part.of(broker.all_collections(&owner), page).await?;
+                let Listing { items: found, next_cursor, revision } =
+                    part.fetch(broker.all_collections(&owner), page).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
                 let columns = ["name", "documents", "bytes", "indexes", "limits"];
@@ -259,7 +265,9 @@ fn index_object(index: &CollectionIndex) -> Json {
         "name": spec.name, "fields": fields, "unique": spec.unique, "filter": output::parsed(&spec.filter),
         "state": state, "failed": failed, "built": built,
     });
-    if let (Some(TextIndex { language, weights }), Some(members)) = (&spec.text, object.as_object_mut()) {
+    if let Some(TextIndex { language, weights }) = &spec.text
+        && let Some(members) = object.as_object_mut()
+    {
         members.insert("text".into(), json!({ "language": language, "weights": weights }));
     }
     object

@@ -28,5 +28,5 @@ pub(super) async fn run(session: &Session, documents: &Documents) -> Result<(), 
             found.iter().map(|one| vec![row(&one.id), row(&one.field), row(&one.rule)]),
         ),
     })?;
-    if found.is_empty() { Ok(()) } else { Err(Failure::Said(5)) }
+    if found.is_empty() { Ok(()) } else { Err(Failure::Said(crate::failure::CONFLICT)) }
 }

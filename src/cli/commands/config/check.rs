@@ -30,7 +30,8 @@ impl Check {
     pub(super) fn run(self, out: &Output) -> Result<(), Failure> {
         let Self { file, mut setup } = self;
         let is_typed = |config: &&PathBuf| env::var_os("MESHSTORE_CONFIG").is_none_or(|set| set != config.as_os_str());
-        if let (Some(file), Some(config)) = (&file, setup.which.config.as_ref().filter(is_typed))
+        if let Some(file) = &file
+            && let Some(config) = setup.which.config.as_ref().filter(is_typed)
             && file != config
         {
             let file = file.display();

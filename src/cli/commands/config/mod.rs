@@ -10,7 +10,7 @@ use crate::{
         self,
         keys::{Bare, Named, Which, deleted},
         options::Attached,
-        paging::Part,
+        paging::{Listing, Part},
     },
     output::{self, List},
     session::Session,
@@ -91,8 +91,8 @@ impl Command {
             }
             Self::List { prefix, part, bare } => {
                 let config = session.reader()?.config();
-                let (keys, next_cursor, revision) =
-                    part.of(config.list_all_keys(&prefix), config.list_keys(&prefix, part.request())).await?;
+                let Listing { items: keys, next_cursor, revision } =
+                    part.fetch(config.list_all_keys(&prefix), config.list_keys(&prefix, part.request())).await?;
                 if bare.is_wanted() {
                     return bare.write(out, keys.iter().map(String::as_str), &next_cursor);
                 }

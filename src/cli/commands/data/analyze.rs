@@ -58,7 +58,7 @@ impl Analyze {
         let sizes = broker.all_sizes(service).await?;
         let now_ms = Environment::real().clock.wall_ms();
         let unused = unused(&queries.found, &sizes);
-        let suggestions = suggest((&queries.found, &sizes, &unused), now_ms);
+        let suggestions = suggest(&queries.found, &sizes, &unused, now_ms);
         let mut analysis = Analysis { queries, sizes, unused, suggestions };
         analysis.queries.found.shapes.truncate(self.limit);
         let out = Output::new(session.out.json || self.output == Form::Json);

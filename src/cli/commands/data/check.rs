@@ -56,25 +56,32 @@ pub(super) async fn validate(session: &Session, service: &str) -> Result<(), Fai
 }
 
 /// A check, and the problems that it found.
-type Looked = (&'static str, Vec<String>);
+struct Check {
+    name: &'static str,
+    problems: Vec<String>,
+}
 
 pub(super) async fn all(
     session: &Session,
     service: &str,
-    (directory, manifest): (&Path, Option<&Path>),
+    directory: &Path,
+    manifest: Option<&Path>,
 ) -> Result<(), Failure> {
     let client = session.outside()?;
     let broker = client.broker(service);
-    let mut looked = Vec::<Looked>::new();
+    let mut looked = Vec::new();
     let begun = client.migrations(service).all().await?;
     let waiting = match migration_file::pending(migration_file::all(directory)?, &begun) {
         Ok(files) => files.iter().map(|file| format!("{} is not applied", file.path.display())).collect(),
         Err(Failure::Answer(error)) => vec![error.to_string()],
         Err(failure) => return Err(failure),
     };
-    looked.push(("migrations are applied", waiting));
+    looked.push(Check { name: "migrations are applied", problems: waiting });
     let open = begun.iter().filter(|one| matches!(one.state, MigrationState::Running | MigrationState::Paused));
-    looked.push(("none is under way", open.map(|one| format!("{} {}", one.version, one.name)).collect()));
+    looked.push(Check {
+        name: "none is under way",
+        problems: open.map(|one| format!("{} {}", one.version, one.name)).collect(),
+    });
     let mut indexes = Vec::new();
     for collection in broker.all_collections(service).await? {
         for index in &collection.indexes {
@@ -86,10 +93,10 @@ pub(super) async fn all(
             }
         }
     }
-    looked.push(("indexes are built", indexes));
+    looked.push(Check { name: "indexes are built", problems: indexes });
     let (_, found) = misfits(&broker, service).await?;
     let told = |(name, one): (String, Misfit)| format!("{} of {name}: {} {}", one.id, one.field, one.rule);
-    looked.push(("documents fit their schemas", found.into_iter().map(told).collect()));
+    looked.push(Check { name: "documents fit their schemas", problems: found.into_iter().map(told).collect() });
     if let Some(manifest) = manifest {
         let text = input::file_text(&manifest.to_string_lossy(), meshstore_api::limits::VALUE_BYTES)?;
         let applied = broker.apply_manifest(&text, (false, true)).await?;
@@ -98,15 +105,20 @@ pub(super) async fn all(
                 || one.changed
                 || !(one.added_indexes.is_empty() && one.dropped_indexes.is_empty() && one.error.is_empty())
         });
-        looked.push(("collections are those of the manifest", others.map(|one| one.name).collect()));
+        looked.push(Check {
+            name: "collections are those of the manifest",
+            problems: others.map(|one| one.name).collect(),
+        });
     }
-    let items = looked.iter().map(|(what, wrong)| json!({ "check": what, "ok": wrong.is_empty(), "wrong": wrong }));
-    let well = looked.iter().all(|(_, wrong)| wrong.is_empty());
+    let items = looked
+        .iter()
+        .map(|Check { name, problems }| json!({ "check": name, "ok": problems.is_empty(), "wrong": problems }));
+    let well = looked.iter().all(|check| check.problems.is_empty());
     session.out.answer(&json!({ "ok": well, "checks": items.collect::<Vec<_>>() }), || {
-        let line = |(what, wrong): &Looked| {
-            let mark = if wrong.is_empty() { "ok " } else { "NOT" };
-            let wrong: String = wrong.iter().take(10).map(|one| format!("\n       {}", visible(one))).collect();
-            format!("{mark}  {what}{wrong}")
+        let line = |Check { name, problems }: &Check| {
+            let mark = if problems.is_empty() { "ok " } else { "NOT" };
+            let problems: String = problems.iter().take(10).map(|one| format!("\n       {}", visible(one))).collect();
+            format!("{mark}  {name}{problems}")
         };
         looked.iter().map(line).collect::<Vec<_>>().join("\n")
     })?;

@@ -78,7 +78,9 @@ pub(super) async fn ended(migrations: &Migrations, version: u64, back: bool) -> 
 pub(super) async fn up(
     session: &Session,
     service: &str,
-    (directory, to, dry_run): (&Path, Option<u64>, bool),
+    directory: &Path,
+    to: Option<u64>,
+    dry_run: bool,
 ) -> Result<(), Failure> {
     let migrations = migrations(session, service)?;
     let begun = migrations.all().await?;
@@ -114,7 +116,7 @@ pub(super) async fn up(
     }
 }
 
-pub(super) async fn down(session: &Session, service: &str, (to, dry_run): (Option<u64>, bool)) -> Result<(), Failure> {
+pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, dry_run: bool) -> Result<(), Failure> {
     let migrations = migrations(session, service)?;
     let mut applied = migrations.all().await?;
     applied.retain(|one| one.state == MigrationState::Applied);

@@ -210,19 +210,19 @@ impl Group {
                 generate::run(session, service, &wanted).await
             }
             Command::Migrate { directory, to, dry_run } => {
-                migrate::up(session, service, (directory.existing()?, to, dry_run)).await
+                migrate::up(session, service, directory.existing()?, to, dry_run).await
             }
-            Command::Rollback { to, dry_run } => migrate::down(session, service, (to, dry_run)).await,
+            Command::Rollback { to, dry_run } => migrate::down(session, service, to, dry_run).await,
             Command::Status { directory } => migrate::status(session, service, directory.existing()?).await,
             Command::Pause => migrate::steer(session, service, meshstore_api::model::migration::Steer::Pause).await,
             Command::Resume => migrate::steer(session, service, meshstore_api::model::migration::Steer::Resume).await,
             Command::Cancel => migrate::steer(session, service, meshstore_api::model::migration::Steer::Cancel).await,
             Command::Check { directory, manifest } => {
-                check::all(session, service, (directory.existing()?, manifest.as_deref())).await
+                check::all(session, service, directory.existing()?, manifest.as_deref()).await
             }
             Command::Validate => check::validate(session, service).await,
             Command::TestMigration { directory, room } => {
-                test_migration::run(session, service, (directory.existing()?, &room)).await
+                test_migration::run(session, service, directory.existing()?, &room).await
             }
             Command::Rust(print) => print.run(session, service, Language::Rust).await,
             Command::Typescript(print) => print.run(session, service, Language::TypeScript).await,

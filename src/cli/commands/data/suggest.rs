@@ -83,10 +83,14 @@ fn option(spec: &IndexSpec) -> String {
     } else {
         let fields: Vec<&str> = fields.split(',').collect();
         let mut json = json!({ "name": spec.name, "fields": fields, "unique": spec.unique });
-        if let (Some(members), Some(text)) = (json.as_object_mut(), &spec.text) {
+        if let Some(text) = &spec.text
+            && let Some(members) = json.as_object_mut()
+        {
             members.insert("text".into(), json!({ "language": text.language, "weights": text.weights }));
         }
-        if let (Some(members), false) = (json.as_object_mut(), spec.filter.is_empty()) {
+        if !spec.filter.is_empty()
+            && let Some(members) = json.as_object_mut()
+        {
             members.insert("filter".into(), spec.filter.parse().unwrap_or_default());
         }
         json.to_string()
@@ -123,10 +127,7 @@ impl Lacking {
 }
 
 /// All suggestions, the most useful first.
-pub(super) fn suggest(
-    (queries, sizes, unused): (&Queries, &[CollectionSize], &[Unused]),
-    now_ms: u64,
-) -> Vec<Suggestion> {
+pub(super) fn suggest(queries: &Queries, sizes: &[CollectionSize], unused: &[Unused], now_ms: u64) -> Vec<Suggestion> {
     let of = |name: &str| sizes.iter().find(|size| size.collection.name == name);
     let mut lacking: BTreeMap<(&str, String), Lacking> = BTreeMap::new();
     for one in queries.shapes.iter().filter(|one| !one.wanted.is_empty()) {
@@ -140,8 +141,10 @@ pub(super) fn suggest(
         }
         let known = lacking.entry((name, written(&one.wanted))).or_default();
         known.fields.clone_from(&one.wanted);
-        (known.total_us, known.calls) = (known.total_us + one.times.total_us, known.calls + calls);
-        (known.examined, known.returned) = (known.examined + one.examined, known.returned + one.returned);
+        known.total_us += one.times.total_us;
+        known.calls += calls;
+        known.examined += one.examined;
+        known.returned += one.returned;
         known.scans += one.scans;
     }
     let mut lacking: Vec<_> = lacking.into_iter().collect();
@@ -236,7 +239,7 @@ mod tests {
     fn suggested(shapes: Vec<ShapeUse>, size: CollectionSize, now_ms: u64) -> Vec<Suggestion> {
         let queries = Queries { since_ms: 7, shapes, ..Queries::default() };
         let sizes = [size];
-        suggest((&queries, &sizes, &unused(&queries, &sizes)), now_ms)
+        suggest(&queries, &sizes, &unused(&queries, &sizes), now_ms)
     }
 
     #[test]

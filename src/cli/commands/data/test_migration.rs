@@ -48,7 +48,7 @@ fn differing(before: &Held, after: &Held) -> Vec<String> {
     all.filter(|name| before.get(*name) != after.get(*name)).cloned().collect()
 }
 
-pub(super) async fn run(session: &Session, service: &str, (directory, room): (&Path, &Path)) -> Result<(), Failure> {
+pub(super) async fn run(session: &Session, service: &str, directory: &Path, room: &Path) -> Result<(), Failure> {
     let begun = session.outside()?.migrations(service).all().await?;
     let pending = migration_file::pending(migration_file::all(directory)?, &begun)?;
     if pending.is_empty() {
@@ -62,7 +62,7 @@ pub(super) async fn run(session: &Session, service: &str, (directory, room): (&P
         let kept = fetched(session, &environment, &directory.with_extension("backup")).await?;
         let node = Loopback::restore(kept, &directory).await?;
         let tried = match Client::connect([node.endpoint()]).await {
-            Ok(client) => all(session, &client, service, (&pending, after.unwrap_or(0))).await,
+            Ok(client) => all(session, &client, service, &pending, after.unwrap_or(0)).await,
             Err(error) => Err(error.into()),
         };
         node.close().await.map_err(Failure::from).and(tried)
@@ -85,7 +85,8 @@ async fn all(
     session: &Session,
     client: &Client,
     service: &str,
-    (pending, mut after): (&[File], u64),
+    pending: &[File],
+    mut after: u64,
 ) -> Result<(), Failure> {
     let migrations = client.migrations(service);
     let broker = client.broker(service);

@@ -24,7 +24,9 @@ const READ: usize = limits::PAGE_BYTES;
 pub(super) async fn insert(
     session: &Session,
     documents: &Documents,
-    (arguments, lines, each): (Vec<String>, bool, bool),
+    arguments: Vec<String>,
+    lines: bool,
+    each: bool,
 ) -> Result<(), Failure> {
     let mut report = Report::new(io::stdout(), session.out.json);
     if !lines {
@@ -47,7 +49,7 @@ pub(super) async fn insert(
     };
     let input =
         Input { arguments: &arguments, sources: sources.into_iter().map(|(values, _)| values).collect(), file: 0 };
-    let inserted = insert_all((documents, each), input, (&mut report, &bar)).await;
+    let inserted = insert_all(documents, each, input, &mut report, &bar).await;
     bar.finish_and_clear();
     match inserted {
         Ok(()) => report.end(),
@@ -136,9 +138,11 @@ impl Input<'_> {
 }
 
 async fn insert_all<W: Write>(
-    (documents, each): (&Documents, bool),
+    documents: &Documents,
+    each: bool,
     mut input: Input<'_>,
-    (report, bar): (&mut Report<W>, &ProgressBar),
+    report: &mut Report<W>,
+    bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let by_bytes = bar.length().is_some();
     let mut batch = input.next()?;
@@ -149,8 +153,7 @@ async fn insert_all<W: Write>(
         let mut places = batch.places.as_slice();
         for part in parts(&batch.texts) {
             let (of_part, rest) = places.split_at(part.len().min(places.len()));
-            let places_in = (of_part, input.arguments);
-            insert_part((documents, each), (part, places_in), (&mut *report, bar)).await?;
+            insert_part(documents, each, part, of_part, input.arguments, report, bar).await?;
             places = rest;
         }
         bar.inc(if by_bytes { batch.bytes } else { batch.texts.len() } as u64);
@@ -161,9 +164,13 @@ async fn insert_all<W: Write>(
 
 /// Inserts one part, and reports it. Errors: those of the insertion; if documents were refused, with the place of the first one.
 async fn insert_part<W: Write>(
-    (documents, each): (&Documents, bool),
-    (part, (places, arguments)): (&[String], (&[Place], &[String])),
-    (report, bar): (&mut Report<W>, &ProgressBar),
+    documents: &Documents,
+    each: bool,
+    part: &[String],
+    places: &[Place],
+    arguments: &[String],
+    report: &mut Report<W>,
+    bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let mut results = Vec::new();
     let inserted = documents.insert_part(part, each, &mut results).await;
@@ -230,7 +237,8 @@ mod tests {
                 Ok(batch) => {
                     assert!((READ..READ + LINE.len()).contains(&batch.bytes), "{} bytes", batch.bytes);
                     assert_eq!(batch.texts.len(), batch.places.len());
-                    (read, batches) = (read + batch.texts.len(), batches + 1);
+                    read += batch.texts.len();
+                    batches += 1;
                 }
                 Err(failure) => break failure.to_string(),
             }

@@ -48,7 +48,8 @@ impl<W: Write> Report<W> {
         let before = self.count();
         self.parts += 1;
         let refused = results.iter().filter(|one| !one.error.is_empty()).count();
-        (self.inserted, self.refused) = (self.inserted + results.len() - refused, self.refused + refused);
+        self.inserted += results.len() - refused;
+        self.refused += refused;
         if self.error.is_none() {
             let added = if self.json { self.add_json(results, before == 0) } else { self.add_text(results) };
             self.error = added.err();

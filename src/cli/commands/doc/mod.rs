@@ -10,7 +10,12 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     failure::Failure,
-    input::{object as given, options::OfTransaction, paging::part, sort_order::fields},
+    input::{
+        object as given,
+        options::OfTransaction,
+        paging::{Listing, fetch_listing},
+        sort_order::fields,
+    },
     output::{self, List, explain, time},
     session::Session,
 };
@@ -272,7 +277,7 @@ impl Doc {
         let write = |place: In| Ok::<_, Failure>(session.writer()?.broker(&service).collection(place.collection));
         match command {
             Command::Insert { place, documents, lines, each } => {
-                insert::insert(session, &write(place)?, (documents, lines, each)).await
+                insert::insert(session, &write(place)?, documents, lines, each).await
             }
             Command::Get { place, id, parts, raw } => {
                 let document = read(place)?.get_as(&id, (parts.only, parts.without)).await?;
@@ -292,7 +297,8 @@ impl Doc {
                 if explain {
                     return explain::answer(&session.out, &page.explain().await?.explanation, "documents");
                 }
-                let (found, next_cursor, revision) = part(all, query.all(), page.page()).await?;
+                let Listing { items: found, next_cursor, revision } =
+                    fetch_listing(all, query.all(), page.page()).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
                 session.out.list(&["id", "document", "changed", "owner"], List { items, rows, next_cursor, revision })
@@ -311,7 +317,7 @@ impl Doc {
                 let update = given(&update)?;
                 let new_id = String::new();
                 let modification = Modification { filter, update, upsert, new_id, limit, if_revision };
-                self::update(session, &write(place)?, (modification, batches)).await
+                self::update(session, &write(place)?, modification, batches).await
             }
             Command::FindAndUpdate { place, filter, update, sort, upsert, before } => {
                 let filter = given(&filter)?;
@@ -328,7 +334,7 @@ impl Doc {
                 session.out.written(write(place)?.replace_text(&id, document, (if_revision, upsert)).await?)
             }
             Command::Delete { place, filter, limit, if_revision, batches } => {
-                delete(session, &write(place)?, (given(&filter)?, limit, if_revision), batches).await
+                delete(session, &write(place)?, given(&filter)?, limit, if_revision, batches).await
             }
         }
     }
@@ -337,7 +343,8 @@ impl Doc {
 async fn update(
     session: &Session,
     documents: &Documents,
-    (modification, batches): (Modification, Batches),
+    modification: Modification,
+    batches: Batches,
 ) -> Result<(), Failure> {
     if batches.in_batches {
         let all = documents.in_batches_text(&modification.filter)?.behind(batches.behind);
@@ -355,7 +362,9 @@ async fn update(
 async fn delete(
     session: &Session,
     documents: &Documents,
-    (filter, limit, if_revision): (String, u64, Option<u64>),
+    filter: String,
+    limit: u64,
+    if_revision: Option<u64>,
     batches: Batches,
 ) -> Result<(), Failure> {
     if batches.in_batches {
@@ -372,7 +381,9 @@ pub(crate) fn object(document: &Document) -> Json {
         "id": id, "document": output::parsed(json), "created_at_ms": created_at_ms, "updated_at_ms": updated_at_ms,
         "revision": revision, "version": version, "owner": owner,
     });
-    if let (1.., Some(members)) = (*score_millionths, object.as_object_mut()) {
+    if *score_millionths > 0
+        && let Some(members) = object.as_object_mut()
+    {
         members.insert("score_millionths".into(), json!(score_millionths));
     }
     object

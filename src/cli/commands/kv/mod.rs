@@ -18,7 +18,7 @@ use crate::{
         self,
         keys::{Bare, Named, Which, deleted},
         options::Attached,
-        paging::part,
+        paging::{Listing, fetch_listing},
     },
     output::{self, List, Output},
     session::Session,
@@ -303,7 +303,7 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Get { key, place, as_of, raw } => get(session, &place, &key, (as_of, raw)).await,
+            Self::Get { key, place, as_of, raw } => get(session, &place, &key, as_of, raw).await,
             Self::Set { key, value, place, bytes, metadata, create, only, with } => {
                 let value = input::or_piped(value)?;
                 let value = match bytes {
@@ -332,7 +332,7 @@ impl Command {
             Self::DeleteMany { keys, each, place } => batch::delete(session, &place, keys, each).await,
             Self::List { pattern, place, limit, offset, cursor, all, bare } => {
                 let filter = KeyFilter { pattern, limit: Some(limit), offset, cursor: cursor.unwrap_or_default() };
-                list(session, &place, filter, (all, bare)).await
+                list(session, &place, filter, all, bare).await
             }
             Self::Count { wanted, place } => {
                 let kv = place.read(session)?;
@@ -387,7 +387,7 @@ async fn clear(session: &Session, namespace: Option<String>) -> Result<(), Failu
     })
 }
 
-async fn get(session: &Session, place: &In, key: &str, (as_of, raw): (Option<u64>, bool)) -> Result<(), Failure> {
+async fn get(session: &Session, place: &In, key: &str, as_of: Option<u64>, raw: bool) -> Result<(), Failure> {
     let kv = place.read(session)?;
     let entry = match as_of {
         Some(revision) => kv.get_at(key, revision).await?,
@@ -409,10 +409,11 @@ async fn delete(session: &Session, place: &In, key: &str, only: &If) -> Result<(
     session.out.answer(&json!({ "deleted": deleted }), || text.into())
 }
 
-async fn list(session: &Session, place: &In, filter: KeyFilter, (all, bare): (bool, Bare)) -> Result<(), Failure> {
+async fn list(session: &Session, place: &In, filter: KeyFilter, all: bool, bare: Bare) -> Result<(), Failure> {
     let kv = place.read(session)?;
     let pattern = filter.pattern.clone();
-    let (keys, next_cursor, revision) = part(all, kv.list_all(&pattern), kv.list(filter)).await?;
+    let Listing { items: keys, next_cursor, revision } =
+        fetch_listing(all, kv.list_all(&pattern), kv.list(filter)).await?;
     if bare.is_wanted() {
         return bare.write(&session.out, keys.iter().map(String::as_str), &next_cursor);
     }

@@ -7,7 +7,10 @@ use serde_json::{Value as Json, json};
 use super::index;
 use crate::{
     failure::Failure,
-    input::{paging::Part, sort_order},
+    input::{
+        paging::{Listing, Part},
+        sort_order,
+    },
     output::{self, List, time},
     session::Session,
 };
@@ -125,11 +128,11 @@ impl Command {
             }
             Self::List { pattern, part } => {
                 let namespaces = session.reader()?.namespaces();
-                let (found, next_cursor, revision) = match pattern {
-                    None => part.of(namespaces.list_all(), namespaces.list(part.request())).await?,
+                let Listing { items: found, next_cursor, revision } = match pattern {
+                    None => part.fetch(namespaces.list_all(), namespaces.list(part.request())).await?,
                     Some(pattern) => {
                         let page = async { Ok(namespaces.matching(&pattern, part.request()).await?.0) };
-                        part.of(namespaces.all_matching(&pattern), page).await?
+                        part.fetch(namespaces.all_matching(&pattern), page).await?
                     }
                 };
                 let items = found.iter().map(object).collect();

@@ -6,7 +6,11 @@ use meshstore_client::{Filter, KvQuery};
 use super::{In, render};
 use crate::{
     failure::Failure,
-    input::{self, condition, paging::part, sort_order},
+    input::{
+        self, condition,
+        paging::{Listing, fetch_listing},
+        sort_order,
+    },
     output::{List, explain},
     session::Session,
 };
@@ -97,7 +101,7 @@ impl Query {
             let explanation = page.explain().await?.explanation;
             return explain::answer(&session.out, &explanation, "values");
         }
-        let (entries, next_cursor, revision) = part(all, query.all(), page.page()).await?;
+        let Listing { items: entries, next_cursor, revision } = fetch_listing(all, query.all(), page.page()).await?;
         let items = entries.iter().map(render::object).collect();
         let rows = entries.iter().map(render::row).collect();
         session.out.list(&render::COLUMNS, List { items, rows, next_cursor, revision })

@@ -232,7 +232,7 @@ impl Change {
                 session.out.written(topology.report_applied(&node_id, revision).await?)
             }
             Self::Apply { file, dry_run, confirm_within, by } => {
-                apply(session, file, (dry_run, confirm_within), by).await
+                apply(session, file, dry_run, confirm_within, by).await
             }
             Self::Confirm { revision, by } => session.out.written(writer(session, by)?.confirm(revision).await?),
             Self::Rollback { revision, dry_run, by } => {
@@ -252,7 +252,8 @@ impl Change {
 async fn apply(
     session: &Session,
     file: String,
-    (dry_run, confirm_within): (bool, Option<Duration>),
+    dry_run: bool,
+    confirm_within: Option<Duration>,
     by: By,
 ) -> Result<(), Failure> {
     let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;

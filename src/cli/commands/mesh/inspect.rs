@@ -102,7 +102,7 @@ impl Look {
                 out.answer(&render::topology_json(&shown), || render::topology_text(&shown))
             }
             Self::Export { mesh } => out.line(&file::write(&topology.show(&id_of(&mesh).await?).await?)?),
-            Self::History { since, last, part } => history(session, &topology, since, (last, part)).await,
+            Self::History { since, last, part } => history(session, &topology, since, last, part).await,
             Self::Diff { from, to } => planned(session, &topology, &topology.diff(from, to).await?).await,
             Self::Converged { mesh, within, revision } => {
                 let nodes = Selector { mesh_id: id_of(&mesh).await?, ..Selector::default() };
@@ -117,7 +117,8 @@ async fn history(
     session: &Session,
     topology: &Topology,
     since: u64,
-    (last, part): (Option<usize>, Part),
+    last: Option<usize>,
+    part: Part,
 ) -> Result<(), Failure> {
     let mut entries = Vec::new();
     let mut page = part.request();

@@ -328,7 +328,7 @@ impl Routes {
                     let from = topology.node(&route.source_node_id).await?.value.name;
                     let to = topology.node(&route.target_node_id).await?.value.name;
                     items.push(render::route_json(route));
-                    rows.push(render::route_row(route, (&from, &to)));
+                    rows.push(render::route_row(route, &from, &to));
                 }
                 session.out.list(&render::ROUTE_COLUMNS, List { items, rows, ..List::default() })
             }

@@ -80,7 +80,7 @@ pub(super) fn node_row(stored: &Stored<Node>) -> Vec<String> {
 pub(super) const ROUTE_COLUMNS: [&str; 5] = ["route", "cost", "latency ms", "Mbit/s", "status"];
 
 /// A route between nodes of these names.
-pub(super) fn route_row(route: &Route, (from, to): (&str, &str)) -> Vec<String> {
+pub(super) fn route_row(route: &Route, from: &str, to: &str) -> Vec<String> {
     let arrow = if route.bidirectional { "<->" } else { "->" };
     vec![
         output::cell(&format!("{from} {arrow} {to}")),
@@ -131,7 +131,7 @@ pub(super) fn topology_text(shown: &MeshTopology) -> String {
         let region = region_of(&node.region_id);
         vec![output::cell(&node.name), output::cell(&address), output::cell(&region), node.status.name().into()]
     };
-    let route = |route: &Route| route_row(route, (&name_of(&route.source_node_id), &name_of(&route.target_node_id)));
+    let route = |route: &Route| route_row(route, &name_of(&route.source_node_id), &name_of(&route.target_node_id));
     text.push_str("\n\n");
     text.push_str(&output::table(&["node", "address", "region", "status"], nodes.iter().map(node)));
     if !routes.is_empty() {
@@ -215,7 +215,8 @@ fn edit_line(edit: &Edit, names: &Names) -> String {
         (Some(before), Some(after)) => {
             let old = item_json(before);
             let new = item_json(after);
-            let (Some(old), Some(new)) = (old.as_object(), new.as_object()) else { return String::new() };
+            let Some(old) = old.as_object() else { return String::new() };
+            let Some(new) = new.as_object() else { return String::new() };
             let different: Vec<String> = new
                 .iter()
                 .filter(|(field, value)| old.get(*field) != Some(value))

@@ -13,7 +13,12 @@ use serde_json::{Map, Value};
 
 use crate::{
     failure::Failure,
-    input::{self, options::moment, paging::Part, pipe},
+    input::{
+        self,
+        options::moment,
+        paging::{Listing, Part},
+        pipe,
+    },
     output::{self, List},
     session::Session,
 };
@@ -164,8 +169,8 @@ impl ListArguments {
         let Self { from, to, since, until, part } = self;
         let filter = MessageFilter { from, to, since, until };
         let messages = session.reader()?.messages();
-        let (found, next_cursor, revision) =
-            part.of(messages.list_all(filter.clone()), messages.list(filter, part.request())).await?;
+        let Listing { items: found, next_cursor, revision } =
+            part.fetch(messages.list_all(filter.clone()), messages.list(filter, part.request())).await?;
         let items = found.iter().map(object).collect();
         let list = List { items, rows: found.iter().map(row).collect(), next_cursor, revision };
         session.out.list(&["timestamp", "id", "from", "to", "content", "revision"], list)

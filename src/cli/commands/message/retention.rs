@@ -8,7 +8,10 @@ use serde_json::{Map, Value};
 
 use crate::{
     failure::Failure,
-    input::{options, paging::Part},
+    input::{
+        options,
+        paging::{Listing, Part},
+    },
     output::{self, List},
     session::Session,
 };
@@ -73,14 +76,20 @@ impl Command {
             Self::Get(mailbox) => {
                 let name = mailbox.mailbox.unwrap_or_default();
                 let named = Some(name.as_str()).filter(|name| !name.is_empty());
-                let item = (name.clone(), session.reader()?.retention().get(named).await?);
-                out.answer(&object(&item), || text(&item))
+                let stored = session.reader()?.retention().get(named).await?;
+                out.answer(&object(&name, &stored), || text(&name, &stored))
             }
             Self::List(part) => {
                 let rules = session.reader()?.retention();
-                let (found, next_cursor, revision) = part.of(rules.list_all(), rules.list(part.request())).await?;
-                let items = found.iter().map(object).collect();
-                let list = List { items, rows: found.iter().map(row).collect(), next_cursor, revision };
+                let Listing { items: found, next_cursor, revision } =
+                    part.fetch(rules.list_all(), rules.list(part.request())).await?;
+                let items = found.iter().map(|(mailbox, stored)| object(mailbox, stored)).collect();
+                let list = List {
+                    items,
+                    rows: found.iter().map(|(mailbox, stored)| row(mailbox, stored)).collect(),
+                    next_cursor,
+                    revision,
+                };
                 out.list(&["receiver", "max age", "max count", "revision"], list)
             }
             Self::Delete(mailbox) => {
@@ -90,9 +99,7 @@ impl Command {
     }
 }
 
-type Item = (String, Stored<Retention>);
-
-fn object((mailbox, stored): &Item) -> Value {
+fn object(mailbox: &str, stored: &Stored<Retention>) -> Value {
     let mut object = Map::new();
     object.insert("mailbox".into(), mailbox.as_str().into());
     object.insert("max_age_ms".into(), stored.value.max_age_ms.into());
@@ -113,14 +120,14 @@ fn count(max_count: Option<u64>) -> String {
     max_count.map_or_else(|| "-".into(), |count| count.to_string())
 }
 
-fn text((mailbox, stored): &Item) -> String {
+fn text(mailbox: &str, stored: &Stored<Retention>) -> String {
     let Retention { max_age_ms, max_count } = stored.value;
     let mut lines = vec![("receiver", name(mailbox)), ("max age", age(max_age_ms)), ("max count", count(max_count))];
     lines.extend(output::version_fields(stored));
     output::fields(&lines)
 }
 
-fn row((mailbox, stored): &Item) -> Vec<String> {
+fn row(mailbox: &str, stored: &Stored<Retention>) -> Vec<String> {
     let Retention { max_age_ms, max_count } = stored.value;
     vec![output::cell(&name(mailbox)), age(max_age_ms), count(max_count), stored.mod_revision.to_string()]
 }

@@ -96,7 +96,8 @@ impl Command {
                 return slice.answer(
                     out,
                     &["id", "contract", "status", "what"],
-                    (List { items, rows, ..List::default() }, total),
+                    List { items, rows, ..List::default() },
+                    total,
                 );
             }
             Self::Create { repository, item } => Change::Create { repository, item: input::text(&item)? },

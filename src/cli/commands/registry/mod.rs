@@ -229,7 +229,7 @@ impl Slice {
     }
 
     /// Prints a part of a list, and the total number.
-    fn answer(&self, out: &Output, columns: &[&str], (list, total): (List, u64)) -> Result<(), Failure> {
+    fn answer(&self, out: &Output, columns: &[&str], list: List, total: u64) -> Result<(), Failure> {
         let List { items, rows, .. } = list;
         let first = self.offset + 1;
         let last = self.offset + rows.len() as u64;
@@ -260,11 +260,11 @@ impl Group {
         let writer = || Ok::<_, Failure>(Registry::new(exact::Exact(session.writer()?)).acting_as(by.clone()));
         match command {
             Command::Push(push) => push.run(out, &writer()?).await,
-            Command::Pull { id, version } => pull(out, &reader()?, (&id, version.as_deref())).await,
+            Command::Pull { id, version } => pull(out, &reader()?, &id, version.as_deref()).await,
             Command::Show { id } => render::contract(out, &existing(&reader()?, &id).await?),
             Command::List { which, slice } => {
                 let (found, total) = reader()?.contracts().list(which.filter(), slice.part()).await?;
-                slice.answer(out, &render::CONTRACTS, (render::contracts(&found), total))
+                slice.answer(out, &render::CONTRACTS, render::contracts(&found), total)
             }
             Command::Search { words, which, limit } => {
                 let hits = reader()?.contracts().search(&words.join(" "), which.filter(), limit).await?;
@@ -273,7 +273,7 @@ impl Group {
             Command::Versions { id, slice } => {
                 existing(&reader()?, &id).await?;
                 let (found, total) = reader()?.contracts().list_versions(&id, slice.part()).await?;
-                slice.answer(out, &render::VERSIONS, (render::versions(&found), total))
+                slice.answer(out, &render::VERSIONS, render::versions(&found), total)
             }
             Command::Diff { id, from, to } => {
                 render::difference(out, &reader()?.contracts().diff(&id, &from, &to).await?)
@@ -287,7 +287,7 @@ impl Group {
                 } = schemas;
                 let filter = SchemaFilter { name, physical_name, field_name, has_pii, contract_id };
                 let (found, total) = reader()?.schema_catalog().find_schemas(filter, slice.part()).await?;
-                slice.answer(out, &render::SCHEMAS, (render::schemas(&found), total))
+                slice.answer(out, &render::SCHEMAS, render::schemas(&found), total)
             }
             Command::Act(command) => {
                 let (id, action) = command.action();
@@ -343,7 +343,7 @@ async fn existing(registry: &Registry, id: &str) -> Result<Contract, Failure> {
     Ok(registry.contracts().get(id).await?.ok_or_else(missing)?)
 }
 
-async fn pull(out: &Output, registry: &Registry, (id, version): (&str, Option<&str>)) -> Result<(), Failure> {
+async fn pull(out: &Output, registry: &Registry, id: &str, version: Option<&str>) -> Result<(), Failure> {
     let document = match version {
         None => existing(registry, id).await?.document,
         Some(version) => {

@@ -142,7 +142,7 @@ fn detail(Detail { field, from, to }: &Detail) -> String {
 }
 
 /// All that differs between two versions, line by line.
-fn differing((changes, details): (&[Change], &[Detail]), sections: &[String]) -> Vec<String> {
+fn differing(changes: &[Change], details: &[Detail], sections: &[String]) -> Vec<String> {
     let mut lines: Vec<String> = changes.iter().map(change).chain(details.iter().map(detail)).collect();
     let is_told = |section: &&String| *section == "schema" && !details.is_empty();
     let others: Vec<&str> = sections.iter().filter(|section| !is_told(section)).map(String::as_str).collect();
@@ -177,7 +177,7 @@ pub(super) fn checked(out: &Output, pushed: &Pushed) -> Result<(), Failure> {
 /// The text for a pushed contract, with its changes and recommendations.
 fn looked_over(told: &str, Pushed { changes, details, sections, findings, .. }: &Pushed) -> String {
     let mut lines = vec![visible(told)];
-    lines.extend(differing((changes, details), sections));
+    lines.extend(differing(changes, details, sections));
     let finding = |Finding { place, message, rule }: &Finding| visible(&format!("  {place}: {message} ({rule})"));
     if !findings.is_empty() {
         lines.push("recommendations:".into());
@@ -193,7 +193,7 @@ pub(super) fn difference(out: &Output, difference: &Difference) -> Result<(), Fa
     let Difference { from, to, changes, details, sections } = difference;
     out.answer(&value(difference), || {
         let mut lines = vec![format!("{from} -> {to}")];
-        lines.extend(differing((changes, details), sections));
+        lines.extend(differing(changes, details, sections));
         if lines.len() == 1 {
             lines.push("  no differences".into());
         }

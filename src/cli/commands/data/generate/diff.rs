@@ -159,7 +159,8 @@ struct Changing<'c> {
     /// As the changes so far make it.
     now: CollectionSchema,
     wanted: CollectionSchema,
-    indexes: (Vec<IndexSpec>, Vec<IndexSpec>),
+    current_indexes: Vec<IndexSpec>,
+    declared_indexes: Vec<IndexSpec>,
     renamed: Vec<(String, String)>,
 }
 
@@ -168,8 +169,16 @@ impl<'c> Changing<'c> {
         let name = short(wanted);
         let of_it = |(from, to): (&String, &String)| Some((from.strip_prefix(&format!("{name}."))?.into(), to.clone()));
         let renamed = said.renamed.iter().filter_map(of_it).collect();
-        let indexes = (indexes(there), indexes(wanted));
-        Self { changes, said, now: schema(there), wanted: schema(wanted), indexes, renamed, name }
+        Self {
+            changes,
+            said,
+            now: schema(there),
+            wanted: schema(wanted),
+            current_indexes: indexes(there),
+            declared_indexes: indexes(wanted),
+            renamed,
+            name,
+        }
     }
 
     fn collection(&self) -> String {
@@ -203,7 +212,8 @@ impl<'c> Changing<'c> {
 
     /// Has the indexes go that do not stay, or speak of what goes. Which come then.
     fn without_indexes(&mut self, goes: &[String]) -> Vec<IndexSpec> {
-        let (before, after) = std::mem::take(&mut self.indexes);
+        let before = std::mem::take(&mut self.current_indexes);
+        let after = std::mem::take(&mut self.declared_indexes);
         let touched = |spec: &IndexSpec| {
             speaks(&spec.filter, goes)
                 || spec.fields.iter().any(|by| goes.iter().any(|field| is_within(&by.field, field)))
@@ -280,7 +290,7 @@ impl<'c> Changing<'c> {
         for (field, rules) in after {
             match before.get(&field) {
                 Some(same) if *same == rules => {}
-                Some(other) => self.changed(&field, (other, &rules)),
+                Some(other) => self.changed(&field, other, &rules),
                 None => {
                     let down = Change::DropField { collection: self.collection(), field: field.clone() };
                     self.changes.add(self.added(&field, rules), down);
@@ -289,7 +299,7 @@ impl<'c> Changing<'c> {
         }
     }
 
-    fn changed(&mut self, field: &str, (before, after): (&FieldRules, &FieldRules)) {
+    fn changed(&mut self, field: &str, before: &FieldRules, after: &FieldRules) {
         let change = |rules: &FieldRules| Change::ChangeField {
             collection: self.name.clone(),
             field: field.into(),

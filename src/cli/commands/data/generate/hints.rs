@@ -55,9 +55,11 @@ fn may_be_one(one: &FieldRules, other: &FieldRules) -> bool {
 
 /// Finds out which fields were renamed. Returns a hint for each possible rename that could not be asked about.
 pub(super) fn renamed(
-    (there, wanted): (&[Collection], &[Collection]),
+    there: &[Collection],
+    wanted: &[Collection],
     options: &[String],
-    (said, may_ask): (&mut Said, bool),
+    said: &mut Said,
+    may_ask: bool,
 ) -> Result<Vec<String>, Failure> {
     let pairs = pairs(there, wanted);
     let mut open = Vec::new();
@@ -107,7 +109,8 @@ pub(super) fn renamed(
 /// Finds the new fields that some documents already have.
 pub(super) async fn held(
     broker: &Broker,
-    (there, wanted): (&[Collection], &[Collection]),
+    there: &[Collection],
+    wanted: &[Collection],
     said: &mut Said,
 ) -> Result<(), Failure> {
     for (there, wanted) in pairs(there, wanted).into_iter().filter(|(there, _)| there.documents > 0) {
@@ -127,7 +130,8 @@ pub(super) async fn held(
 /// Collects the values for newly required fields. Errors: `Usage` if one is missing.
 pub(super) async fn filled(
     broker: &Broker,
-    (there, wanted): (&[Collection], &[Collection]),
+    there: &[Collection],
+    wanted: &[Collection],
     options: &[String],
     said: &mut Said,
 ) -> Result<(), Failure> {

@@ -86,7 +86,8 @@ pub(super) struct Wanted<'w> {
 async fn compared(
     session: &Session,
     service: &str,
-    (manifest, wanted): (&Path, &Wanted<'_>),
+    manifest: &Path,
+    wanted: &Wanted<'_>,
 ) -> Result<(Vec<String>, Vec<String>), Failure> {
     let client = session.outside()?;
     let waiting =
@@ -105,10 +106,9 @@ async fn compared(
         one.schema = said.digits.held(&one.schema);
         one.indexes.iter_mut().for_each(|index| index.spec.filter = said.digits.held(&index.spec.filter));
     }
-    let sides = (there.as_slice(), declared.as_slice());
-    let open = hints::renamed(sides, wanted.renames, (&mut said, !session.out.json))?;
-    hints::held(&broker, sides, &mut said).await?;
-    hints::filled(&broker, sides, wanted.fills, &mut said).await?;
+    let open = hints::renamed(&there, &declared, wanted.renames, &mut said, !session.out.json)?;
+    hints::held(&broker, &there, &declared, &mut said).await?;
+    hints::filled(&broker, &there, &declared, wanted.fills, &mut said).await?;
     let mut texts = Vec::new();
     for Changes { up, down } in Changes::between(&there, &declared, &said) {
         // As it is read again.
@@ -128,7 +128,7 @@ pub(super) async fn run(session: &Session, service: &str, wanted: &Wanted<'_>) -
     }
     let (texts, open) = match manifest {
         None => (vec![EMPTY.to_owned()], vec![]),
-        Some(manifest) => compared(session, service, (manifest, wanted)).await?,
+        Some(manifest) => compared(session, service, manifest, wanted).await?,
     };
     if let Some(manifest) = manifest.filter(|_| texts.is_empty()) {
         let told = || format!("nothing to do: the collections match {}", manifest.display());

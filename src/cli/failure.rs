@@ -22,9 +22,9 @@ pub(super) const CONFLICT: u8 = 5;
 #[derive(Debug)]
 pub(super) enum Failure {
     /// An error from the client or the cluster.
-    Answer(Error),
-    /// The same, with another message, for example because a part was done before.
-    Partly { error: Error, said: String },
+    Api(Error),
+    /// An API error with a message that adds context, such as a file name or the work done before it.
+    WithMessage { error: Error, message: String },
     /// A wrong command line or configuration.
     Usage(String),
     /// Anything else.
@@ -34,7 +34,7 @@ pub(super) enum Failure {
     /// A condition did not hold, or a part could not be done.
     Unmet(String),
     /// Standard output already says everything, so only the exit code reports the failure.
-    Said(u8),
+    Exit(u8),
     /// Standard output was closed.
     OutputClosed,
 }
@@ -44,28 +44,28 @@ impl Failure {
         Self::Usage(message.into())
     }
 
-    /// The same failure, with the name of the file that caused it; `-` is standard input.
-    pub(super) fn of_file(self, path: &str) -> Self {
+    /// Prefixes the message with the file that caused the failure; `-` is standard input.
+    pub(super) fn in_file(self, path: &str) -> Self {
         let name = crate::input::name(path);
         match self {
-            Self::Usage(said) => Self::Usage(format!("{name}: {said}")),
-            Self::Unmet(said) => Self::Unmet(format!("{name}: {said}")),
-            Self::Partly { said, error } => Self::Partly { said: format!("{name}: {said}"), error },
-            Self::Answer(error @ Error::InvalidArgument { .. }) => {
-                Self::Partly { said: format!("{name}: {error}"), error }
+            Self::Usage(message) => Self::Usage(format!("{name}: {message}")),
+            Self::Unmet(message) => Self::Unmet(format!("{name}: {message}")),
+            Self::WithMessage { message, error } => Self::WithMessage { message: format!("{name}: {message}"), error },
+            Self::Api(error @ Error::InvalidArgument { .. }) => {
+                Self::WithMessage { message: format!("{name}: {error}"), error }
             }
             other => other,
         }
     }
 
-    /// The same failure after a part was done; `done` describes that part.
+    /// Appends `done`, a description of the work completed before the failure.
     pub(super) fn after(self, done: &str) -> Self {
-        let both = |said: &dyn fmt::Display| format!("{said}; {done}");
+        let append = |message: &dyn fmt::Display| format!("{message}; {done}");
         match self {
-            Self::Answer(error) => Self::Partly { said: both(&error), error },
-            Self::Partly { said, error } => Self::Partly { said: both(&said), error },
-            Self::Usage(said) => Self::Usage(both(&said)),
-            Self::Failed(said) => Self::Failed(both(&said)),
+            Self::Api(error) => Self::WithMessage { message: append(&error), error },
+            Self::WithMessage { message, error } => Self::WithMessage { message: append(&message), error },
+            Self::Usage(message) => Self::Usage(append(&message)),
+            Self::Failed(message) => Self::Failed(append(&message)),
             other => other,
         }
     }
@@ -74,12 +74,12 @@ impl Failure {
     fn kind(&self) -> (u8, &'static str) {
         match self {
             Self::OutputClosed => (0, "output_closed"),
-            Self::Said(code) => (*code, "said"),
+            Self::Exit(code) => (*code, "said"),
             Self::Usage(_) => (USAGE, "usage"),
             Self::Failed(_) => (FAILED, "failed"),
             Self::Unavailable(_) => (UNAVAILABLE, "unavailable"),
             Self::Unmet(_) => (CONFLICT, "unmet"),
-            Self::Answer(error) | Self::Partly { error, .. } => match error {
+            Self::Api(error) | Self::WithMessage { error, .. } => match error {
                 Error::InvalidArgument { .. } => (USAGE, "invalid_argument"),
                 Error::NotFound { .. } => (NOT_FOUND, "not_found"),
                 Error::AlreadyExists { .. } => (CONFLICT, "already_exists"),
@@ -107,25 +107,25 @@ impl Failure {
     /// What the user can do next.
     fn hint(&self) -> Option<&'static str> {
         match self {
-            Self::Answer(error) if error.may_have_applied() && !matches!(error, Error::Unexpected(_)) => {
+            Self::Api(error) if error.may_have_applied() && !matches!(error, Error::Unexpected(_)) => {
                 Some("the change may or may not have been made: read it back before you try again")
             }
-            Self::Answer(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }) => {
+            Self::Api(Error::Unavailable { .. } | Error::DeadlineExceeded { .. }) => {
                 Some("`meshstore status` shows which nodes answer; --endpoints names the nodes to contact")
             }
-            Self::Answer(Error::Unauthenticated(_)) => Some(
+            Self::Api(Error::Unauthenticated(_)) => Some(
                 "identify yourself with --token-file, or with --cert and --key; --ca names the certificate of the cluster's authority",
             ),
-            Self::Answer(Error::Fenced { .. }) => {
+            Self::Api(Error::Fenced { .. }) => {
                 Some("stop the work that needs this lock: another process may hold it now")
             }
-            Self::Answer(Error::TooStale { .. }) => {
+            Self::Api(Error::TooStale { .. }) => {
                 Some("allow older data with --read stale:AGE, or use --read linearizable")
             }
-            Self::Answer(Error::NoLongerCovered { .. }) => {
+            Self::Api(Error::NoLongerCovered { .. }) => {
                 Some("begin with the current content (--current), or after a later revision (--after)")
             }
-            Self::Answer(Error::ViewTooOld { .. }) => Some("begin the list again, without --cursor"),
+            Self::Api(Error::ViewTooOld { .. }) => Some("begin the list again, without --cursor"),
             _ => None,
         }
     }
@@ -133,14 +133,14 @@ impl Failure {
     /// Prints the failure to standard error, and returns the exit code.
     pub(super) fn report(&self, json: bool) -> ExitCode {
         let (code, kind) = self.kind();
-        if matches!(self, Self::OutputClosed | Self::Said(_)) {
+        if matches!(self, Self::OutputClosed | Self::Exit(_)) {
             return ExitCode::from(code);
         }
         let mut stderr = io::stderr().lock();
-        // If not even this can be written, the exit code still tells.
+        // If standard error cannot be written, the exit code still reports the failure.
         let _ = if json {
             let may_have_applied =
-                matches!(self, Self::Answer(error) | Self::Partly { error, .. } if error.may_have_applied());
+                matches!(self, Self::Api(error) | Self::WithMessage { error, .. } if error.may_have_applied());
             let error = json!({ "error": {
                 "kind": kind, "message": self.to_string(), "hint": self.hint(),
                 "may_have_applied": may_have_applied, "exit_code": code,
@@ -157,19 +157,19 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Answer(error) => fmt::Display::fmt(&crate::output::visible(&error.to_string()), f),
-            Self::Partly { said, .. } => fmt::Display::fmt(&crate::output::visible(said), f),
+            Self::Api(error) => fmt::Display::fmt(&crate::output::visible(&error.to_string()), f),
+            Self::WithMessage { message, .. } => fmt::Display::fmt(&crate::output::visible(message), f),
             Self::Usage(message) => f.write_str(message.trim_end().trim_start_matches("error: ")),
             Self::Failed(message) | Self::Unavailable(message) | Self::Unmet(message) => f.write_str(message),
             Self::OutputClosed => f.write_str("standard output is closed"),
-            Self::Said(_) => Ok(()),
+            Self::Exit(_) => Ok(()),
         }
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self::Answer(error)
+        Self::Api(error)
     }
 }
 

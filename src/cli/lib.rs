@@ -1,9 +1,8 @@
 //! The `meshstore` command, which runs a node (`serve`) or talks to a cluster.
 //!
-//! One file per command group: its arguments (the doc comments are the help texts), and what it does with
-//! the [`Client`](meshstore_client::Client). What they share: `options.rs` (global flags), `input.rs` (values from
-//! arguments, files and standard input), `output.rs` (every answer as text for people, or as one
-//! JSON value for programs), `failure.rs` (messages, hints, exit codes).
+//! `commands/` has a module for each command. `input/` parses the command line and reads values from arguments, files and
+//! standard input. `output/` prints results as text or JSON, and writes files. `session.rs` gives a command its
+//! [`Client`](meshstore_client::Client), `failure.rs` has messages, hints and exit codes, and `traces/` exports spans.
 //!
 //! Invariants: standard output carries answers only, standard error everything else; a closed standard
 //! output ends the command quietly; the exit code says what kind of failure it was.
@@ -33,7 +32,7 @@ use self::{
     failure::Failure,
     input::{
         grammar,
-        options::{Options, TRANSACTION, Within},
+        options::{Options, TRANSACTION, Transactional},
     },
     session::Session,
     traces::Traces,
@@ -87,13 +86,13 @@ enum Command {
     #[command(subcommand)]
     Member(member::Command),
     /// Manage the mesh topology: meshes, nodes, routes, regions, history
-    Mesh(Within<mesh::Command>),
+    Mesh(Transactional<mesh::Command>),
     /// Store, read and delete messages between mesh nodes
-    Message(Within<message::Command>),
+    Message(Transactional<message::Command>),
     /// Read and write shared state: bytes by key
-    State(Within<state::Command>),
+    State(Transactional<state::Command>),
     /// Read, write and query values by key in namespaces, with history
-    Kv(Within<kv::Command>),
+    Kv(Transactional<kv::Command>),
     /// Insert, find, change and delete JSON documents in collections
     Doc(doc::Doc),
     /// Declare collections, and grant services access to them
@@ -118,13 +117,13 @@ enum Command {
     #[command(subcommand)]
     Election(election::Command),
     /// Read and write the runtime state of mesh nodes: JSON by node ID
-    NodeState(Within<node_state::Command>),
+    NodeState(Transactional<node_state::Command>),
     /// Read and write the routing table: JSON by destination
-    Route(Within<route::Command>),
+    Route(Transactional<route::Command>),
     /// Read and write runtime configuration: JSON by key; check cluster.toml
-    Config(Within<config::Command>),
+    Config(Transactional<config::Command>),
     /// Read and append to the Raft log and logs of consensus groups
-    Log(Within<log::Command>),
+    Log(Transactional<log::Command>),
     /// Apply the changes in a file, all or none, if its conditions hold
     Txn(txn::Txn),
     /// Watch changes as they happen, from now or an earlier revision
@@ -166,50 +165,49 @@ impl Command {
     /// The transaction that the command takes part in. Errors: `Usage` if one is given, and the command cannot take
     /// part in any.
     fn transaction(&self) -> Result<Option<String>, Failure> {
-        let of = match self {
-            Self::Mesh(Within { of, .. }) => of,
-            Self::Message(Within { of, .. }) => of,
-            Self::State(Within { of, .. }) => of,
-            Self::Kv(Within { of, .. }) => of,
-            Self::Doc(doc) => &doc.of,
-            Self::NodeState(Within { of, .. }) => of,
-            Self::Route(Within { of, .. }) => of,
-            Self::Config(Within { of, .. }) => of,
-            Self::Log(Within { of, .. }) => of,
+        let transaction_args = match self {
+            Self::Mesh(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Message(Transactional { transaction_args, .. }) => transaction_args,
+            Self::State(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Kv(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Doc(doc) => &doc.transaction_args,
+            Self::NodeState(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Route(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Config(Transactional { transaction_args, .. }) => transaction_args,
+            Self::Log(Transactional { transaction_args, .. }) => transaction_args,
             // Somebody who has begun a transaction would not expect this command to run outside of it.
-            _ if std::env::var_os(TRANSACTION).is_some_and(|named| !named.is_empty()) => {
+            _ if std::env::var_os(TRANSACTION).is_some_and(|id| !id.is_empty()) => {
                 return Err(Failure::usage(format!(
                     "this command cannot be part of a transaction: unset {TRANSACTION} first"
                 )));
             }
             _ => return Ok(None),
         };
-        Ok(of.transaction.clone().filter(|named| !named.is_empty()))
+        Ok(transaction_args.transaction.clone().filter(|id| !id.is_empty()))
     }
 }
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
-    // Known before the rest is understood, so that a wrong command line is answered in JSON, too.
+    // Detected before parsing, so that usage errors are reported in JSON, too.
     let json = std::env::args_os().skip(1).take_while(|argument| argument != "--").any(|argument| argument == "--json");
     let matches = grammar::parse(std::env::args_os());
     let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, grammar::name(&matches))));
-    let done = match parsed {
+    let result = match parsed {
         Ok((cli, name)) => run(cli, name),
         Err(error) if !error.use_stderr() => {
-            // Help or version; nobody is left to be told if it cannot be printed.
+            // Help or version. A failure to print cannot be reported anywhere.
             let _ = error.print();
             return ExitCode::SUCCESS;
         }
-        Err(error) if json => Err(Failure::usage(format!("{error}{}", grammar::way_out(&error)))),
+        Err(error) if json => Err(Failure::usage(format!("{error}{}", grammar::usage_tip(&error)))),
         Err(error) => {
             let _ = error.print();
-            // As above.
-            let _ = write!(io::stderr(), "{}", grammar::way_out(&error));
+            let _ = write!(io::stderr(), "{}", grammar::usage_tip(&error));
             return ExitCode::from(failure::USAGE);
         }
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(json),
     }
@@ -239,17 +237,17 @@ fn run(cli: Cli, name: String) -> Result<(), Failure> {
     let span = traces::command(name);
     let work = async {
         let session = Session::new(options, transaction);
-        let done = call(command, &session).await;
+        let result = run_with_session(command, &session).await;
         session.end().await;
-        done
+        result
     };
-    let done = runtime.block_on(work.with_context(span.clone()));
-    traces::end(&span, &done);
-    done
+    let result = runtime.block_on(work.with_context(span.clone()));
+    traces::end(&span, &result);
+    result
 }
 
 /// Runs a command that talks to a cluster.
-async fn call(command: Command, session: &Session) -> Result<(), Failure> {
+async fn run_with_session(command: Command, session: &Session) -> Result<(), Failure> {
     match command {
         // `run` has dealt with these. They are listed so that the compiler asks where a new command belongs.
         Command::Serve(_)

@@ -16,14 +16,14 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new(options: Options, transaction: Option<String>) -> Self {
-        let out = Output { json: options.json, waits: transaction.is_some() };
+        let out = Output { json: options.json, in_transaction: transaction.is_some() };
         Self { options, out, client: OnceLock::new(), transaction }
     }
 
     /// The id of the transaction in which the command runs: the one given as argument, or else the one of the option.
-    pub(crate) fn transaction(&self, named: Option<String>) -> Result<String, Failure> {
+    pub(crate) fn transaction(&self, argument: Option<String>) -> Result<String, Failure> {
         let missing = "name the transaction: pass its ID or --transaction, or set MESHSTORE_TRANSACTION";
-        named.or_else(|| self.transaction.clone()).ok_or_else(|| Failure::usage(missing))
+        argument.or_else(|| self.transaction.clone()).ok_or_else(|| Failure::usage(missing))
     }
 
     /// The client for a command that reads; in the transaction, if the command runs in one.
@@ -31,12 +31,12 @@ impl Session {
         if self.options.fence.is_some() {
             return Err(Failure::usage("--fence works only with commands that write"));
         }
-        self.inside()
+        self.client()
     }
 
     /// The client; in the transaction, if the command runs in one.
-    fn inside(&self) -> Result<Client, Failure> {
-        let client = self.outside()?;
+    fn client(&self) -> Result<Client, Failure> {
+        let client = self.plain_client()?;
         Ok(match &self.transaction {
             Some(transaction) => client.inside(transaction)?,
             None => client,
@@ -44,7 +44,7 @@ impl Session {
     }
 
     /// The client, outside of any transaction.
-    pub(crate) fn outside(&self) -> Result<Client, Failure> {
+    pub(crate) fn plain_client(&self) -> Result<Client, Failure> {
         if let Some(client) = self.client.get() {
             return Ok(client.clone());
         }
@@ -57,7 +57,7 @@ impl Session {
         if self.options.read.is_some() {
             return Err(Failure::usage("--read works only with commands that read"));
         }
-        let client = self.inside()?;
+        let client = self.client()?;
         Ok(match &self.options.fence {
             Some(fence) => client.with_fence(fence.clone()),
             None => client,
@@ -67,7 +67,7 @@ impl Session {
     /// Closes the session on the cluster.
     pub(crate) async fn end(&self) {
         if let Some(client) = self.client.get() {
-            // The session expires by itself if nobody is there to end it.
+            // Best effort: a session that is not closed expires.
             let _ = client.clone().with_deadline(Duration::from_secs(1)).close_session().await;
         }
     }

@@ -20,20 +20,20 @@ use serde_json::{Value as Json, json};
 use crate::{
     failure::Failure,
     input::{
-        options::moment,
-        paging::{Listing, Part},
+        options::point_in_time,
+        paging::{Listing, Paging},
         pipe,
     },
     output::{
         self, List,
-        atomic_file::{WholeFile, about},
+        atomic_file::{AtomicFile, file_error},
         digits, progress, time,
     },
     session::Session,
 };
 
 /// How many operations one request of an export reads.
-const AT_ONCE: u32 = 1_000;
+const EXPORT_PAGE_SIZE: u32 = 1_000;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -43,12 +43,12 @@ pub(crate) enum Command {
     )]
     List {
         #[command(flatten)]
-        which: Which,
+        args: FilterArgs,
         /// Show only the last N operations
         #[arg(long, value_name = "N", conflicts_with_all = ["limit", "cursor", "all"])]
         last: Option<usize>,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Check that no sealed record was altered, removed or added
     #[command(after_help = "\
@@ -70,18 +70,18 @@ pub(crate) enum Command {
         /// File to create; it must not exist yet [default: -, which is standard output]
         file: Option<PathBuf>,
         #[command(flatten)]
-        which: Which,
+        args: FilterArgs,
     },
 }
 
 /// Selects operations.
 #[derive(Args, Debug)]
-pub(crate) struct Which {
+pub(crate) struct FilterArgs {
     /// Only operations since this time: 2026-12-18T12:00:00Z, 2026-12-18 (UTC), or how long ago, such as 1h
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = point_in_time)]
     since: Option<u64>,
     /// Only operations before this time, in the same form
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = point_in_time)]
     until: Option<u64>,
     /// Only operations done for this service
     #[arg(long, default_value = "", hide_default_value = true, value_name = "SERVICE")]
@@ -111,7 +111,7 @@ fn outcome(text: &str) -> Result<AuditOutcome, &'static str> {
     text.parse()
 }
 
-/// The name of an operation, also if given by a name that is common elsewhere.
+/// Parses the name of an operation. Accepts the aliases that other databases use.
 fn operation(text: &str) -> Result<String, String> {
     let name = text.to_lowercase().replace('_', "-");
     let name = match name.as_str() {
@@ -127,9 +127,9 @@ fn operation(text: &str) -> Result<String, String> {
     }
 }
 
-impl From<Which> for AuditFilter {
-    fn from(which: Which) -> Self {
-        let Which { since: since_ms, until: until_ms, service, principal, collection, operation, outcome } = which;
+impl From<FilterArgs> for AuditFilter {
+    fn from(args: FilterArgs) -> Self {
+        let FilterArgs { since: since_ms, until: until_ms, service, principal, collection, operation, outcome } = args;
         Self { since_ms, until_ms, service, principal, collection, operation, outcome }
     }
 }
@@ -138,12 +138,12 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let audit = session.reader()?.audit();
         match self {
-            Self::List { which, last, part } => {
-                let filter = which.into();
-                let page = audit.list(&filter, part.request());
+            Self::List { args, last, paging } => {
+                let filter = args.into();
+                let page = audit.list(&filter, paging.request());
                 let Listing { items: found, next_cursor, revision } = match last {
                     Some(last) => Listing::complete(audit.last(&filter, last).await?),
-                    None => part.fetch(audit.list_all(&filter), page).await?,
+                    None => paging.fetch(audit.list_all(&filter), page).await?,
                 };
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
@@ -151,12 +151,12 @@ impl Command {
                 session.out.list(&columns, List { items, rows, next_cursor, revision })
             }
             Self::Verify { seal } => verify(session, &seal).await,
-            Self::Export { file, which } => export(session, file, which.into()).await,
+            Self::Export { file, args } => export(session, file, args.into()).await,
         }
     }
 }
 
-/// An operation as JSON. `docs/audit.md` explains the members.
+/// An audit entry as JSON. `docs/audit.md` explains the members.
 fn object(operation: &Audited) -> Json {
     let Audited { recorded, ordinal, part, entry } = operation;
     json!({
@@ -189,9 +189,9 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
     bar.finish_and_clear();
     let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, revision, .. } = &found;
     let missing = !seal.is_empty() && !known;
-    let wrong: Vec<Json> = flaws.iter().map(|flaw| json!({ "record": flaw.record, "what": flaw.what })).collect();
+    let flaws_json: Vec<Json> = flaws.iter().map(|flaw| json!({ "record": flaw.record, "what": flaw.what })).collect();
     let json = json!({
-        "seals": seals, "operations": operations, "dropped": dropped, "flaws": wrong, "unsealed": unsealed,
+        "seals": seals, "operations": operations, "dropped": dropped, "flaws": flaws_json, "unsealed": unsealed,
         "last_seal": last_seal, "revision": revision, "seal_found": (!seal.is_empty()).then_some(known),
     });
     session.out.answer(&json, || {
@@ -212,7 +212,7 @@ async fn verify(session: &Session, seal: &str) -> Result<(), Failure> {
     })?;
     match flaws.len() + usize::from(missing) {
         0 => Ok(()),
-        _ => Err(Failure::Said(crate::failure::CONFLICT)),
+        _ => Err(Failure::Exit(crate::failure::CONFLICT)),
     }
 }
 
@@ -224,10 +224,10 @@ async fn export(session: &Session, file: Option<PathBuf>, filter: AuditFilter) -
     };
     let bar = ProgressBar::new(0).with_prefix("revisions");
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {human_pos}/{human_len} {eta}"));
-    let mut out = BufWriter::new(WholeFile::begin(&file, "an export")?);
+    let mut out = BufWriter::new(AtomicFile::create(&file, "an export")?);
     let (count, revision) = write_all(session, &filter, &mut out, &bar).await?;
     bar.finish_and_clear();
-    out.into_inner().map_err(|error| about(error.error(), &file))?.end(|_| Ok(()))?;
+    out.into_inner().map_err(|error| file_error(error.error(), &file))?.commit(|_| Ok(()))?;
     let json = json!({ "file": file, "revision": revision, "operations": count });
     session.out.answer(&json, || format!("{count} operations as of revision {revision} in {}", file.display()))
 }
@@ -243,7 +243,7 @@ async fn write_all(
     let mut count = 0;
     let mut cursor = String::new();
     loop {
-        let page = match audit.list(filter, PageRequest { limit: AT_ONCE, cursor }).await {
+        let page = match audit.list(filter, PageRequest { limit: EXPORT_PAGE_SIZE, cursor }).await {
             Err(error @ Error::ViewTooOld { .. }) if count > 0 => {
                 return Err(Failure::Failed(format!("{error}; export shorter periods, with --since and --until")));
             }

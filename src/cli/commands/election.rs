@@ -4,20 +4,20 @@ use clap::Subcommand;
 use meshstore_client::Holder;
 use serde_json::{Value, json};
 
-use super::lock::{ENVIRONMENT, While};
+use super::lock::{ENVIRONMENT_HELP, LockArgs};
 use crate::{failure::Failure, output, session::Session};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Become a candidate, and run a command while elected leader
-    #[command(after_help = format!("{ENVIRONMENT}\n\nExample:\n  meshstore election campaign scheduler host-7 --wait 1h -- ./scheduler"))]
+    #[command(after_help = format!("{ENVIRONMENT_HELP}\n\nExample:\n  meshstore election campaign scheduler host-7 --wait 1h -- ./scheduler"))]
     Campaign {
         /// Name of the election, up to 255 bytes; locks use the same names
         name: String,
         /// Value that others see while this candidate leads, up to 56 KiB
         value: String,
         #[command(flatten)]
-        held: While,
+        args: LockArgs,
     },
     /// Show the leader, or the holder of a lock; exits with 3 if there is none
     #[command(after_help = "Example:\n  meshstore election leader scheduler")]
@@ -51,9 +51,9 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Campaign { name, value, held } => {
-                let candidate = session.writer()?.election(&name).with_ttl(held.ttl).candidate(value);
-                held.run(out, candidate, &format!("the election {name}")).await
+            Self::Campaign { name, value, args } => {
+                let candidate = session.writer()?.election(&name).with_ttl(args.ttl).candidate(value);
+                args.run(out, candidate, &format!("the election {name}")).await
             }
             Self::Leader { name } => {
                 let (holder, waiting) = session.reader()?.lock(&name).show().await?;
@@ -62,7 +62,7 @@ impl Command {
                     members.insert("waiting".into(), waiting.into());
                 }
                 out.answer(&json, || lines(holder.as_ref(), waiting))?;
-                if holder.is_some() { Ok(()) } else { Err(Failure::Said(crate::failure::NOT_FOUND)) }
+                if holder.is_some() { Ok(()) } else { Err(Failure::Exit(crate::failure::NOT_FOUND)) }
             }
             Self::Observe { name, lines } => {
                 let mut observer = session.reader()?.election(&name).observe();
@@ -95,7 +95,7 @@ fn lines(holder: Option<&Holder>, waiting: u64) -> String {
         return format!("nobody ({waiting} waiting)");
     };
     output::fields(&[
-        ("value", output::shown(value)),
+        ("value", output::display_bytes(value)),
         ("token", token.to_string()),
         ("lease", lease.to_string()),
         ("by", output::visible(principal).into_owned()),
@@ -107,6 +107,6 @@ fn lines(holder: Option<&Holder>, waiting: u64) -> String {
 fn line(holder: Option<&Holder>) -> String {
     match holder {
         None => "nobody".into(),
-        Some(Holder { token, value, .. }) => format!("token {token}: {}", output::cell(&output::shown(value))),
+        Some(Holder { token, value, .. }) => format!("token {token}: {}", output::cell(&output::display_bytes(value))),
     }
 }

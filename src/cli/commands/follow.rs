@@ -39,7 +39,7 @@ impl Follow {
         #[cfg(target_os = "linux")]
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
             .map_err(|error| Failure::Failed(format!("cannot follow process {}: {error}", self.parent)))?;
-        // It may have gone before that counted.
+        // The parent may have exited before the death signal was set.
         let parent = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().get());
         if parent.and_then(|parent| u32::try_from(parent).ok()) != Some(self.parent) {
             return Err(Failure::Failed("meshstore has ended before the command began".into()));

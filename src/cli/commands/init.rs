@@ -23,7 +23,7 @@ use crate::{failure::Failure, output::Output};
 const LOOPBACK: &str = "127.0.0.1";
 /// The directory of the certificates, beside the file.
 const TLS: &str = "tls";
-const MOST_NODES: u8 = 9;
+const MAX_NODES: u8 = 9;
 
 #[derive(Args, Debug)]
 #[command(
@@ -40,7 +40,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "HOST,...", conflicts_with = "nodes")]
     hosts: Option<String>,
     /// Number of nodes on this machine, up to 9 [default: 3]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(MOST_NODES)))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_NODES)))]
     nodes: Option<u8>,
     /// Create certificates, and require them or a token [default: if other machines can reach the nodes]
     #[arg(long)]
@@ -50,7 +50,7 @@ pub(crate) struct Init {
     no_tls: bool,
 }
 
-/// The answers.
+/// The cluster to create, from the options and prompts.
 struct Plan {
     name: String,
     /// The host of each node, as an address writes it.
@@ -64,19 +64,19 @@ impl Init {
     pub(crate) fn run(self, json: bool) -> Result<(), Failure> {
         let path = self.dir.join(FILE);
         if path.exists() {
-            let there = path.display();
+            let existing = path.display();
             return Err(Failure::Failed(format!(
-                "{there} already exists; nothing was written. Name another directory"
+                "{existing} already exists; nothing was written. Name another directory"
             )));
         }
         let plan = self.plan()?;
         let text = plan.toml();
         let flags = Flags { node: Some(1), data_dir: Some("data".into()), insecure: true, ..Flags::default() };
         let cluster = Config::parse(&text, &path, &flags)?.cluster;
-        let cannot = |error: io::Error| Failure::Failed(format!("cannot write {}: {error}", path.display()));
-        fs::create_dir_all(&self.dir).map_err(cannot)?;
+        let write_error = |error: io::Error| Failure::Failed(format!("cannot write {}: {error}", path.display()));
+        fs::create_dir_all(&self.dir).map_err(write_error)?;
         let mut files = if plan.tls { security::create_for(&cluster, &self.dir.join(TLS))? } else { Vec::new() };
-        fs::File::create_new(&path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(cannot)?;
+        fs::File::create_new(&path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(write_error)?;
         files.insert(0, path.display().to_string());
         let earlier = earlier_data(&self.dir);
         let answer = json!({ "files": files, "earlier_data": earlier.values().collect::<Vec<_>>() });
@@ -87,17 +87,17 @@ impl Init {
     fn plan(&self) -> Result<Plan, Failure> {
         let name = match &self.name {
             Some(name) => name.clone(),
-            None => ask("Name of the cluster", "meshstore", |name| Ok(name.to_owned()))?,
+            None => prompt("Name of the cluster", "meshstore", |name| Ok(name.to_owned()))?,
         };
         let hosts = match (&self.hosts, self.nodes) {
             (Some(listed), _) => hosts(listed).map_err(|why| Failure::usage(format!("--hosts: {why}")))?,
             (None, Some(count)) => vec![LOOPBACK.into(); count.into()],
-            (None, None) => ask(
+            (None, None) => prompt(
                 "Hosts of the nodes, with commas between them, or a number of nodes on this machine",
                 "3",
                 |answer| match answer.parse::<u8>() {
-                    Ok(count @ 1..=MOST_NODES) => Ok(vec![LOOPBACK.into(); count.into()]),
-                    Ok(_) => Err(format!("a cluster has 1 to {MOST_NODES} nodes here; most have 3 or 5")),
+                    Ok(count @ 1..=MAX_NODES) => Ok(vec![LOOPBACK.into(); count.into()]),
+                    Ok(_) => Err(format!("a cluster has 1 to {MAX_NODES} nodes here; most have 3 or 5")),
                     Err(_) => hosts(answer),
                 },
             )?,
@@ -105,7 +105,7 @@ impl Init {
         let is_local = hosts.iter().all(|host| is_loopback(host));
         let tls = match self.tls || self.no_tls {
             true => self.tls,
-            false => ask("Use TLS, with certificates and tokens", if is_local { "no" } else { "yes" }, yes_or_no)?,
+            false => prompt("Use TLS, with certificates and tokens", if is_local { "no" } else { "yes" }, yes_or_no)?,
         };
         Ok(Plan { name, hosts, is_local, tls })
     }
@@ -114,18 +114,18 @@ impl Init {
 /// The data directories that nodes without a file have left in a directory, by node.
 fn earlier_data(dir: &Path) -> BTreeMap<u64, PathBuf> {
     let has_data = |path: &Path| fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());
-    (1..=LAST_ID).map(|id| (id, within(dir, built_in_data_dir(id)))).filter(|(_, path)| has_data(path)).collect()
+    (1..=LAST_ID).map(|id| (id, join_path(dir, built_in_data_dir(id)))).filter(|(_, path)| has_data(path)).collect()
 }
 
 /// A path in a directory, as a user would type it.
-fn within(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
+fn join_path(dir: &Path, name: impl AsRef<Path>) -> PathBuf {
     if dir == Path::new(".") { name.as_ref().into() } else { dir.join(name) }
 }
 
 /// Asks until the answer is understood. Takes the default if there is no terminal.
-fn ask<T>(question: &str, default: &str, understand: impl Fn(&str) -> Result<T, String>) -> Result<T, Failure> {
+fn prompt<T>(question: &str, default: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Failure> {
     if !io::stdin().is_terminal() {
-        return understand(default).map_err(Failure::usage);
+        return parse(default).map_err(Failure::usage);
     }
     loop {
         write!(io::stderr(), "{question} [{default}]: ")?;
@@ -133,8 +133,8 @@ fn ask<T>(question: &str, default: &str, understand: impl Fn(&str) -> Result<T, 
         if io::stdin().read_line(&mut answer)? == 0 {
             return Err(Failure::Failed("there was no answer; nothing was written".into()));
         }
-        match understand(Some(answer.trim()).filter(|answer| !answer.is_empty()).unwrap_or(default)) {
-            Ok(understood) => return Ok(understood),
+        match parse(Some(answer.trim()).filter(|answer| !answer.is_empty()).unwrap_or(default)) {
+            Ok(value) => return Ok(value),
             Err(why) => writeln!(io::stderr(), "{why}")?,
         }
     }
@@ -171,8 +171,8 @@ fn hosts(listed: &str) -> Result<Vec<String>, String> {
         return Err(format!("the other machines cannot reach {local}; write the name that this machine has for them"));
     }
     match u8::try_from(hosts.len()) {
-        Ok(1..=MOST_NODES) => Ok(hosts),
-        _ => Err(format!("name 1 to {MOST_NODES} hosts; most clusters have 3 or 5")),
+        Ok(1..=MAX_NODES) => Ok(hosts),
+        _ => Err(format!("name 1 to {MAX_NODES} hosts; most clusters have 3 or 5")),
     }
 }
 
@@ -204,7 +204,7 @@ impl Plan {
     }
 
     fn next_steps(&self, cluster: &Cluster, dir: &Path) -> String {
-        let file = |name: &str| quoted(&within(dir, name));
+        let file = |name: &str| shell_quote(&join_path(dir, name));
         let mut text = format!("wrote {}", file(FILE));
         if self.tls {
             let key = file(&format!("{TLS}/ca.key"));
@@ -249,7 +249,7 @@ impl Plan {
         if earlier.is_empty() {
             return String::new();
         }
-        let listed: Vec<_> = earlier.values().map(|data| quoted(data)).collect();
+        let listed: Vec<_> = earlier.values().map(|data| shell_quote(data)).collect();
         let mut text = format!(
             "\n\nwarning: the commands above start an empty cluster. The data of an earlier `meshstore serve` is in {}.\n\
              To go on with that data, stop the earlier nodes, and ",
@@ -263,11 +263,11 @@ impl Plan {
                            Start the other nodes with --join. If several nodes get new addresses, they need --moved once.";
         };
         text.push_str("start these instead:");
-        let file = quoted(&within(dir, FILE));
+        let file = shell_quote(&join_path(dir, FILE));
         for node in &cluster.nodes {
             let from = earlier
                 .get(&node.id)
-                .map_or_else(|| format!("--join {}", member.peer), |data| format!("--data {}", quoted(data)));
+                .map_or_else(|| format!("--join {}", member.peer), |data| format!("--data {}", shell_quote(data)));
             let _ = write!(text, "\n  meshstore serve --config {file} --node {} {from}", node.id);
         }
         text
@@ -275,7 +275,7 @@ impl Plan {
 }
 
 /// A path as one word of a shell.
-fn quoted(path: &Path) -> String {
+fn shell_quote(path: &Path) -> String {
     let text = path.to_string_lossy();
     match text.chars().all(|char| char.is_alphanumeric() || "/._-".contains(char)) {
         true => text.into_owned(),
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_path_stays_one_word() {
-        assert_eq!(quoted(Path::new("prod/tls")), "prod/tls");
-        assert_eq!(quoted(Path::new("it's $HOME")), r"'it'\''s $HOME'");
+        assert_eq!(shell_quote(Path::new("prod/tls")), "prod/tls");
+        assert_eq!(shell_quote(Path::new("it's $HOME")), r"'it'\''s $HOME'");
     }
 }

@@ -1,4 +1,4 @@
-//! `meshstore lease`.
+//! `meshstore lease`: grants, renews, revokes and shows leases.
 
 use std::{
     io::{self, IsTerminal},
@@ -15,7 +15,7 @@ use crate::{
     failure::{Failure, NOT_FOUND},
     input::{
         options::duration,
-        paging::{Listing, Part},
+        paging::{Listing, Paging},
     },
     output::{self, List},
     session::Session,
@@ -68,7 +68,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  meshstore lease list\n  meshstore lease list --all --json")]
     List {
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
 }
 
@@ -100,10 +100,10 @@ impl Command {
                 }
                 out.answer(&object, || lines(&lease, &keys))
             }
-            Self::List { part } => {
+            Self::List { paging } => {
                 let leases = session.reader()?.leases();
                 let Listing { items: found, next_cursor, revision } =
-                    part.fetch(leases.list_all(), leases.list(part.request())).await?;
+                    paging.fetch(leases.list_all(), leases.list(paging.request())).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
                 out.list(&["lease", "time", "granted", "by"], List { items, rows, next_cursor, revision })
@@ -113,7 +113,7 @@ impl Command {
 }
 
 /// The pause after a renewal that has failed.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Renews leases after a third of the shortest one's time. Returns when one has ended, or the cluster refuses.
 async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
@@ -122,11 +122,11 @@ async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
         let pause = match keep_alive(session, ids.clone()).await {
             Ok(shortest) => shortest / 3,
             // The time of a lease stands still while the cluster has no leader.
-            Err(Failure::Answer(error)) if may_pass(&error) => {
+            Err(Failure::Api(error)) if is_transient(&error) => {
                 session
                     .out
                     .note(&format!("the renewal has failed, trying again: {}", output::visible(&error.to_string())));
-                AGAIN
+                RETRY_DELAY
             }
             Err(failure) => return failure,
         };
@@ -134,7 +134,7 @@ async fn keep_alive_forever(session: &Session, ids: Vec<u64>) -> Failure {
     }
 }
 
-fn may_pass(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     matches!(
         error,
         Error::Unavailable { .. }
@@ -158,7 +158,7 @@ async fn keep_alive(session: &Session, ids: Vec<u64>) -> Result<Duration, Failur
         kept.chain(missing).collect::<Vec<_>>().join("\n")
     })?;
     let shortest = kept.iter().map(|(_, ttl_ms)| *ttl_ms).min().filter(|_| missing.is_empty());
-    shortest.map(Duration::from_millis).ok_or(Failure::Said(NOT_FOUND))
+    shortest.map(Duration::from_millis).ok_or(Failure::Exit(NOT_FOUND))
 }
 
 fn ms(time: Duration) -> u64 {

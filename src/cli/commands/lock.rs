@@ -23,7 +23,7 @@ use crate::{
     session::Session,
 };
 
-pub(super) const ENVIRONMENT: &str = "\
+pub(super) const ENVIRONMENT_HELP: &str = "\
 COMMAND runs with these environment variables:
   MESHSTORE_LOCK           Name of the lock
   MESHSTORE_FENCING_TOKEN  Number greater than those of all earlier holders.
@@ -37,7 +37,7 @@ is that of COMMAND, to which signals are forwarded.";
 
 /// How to take a lock, and what to run while holding it.
 #[derive(Args, Debug)]
-pub(crate) struct While {
+pub(crate) struct LockArgs {
     /// How long the lock stays taken if this process dies; 1s to 30d
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub(super) ttl: Duration,
@@ -54,45 +54,45 @@ pub(crate) struct While {
 
 /// Run a command while holding a lock, one at a time in the cluster
 #[derive(Args, Debug)]
-#[command(after_help = format!("{ENVIRONMENT}\n\nExamples:\n  meshstore lock nightly-report -- ./report.sh\n  meshstore lock deploy --wait 0s -- sh -c 'meshstore state put deployed v2 \\\n    --fence \"$MESHSTORE_LOCK:$MESHSTORE_FENCING_TOKEN\"'"))]
+#[command(after_help = format!("{ENVIRONMENT_HELP}\n\nExamples:\n  meshstore lock nightly-report -- ./report.sh\n  meshstore lock deploy --wait 0s -- sh -c 'meshstore state put deployed v2 \\\n    --fence \"$MESHSTORE_LOCK:$MESHSTORE_FENCING_TOKEN\"'"))]
 pub(crate) struct Lock {
     /// Name of the lock, up to 255 bytes; elections use the same names
     name: String,
     #[command(flatten)]
-    held: While,
+    args: LockArgs,
 }
 
 impl Lock {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { name, held } = self;
-        let lock = session.writer()?.lock(&name).with_ttl(held.ttl);
-        held.run(&session.out, lock, &format!("the lock {name}")).await
+        let Self { name, args } = self;
+        let lock = session.writer()?.lock(&name).with_ttl(args.ttl);
+        args.run(&session.out, lock, &format!("the lock {name}")).await
     }
 }
 
-impl While {
+impl LockArgs {
     /// Takes the lock and runs the command.
     pub(super) async fn run(self, out: &Output, lock: meshstore_client::Lock, what: &str) -> Result<(), Failure> {
-        // From here on no signal ends this process before it has let go of the lock, or of its place.
+        // Catch signals first, so that none ends the process before it has released the lock or left the queue.
         let mut signals = Signals::listen()?;
         let guard = if self.wait.is_zero() {
             let guard = lock.try_acquire().await?;
             guard.ok_or_else(|| Failure::Unmet(format!("{what} is held, or others are already waiting for it")))?
         } else {
-            tell_of_waiting(out, &lock, what).await;
-            let mut told = None;
-            let given_up = async { told = Some(signals.next().await) };
-            match lock.acquire_unless(self.wait, given_up).await? {
+            print_waiting_note(out, &lock, what).await;
+            let mut received = None;
+            let interrupted = async { received = Some(signals.next().await) };
+            match lock.acquire_unless(self.wait, interrupted).await? {
                 Some(guard) => guard,
-                None => return Err(Failure::Said(told.map_or(1, exit_code_of))),
+                None => return Err(Failure::Exit(received.map_or(1, exit_code_of))),
             }
         };
-        under(guard, what, &self.command, self.grace, signals).await
+        run_locked(guard, what, &self.command, self.grace, signals).await
     }
 }
 
-/// Says who has the lock, if somebody has. The notice is not worth a long wait, or an error.
-async fn tell_of_waiting(out: &Output, lock: &meshstore_client::Lock, what: &str) {
+/// Prints who holds the lock, if anybody. Best effort: errors and slow responses are ignored.
+async fn print_waiting_note(out: &Output, lock: &meshstore_client::Lock, what: &str) {
     if out.json {
         return;
     }
@@ -109,7 +109,7 @@ async fn tell_of_waiting(out: &Output, lock: &meshstore_client::Lock, what: &str
 }
 
 /// Runs a command while a lock is held.
-async fn under(
+async fn run_locked(
     guard: LockGuard,
     what: &str,
     command: &[OsString],
@@ -120,40 +120,40 @@ async fn under(
     let mut child = follow::command(command)?;
     child.env("MESHSTORE_LOCK", &guard.fence().lock);
     child.env("MESHSTORE_FENCING_TOKEN", guard.token().to_string()).env("MESHSTORE_LEASE", guard.lease().to_string());
-    let ended = match child.spawn() {
-        Ok(child) => accompany(child, &guard, grace, signals).await,
+    let exit = match child.spawn() {
+        Ok(child) => supervise(child, &guard, grace, signals).await,
         Err(error) => Err(Failure::Failed(format!("cannot start another process: {error}"))),
     };
     let was_lost = guard.is_lost();
-    // Whatever became of it: others are waiting.
+    // Release the lock however the command ended.
     let released = guard.release().await;
-    let status = ended?;
+    let status = exit?;
     if was_lost {
         return Err(Failure::Unmet(format!("{what} was lost while the command ran")));
     }
     match status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default()) {
         0 => Ok(released?),
-        code => Err(Failure::Said(u8::try_from(code).unwrap_or(1))),
+        code => Err(Failure::Exit(u8::try_from(code).unwrap_or(1))),
     }
 }
 
 /// Waits until the process ends. Signals it if the lock is lost, and forwards the signals that this process gets.
-async fn accompany(
+async fn supervise(
     mut child: Child,
     guard: &LockGuard,
     grace: Duration,
     mut signals: Signals,
 ) -> Result<ExitStatus, Failure> {
     let pid = Pid::from_child(&child);
-    let tell = |signal: Signal| {
-        // It may have ended just now; its number is not another's, since nobody has waited for it yet.
+    let send_signal = |signal: Signal| {
+        // The child may have just exited. Its PID cannot have been reused, because it is not reaped yet.
         let _ = kill_process(pid, signal);
     };
-    let mut ended = tokio::task::spawn_blocking(move || {
-        // It is left to be waited for: until then its number stays its own.
+    let mut exit = tokio::task::spawn_blocking(move || {
+        // NOWAIT leaves the child unreaped, so its PID stays safe to signal.
         waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)
     });
-    let typed = std::io::IsTerminal::is_terminal(&std::io::stdin());
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdin());
     let lost = guard.lost();
     tokio::pin!(lost);
     let mut kill_at = None;
@@ -165,22 +165,22 @@ async fn accompany(
             }
         };
         tokio::select! {
-            ended = &mut ended => {
-                ended.map_err(|error| Failure::Failed(error.to_string()))?.map_err(std::io::Error::from)?;
+            exit = &mut exit => {
+                exit.map_err(|error| Failure::Failed(error.to_string()))?.map_err(std::io::Error::from)?;
                 return Ok(child.wait()?);
             }
             () = &mut lost, if kill_at.is_none() => {
                 kill_at = Some(Instant::now() + grace);
                 eprint("the lock is lost: stopping the command");
-                tell(Signal::TERM);
+                send_signal(Signal::TERM);
             }
             () = killing => {
                 eprint("the command has not stopped: killing it");
-                tell(Signal::KILL);
+                send_signal(Signal::KILL);
                 kill_at = Some(Instant::now() + grace.max(Duration::from_secs(1)));
             }
-            // What is typed at a terminal reaches the command by itself.
-            signal = signals.next() => if !typed || !matches!(signal, Signal::INT | Signal::QUIT) { tell(signal) },
+            // A terminal sends SIGINT and SIGQUIT to the child itself.
+            signal = signals.next() => if !is_terminal || !matches!(signal, Signal::INT | Signal::QUIT) { send_signal(signal) },
         }
     }
 }
@@ -221,6 +221,6 @@ fn exit_code_of(signal: Signal) -> u8 {
 
 fn eprint(message: &str) {
     use std::io::Write;
-    // Nobody may be there to read it.
+    // Standard error may be closed.
     let _ = writeln!(std::io::stderr().lock(), "{message}");
 }

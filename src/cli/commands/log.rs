@@ -1,4 +1,4 @@
-//! `meshstore log`.
+//! `meshstore log`: reads and appends to the Raft log and the logs of consensus groups.
 
 use clap::{Args, Subcommand};
 use meshstore_client::consensus_log::{Entry, Indexes, RaftEntry, RaftOperation, RaftPart, RaftPayload, RaftProposal};
@@ -8,7 +8,7 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        paging::{Listing, Part},
+        paging::{Listing, Paging},
     },
     output::{self, List, table},
     session::Session,
@@ -58,7 +58,7 @@ pub(crate) enum Command {
         /// Last index, inclusive [default: the last in the log]
         last: Option<u64>,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Delete a range of entries from a group's log (the Raft log does not allow that)
     #[command(after_help = "Example:\n  meshstore log delete --group shard-7 1 41")]
@@ -84,7 +84,7 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Append { group, term, index, entry } => {
-                append(session, group.group, term, index, &input::or_piped(entry)?).await
+                append(session, group.group, term, index, &input::or_stdin(entry)?).await
             }
             Self::Get { group, index, term } => match group.group {
                 Some(group) => {
@@ -92,16 +92,16 @@ impl Command {
                     session.out.answer(&entry_json(&entry), || entry_text(&entry))
                 }
                 None => {
-                    let part = raft(session)?.read(Indexes { first: index, last: index }, 1).await?;
-                    let Some(entry) = part.entries.first() else {
+                    let paging = raft(session)?.read(Indexes { first: index, last: index }, 1).await?;
+                    let Some(entry) = paging.entries.first() else {
                         return Err(Failure::Failed("the node sent no entry".into()));
                     };
                     session.out.answer(&raft_json(entry), || raft_text(entry))
                 }
             },
-            Self::List { group, first, last, part } => match group.group {
-                Some(group) => list_group(session, &group, first.unwrap_or(0), last.unwrap_or(0), part).await,
-                None => list_raft(session, first, last.unwrap_or(0), part).await,
+            Self::List { group, first, last, paging } => match group.group {
+                Some(group) => list_group(session, &group, first.unwrap_or(0), last.unwrap_or(0), paging).await,
+                None => list_raft(session, first, last.unwrap_or(0), paging).await,
             },
             Self::Delete { group, first, last } => {
                 if last == 0 || last < first {
@@ -125,10 +125,10 @@ async fn append(
     let client = session.writer()?;
     match (group, term, index) {
         (None, ..) => {
-            let placed = client.raft_log().append(&entry).await?;
-            let term = placed.position.term;
-            let index = placed.position.index;
-            let ordinal = placed.ordinal;
+            let appended = client.raft_log().append(&entry).await?;
+            let term = appended.position.term;
+            let index = appended.position.index;
+            let ordinal = appended.ordinal;
             let json = json!({ "term": term, "index": index, "ordinal": ordinal });
             session
                 .out
@@ -148,41 +148,41 @@ fn raft(session: &Session) -> Result<meshstore_client::consensus_log::RaftLog, F
     Ok(session.reader()?.raft_log())
 }
 
-async fn list_raft(session: &Session, first: Option<u64>, last: u64, part: Part) -> Result<(), Failure> {
+async fn list_raft(session: &Session, first: Option<u64>, last: u64, paging: Paging) -> Result<(), Failure> {
     let log = raft(session)?;
-    let request = part.request();
+    let request = paging.request();
     if !request.cursor.is_empty() {
         return Err(Failure::usage("the Raft log has no cursors: give the first index"));
     }
-    let mut shown = log.read(Indexes { first: first.unwrap_or(0), last }, request.limit).await?;
-    if first.is_none() && shown.entries.is_empty() && shown.first_index > 0 {
-        shown = log.read(Indexes { first: shown.first_index, last }, request.limit).await?;
+    let mut listed = log.read(Indexes { first: first.unwrap_or(0), last }, request.limit).await?;
+    if first.is_none() && listed.entries.is_empty() && listed.first_index > 0 {
+        listed = log.read(Indexes { first: listed.first_index, last }, request.limit).await?;
     }
-    let goes_on = |newest: &&RaftEntry| part.all && (last == 0 || newest.index < last);
-    while let Some(newest) = shown.entries.last().filter(goes_on) {
+    let wants_more = |newest: &&RaftEntry| paging.all && (last == 0 || newest.index < last);
+    while let Some(newest) = listed.entries.last().filter(wants_more) {
         let next = log.read(Indexes { first: newest.index + 1, last }, request.limit).await?;
         if next.entries.is_empty() {
             break;
         }
-        shown.entries.extend(next.entries);
+        listed.entries.extend(next.entries);
     }
     let json = json!({
-        "node_id": shown.node_id, "first_index": shown.first_index, "committed_index": shown.committed_index,
-        "items": shown.entries.iter().map(raft_json).collect::<Vec<_>>(),
+        "node_id": listed.node_id, "first_index": listed.first_index, "committed_index": listed.committed_index,
+        "items": listed.entries.iter().map(raft_json).collect::<Vec<_>>(),
     });
-    session.out.answer(&json, || raft_list_text(&shown))
+    session.out.answer(&json, || raft_list_text(&listed))
 }
 
-fn raft_list_text(shown: &RaftPart) -> String {
-    let rows = shown.entries.iter().map(|entry| {
+fn raft_list_text(listed: &RaftPart) -> String {
+    let rows = listed.entries.iter().map(|entry| {
         let (kind, what) = summary(entry);
         vec![entry.index.to_string(), entry.term.to_string(), kind.into(), output::cell(&what)]
     });
     let rows: Vec<_> = rows.collect();
-    let held =
-        format!("node {} holds index {} to {} (committed)", shown.node_id, shown.first_index, shown.committed_index);
+    let range =
+        format!("node {} holds index {} to {} (committed)", listed.node_id, listed.first_index, listed.committed_index);
     let list = if rows.is_empty() { "none".into() } else { table(&["index", "term", "kind", "what"], rows) };
-    format!("{list}\n\n{held}")
+    format!("{list}\n\n{range}")
 }
 
 fn summary(entry: &RaftEntry) -> (&'static str, String) {
@@ -193,8 +193,8 @@ fn summary(entry: &RaftEntry) -> (&'static str, String) {
             ("membership", format!("voters {}, {} members", voters.join(" and "), membership.members.len()))
         }
         Some(RaftPayload::Batch(batch)) => {
-            let shown: Vec<_> = batch.proposals.iter().map(proposal_text).collect();
-            ("batch", shown.join("; "))
+            let listed: Vec<_> = batch.proposals.iter().map(proposal_text).collect();
+            ("batch", listed.join("; "))
         }
     }
 }
@@ -210,7 +210,7 @@ fn proposal_text(proposal: &RaftProposal) -> String {
 }
 
 fn operation_text(operation: &RaftOperation) -> String {
-    let key = output::shown(&operation.key);
+    let key = output::display_bytes(&operation.key);
     format!("{} {} {key}", operation.kind.replace('_', " "), operation.keyspace).trim_end().to_owned()
 }
 
@@ -269,7 +269,7 @@ fn raft_json(entry: &RaftEntry) -> Value {
 
 fn proposal_json(proposal: &RaftProposal) -> Value {
     let operations = |operations: &[RaftOperation]| {
-        let shown = operations.iter().map(|operation| {
+        let listed = operations.iter().map(|operation| {
             let mut object = Map::new();
             object.insert("kind".into(), operation.kind.as_str().into());
             object.insert("keyspace".into(), operation.keyspace.as_str().into());
@@ -277,7 +277,7 @@ fn proposal_json(proposal: &RaftProposal) -> Value {
             object.insert("value_bytes".into(), operation.value_bytes.into());
             Value::Object(object)
         });
-        shown.collect::<Vec<_>>()
+        listed.collect::<Vec<_>>()
     };
     json!({
         "ordinal": proposal.ordinal, "principal": proposal.principal, "session": proposal.session,
@@ -287,11 +287,11 @@ fn proposal_json(proposal: &RaftProposal) -> Value {
     })
 }
 
-async fn list_group(session: &Session, group: &str, first: u64, last: u64, part: Part) -> Result<(), Failure> {
+async fn list_group(session: &Session, group: &str, first: u64, last: u64, paging: Paging) -> Result<(), Failure> {
     let log = session.reader()?.group_log(group);
     let indexes = Indexes { first, last };
     let Listing { items: entries, next_cursor, revision } =
-        part.fetch(log.list_all(indexes), log.list(indexes, part.request())).await?;
+        paging.fetch(log.list_all(indexes), log.list(indexes, paging.request())).await?;
     let rows = entries.iter().map(|entry| {
         let value = output::cell(&output::visible(entry.stored.value.raw()));
         vec![entry.index.to_string(), entry.term.to_string(), value, output::time(entry.stored.created_at_ms)]

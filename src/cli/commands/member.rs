@@ -1,4 +1,4 @@
-//! `meshstore member`.
+//! `meshstore member`: membership changes and leadership transfer.
 
 use clap::Subcommand;
 use meshstore_client::{MemberStatus, Members, RemovedMember};

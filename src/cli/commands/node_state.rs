@@ -1,4 +1,4 @@
-//! `meshstore node-state`.
+//! `meshstore node-state`: the runtime state of mesh nodes, as JSON by node id.
 
 use clap::Subcommand;
 
@@ -6,8 +6,8 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        options::Attached,
-        paging::{Listing, Part},
+        options::LeaseArgs,
+        paging::{Listing, Paging},
     },
     output::{self, List},
     session::Session,
@@ -26,7 +26,7 @@ pub(crate) enum Command {
         #[arg(value_name = "JSON", allow_hyphen_values = true)]
         value: Option<String>,
         #[command(flatten)]
-        with: Attached,
+        attachment: LeaseArgs,
     },
     /// Print the state of a node
     #[command(
@@ -43,7 +43,7 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  meshstore node-state list\n  meshstore node-state list --all --json")]
     List {
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Delete the state of a node
     #[command(after_help = "Example:\n  meshstore node-state delete node-1")]
@@ -57,9 +57,9 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Save { node_id, value, with } => {
-                let value = input::json(&input::or_piped(value)?)?;
-                out.written(with.writer(session)?.node_state().save_json(&node_id, &value).await?)
+            Self::Save { node_id, value, attachment } => {
+                let value = input::json(&input::or_stdin(value)?)?;
+                out.written(attachment.writer(session)?.node_state().save_json(&node_id, &value).await?)
             }
             Self::Get { node_id, raw } => {
                 let stored = session.reader()?.node_state().get(&node_id).await?;
@@ -69,10 +69,10 @@ impl Command {
                 let (json, text) = output::stored_json("node_id", &node_id, "state", &stored);
                 out.answer(&json, || text)
             }
-            Self::List { part } => {
+            Self::List { paging } => {
                 let states = session.reader()?.node_state();
                 let Listing { items: found, next_cursor, revision } =
-                    part.fetch(states.list_all(), states.list(part.request())).await?;
+                    paging.fetch(states.list_all(), states.list(paging.request())).await?;
                 let object = |(key, stored): &(String, _)| output::stored_json("node_id", key, "state", stored).0;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(|(key, stored)| output::json_row(key, stored)).collect();

@@ -10,7 +10,7 @@ use crate::{
     failure::Failure,
     input::{
         options::duration,
-        paging::{Listing, Part},
+        paging::{Listing, Paging},
     },
     output::{self, List, time},
     session::Session,
@@ -33,7 +33,7 @@ pub(crate) enum Command {
         /// Who gets it: service/NAME, person/NAME, service/*, person/*, or * for every authenticated caller
         to: String,
         #[command(flatten)]
-        what: What,
+        args: GrantArgs,
         /// Reason for the grant, shown by `policy list`
         #[arg(long, default_value = "", hide_default_value = true)]
         reason: String,
@@ -47,7 +47,7 @@ pub(crate) enum Command {
         /// Who has it, written as in the grant
         to: String,
         #[command(flatten)]
-        what: What,
+        args: GrantArgs,
     },
     /// List grants
     #[command(after_help = "Examples:\n  meshstore policy list --to service/billing")]
@@ -56,7 +56,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = "", hide_default_value = true, value_name = "WHO")]
         to: String,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Tell whether a service or person may do something, and list all its permissions
     #[command(after_help = "Examples:\n  meshstore policy why-denied service/billing write namespace:orders")]
@@ -112,12 +112,12 @@ impl QuotaCommand {
         match self {
             Self::Put { of, calls, documents, bytes } => {
                 let policy = session.writer()?.policy();
-                let present = policy.quotas().await?.into_iter().find(|quota| quota.of == of).unwrap_or_default();
+                let current = policy.quotas().await?.into_iter().find(|quota| quota.of == of).unwrap_or_default();
                 let quota = Quota {
                     of,
-                    calls_per_second: calls.unwrap_or(present.calls_per_second),
-                    max_documents: documents.unwrap_or(present.max_documents),
-                    max_bytes: bytes.unwrap_or(present.max_bytes),
+                    calls_per_second: calls.unwrap_or(current.calls_per_second),
+                    max_documents: documents.unwrap_or(current.max_documents),
+                    max_bytes: bytes.unwrap_or(current.max_bytes),
                 };
                 out.written(policy.put_quota(quota).await?)
             }
@@ -128,7 +128,7 @@ impl QuotaCommand {
                     let Quota { of, calls_per_second, max_documents, max_bytes } = quota;
                     json!({ "of": of, "calls_per_second": calls_per_second, "max_documents": max_documents, "max_bytes": max_bytes })
                 };
-                let bound = |most: u64| if most == 0 { String::new() } else { most.to_string() };
+                let bound = |max: u64| if max == 0 { String::new() } else { max.to_string() };
                 let row = |quota: &Quota| {
                     let Quota { of, calls_per_second, max_documents, max_bytes } = quota;
                     vec![of.clone(), bound((*calls_per_second).into()), bound(*max_documents), bound(*max_bytes)]
@@ -170,7 +170,7 @@ pub(crate) enum RoleCommand {
 
 /// A permission on a resource, or a role.
 #[derive(Args, Debug)]
-pub(crate) struct What {
+pub(crate) struct GrantArgs {
     /// read, write or admin; or the word role
     #[arg(value_name = "PERMISSION")]
     how: String,
@@ -187,7 +187,7 @@ fn principal(text: &str) -> Result<Principal, String> {
     text.parse()
 }
 
-impl What {
+impl GrantArgs {
     fn granted(&self) -> Result<Granted, Failure> {
         format!("{} {}", self.how, self.of).parse().map_err(|why: String| Failure::usage(why))
     }
@@ -197,14 +197,15 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Grant { to, what, reason, ttl } => {
-                out.written(session.writer()?.policy().grant(&to, what.granted()?, (&reason, ttl)).await?)
+            Self::Grant { to, args, reason, ttl } => {
+                out.written(session.writer()?.policy().grant(&to, args.granted()?, (&reason, ttl)).await?)
             }
-            Self::Revoke { to, what } => out.written(session.writer()?.policy().revoke(&to, what.granted()?).await?),
-            Self::List { to, part } => {
+            Self::Revoke { to, args } => out.written(session.writer()?.policy().revoke(&to, args.granted()?).await?),
+            Self::List { to, paging } => {
                 let policy = session.reader()?.policy();
-                let page = policy.grants(&to, part.request());
-                let Listing { items: found, next_cursor, revision } = part.fetch(policy.all_grants(&to), page).await?;
+                let page = policy.grants(&to, paging.request());
+                let Listing { items: found, next_cursor, revision } =
+                    paging.fetch(policy.all_grants(&to), page).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
                 out.list(&["to", "granted", "by", "at", "until", "reason"], List { items, rows, next_cursor, revision })
@@ -218,8 +219,8 @@ impl Command {
             Self::Quota(command) => command.run(session).await,
             Self::Role(RoleCommand::Put { name, rules, description }) => {
                 let policy = session.writer()?.policy();
-                let present = policy.roles().await?.into_iter().find(|role| role.name == name);
-                let description = description.or(present.map(|role| role.description)).unwrap_or_default();
+                let current = policy.roles().await?.into_iter().find(|role| role.name == name);
+                let description = description.or(current.map(|role| role.description)).unwrap_or_default();
                 out.written(policy.put_role(Role { name, description, rules, is_system: false }).await?)
             }
             Self::Role(RoleCommand::Delete { name }) => {
@@ -230,8 +231,8 @@ impl Command {
                 let rules = |role: &Role| role.rules.iter().map(Rule::to_string).collect::<Vec<_>>();
                 let object = |role: &Role| json!({ "name": role.name, "description": role.description, "rules": rules(role), "system": role.is_system });
                 let line = |role: &Role| {
-                    let kept = if role.is_system { " (built in)" } else { "" };
-                    format!("{}{kept}: {}\n    {}", role.name, role.description, rules(role).join("\n    "))
+                    let suffix = if role.is_system { " (built in)" } else { "" };
+                    format!("{}{suffix}: {}\n    {}", role.name, role.description, rules(role).join("\n    "))
                 };
                 let text = || output::visible(&roles.iter().map(line).collect::<Vec<_>>().join("\n")).into_owned();
                 out.answer(&Json::from(roles.iter().map(object).collect::<Vec<_>>()), text)

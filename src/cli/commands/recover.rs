@@ -11,7 +11,7 @@ use meshstore_node::{
 use meshstore_platform::{Environment, config::Config};
 use serde_json::{Value, json};
 
-use super::serve::{Setup, WhichNode};
+use super::serve::{NodeArgs, Setup};
 use crate::{
     failure::Failure,
     output::{self, Output, ownership::Owner, table},
@@ -77,7 +77,7 @@ impl Command {
     }
 }
 
-pub(crate) fn place(position: Option<Position>) -> String {
+pub(crate) fn position_text(position: Option<Position>) -> String {
     position.map_or_else(|| "-".into(), |position| position.to_string())
 }
 
@@ -123,9 +123,9 @@ fn survey_text(survey: &Survey) -> String {
         vec![
             survivor.path.display().to_string(),
             survivor.node.to_string(),
-            place(survivor.last),
-            place(survivor.committed),
-            place(survivor.flushed),
+            position_text(survivor.last),
+            position_text(survivor.committed),
+            position_text(survivor.flushed),
             vote,
             state.into(),
         ]
@@ -169,7 +169,7 @@ fn verdict(survey: &Survey, chosen: &Survivor) -> String {
     let others = survey.survivors.iter().filter(|other| other.path != chosen.path && other.damage.is_none());
     for other in others.filter(|other| other.last.map(|at| at.index) > Some(last.index)) {
         let path = other.path.display();
-        let at = place(other.last);
+        let at = position_text(other.last);
         lines.push(format!(
             "Discarded: entries of {path} up to {at}, from an older term. Since {last} exists, no quorum can have acknowledged them."
         ));
@@ -178,7 +178,7 @@ fn verdict(survey: &Survey, chosen: &Survivor) -> String {
         Some(committed) if committed >= last => {}
         committed => lines.push(format!(
             "Will be committed: entries after {} up to {last}. Their callers may have been told that the outcome is unknown.",
-            place(committed)
+            position_text(committed)
         )),
     }
     lines.push(format!(
@@ -202,15 +202,15 @@ fn apply(
     let owner = Owner::of(&data)?;
     // The directory says which node it is.
     let node = {
-        let held = Held::hold(environment, &data)?;
-        let Some((node, ..)) = held.identity() else {
-            let why = held.damage.map_or_else(|| "its file IDENTITY is missing".into(), |fault| fault.to_string());
+        let directory = Held::hold(environment, &data)?;
+        let Some((node, ..)) = directory.identity() else {
+            let why = directory.damage.map_or_else(|| "its file IDENTITY is missing".into(), |fault| fault.to_string());
             return Err(Failure::Failed(format!("{} cannot be recovered: {why}", data.display())));
         };
         node
     };
-    let which = WhichNode { config: Some(config.into()), node: Some(node), data: Some(data), ..WhichNode::default() };
-    let setup = Setup::of_first_node(which);
+    let node_args = NodeArgs { config: Some(config.into()), node: Some(node), data: Some(data), ..NodeArgs::default() };
+    let setup = Setup::of_first_node(node_args);
     let config = setup.load(setup.flags())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let epoch = runtime.block_on(recover::apply(environment, &config, cluster));
@@ -251,10 +251,10 @@ pub(crate) fn next_steps(setup: &Setup, config: &Config, made: &Made) -> Vec<Str
 }
 
 fn node(environment: &Environment, out: &Output, data: &std::path::Path, confirm: bool) -> Result<(), Failure> {
-    let held = Held::hold(environment, data)?;
-    let damage = held.damage.as_ref().map(ToString::to_string);
-    let (node, cluster) = held.identity().map_or((None, None), |(node, _, cluster)| (Some(node), cluster));
-    let aside = confirm.then(|| held.set_aside(environment.disk.as_ref())).transpose()?;
+    let directory = Held::hold(environment, data)?;
+    let damage = directory.damage.as_ref().map(ToString::to_string);
+    let (node, cluster) = directory.identity().map_or((None, None), |(node, _, cluster)| (Some(node), cluster));
+    let aside = confirm.then(|| directory.set_aside(environment.disk.as_ref())).transpose()?;
     let json = json!({
         "node_id": node, "cluster_id": cluster.map(|id| hex(Some(id))), "damage": damage, "set_aside": aside,
     });

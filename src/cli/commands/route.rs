@@ -1,4 +1,4 @@
-//! `meshstore route`.
+//! `meshstore route`: the routing table, as JSON by destination.
 
 use clap::Subcommand;
 
@@ -6,8 +6,8 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        options::Attached,
-        paging::{Listing, Part},
+        options::LeaseArgs,
+        paging::{Listing, Paging},
     },
     output::{self, List},
     session::Session,
@@ -26,7 +26,7 @@ pub(crate) enum Command {
         #[arg(value_name = "JSON", allow_hyphen_values = true)]
         value: Option<String>,
         #[command(flatten)]
-        with: Attached,
+        attachment: LeaseArgs,
     },
     /// Print the route to a destination
     #[command(
@@ -48,7 +48,7 @@ pub(crate) enum Command {
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Delete the route to a destination
     #[command(after_help = "Example:\n  meshstore route delete 10.0.0.0/8")]
@@ -62,9 +62,9 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Save { destination, value, with } => {
-                let value = input::json(&input::or_piped(value)?)?;
-                out.written(with.writer(session)?.routes().save_json(&destination, &value).await?)
+            Self::Save { destination, value, attachment } => {
+                let value = input::json(&input::or_stdin(value)?)?;
+                out.written(attachment.writer(session)?.routes().save_json(&destination, &value).await?)
             }
             Self::Get { destination, raw } => {
                 let stored = session.reader()?.routes().get(&destination).await?;
@@ -74,10 +74,10 @@ impl Command {
                 let (json, text) = output::stored_json("destination", &destination, "route", &stored);
                 out.answer(&json, || text)
             }
-            Self::List { prefix, part } => {
+            Self::List { prefix, paging } => {
                 let routes = session.reader()?.routes();
                 let Listing { items: found, next_cursor, revision } =
-                    part.fetch(routes.list_all(&prefix), routes.list(&prefix, part.request())).await?;
+                    paging.fetch(routes.list_all(&prefix), routes.list(&prefix, paging.request())).await?;
                 let object = |(key, stored): &(String, _)| output::stored_json("destination", key, "route", stored).0;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(|(key, stored)| output::json_row(key, stored)).collect();

@@ -36,7 +36,7 @@ const CA_KEY: &str = "ca.key";
 const TOKENS: &str = "tokens.toml";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a certificate lasts by default.
-const DAYS: u32 = 365;
+const DEFAULT_DAYS: u32 = 365;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -55,7 +55,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "ID=HOST,...", value_parser = node)]
         node: Vec<Node>,
         #[command(flatten)]
-        lasts: Lasts,
+        validity: Validity,
     },
     /// Create a certificate for a node, a service or a person, or replace one
     #[command(
@@ -70,7 +70,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         client: Client,
         #[command(flatten)]
-        lasts: Lasts,
+        validity: Validity,
         /// Overwrite the earlier certificate and its key
         #[arg(long)]
         replace: bool,
@@ -125,9 +125,9 @@ pub(crate) struct Client {
 }
 
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct Lasts {
+pub(crate) struct Validity {
     /// Days until a certificate expires, up to 3650
-    #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_DAYS, value_parser = clap::value_parser!(u32).range(1..=3_650))]
     days: u32,
 }
 
@@ -143,7 +143,7 @@ fn node(text: &str) -> Result<Node, String> {
     let (id, hosts) = text.split_once('=').ok_or(shape)?;
     let id = id.parse().ok().filter(|id| *id > 0).ok_or(shape)?;
     let host = |host: &str| {
-        // The configuration knows what a host is; it has a port there.
+        // Validate the host with the configuration's address parser, which needs a port.
         let bracketed = if host.contains(':') { format!("[{host}]:1") } else { format!("{host}:1") };
         let address: Result<config::Address, _> = bracketed.parse();
         address.map(|address| address.host().to_owned()).map_err(|_| format!("\"{host}\" is not a host; {shape}"))
@@ -172,14 +172,16 @@ impl Command {
         let out = Output::new(json);
         let now_ms = Environment::real().clock.wall_ms();
         match self {
-            Self::Init { dir, config, node, lasts } => init(&out, &dir, &config, node, lasts, now_ms),
-            Self::Cert { dir, node, client, lasts, replace } => {
+            Self::Init { dir, config, node, validity } => init(&out, &dir, &config, node, validity, now_ms),
+            Self::Cert { dir, node, client, validity, replace } => {
                 let authority = Authority::open(&text(&dir.join(CA_CERT))?, &text(&dir.join(CA_KEY))?);
                 let authority = authority.map_err(|rule| Failure::Failed(format!("{}: {rule}", dir.display())))?;
-                let lasts = lasts.days * DAY;
+                let validity = validity.days * DAY;
                 let (name, issued) = match (node, client.principal()?) {
-                    (Some(Node { id, hosts }), _) => (format!("node-{id}"), authority.node(id, &hosts, now_ms, lasts)),
-                    (None, Some(principal)) => (file_name(&principal), authority.client(&principal, now_ms, lasts)),
+                    (Some(Node { id, hosts }), _) => {
+                        (format!("node-{id}"), authority.node(id, &hosts, now_ms, validity))
+                    }
+                    (None, Some(principal)) => (file_name(&principal), authority.client(&principal, now_ms, validity)),
                     (None, None) => {
                         return Err(Failure::usage(
                             "name the owner of the certificate: pass --node, --service or --person",
@@ -187,7 +189,7 @@ impl Command {
                     }
                 };
                 let issued = issued.map_err(Failure::Failed)?;
-                let files = pair(&dir, &name, &issued);
+                let files = key_pair_files(&dir, &name, &issued);
                 write_all(&files, replace)?;
                 let names: Vec<_> = files.iter().map(|file| file.path.display().to_string()).collect();
                 out.answer(&json!({ "files": names }), || format!("wrote {}", names.join(" and ")))
@@ -204,8 +206,8 @@ struct File<'a> {
     mode: u32,
 }
 
-fn pair<'a>(dir: &Path, name: &str, issued: &'a Issued) -> [File<'a>; 2] {
-    // The key first: until its certificate follows a node keeps what it had.
+fn key_pair_files<'a>(dir: &Path, name: &str, issued: &'a Issued) -> [File<'a>; 2] {
+    // The key is written first: a node keeps its old pair until the matching certificate appears.
     [
         File { path: dir.join(format!("{name}.key")), content: &issued.key, mode: 0o600 },
         File { path: dir.join(format!("{name}.crt")), content: &issued.cert, mode: 0o644 },
@@ -217,26 +219,33 @@ fn file_name(principal: &Principal) -> String {
     principal.to_string().replace('/', "-")
 }
 
-fn init(out: &Output, dir: &Path, config: &Path, nodes: Vec<Node>, lasts: Lasts, now_ms: u64) -> Result<(), Failure> {
+fn init(
+    out: &Output,
+    dir: &Path,
+    config: &Path,
+    nodes: Vec<Node>,
+    validity: Validity,
+    now_ms: u64,
+) -> Result<(), Failure> {
     let nodes = if nodes.is_empty() { nodes_of(&load_cluster(config)?) } else { nodes };
     let mut ids: Vec<u64> = nodes.iter().map(|node| node.id).collect();
     ids.sort_unstable();
-    let twice = ids.iter().zip(ids.iter().skip(1)).find(|(one, next)| one == next);
-    if let Some((id, _)) = twice {
+    let duplicate = ids.iter().zip(ids.iter().skip(1)).find(|(one, next)| one == next);
+    if let Some((id, _)) = duplicate {
         return Err(Failure::usage(format!(
             "node {id} is given twice: list all its hosts in one --node, with commas between them"
         )));
     }
-    let names = create(dir, &nodes, lasts, now_ms)?;
+    let names = create(dir, &nodes, validity, now_ms)?;
     out.answer(&json!({ "files": names, "nodes": ids }), || next_steps(dir, &ids))
 }
 
 /// Creates what `security init` does, for the nodes of a cluster. Returns the paths of the files.
 pub(crate) fn create_for(cluster: &Cluster, dir: &Path) -> Result<Vec<String>, Failure> {
-    create(dir, &nodes_of(cluster), Lasts { days: DAYS }, Environment::real().clock.wall_ms())
+    create(dir, &nodes_of(cluster), Validity { days: DEFAULT_DAYS }, Environment::real().clock.wall_ms())
 }
 
-fn create(dir: &Path, nodes: &[Node], lasts: Lasts, now_ms: u64) -> Result<Vec<String>, Failure> {
+fn create(dir: &Path, nodes: &[Node], validity: Validity, now_ms: u64) -> Result<Vec<String>, Failure> {
     match fs::read_dir(dir).map(|mut entries| entries.next().is_none()) {
         Ok(true) => {}
         Ok(false) => {
@@ -255,26 +264,27 @@ fn create(dir: &Path, nodes: &[Node], lasts: Lasts, now_ms: u64) -> Result<Vec<S
     let mut tokens = Tokens::default();
     let token = format!("{}\n", tokens.add(admin.clone(), now_ms, None).map_err(failed)?);
     let list = tokens.text();
-    let lasts = lasts.days * DAY;
+    let validity = validity.days * DAY;
     let mut issued = Vec::new();
     for Node { id, hosts } in nodes {
-        issued.push((format!("node-{id}"), authority.node(*id, hosts, now_ms, lasts).map_err(failed)?));
+        issued.push((format!("node-{id}"), authority.node(*id, hosts, now_ms, validity).map_err(failed)?));
     }
-    issued.push(("admin".into(), authority.client(&admin, now_ms, lasts).map_err(failed)?));
+    issued.push(("admin".into(), authority.client(&admin, now_ms, validity).map_err(failed)?));
     let mut files = vec![
         File { path: dir.join(CA_KEY), content: &ca.key, mode: 0o600 },
         File { path: dir.join(CA_CERT), content: &ca.cert, mode: 0o644 },
         File { path: dir.join(TOKENS), content: &list, mode: 0o600 },
         File { path: dir.join("admin.token"), content: &token, mode: 0o600 },
     ];
-    files.extend(issued.iter().flat_map(|(name, issued)| pair(dir, name, issued)));
+    files.extend(issued.iter().flat_map(|(name, issued)| key_pair_files(dir, name, issued)));
     write_all(&files, false)?;
     Ok(files.iter().map(|file| file.path.display().to_string()).collect())
 }
 
 fn nodes_of(cluster: &Cluster) -> Vec<Node> {
     let hosts = |node: &config::Node| {
-        let mut hosts: Vec<String> = [&node.client, &node.peer, &node.http].map(|of| of.host().to_owned()).into();
+        let mut hosts: Vec<String> =
+            [&node.client, &node.peer, &node.http].map(|address| address.host().to_owned()).into();
         hosts.sort();
         hosts.dedup();
         hosts
@@ -335,9 +345,9 @@ impl TokenCommand {
             Self::Revoke { dir, id } => {
                 let path = dir.join(TOKENS);
                 let mut tokens = read(&path)?;
-                let revoked = tokens.revoke(&id).ok_or_else(|| {
-                    Failure::Answer(meshstore_api::Error::NotFound { kind: "token", name: id.clone() })
-                })?;
+                let revoked = tokens
+                    .revoke(&id)
+                    .ok_or_else(|| Failure::Api(meshstore_api::Error::NotFound { kind: "token", name: id.clone() }))?;
                 write_all(&[File { path, content: &tokens.text(), mode: 0o600 }], true)?;
                 out.answer(&json!({ "id": id, "principal": revoked.principal.to_string() }), || {
                     format!(
@@ -371,22 +381,23 @@ fn read(path: &Path) -> Result<Tokens, Failure> {
 }
 
 fn text(path: &Path) -> Result<String, Failure> {
-    let cannot = |why: &dyn Display| Failure::Failed(format!("cannot read {}: {why}", path.display()));
-    text_file::text(fs::read(path).map_err(|error| cannot(&error))?).map_err(|why| cannot(&why))
+    let read_error = |why: &dyn Display| Failure::Failed(format!("cannot read {}: {why}", path.display()));
+    text_file::text(fs::read(path).map_err(|error| read_error(&error))?).map_err(|why| read_error(&why))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {
     Failure::Failed(format!("cannot write {}: {error}", path.display()))
 }
 
-/// Writes all of these, or, if one is there already and may not be replaced, none.
+/// Writes the files. Writes none if one exists and `replace` is not set.
 fn write_all(files: &[File<'_>], replace: bool) -> Result<(), Failure> {
-    if let Some(there) = files.iter().find(|file| !replace && file.path.exists()) {
-        let rule = format!("{} already exists; nothing was written. Pass --replace to renew it", there.path.display());
+    if let Some(existing) = files.iter().find(|file| !replace && file.path.exists()) {
+        let rule =
+            format!("{} already exists; nothing was written. Pass --replace to renew it", existing.path.display());
         return Err(Failure::Failed(rule));
     }
     for File { path, content, mode } in files {
-        // Beside the old one, then over it: nobody finds half a file.
+        // Write to a temporary file and rename it, so that no reader sees a partial file.
         let mut new = path.clone().into_os_string();
         new.push(".new");
         let written = || {

@@ -1,4 +1,4 @@
-//! `meshstore state`.
+//! `meshstore state`: shared state, as bytes by key.
 
 use clap::Subcommand;
 use meshstore_client::Stored;
@@ -8,9 +8,9 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        keys::{Bare, Named, Which, deleted},
-        options::Attached,
-        paging::{Listing, Part},
+        keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
+        options::LeaseArgs,
+        paging::{Listing, Paging},
     },
     output::{self, List},
     session::Session,
@@ -29,7 +29,7 @@ pub(crate) enum Command {
         #[arg(allow_hyphen_values = true)]
         value: Option<String>,
         #[command(flatten)]
-        with: Attached,
+        attachment: LeaseArgs,
     },
     /// Print a value
     #[command(
@@ -51,9 +51,9 @@ pub(crate) enum Command {
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
         #[command(flatten)]
-        bare: Bare,
+        keys_only: KeysOnly,
     },
     /// Delete a value, or all values whose keys match
     #[command(
@@ -61,7 +61,7 @@ pub(crate) enum Command {
     )]
     Delete {
         #[command(flatten)]
-        which: Which,
+        target: DeleteArgs,
     },
 }
 
@@ -69,9 +69,9 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Put { key, value, with } => {
-                let value = input::bytes(&input::or_piped(value)?)?;
-                out.written(with.writer(session)?.state().put(&key, value).await?)
+            Self::Put { key, value, attachment } => {
+                let value = input::bytes(&input::or_stdin(value)?)?;
+                out.written(attachment.writer(session)?.state().put(&key, value).await?)
             }
             Self::Get { key, raw } => {
                 let stored = session.reader()?.state().get(&key).await?;
@@ -80,26 +80,28 @@ impl Command {
                 }
                 out.answer(&object(&key, &stored), || {
                     let key = output::visible(&key).into_owned();
-                    let mut lines = vec![("key", key), ("value", output::shown(&stored.value))];
+                    let mut lines = vec![("key", key), ("value", output::display_bytes(&stored.value))];
                     lines.extend(output::version_fields(&stored));
                     output::fields(&lines)
                 })
             }
-            Self::List { prefix, part, bare } => {
+            Self::List { prefix, paging, keys_only } => {
                 let state = session.reader()?.state();
                 let Listing { items: values, next_cursor, revision } =
-                    part.fetch(state.list_all(&prefix), state.list(&prefix, part.request())).await?;
-                if bare.is_wanted() {
-                    return bare.write(out, values.iter().map(|(key, _)| key.as_str()), &next_cursor);
+                    paging.fetch(state.list_all(&prefix), state.list(&prefix, paging.request())).await?;
+                if keys_only.is_set() {
+                    return keys_only.write(out, values.iter().map(|(key, _)| key.as_str()), &next_cursor);
                 }
                 let items = values.iter().map(|(key, stored)| object(key, stored)).collect();
                 let rows = values.iter().map(|(key, stored)| row(key, stored)).collect();
                 let list = List { items, rows, next_cursor, revision };
                 out.list(&["key", "value", "version", "revision", "updated"], list)
             }
-            Self::Delete { which } => match which.named() {
-                Named::Key(key) => out.written(session.writer()?.state().delete(&key).await?),
-                Named::Matching(pattern) => deleted(out, session.writer()?.state().delete_matching(&pattern).await?),
+            Self::Delete { target } => match target.selector() {
+                KeySelector::Key(key) => out.written(session.writer()?.state().delete(&key).await?),
+                KeySelector::Matching(pattern) => {
+                    print_deleted(out, session.writer()?.state().delete_matching(&pattern).await?)
+                }
             },
         }
     }
@@ -116,6 +118,6 @@ pub(crate) fn object(key: &str, stored: &Stored<bytes::Bytes>) -> Value {
 fn row(key: &str, stored: &Stored<bytes::Bytes>) -> Vec<String> {
     let version = stored.version.to_string();
     let revision = stored.mod_revision.to_string();
-    let value = output::cell(&output::shown(&stored.value));
+    let value = output::cell(&output::display_bytes(&stored.value));
     vec![output::cell(&output::key(key)), value, version, revision, output::time(stored.updated_at_ms)]
 }

@@ -1,4 +1,4 @@
-//! `meshstore studio`.
+//! `meshstore studio`: opens the web console in a browser.
 
 use std::{
     env,

@@ -7,7 +7,7 @@ use meshstore_node::recover::{self, Survivor};
 use meshstore_platform::Environment;
 use serde_json::Value;
 
-use super::recover::{hex, place, survivor_json};
+use super::recover::{hex, position_text, survivor_json};
 use crate::{
     failure::Failure,
     output::{self, Output, fields},
@@ -56,8 +56,15 @@ fn text(survivor: &Survivor) -> String {
     fields(&[
         ("directory", survivor.path.display().to_string()),
         ("node", format!("{}, of cluster {}", survivor.node, hex(survivor.cluster))),
-        ("log", format!("up to {}, known to be committed up to {}", place(survivor.last), place(survivor.committed))),
-        ("files", format!("up to {}, revision {}", place(survivor.flushed), survivor.revision)),
+        (
+            "log",
+            format!(
+                "up to {}, known to be committed up to {}",
+                position_text(survivor.last),
+                position_text(survivor.committed)
+            ),
+        ),
+        ("files", format!("up to {}, revision {}", position_text(survivor.flushed), survivor.revision)),
         ("state", state),
     ])
 }

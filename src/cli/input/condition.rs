@@ -23,18 +23,18 @@ const SIGNS: [(&str, Operator); 10] = [
 const OPERATORS: &str = "eq ne gt gte lt lte contains startsWith endsWith in nin, = != > >= < <= ^= $= *=";
 /// Operators of other languages. They are refused, because before a sign such as `=` they would be read as part of the
 /// field's name.
-const FOREIGN: [&str; 14] =
+const FOREIGN_OPERATORS: [&str; 14] =
     ["like", "ilike", "is", "not", "between", "matches", "regex", "equals", "has", "exists", "and", "or", "&&", "||"];
 
 /// Parses a condition. Errors: what is wrong, and what to write instead.
-pub(crate) fn read(text: &str) -> Result<Filter, String> {
+pub(crate) fn parse(text: &str) -> Result<Filter, String> {
     let text = text.trim();
     let mut words = text.splitn(3, char::is_whitespace);
     if let Some(field) = words.next()
         && let Some(Ok(operator)) = words.next().map(str::parse)
         && !SIGNS.iter().any(|(sign, _)| field.contains(sign))
     {
-        return made(text, field, operator, words.next().unwrap_or_default());
+        return build_filter(text, field, operator, words.next().unwrap_or_default());
     }
     // The first sign in the text; if two begin at the same place, the longer one.
     let found = SIGNS.iter().filter_map(|(sign, operator)| text.find(sign).map(|at| (at, *sign, *operator)));
@@ -54,7 +54,7 @@ pub(crate) fn read(text: &str) -> Result<Filter, String> {
         let begin = field.trim_end_matches(|char: char| "=<>!~&|".contains(char)).len();
         let signs: String = text.chars().skip(text.get(..begin).unwrap_or_default().chars().count()).collect();
         let signs: String = signs.chars().take_while(|char| "=<>!~&|".contains(*char)).collect();
-        let meant = match signs.as_str() {
+        let hint = match signs.as_str() {
             "=>" => "; greater or equal is >=",
             "=<" => "; less or equal is <=",
             "!==" | "<>" | "=!" => "; not equal is !=",
@@ -63,26 +63,26 @@ pub(crate) fn read(text: &str) -> Result<Filter, String> {
             _ => "",
         };
         return Err(format!(
-            "{signs:?} is not an operator in {text:?}{meant}. Put a value that begins with such a sign in quotes, like 'a=\"<b>\"'"
+            "{signs:?} is not an operator in {text:?}{hint}. Put a value that begins with such a sign in quotes, like 'a=\"<b>\"'"
         ));
     }
-    if field.split_whitespace().nth(1).is_some_and(|word| FOREIGN.contains(&word.to_lowercase().as_str())) {
+    if field.split_whitespace().nth(1).is_some_and(|word| FOREIGN_OPERATORS.contains(&word.to_lowercase().as_str())) {
         return Err(format!("{word:?} is not an operator in {text:?}; use one of: {OPERATORS}"));
     }
-    made(text, field, operator, value)
+    build_filter(text, field, operator, value)
 }
 
-fn made(text: &str, field: &str, operator: Operator, value: &str) -> Result<Filter, String> {
+fn build_filter(text: &str, field: &str, operator: Operator, value: &str) -> Result<Filter, String> {
     let field = field.trim();
-    let field = quoted(field, '"').or_else(|| quoted(field, '\'')).unwrap_or(field);
+    let field = unquote(field, '"').or_else(|| unquote(field, '\'')).unwrap_or(field);
     if field.is_empty() {
         return Err(format!("{text:?} names no field: write FIELD OPERATOR VALUE, like 'age>=18'"));
     }
     let mut value = value.trim();
     let mut second = None;
-    if let Some((first, joint, other)) = two(value).filter(|_| !operand(value).is_json) {
+    if let Some((first, conjunction, other)) = split_conjunction(value).filter(|_| !operand(value).is_json) {
         let first = first.trim();
-        if !joint.eq_ignore_ascii_case("and") && joint != "&&" {
+        if !conjunction.eq_ignore_ascii_case("and") && conjunction != "&&" {
             return Err(format!("{text:?}: for `or`, write {{\"or\": [...]}} in the JSON form, which --help shows"));
         }
         // It is not clear where a plain text ends.
@@ -93,7 +93,7 @@ fn made(text: &str, field: &str, operator: Operator, value: &str) -> Result<Filt
             ));
         }
         value = first;
-        second = Some(read(other)?);
+        second = Some(parse(other)?);
     }
     if value.starts_with(lookalike::is_quote) && value.ends_with(lookalike::is_quote) {
         return Err(format!("{text:?} has typographic quotes: replace them with straight ones, like 'name=\"Ada\"'"));
@@ -113,7 +113,7 @@ fn made(text: &str, field: &str, operator: Operator, value: &str) -> Result<Filt
 }
 
 /// The text between two quotation marks.
-fn quoted(text: &str, quote: char) -> Option<&str> {
+fn unquote(text: &str, quote: char) -> Option<&str> {
     text.strip_prefix(quote)?.strip_suffix(quote)
 }
 
@@ -128,20 +128,20 @@ fn operand(text: &str) -> Operand {
     if serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok() {
         return Operand { json: text.to_owned(), is_json: true };
     }
-    let inner = quoted(text, '\'').filter(|inner| !inner.contains('\''));
+    let inner = unquote(text, '\'').filter(|inner| !inner.contains('\''));
     Operand { json: Json::from(inner.unwrap_or(text)).to_string(), is_json: inner.is_some() }
 }
 
 /// Splits a value that is followed by another condition: the value, the word between, and that condition.
-fn two(value: &str) -> Option<(&str, &str, &str)> {
-    let joints = [" and ", " or ", " && ", " || ", " AND ", " OR "];
-    let found = joints.iter().filter_map(|joint| Some((value.find(joint)?, *joint)));
-    let (at, joint) = found.min()?;
+fn split_conjunction(value: &str) -> Option<(&str, &str, &str)> {
+    let conjunctions = [" and ", " or ", " && ", " || ", " AND ", " OR "];
+    let found = conjunctions.iter().filter_map(|conjunction| Some((value.find(conjunction)?, *conjunction)));
+    let (at, conjunction) = found.min()?;
     let first = value.get(..at)?;
-    let second = value.get(at + joint.len()..)?.trim();
+    let second = value.get(at + conjunction.len()..)?.trim();
     let has_sign = SIGNS.iter().any(|(sign, _)| second.contains(sign));
     let has_word = second.split_whitespace().nth(1).is_some_and(|word| word.parse::<Operator>().is_ok());
-    (has_sign || has_word).then_some((first, joint.trim(), second))
+    (has_sign || has_word).then_some((first, conjunction.trim(), second))
 }
 
 #[cfg(test)]
@@ -177,16 +177,17 @@ mod tests {
             ("title=\"a and b=c\"", "title", Operator::Eq, "\"a and b=c\""),
             ("html=\"<b>\"", "html", Operator::Eq, "\"<b>\""),
         ] {
-            assert_eq!(read(text).unwrap(), Filter::field(field, operator, operand), "{text}");
+            assert_eq!(parse(text).unwrap(), Filter::field(field, operator, operand), "{text}");
         }
     }
 
     #[test]
     fn conditions_with_and_between_must_all_hold() {
-        let wanted = [("age", Operator::Gt, "17"), ("age", Operator::Lt, "20"), ("name", Operator::Eq, "\"Ada\"")];
-        let wanted = Filter::All(wanted.map(|(field, operator, value)| Filter::field(field, operator, value)).into());
+        let expected = [("age", Operator::Gt, "17"), ("age", Operator::Lt, "20"), ("name", Operator::Eq, "\"Ada\"")];
+        let expected =
+            Filter::All(expected.map(|(field, operator, value)| Filter::field(field, operator, value)).into());
         for text in ["age>17 and age<20 and name=Ada", "age > 17 && age lt 20 AND name='Ada'"] {
-            assert_eq!(read(text).unwrap(), wanted, "{text}");
+            assert_eq!(parse(text).unwrap(), expected, "{text}");
         }
     }
 
@@ -213,7 +214,7 @@ mod tests {
             ("age in 18", "a list, like"),
             ("", "FIELD OPERATOR VALUE"),
         ] {
-            let why = read(text).unwrap_err();
+            let why = parse(text).unwrap_err();
             assert!(why.contains(part), "{text}: {why}");
         }
     }

@@ -1,4 +1,4 @@
-//! The grammar of the command line as a whole: other names of commands, errors of usage, completions and manual pages.
+//! The grammar of the command line as a whole: aliases of commands, errors of usage, completions and manual pages.
 
 use std::ffi::OsString;
 
@@ -10,7 +10,7 @@ use crate::Cli;
 
 /// The names that people know from shells, `etcdctl` and `consul`, and the commands for which they stand. In each group a name
 /// goes to the first of these commands that exists, unless the group has a command of that name.
-const OTHER_NAMES: [(&str, &[&str]); 5] = [
+const ALIASES: [(&str, &[&str]); 5] = [
     ("ls", &["list"]),
     ("rm", &["delete", "remove", "drop"]),
     ("del", &["delete"]),
@@ -18,25 +18,25 @@ const OTHER_NAMES: [(&str, &[&str]); 5] = [
     ("put", &["set", "save", "store"]),
 ];
 
-/// All commands, with their other names.
+/// All commands, with their aliases.
 pub(crate) fn command() -> Command {
-    with_other_names(Cli::command())
+    with_aliases(Cli::command())
 }
 
-fn with_other_names(mut group: Command) -> Command {
-    for (other, names) in OTHER_NAMES {
+fn with_aliases(mut group: Command) -> Command {
+    for (alias, names) in ALIASES {
         let meant = names.iter().copied().find(|name| group.find_subcommand(name).is_some());
-        if let Some(meant) = meant.filter(|_| group.find_subcommand(other).is_none()) {
-            group = group.mut_subcommands(|one| if one.get_name() == meant { one.visible_alias(other) } else { one });
+        if let Some(meant) = meant.filter(|_| group.find_subcommand(alias).is_none()) {
+            group = group.mut_subcommands(|one| if one.get_name() == meant { one.visible_alias(alias) } else { one });
         }
     }
-    group.mut_subcommands(with_other_names)
+    group.mut_subcommands(with_aliases)
 }
 
 /// Parses the command line. Errors: also help and version.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
     let all = command();
-    let arguments = trailing_options::arranged(&all, arguments);
+    let arguments = trailing_options::move_to_front(&all, arguments);
     let matches = all.try_get_matches_from(&arguments).map_err(|error| {
         if !error.use_stderr() {
             return error;
@@ -64,7 +64,7 @@ pub(crate) fn name(matches: &ArgMatches) -> String {
 
 /// A tip for a mistake that the error does not show: a no-break space in a command that was pasted, or a missing value that was
 /// taken for an option because it begins with `--`.
-pub(crate) fn way_out(error: &clap::Error) -> String {
+pub(crate) fn usage_tip(error: &clap::Error) -> String {
     if let Some(space) = std::env::args_os().find_map(|argument| lookalike::odd_space_in(&argument.to_string_lossy())) {
         return format!("\n  tip: the command line has {space}\n");
     }

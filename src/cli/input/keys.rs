@@ -10,7 +10,7 @@ use crate::{failure::Failure, output::Output};
 
 /// Options to print only the keys of a list.
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct Bare {
+pub(crate) struct KeysOnly {
     /// Print only the keys, one per line
     #[arg(long, conflicts_with = "json")]
     keys: bool,
@@ -19,9 +19,9 @@ pub(crate) struct Bare {
     null: bool,
 }
 
-impl Bare {
+impl KeysOnly {
     /// Whether only the keys are wanted.
-    pub(crate) fn is_wanted(self) -> bool {
+    pub(crate) fn is_set(self) -> bool {
         self.keys || self.null
     }
 
@@ -46,7 +46,7 @@ impl Bare {
         }
         out.raw(text.as_bytes())?;
         if !next_cursor.is_empty() {
-            // Not among the keys, but nobody should take a page for all.
+            // Goes to standard error: it must not be read as a key, but one page must not pass for the whole list.
             let _ = writeln!(io::stderr(), "more with --cursor {next_cursor} (or all with --all)");
         }
         Ok(())
@@ -55,7 +55,7 @@ impl Bare {
 
 /// What is deleted: one key, or all that match a prefix or pattern.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Which {
+pub(crate) struct DeleteArgs {
     /// Key to delete
     #[arg(required_unless_present_any = ["prefix", "matching"])]
     key: Option<String>,
@@ -68,25 +68,25 @@ pub(crate) struct Which {
 }
 
 /// What is deleted, as a key or a pattern.
-pub(crate) enum Named {
+pub(crate) enum KeySelector {
     Key(String),
     /// All that match this pattern.
     Matching(String),
 }
 
-impl Which {
-    pub(crate) fn named(self) -> Named {
+impl DeleteArgs {
+    pub(crate) fn selector(self) -> KeySelector {
         let Self { key, prefix, matching } = self;
         match prefix.map(|prefix| glob::pattern_of_prefix(&prefix)).or(matching) {
-            Some(pattern) => Named::Matching(pattern),
-            None => Named::Key(key.unwrap_or_default()),
+            Some(pattern) => KeySelector::Matching(pattern),
+            None => KeySelector::Key(key.unwrap_or_default()),
         }
     }
 }
 
 /// Prints how many keys were deleted.
-pub(crate) fn deleted(out: &Output, count: u64) -> Result<(), Failure> {
-    out.answer(&json!({ "deleted": count }), || match (out.waits, count) {
+pub(crate) fn print_deleted(out: &Output, count: u64) -> Result<(), Failure> {
+    out.answer(&json!({ "deleted": count }), || match (out.in_transaction, count) {
         (true, 1..) => format!("{count} will be deleted at the commit"),
         _ => format!("{count} deleted"),
     })

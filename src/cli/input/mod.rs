@@ -38,11 +38,11 @@ pub(crate) fn bytes(argument: &str) -> Result<Vec<u8>, Failure> {
     bytes_up_to(argument, limits::VALUE_BYTES)
 }
 
-/// The same, with a limit in bytes.
-pub(crate) fn bytes_up_to(argument: &str, most: usize) -> Result<Vec<u8>, Failure> {
-    match named(argument)? {
-        Some(path) => file(path, most),
-        None => Ok(itself(argument).into()),
+/// Like [`bytes()`], but reads at most `max` bytes.
+pub(crate) fn bytes_up_to(argument: &str, max: usize) -> Result<Vec<u8>, Failure> {
+    match file_argument(argument)? {
+        Some(path) => file(path, max),
+        None => Ok(literal(argument).into()),
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn bytes_up_to(argument: &str, most: usize) -> Result<Vec<u8>, Failur
 ///
 /// Errors: `Usage` at a terminal, and if standard input is empty. Otherwise a script with an unset variable would store nothing
 /// over a value.
-pub(crate) fn or_piped(argument: Option<String>) -> Result<String, Failure> {
+pub(crate) fn or_stdin(argument: Option<String>) -> Result<String, Failure> {
     if let Some(argument) = argument {
         return Ok(argument);
     }
@@ -65,16 +65,16 @@ pub(crate) fn or_piped(argument: Option<String>) -> Result<String, Failure> {
 }
 
 /// The file that an argument names, if any; `-` is standard input. Errors: `Usage` if the file does not exist.
-fn named(argument: &str) -> Result<Option<&str>, Failure> {
+fn file_argument(argument: &str) -> Result<Option<&str>, Failure> {
     if argument == "-" {
         return Ok(Some(argument));
     }
     match argument.strip_prefix('@') {
         Some(path) if path.starts_with('@') => Ok(None),
         Some(path) if !Path::new(path).exists() => {
-            let shown = output::visible(argument);
+            let escaped = output::visible(argument);
             Err(Failure::usage(format!(
-                "there is no file {}; to pass a value that begins with @, write @{shown}",
+                "there is no file {}; to pass a value that begins with @, write @{escaped}",
                 output::visible(path)
             )))
         }
@@ -83,7 +83,7 @@ fn named(argument: &str) -> Result<Option<&str>, Failure> {
 }
 
 /// The value of an argument that names no file.
-fn itself(argument: &str) -> &str {
+fn literal(argument: &str) -> &str {
     argument.strip_prefix('@').unwrap_or(argument)
 }
 
@@ -93,16 +93,16 @@ pub(crate) fn name(path: &str) -> &str {
 }
 
 /// The content of a file, with a limit in bytes; `-` is standard input.
-pub(crate) fn file(path: &str, most: usize) -> Result<Vec<u8>, Failure> {
+pub(crate) fn file(path: &str, max: usize) -> Result<Vec<u8>, Failure> {
     match path {
-        "-" => read(path, std::io::stdin().lock(), most),
-        _ => read(path, File::open(path).map_err(|error| unreadable(path, &error))?, most),
+        "-" => read(path, std::io::stdin().lock(), max),
+        _ => read(path, File::open(path).map_err(|error| unreadable(path, &error))?, max),
     }
 }
 
 /// The text of a file, with a limit in bytes; `-` is standard input.
-pub(crate) fn file_text(path: &str, most: usize) -> Result<String, Failure> {
-    text_file::text(file(path, most)?).map_err(|why| Failure::usage(why).of_file(path))
+pub(crate) fn file_text(path: &str, max: usize) -> Result<String, Failure> {
+    text_file::text(file(path, max)?).map_err(|why| Failure::usage(why).in_file(path))
 }
 
 /// The value of an argument that must be text.
@@ -110,50 +110,49 @@ pub(crate) fn text(argument: &str) -> Result<String, Failure> {
     text_up_to(argument, limits::VALUE_BYTES)
 }
 
-/// The same, with a limit in bytes.
-pub(crate) fn text_up_to(argument: &str, most: usize) -> Result<String, Failure> {
-    match named(argument)? {
-        Some(path) => file_text(path, most),
+/// Like [`text()`], but reads at most `max` bytes.
+pub(crate) fn text_up_to(argument: &str, max: usize) -> Result<String, Failure> {
+    match file_argument(argument)? {
+        Some(path) => file_text(path, max),
         // The byte order mark of a file that the shell has inserted, as with "$(cat FILE)".
-        None => Ok(itself(argument).trim_start_matches(text_file::MARK).into()),
+        None => Ok(literal(argument).trim_start_matches(text_file::MARK).into()),
     }
 }
 
-/// The same for an object in JSON or YAML. Errors: also `Usage` if the argument is the name of a file without `@`.
+/// The text of an argument that holds a JSON or YAML object. Errors: also `Usage` if it is a file name without `@`.
 pub(crate) fn object(argument: &str) -> Result<String, Failure> {
-    match named(argument)? {
-        None if Path::new(argument).is_file() => Err(is_file(argument)),
+    match file_argument(argument)? {
+        None if Path::new(argument).is_file() => Err(missing_at_sign(argument)),
         _ => text(argument),
     }
 }
 
-/// The same for JSON. Errors: `Usage`, which says what is wrong and what to write instead.
+/// The text of an argument that must be valid JSON. Errors: `Usage`, which says what is wrong and what to write instead.
 pub(crate) fn json(argument: &str) -> Result<String, Failure> {
     let text = text(argument)?;
     let Err(error) = serde_json::from_str::<IgnoredAny>(&text) else { return Ok(text) };
-    if let Some(path) = named(argument)? {
+    if let Some(path) = file_argument(argument)? {
         let why = if text.trim().is_empty() { "it is empty".into() } else { told_in(&text, &error) };
-        return Err(Failure::usage(format!("is not JSON: {why}")).of_file(path));
+        return Err(Failure::usage(format!("is not JSON: {why}")).in_file(path));
     }
     if Path::new(&text).is_file() {
-        return Err(is_file(&text));
+        return Err(missing_at_sign(&text));
     }
-    let shown = output::cell(&output::visible(&text));
+    let escaped = output::cell(&output::visible(&text));
     let why = match text.trim_start().starts_with(['{', '[', '"']) {
         true => told_in(&text, &error),
-        false => format!("write text as '\"{shown}\"'"),
+        false => format!("write text as '\"{escaped}\"'"),
     };
-    Err(Failure::usage(format!("{shown} is not JSON: {why}")))
+    Err(Failure::usage(format!("{escaped} is not JSON: {why}")))
 }
 
 /// JSON values that are read one after the other.
 pub(crate) type Source = Values<BufReader<Utf8<Box<dyn Read>>>>;
-/// The same, and their total size in bytes, if it is known.
-pub(crate) type Many = (Source, Option<u64>);
 
-/// The documents of an argument, which may be more than fit into memory. The limit in bytes is for each document.
-pub(crate) fn many(argument: &str, most: usize) -> Result<Many, Failure> {
-    let (mut from, bytes): (Box<dyn Read>, _) = match named(argument)? {
+/// Opens the documents of an argument as a stream, and returns their total size in bytes if it is known. `max` limits the
+/// bytes of each document.
+pub(crate) fn open_documents(argument: &str, max: usize) -> Result<(Source, Option<u64>), Failure> {
+    let (mut reader, bytes): (Box<dyn Read>, _) = match file_argument(argument)? {
         Some("-") => (Box::new(std::io::stdin().lock()), None),
         Some(path) => {
             let file = File::open(path).map_err(|error| unreadable(path, &error))?;
@@ -161,63 +160,66 @@ pub(crate) fn many(argument: &str, most: usize) -> Result<Many, Failure> {
             let bytes = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|file| file.len());
             (Box::new(file), bytes)
         }
-        None if Path::new(argument).is_file() => return Err(is_file(argument)),
+        None if Path::new(argument).is_file() => return Err(missing_at_sign(argument)),
         None => {
-            let bytes = itself(argument).as_bytes().to_vec();
+            let bytes = literal(argument).as_bytes().to_vec();
             let length = bytes.len() as u64;
             (Box::new(Cursor::new(bytes)), Some(length))
         }
     };
     let mut head = Vec::new();
-    from.by_ref()
+    reader
+        .by_ref()
         .take(text_file::BEGINNING_BYTES)
         .read_to_end(&mut head)
         .map_err(|error| unreadable(argument, &error))?;
     check_documents(argument, &text_file::beginning(head.as_slice()))?;
-    let from: Box<dyn Read> = Box::new(Cursor::new(head).chain(from));
-    Ok((Values::new(BufReader::new(Utf8::new(from)), most), bytes))
+    let reader: Box<dyn Read> = Box::new(Cursor::new(head).chain(reader));
+    Ok((Values::new(BufReader::new(Utf8::new(reader)), max), bytes))
 }
 
 /// Refuses a file of documents whose text, or the beginning of it, is YAML or TOML. Any JSON object may be a document.
 pub(crate) fn check_documents(argument: &str, text: &str) -> Result<(), Failure> {
-    let Some(path) = named(argument)? else { return Ok(()) };
+    let Some(path) = file_argument(argument)? else { return Ok(()) };
     if text.trim().is_empty() || text.trim_start().trim_start_matches('[').trim_start().starts_with('{') {
         return Ok(());
     }
-    FileKind::Documents.mistaken(text).map_or(Ok(()), |why| Err(Failure::usage(why).of_file(path)))
+    FileKind::Documents.mistaken(text).map_or(Ok(()), |why| Err(Failure::usage(why).in_file(path)))
 }
 
 /// Deserializes the value of an argument, in YAML or JSON. Errors name file, line and place.
-pub(crate) fn described_argument<T: DeserializeOwned>(kind: FileKind, argument: &str) -> Result<T, Failure> {
-    match named(argument)? {
-        Some(path) => described(kind, &file_text(path, limits::VALUE_BYTES)?).map_err(|failure| failure.of_file(path)),
-        None => described(kind, &object(argument)?),
+pub(crate) fn deserialize_argument<T: DeserializeOwned>(kind: FileKind, argument: &str) -> Result<T, Failure> {
+    match file_argument(argument)? {
+        Some(path) => {
+            deserialize(kind, &file_text(path, limits::VALUE_BYTES)?).map_err(|failure| failure.in_file(path))
+        }
+        None => deserialize(kind, &object(argument)?),
     }
 }
 
 /// Deserializes YAML or JSON. Errors name the line and the place, such as `nodes[3].port`, or say what else the text is.
-pub(crate) fn described<T: DeserializeOwned>(kind: FileKind, text: &str) -> Result<T, Failure> {
-    deserialized(text).map_err(|failure| or_mistaken(kind, text, failure))
+pub(crate) fn deserialize<T: DeserializeOwned>(kind: FileKind, text: &str) -> Result<T, Failure> {
+    parse_yaml_or_json(text).map_err(|failure| explain_wrong_kind(kind, text, failure))
 }
 
-/// The failure for a text that was refused: what it is, if it is no file of this kind at all, and otherwise `failure`.
-pub(crate) fn or_mistaken(kind: FileKind, text: &str, failure: Failure) -> Failure {
+/// Replaces `failure` with a better message if the text is recognisably another kind of file.
+pub(crate) fn explain_wrong_kind(kind: FileKind, text: &str, failure: Failure) -> Failure {
     kind.mistaken(text).map_or(failure, Failure::Usage)
 }
 
-fn deserialized<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
+fn parse_yaml_or_json<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
     if serde_json::from_str::<IgnoredAny>(text).is_ok() {
-        return placed(text, text);
+        return deserialize_with_location(text, text);
     }
     let document = yaml::document(text).map_err(|error| Failure::usage(format!("is not YAML or JSON: {error}")))?;
     if document.is_null() {
         return Err(Failure::usage("is empty, or has only comments"));
     }
-    placed(text, &document.json(text))
+    deserialize_with_location(text, &document.json(text))
 }
 
-/// Deserializes `json`. `written` is the original text, in which errors are located.
-fn placed<T: DeserializeOwned>(written: &str, json: &str) -> Result<T, Failure> {
+/// Deserializes `json`. `original` is the original text, in which errors are located.
+fn deserialize_with_location<T: DeserializeOwned>(original: &str, json: &str) -> Result<T, Failure> {
     let read = serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(json));
     read.map_err(|error| {
         use serde_path_to_error::Segment;
@@ -230,19 +232,19 @@ fn placed<T: DeserializeOwned>(written: &str, json: &str) -> Result<T, Failure> 
             "." => String::new(),
             place => format!("{place}: "),
         };
-        let line = yaml::document(written).ok().map(|document| document.place(path));
+        let line = yaml::document(original).ok().map(|document| document.place(path));
         let line = line.map(|(line, column)| format!("line {line}, column {column}: ")).unwrap_or_default();
         Failure::usage(format!("{line}{place}{}", told_in(json, error.inner())))
     })
 }
 
-fn read(path: &str, from: impl Read, most: usize) -> Result<Vec<u8>, Failure> {
+fn read(path: &str, reader: impl Read, max: usize) -> Result<Vec<u8>, Failure> {
     // One byte more than allowed is enough to notice that it is too much: standard input may never end.
     let mut value = Vec::new();
-    let enough = u64::try_from(most).unwrap_or(u64::MAX).saturating_add(1);
-    from.take(enough).read_to_end(&mut value).map_err(|error| unreadable(path, &error))?;
-    if value.len() > most {
-        return Err(Failure::usage(format!("{} has more than the allowed {most} bytes", name(path))));
+    let read_limit = u64::try_from(max).unwrap_or(u64::MAX).saturating_add(1);
+    reader.take(read_limit).read_to_end(&mut value).map_err(|error| unreadable(path, &error))?;
+    if value.len() > max {
+        return Err(Failure::usage(format!("{} has more than the allowed {max} bytes", name(path))));
     }
     Ok(value)
 }
@@ -256,9 +258,9 @@ fn unreadable(path: &str, error: &dyn Display) -> Failure {
 }
 
 /// The error for the name of a file where its content is expected.
-fn is_file(path: &str) -> Failure {
-    let shown = output::visible(path);
-    Failure::usage(format!("{shown} is the name of a file, not JSON: write @{shown} to read the file"))
+fn missing_at_sign(path: &str) -> Failure {
+    let escaped = output::visible(path);
+    Failure::usage(format!("{escaped} is the name of a file, not JSON: write @{escaped} to read the file"))
 }
 
 #[cfg(test)]
@@ -275,8 +277,8 @@ mod tests {
         assert_eq!(bytes("@@plain").unwrap(), b"@plain");
         assert_eq!(bytes("").unwrap(), b"");
         match bytes("@ada") {
-            Err(Failure::Usage(said)) => {
-                assert_eq!(said, "there is no file ada; to pass a value that begins with @, write @@ada")
+            Err(Failure::Usage(message)) => {
+                assert_eq!(message, "there is no file ada; to pass a value that begins with @, write @@ada")
             }
             other => panic!("{other:?}"),
         }
@@ -297,7 +299,8 @@ mod tests {
             assert_eq!(text(&argument).unwrap(), "{\"a\": 0.10}");
             assert_eq!(json(&argument).unwrap(), "{\"a\": 0.10}");
             assert_eq!(bytes(&argument).unwrap(), saved, "bytes are bytes");
-            let described: Box<serde_json::value::RawValue> = described_argument(FileKind::Schema, &argument).unwrap();
+            let described: Box<serde_json::value::RawValue> =
+                deserialize_argument(FileKind::Schema, &argument).unwrap();
             assert_eq!(described.get(), "{\"a\": 0.10}");
         }
     }
@@ -308,13 +311,13 @@ mod tests {
         let path = directory.path().join("value");
         std::fs::write(&path, "{}").unwrap();
         let path = path.display().to_string();
-        let told = |answer: Result<String, Failure>| match answer {
-            Err(Failure::Usage(said)) => assert!(said.contains(&format!("write @{path}")), "{said}"),
+        let assert_hint = |answer: Result<String, Failure>| match answer {
+            Err(Failure::Usage(message)) => assert!(message.contains(&format!("write @{path}")), "{message}"),
             other => panic!("{other:?}"),
         };
-        told(object(&path));
-        told(
-            described_argument::<Box<serde_json::value::RawValue>>(FileKind::Schema, &path)
+        assert_hint(object(&path));
+        assert_hint(
+            deserialize_argument::<Box<serde_json::value::RawValue>>(FileKind::Schema, &path)
                 .map(|value| value.get().into()),
         );
         assert_eq!(object(&format!("@{path}")).unwrap(), "{}");
@@ -334,14 +337,14 @@ mod tests {
             (format!("@{path}"), "value: is not JSON: expected a value"),
         ] {
             match json(&argument) {
-                Err(Failure::Usage(said)) => assert!(said.contains(part), "{argument}: {said}"),
+                Err(Failure::Usage(message)) => assert!(message.contains(part), "{argument}: {message}"),
                 other => panic!("{other:?}"),
             }
         }
-        let wrong = described::<std::collections::BTreeMap<String, u32>>(FileKind::Mesh, "a: 1\nb: x\n");
+        let wrong = deserialize::<std::collections::BTreeMap<String, u32>>(FileKind::Mesh, "a: 1\nb: x\n");
         match wrong {
-            Err(Failure::Usage(said)) => {
-                assert_eq!(said, "line 2, column 4: b: must be a whole number, 0 or more, is the string \"x\"");
+            Err(Failure::Usage(message)) => {
+                assert_eq!(message, "line 2, column 4: b: must be a whole number, 0 or more, is the string \"x\"");
             }
             other => panic!("{other:?}"),
         }

@@ -1,4 +1,4 @@
-//! The flags that all commands share, and the client and output made from them.
+//! Options that many commands share, and the parsers of their values: durations, times, fences and read modes.
 
 use std::{
     path::{Path, PathBuf},
@@ -58,7 +58,7 @@ pub(crate) struct Options {
     /// Refuse the write unless LOCK is held with this fencing token; see `meshstore lock --help`
     #[arg(long, global = true, value_name = "LOCK:TOKEN", value_parser = fence, help_heading = "Global options")]
     pub(crate) fence: Option<Fence>,
-    // Commands have arguments of their own that are called `key`: the names of these are longer.
+    // These fields have the prefix `tls_`, because subcommands have arguments with the id `key`.
     /// Certificate of the cluster's authority. Turns on TLS; without it connections use plain text
     #[arg(long = "ca", global = true, env = "MESHSTORE_CA", value_name = "FILE", help_heading = "Global options")]
     pub(crate) tls_ca: Option<PathBuf>,
@@ -78,15 +78,15 @@ pub(crate) const TRANSACTION: &str = "MESHSTORE_TRANSACTION";
 
 /// Commands that may be part of a transaction.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Within<C: Subcommand> {
+pub(crate) struct Transactional<C: Subcommand> {
     #[command(flatten)]
-    pub(crate) of: OfTransaction,
+    pub(crate) transaction_args: TransactionArgs,
     #[command(subcommand)]
     pub(crate) command: C,
 }
 
 #[derive(Args, Clone, Debug)]
-pub(crate) struct OfTransaction {
+pub(crate) struct TransactionArgs {
     /// Run the command in this transaction; `meshstore kv begin` prints the ID
     #[arg(long, global = true, env = TRANSACTION, value_name = "ID", hide_env_values = true)]
     pub(crate) transaction: Option<String>,
@@ -96,7 +96,7 @@ impl Options {
     /// A client for the cluster and the identity that the flags name.
     pub(crate) fn client(&self) -> Result<Builder, Failure> {
         let mut builder = match self.endpoints.first() {
-            // Its hosts are separated as endpoints are.
+            // clap has split the connection string at its commas.
             Some(first) if first.starts_with(SCHEME) => Builder::parse(&self.endpoints.join(","))?,
             _ => Client::builder().endpoints(self.endpoints.iter().map(|endpoint| endpoint.trim())),
         };
@@ -141,7 +141,7 @@ pub(crate) fn file(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|error| Failure::usage(format!("{flag}: cannot read {}: {error}", path.display())))
 }
 
-/// `10s`, `500ms`, `2m`, `1h`, `30d`, `2w`, and 0 of whatever.
+/// Parses a duration: `10s`, `500ms`, `2m`, `1h`, `30d`, `2w`, or `0` without a unit.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let none = (text == "0").then_some(Duration::ZERO);
     none.or_else(|| connection_string::time(text))
@@ -149,7 +149,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a date, or how long ago it was. Returns milliseconds since 1970.
-pub(crate) fn moment(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn point_in_time(text: &str) -> Result<u64, &'static str> {
     if let Ok(ago) = duration(text) {
         return Ok(RealClock.wall_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)));
     }
@@ -189,13 +189,13 @@ pub(crate) fn read_mode(text: &str) -> Result<ReadMode, String> {
 
 /// The lease to which a write is attached.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Attached {
+pub(crate) struct LeaseArgs {
     /// Delete what is written when this lease ends. Without --lease it stays, even if it was attached to a lease before
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) lease: Option<u64>,
 }
 
-impl Attached {
+impl LeaseArgs {
     /// The client for a command whose writes are attached to the lease.
     pub(crate) fn writer(&self, session: &Session) -> Result<Client, Failure> {
         Ok(session.writer()?.with_lease(self.lease.unwrap_or_default()))
@@ -208,16 +208,16 @@ mod tests {
 
     #[test]
     fn a_moment_is_a_date_or_so_long_ago() {
-        assert_eq!(moment("1970-01-02"), Ok(86_400_000));
-        assert_eq!(moment("1970-01-01T00:00:01.5Z"), Ok(1_500));
-        assert_eq!(moment("1970-01-01 00:00:01Z"), Ok(1_000));
-        assert_eq!(moment("1970-01-01T01:00:00+01:00"), Ok(0));
-        assert!(moment("1h").unwrap() > moment("30d").unwrap());
+        assert_eq!(point_in_time("1970-01-02"), Ok(86_400_000));
+        assert_eq!(point_in_time("1970-01-01T00:00:01.5Z"), Ok(1_500));
+        assert_eq!(point_in_time("1970-01-01 00:00:01Z"), Ok(1_000));
+        assert_eq!(point_in_time("1970-01-01T01:00:00+01:00"), Ok(0));
+        assert!(point_in_time("1h").unwrap() > point_in_time("30d").unwrap());
         for wrong in ["", "yesterday", "1969-12-31", "2026-13-01", "12:00"] {
-            assert!(moment(wrong).is_err(), "{wrong}");
+            assert!(point_in_time(wrong).is_err(), "{wrong}");
         }
         for local in ["2026-12-18T12:00:00", "2026-12-18 12:00", "2026-12-18T12:00:00.123456"] {
-            assert!(moment(local).unwrap_err().contains("zone is missing"), "{local}");
+            assert!(point_in_time(local).unwrap_err().contains("zone is missing"), "{local}");
         }
     }
 

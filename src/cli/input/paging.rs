@@ -4,7 +4,7 @@ use clap::Args;
 
 /// The part of a list to show.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Part {
+pub(crate) struct Paging {
     /// Maximum number of items, up to 1000
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     #[arg(allow_negative_numbers = true)]
@@ -17,7 +17,7 @@ pub(crate) struct Part {
     pub(crate) all: bool,
 }
 
-impl Part {
+impl Paging {
     /// Fetches all items or one page, as the options say.
     pub(crate) async fn fetch<T>(
         &self,

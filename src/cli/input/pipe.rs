@@ -1,6 +1,6 @@
 //! `-` in place of a file: standard input or standard output, and never a file or directory of that name.
 //!
-//! Values and the files that hold them are read by `input.rs`. This has the rest: keys, certificates, `cluster.toml`, and the
+//! Values and the files that hold them are read by `mod.rs`. This has the rest: keys, certificates, `cluster.toml`, and the
 //! check that refuses `-` where it cannot be a pipe.
 
 use std::{path::Path, sync::OnceLock};
@@ -12,7 +12,7 @@ use crate::{failure::Failure, input};
 
 /// The name of standard input in messages.
 pub(crate) const STANDARD_INPUT: &str = "standard input";
-/// The most bytes of keys, certificates or a configuration on standard input.
+/// Size limit of keys, certificates or a configuration on standard input.
 const SETTINGS_BYTES: usize = 4 << 20;
 
 /// Whether an argument stands for standard input or output.
@@ -30,9 +30,9 @@ pub(crate) fn settings() -> Result<Vec<u8>, Failure> {
     Ok(READ.get_or_init(|| read).clone())
 }
 
-/// The same as text.
+/// Standard input as text, cached like [`settings`].
 pub(crate) fn settings_text() -> Result<String, Failure> {
-    text_file::text(settings()?).map_err(|why| Failure::usage(why).of_file("-"))
+    text_file::text(settings()?).map_err(|why| Failure::usage(why).in_file("-"))
 }
 
 /// Errors: `-` is given for a directory; or for the file of an option and for another argument, which would find the pipe empty.

@@ -1,4 +1,4 @@
-//! Orders as people write them: `item, -at`, `at desc`, `at:desc`, `{"at": -1}`.
+//! Sort orders as people write them: `item, -at`, `at desc`, `at:desc`, `{"at": -1}`.
 
 use meshstore_client::SortField;
 use serde_json::Value as Json;
@@ -10,36 +10,36 @@ const ORDERS: [(&str, bool); 6] =
     [("desc", true), ("descending", true), ("-1", true), ("asc", false), ("ascending", false), ("1", false)];
 /// Words that people write for an order, but that are not accepted. Without this list they would count as part of the
 /// field name.
-const NEITHER: [&str; 7] = ["down", "up", "reverse", "reversed", "dsc", "decreasing", "increasing"];
+const REJECTED_ORDERS: [&str; 7] = ["down", "up", "reverse", "reversed", "dsc", "decreasing", "increasing"];
 
 /// Parses fields that are separated by commas. A minus in front, or `desc` behind, means descending order. Errors: the
 /// text is no order.
-pub(crate) fn fields(text: &str) -> Result<Vec<SortField>, Failure> {
+pub(crate) fn parse_fields(text: &str) -> Result<Vec<SortField>, Failure> {
     if text.trim_start().starts_with(['{', '[']) {
-        return of_json(text).ok_or_else(|| wrong(text));
+        return parse_json(text).ok_or_else(|| invalid_order(text));
     }
     text.split(',').map(str::trim).filter(|field| !field.is_empty()).map(field).collect()
 }
 
-fn wrong(text: &str) -> Failure {
+fn invalid_order(text: &str) -> Failure {
     Failure::usage(format!(
         "{text:?} is not a sort order: separate fields with commas, and put a minus before descending ones, like item,-at"
     ))
 }
 
 fn field(text: &str) -> Result<SortField, Failure> {
-    let behind = text
+    let suffix = text
         .rsplit_once(|char: char| char.is_whitespace() || char == ':')
         .map(|(field, order)| (field.trim(), order.to_lowercase()));
-    if let Some((field, order)) = &behind {
+    if let Some((field, order)) = &suffix {
         if let Some((_, descending)) = ORDERS.iter().find(|(word, _)| word == order) {
             return match field.is_empty() || field.starts_with('-') {
-                true => Err(wrong(text)),
+                true => Err(invalid_order(text)),
                 false => Ok(SortField { field: (*field).to_owned(), descending: *descending }),
             };
         }
-        if NEITHER.contains(&order.as_str()) {
-            return Err(wrong(text));
+        if REJECTED_ORDERS.contains(&order.as_str()) {
+            return Err(invalid_order(text));
         }
     }
     if text.starts_with("--") {
@@ -52,8 +52,8 @@ fn field(text: &str) -> Result<SortField, Failure> {
 }
 
 /// Parses an order in JSON, as drivers of document databases write it: an object, or a list of fields or pairs.
-fn of_json(text: &str) -> Option<Vec<SortField>> {
-    let one = |field: &str, order: &Json| {
+fn parse_json(text: &str) -> Option<Vec<SortField>> {
+    let convert = |field: &str, order: &Json| {
         let descending = match order {
             Json::Number(number) => match number.as_f64() {
                 Some(1.0) => false,
@@ -65,14 +65,14 @@ fn of_json(text: &str) -> Option<Vec<SortField>> {
         Some(SortField { field: field.to_owned(), descending })
     };
     if text.trim_start().starts_with('{') {
-        let InOrder(members) = serde_json::from_str(text).ok()?;
-        return members.iter().map(|(field, order)| one(field, order)).collect();
+        let OrderedMembers(members) = serde_json::from_str(text).ok()?;
+        return members.iter().map(|(field, order)| convert(field, order)).collect();
     }
     let items: Vec<Json> = serde_json::from_str(text).ok()?;
     let item = |item: &Json| match item {
         Json::String(text) => field(text).ok(),
         Json::Array(pair) => match pair.as_slice() {
-            [Json::String(field), order] => one(field, order),
+            [Json::String(field), order] => convert(field, order),
             _ => None,
         },
         _ => None,
@@ -81,22 +81,22 @@ fn of_json(text: &str) -> Option<Vec<SortField>> {
 }
 
 /// The members of an object, in their original order.
-struct InOrder(Vec<(String, Json)>);
+struct OrderedMembers(Vec<(String, Json)>);
 
-impl<'de> serde::Deserialize<'de> for InOrder {
+impl<'de> serde::Deserialize<'de> for OrderedMembers {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Members;
         impl<'de> serde::de::Visitor<'de> for Members {
-            type Value = InOrder;
+            type Value = OrderedMembers;
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str("an object")
             }
-            fn visit_map<A: serde::de::MapAccess<'de>>(self, mut members: A) -> Result<InOrder, A::Error> {
+            fn visit_map<A: serde::de::MapAccess<'de>>(self, mut members: A) -> Result<OrderedMembers, A::Error> {
                 let mut all = Vec::new();
                 while let Some(member) = members.next_entry()? {
                     all.push(member);
                 }
-                Ok(InOrder(all))
+                Ok(OrderedMembers(all))
             }
         }
         deserializer.deserialize_map(Members)
@@ -104,9 +104,10 @@ impl<'de> serde::Deserialize<'de> for InOrder {
 }
 
 /// The text form of an order.
-pub(crate) fn written(fields: &[SortField]) -> String {
-    let one = |SortField { field, descending }: &SortField| format!("{}{field}", if *descending { "-" } else { "" });
-    fields.iter().map(one).collect::<Vec<_>>().join(",")
+pub(crate) fn format_fields(fields: &[SortField]) -> String {
+    let convert =
+        |SortField { field, descending }: &SortField| format!("{}{field}", if *descending { "-" } else { "" });
+    fields.iter().map(convert).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -130,21 +131,24 @@ mod tests {
             r#"["name", "-age"]"#,
             r#"[["name", 1], ["age", -1]]"#,
         ] {
-            assert_eq!(fields(text).unwrap(), both, "{text}");
+            assert_eq!(parse_fields(text).unwrap(), both, "{text}");
         }
-        assert_eq!(written(&both), "name,-age");
-        assert!(fields("").unwrap().is_empty());
+        assert_eq!(format_fields(&both), "name,-age");
+        assert!(parse_fields("").unwrap().is_empty());
         assert_eq!(
-            fields("first name, a:b").unwrap(),
+            parse_fields("first name, a:b").unwrap(),
             [SortField::ascending("first name"), SortField::ascending("a:b")]
         );
-        assert_eq!(fields(r#"{"z": -1, "a": 1}"#).unwrap(), [SortField::descending("z"), SortField::ascending("a")]);
+        assert_eq!(
+            parse_fields(r#"{"z": -1, "a": 1}"#).unwrap(),
+            [SortField::descending("z"), SortField::ascending("a")]
+        );
     }
 
     #[test]
     fn what_is_no_order_is_refused() {
         for text in ["age down", "-age desc", "--limit", "name,:desc", r#"{"age": 2}"#, r#"{"age""#, "[1]"] {
-            assert!(matches!(fields(text), Err(Failure::Usage(_))), "{text}");
+            assert!(matches!(parse_fields(text), Err(Failure::Usage(_))), "{text}");
         }
     }
 }

@@ -9,14 +9,14 @@ use std::ffi::OsString;
 use clap::{Arg, Command};
 
 /// Returns the command line with the options in front of such a list.
-pub(crate) fn arranged(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn move_to_front(command: &Command, arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments = arguments.into_iter();
     let mut arranged: Vec<OsString> = arguments.by_ref().take(1).collect();
     let mut path = vec![command];
     let is_list = |path: &[&Command]| {
         let mut all = path.last().into_iter().flat_map(|command| command.get_positionals());
-        all.any(|one| {
-            one.is_allow_hyphen_values_set() && one.get_num_args().is_some_and(|count| count.max_values() > 1)
+        all.any(|arg| {
+            arg.is_allow_hyphen_values_set() && arg.get_num_args().is_some_and(|count| count.max_values() > 1)
         })
     };
     while !is_list(&path) {
@@ -60,15 +60,15 @@ fn option<'c>(path: &[&'c Command], text: &str) -> Option<&'c Arg> {
     let long = text.strip_prefix("--");
     let short = text.strip_prefix('-').filter(|short| short.chars().count() == 1);
     let mut all = path.iter().flat_map(|command| command.get_arguments());
-    all.find(|one| match long {
-        Some(long) => one.get_long().is_some_and(|name| name == long),
-        None => one.get_short().is_some_and(|name| short.is_some_and(|short| short.starts_with(name))),
+    all.find(|arg| match long {
+        Some(long) => arg.get_long().is_some_and(|name| name == long),
+        None => arg.get_short().is_some_and(|name| short.is_some_and(|short| short.starts_with(name))),
     })
 }
 
 /// Whether the next argument is the value of this option.
 fn takes_next(path: &[&Command], text: &str) -> bool {
-    text != "--" && option(path, text).is_some_and(|one| one.get_action().takes_values())
+    text != "--" && option(path, text).is_some_and(|arg| arg.get_action().takes_values())
 }
 
 #[cfg(test)]
@@ -77,10 +77,10 @@ mod tests {
 
     #[test]
     fn options_behind_words_are_options() {
-        let arranged = |line: &str| {
+        let rearrange = |line: &str| {
             let line = line.split(' ').map(OsString::from);
-            let all = arranged(&crate::input::grammar::command(), line);
-            all.iter().map(|one| one.to_str().unwrap()).collect::<Vec<_>>().join(" ")
+            let all = move_to_front(&crate::input::grammar::command(), line);
+            all.iter().map(|arg| arg.to_str().unwrap()).collect::<Vec<_>>().join(" ")
         };
         for (typed, meant) in [
             ("m registry search typed --json", "m registry search --json -- typed"),
@@ -96,7 +96,7 @@ mod tests {
             ("m state put search --json", "m state put search --json"),
             ("m --version", "m --version"),
         ] {
-            assert_eq!(arranged(typed), meant, "{typed}");
+            assert_eq!(rearrange(typed), meant, "{typed}");
         }
     }
 }

@@ -10,45 +10,44 @@ use std::{
 use crate::failure::Failure;
 
 /// A file that is written under a temporary name. If it is dropped unfinished, it is deleted.
-pub(crate) struct WholeFile {
+pub(crate) struct AtomicFile {
     out: File,
-    part: PathBuf,
+    temporary: PathBuf,
     file: PathBuf,
-    whole: bool,
+    committed: bool,
 }
 
-impl WholeFile {
-    /// Creates the file. Errors: `Usage` if one of this name exists; `what` names the kind of file that replaces
-    /// nothing.
-    pub(crate) fn begin(file: &Path, what: &str) -> Result<Self, Failure> {
+impl AtomicFile {
+    /// Creates the temporary file. Errors: `Usage` if `file` exists; `what`, such as "a backup", is used in that message.
+    pub(crate) fn create(file: &Path, what: &str) -> Result<Self, Failure> {
         let mut name = file.file_name().ok_or_else(|| Failure::usage("FILE must be the name of a file"))?.to_owned();
         name.push(".part");
-        let part = file.with_file_name(name);
+        let temporary = file.with_file_name(name);
         if file.exists() {
             return Err(Failure::usage(format!("{} already exists; {what} does not overwrite files", file.display())));
         }
         // The file contains data of the cluster, so only its owner may read it.
-        let out = File::options().write(true).create(true).truncate(true).mode(0o600).open(&part);
-        let out = out.map_err(|error| about(&error, &part))?;
+        let out = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
+        let out = out.map_err(|error| file_error(&error, &temporary))?;
         // A file that an interrupted run has left keeps its old permissions. Some file systems have none, so errors do not matter.
         let _ = out.set_permissions(Permissions::from_mode(0o600));
-        Ok(Self { out, part, file: file.into(), whole: false })
+        Ok(Self { out, temporary, file: file.into(), committed: false })
     }
 
-    /// Syncs the file, lets `look` check it, and gives it its final name.
-    pub(crate) fn end<T>(mut self, look: impl FnOnce(&Path) -> Result<T, Failure>) -> Result<T, Failure> {
-        self.out.sync_all().map_err(|error| about(&error, &self.part))?;
-        let seen = look(&self.part)?;
-        fs::rename(&self.part, &self.file).map_err(|error| about(&error, &self.file))?;
-        self.whole = true;
+    /// Syncs the file, runs `check` on it, and renames it to its final name.
+    pub(crate) fn commit<T>(mut self, check: impl FnOnce(&Path) -> Result<T, Failure>) -> Result<T, Failure> {
+        self.out.sync_all().map_err(|error| file_error(&error, &self.temporary))?;
+        let checked = check(&self.temporary)?;
+        fs::rename(&self.temporary, &self.file).map_err(|error| file_error(&error, &self.file))?;
+        self.committed = true;
         let directory = self.file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| about(&error, directory))?;
-        Ok(seen)
+        synced.map_err(|error| file_error(&error, directory))?;
+        Ok(checked)
     }
 }
 
-impl Write for WholeFile {
+impl Write for AtomicFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.out.write(bytes)
     }
@@ -58,16 +57,16 @@ impl Write for WholeFile {
     }
 }
 
-impl Drop for WholeFile {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
-        if !self.whole {
+        if !self.committed {
             // An incomplete file is useless. The caller reports why it is incomplete, so an error here does not matter.
-            let _ = fs::remove_file(&self.part);
+            let _ = fs::remove_file(&self.temporary);
         }
     }
 }
 
 /// An error that names the file.
-pub(crate) fn about(error: &io::Error, path: &Path) -> Failure {
+pub(crate) fn file_error(error: &io::Error, path: &Path) -> Failure {
     Failure::Failed(format!("{}: {error}", path.display()))
 }

@@ -20,18 +20,18 @@ use serde_json::{Map, Value, json};
 use crate::failure::Failure;
 
 /// Longest value that a table shows, in characters.
-const CELL: usize = 80;
+const MAX_CELL_CHARS: usize = 80;
 
 /// The output of a command, as text or JSON.
 pub(crate) struct Output {
     pub(crate) json: bool,
     /// Whether the command runs in a transaction, so that its writes take effect only at the commit.
-    pub(crate) waits: bool,
+    pub(crate) in_transaction: bool,
 }
 
 impl Output {
     pub(crate) fn new(json: bool) -> Self {
-        Self { json, waits: false }
+        Self { json, in_transaction: false }
     }
 
     /// Writes exactly these bytes.
@@ -52,7 +52,7 @@ impl Output {
         if self.json || !io::stdout().is_terminal() {
             return Ok(());
         }
-        // To the upper left, and delete to the end.
+        // ANSI escapes: cursor home, erase display.
         self.raw(b"\x1b[H\x1b[2J")
     }
 
@@ -71,14 +71,14 @@ impl Output {
     /// Writes the result of a write.
     pub(crate) fn written(&self, written: Written) -> Result<(), Failure> {
         let Written { revision, leader_id } = written;
-        self.answer(&json!({ "revision": revision, "leader_id": leader_id }), || match self.waits {
-            true => Self::waiting(revision),
+        self.answer(&json!({ "revision": revision, "leader_id": leader_id }), || match self.in_transaction {
+            true => Self::pending_commit(revision),
             false => format!("done at revision {revision} (leader: node {leader_id})"),
         })
     }
 
     /// The text for a write that takes effect at the commit of its transaction.
-    pub(crate) fn waiting(revision: u64) -> String {
+    pub(crate) fn pending_commit(revision: u64) -> String {
         format!("takes effect at the commit (the transaction reads revision {revision})")
     }
 
@@ -149,7 +149,7 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
 }
 
 /// Bytes for people: as text if they are UTF-8, else in base64.
-pub(crate) fn shown(bytes: &[u8]) -> String {
+pub(crate) fn display_bytes(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => visible(text).into_owned(),
         Err(_) => format!("({} bytes, base64) {}", bytes.len(), BASE64_STANDARD.encode(bytes)),
@@ -159,8 +159,8 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
 /// The text as one line, shortened to fit into a table.
 pub(crate) fn cell(text: &str) -> String {
     let mut line: String =
-        text.chars().map(|char| if char.is_whitespace() { ' ' } else { char }).take(CELL + 1).collect();
-    if line.chars().count() > CELL {
+        text.chars().map(|char| if char.is_whitespace() { ' ' } else { char }).take(MAX_CELL_CHARS + 1).collect();
+    if line.chars().count() > MAX_CELL_CHARS {
         line.pop();
         line.push('…');
     }
@@ -198,7 +198,7 @@ pub(crate) fn revision(revision: u64) -> String {
     if revision == UNCOMMITTED { "not committed".into() } else { format!("revision {revision}") }
 }
 
-/// The same for the column of a table.
+/// A revision as a table cell: the bare number, or `not committed`.
 pub(crate) fn revision_cell(revision: u64) -> String {
     if revision == UNCOMMITTED { "not committed".into() } else { revision.to_string() }
 }
@@ -230,7 +230,7 @@ pub(crate) fn stored_json(
     (Value::Object(object), fields(&lines))
 }
 
-/// The columns of [`json_row`].
+/// A stored JSON value as a table row: key, value, version, revision and time of the last update.
 pub(crate) fn json_row(key: &str, stored: &Stored<Json>) -> Vec<String> {
     let key = self::key(key);
     let value = visible(stored.value.raw());
@@ -279,10 +279,10 @@ mod tests {
     #[test]
     fn a_value_cannot_control_the_terminal() {
         assert_eq!(visible("a\u{1b}[2Jb\n"), "a\\u{1b}[2Jb\n");
-        assert_eq!(shown(&[0xff, 0]), "(2 bytes, base64) /wA=");
+        assert_eq!(display_bytes(&[0xff, 0]), "(2 bytes, base64) /wA=");
         assert_eq!(cell("a\nb"), "a b");
         assert_eq!(key("a\nb\tc"), "a\\nb\\tc");
-        assert_eq!(cell(&"é".repeat(200)).chars().count(), CELL + 1);
+        assert_eq!(cell(&"é".repeat(200)).chars().count(), MAX_CELL_CHARS + 1);
     }
 
     #[test]

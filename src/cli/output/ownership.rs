@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Output, atomic_file::about};
+use super::{Output, atomic_file::file_error};
 use crate::failure::Failure;
 
 /// The owner of a data directory, as found before anything is written.
@@ -21,32 +21,32 @@ pub(crate) struct Owner {
     data: PathBuf,
     /// The outermost directory on the way to it that does not exist yet.
     missing: Option<PathBuf>,
-    /// What is in it already.
+    /// The entries of the data directory before the command ran.
     before: BTreeSet<PathBuf>,
 }
 
 impl Owner {
     pub(crate) fn of(data: &Path) -> Result<Self, Failure> {
-        let look = || {
+        let inspect = || {
             let data = std::path::absolute(data)?;
             let metadata = fs::metadata(nearest_existing(&data)?)?;
             let missing = data.ancestors().take_while(|path| !path.exists()).last().map(Path::to_owned);
             let before = if data.is_dir() { entries(&data)? } else { BTreeSet::new() };
             Ok(Self { uid: metadata.uid(), gid: metadata.gid(), data, missing, before })
         };
-        look().map_err(|error: io::Error| about(&error, data))
+        inspect().map_err(|error: io::Error| file_error(&error, data))
     }
 
-    /// Gives the owner what a command has written, and passes on the command's result. Only root can do that, and needs to.
+    /// When run as root, changes the owner of the files that the command wrote. Passes the command's result through.
     pub(crate) fn hand_over<T>(&self, out: &Output, result: Result<T, Failure>) -> Result<T, Failure> {
         if !rustix::process::geteuid().is_root() || self.uid == 0 {
             return result;
         }
-        let given = self.give_written(result.is_ok());
+        let chowned = self.chown_written(result.is_ok());
         let value = result?;
         let Self { uid, gid, .. } = self;
         let data = self.data.display();
-        given.map_err(|error| {
+        chowned.map_err(|error| {
             Failure::Failed(format!(
                 "{data} is complete, but belongs to root: {error}; run `chown -R {uid}:{gid} {data}`"
             ))
@@ -55,26 +55,26 @@ impl Owner {
         Ok(value)
     }
 
-    fn give_written(&self, has_succeeded: bool) -> io::Result<()> {
+    fn chown_written(&self, has_succeeded: bool) -> io::Result<()> {
         if let Some(created) = &self.missing {
-            return self.give(created);
+            return self.chown_tree(created);
         }
         // A failed command leaves its lock file. It may also have refused a directory that is no node's, whose files must stay
         // as they are.
         let is_ours =
             |path: &&PathBuf| if has_succeeded { !path.ends_with("lost+found") } else { !self.before.contains(*path) };
-        entries(&self.data)?.iter().filter(is_ours).try_for_each(|path| self.give(path))
+        entries(&self.data)?.iter().filter(is_ours).try_for_each(|path| self.chown_tree(path))
     }
 
-    /// Gives away what root owns at and below a path. Follows no link. A directory comes after its content, so that the new
-    /// owner cannot change it meanwhile.
-    fn give(&self, path: &Path) -> io::Result<()> {
+    /// Recursively changes the owner of root's files, without following links. A directory is changed after its content,
+    /// so that the new owner cannot modify it during the walk.
+    fn chown_tree(&self, path: &Path) -> io::Result<()> {
         let metadata = fs::symlink_metadata(path)?;
         if metadata.uid() != 0 {
             return Ok(());
         }
         if metadata.is_dir() {
-            entries(path)?.iter().try_for_each(|inner| self.give(inner))?;
+            entries(path)?.iter().try_for_each(|inner| self.chown_tree(inner))?;
         }
         lchown(path, Some(self.uid), Some(self.gid))
     }
@@ -87,5 +87,9 @@ fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
 /// The directory, or else the one in which it would be created.
 pub(crate) fn nearest_existing(directory: &Path) -> io::Result<PathBuf> {
     let absolute = std::path::absolute(directory)?;
-    absolute.ancestors().find(|place| place.exists()).map(Path::to_owned).ok_or_else(|| io::ErrorKind::NotFound.into())
+    absolute
+        .ancestors()
+        .find(|ancestor| ancestor.exists())
+        .map(Path::to_owned)
+        .ok_or_else(|| io::ErrorKind::NotFound.into())
 }

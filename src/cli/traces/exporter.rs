@@ -30,13 +30,13 @@ struct ClientIdentity {
 
 /// An exporter. `runtime` drives its connection if that is gRPC. Errors: why no spans can be sent.
 pub(super) fn build(variables: &mut Variables, runtime: &Runtime) -> Result<SpanExporter, String> {
-    let name = variables.of_exporter("PROTOCOL");
+    let name = variables.exporter_variable("PROTOCOL");
     if variables.get(&name).is_some_and(|protocol| protocol.eq_ignore_ascii_case("http/json")) {
         return Err(format!("the protocol http/json is not supported; set {name} to http/protobuf or grpc"));
     }
     let is_grpc = variables.choice(&name, &["http/protobuf", "grpc"]) == Some("grpc");
     // The exporter reads this one itself, and only the warning is missing.
-    variables.choice(&variables.of_exporter("COMPRESSION"), &["gzip", "none"]);
+    variables.choice(&variables.exporter_variable("COMPRESSION"), &["gzip", "none"]);
     let collector = Collector {
         url: if is_grpc { grpc_url(variables) } else { http_url(variables)? },
         headers: headers(variables),
@@ -87,8 +87,8 @@ impl Collector {
 
 /// An endpoint without a scheme has TLS, unless it is declared insecure.
 fn grpc_url(variables: &mut Variables) -> String {
-    let is_insecure = variables.flag(&variables.of_exporter("INSECURE"));
-    match variables.get(&variables.of_exporter("ENDPOINT")).unwrap_or("http://localhost:4317") {
+    let is_insecure = variables.flag(&variables.exporter_variable("INSECURE"));
+    match variables.get(&variables.exporter_variable("ENDPOINT")).unwrap_or("http://localhost:4317") {
         url if url.contains("://") => url.into(),
         address if is_insecure => format!("http://{address}"),
         address => format!("https://{address}"),
@@ -97,7 +97,7 @@ fn grpc_url(variables: &mut Variables) -> String {
 
 /// The endpoint for traces is used as it is; the one for all signals is a base.
 fn http_url(variables: &Variables) -> Result<String, String> {
-    let name = variables.of_exporter("ENDPOINT");
+    let name = variables.exporter_variable("ENDPOINT");
     let url = variables.get(&name).unwrap_or("http://localhost:4318");
     if !reqwest::Url::parse(url).is_ok_and(|url| ["http", "https"].contains(&url.scheme())) {
         return Err(format!("{name} must be a URL with http:// or https://, unless the protocol is grpc"));
@@ -106,7 +106,7 @@ fn http_url(variables: &Variables) -> Result<String, String> {
 }
 
 fn headers(variables: &mut Variables) -> HeaderMap {
-    let name = variables.of_exporter("HEADERS");
+    let name = variables.exporter_variable("HEADERS");
     let mut headers = HeaderMap::new();
     for (number, pair) in (1..).zip(variables.pairs(&name)) {
         match pair.map(|(key, value)| (HeaderName::try_from(key), HeaderValue::try_from(value))) {
@@ -120,12 +120,12 @@ fn headers(variables: &mut Variables) -> HeaderMap {
 
 /// The time for one export. Two variables limit it, and 0 means no limit.
 fn timeout(variables: &mut Variables) -> Duration {
-    let of_exporter = variables.of_exporter("TIMEOUT");
+    let exporter_variable = variables.exporter_variable("TIMEOUT");
     let mut limit_ms = |name: &str, default_ms| match variables.number(name, 0..=u32::MAX) {
         Some(0) => u32::MAX,
         given => given.unwrap_or(default_ms),
     };
-    Duration::from_millis(limit_ms(&of_exporter, 10_000).min(limit_ms("OTEL_BSP_EXPORT_TIMEOUT", 30_000)).into())
+    Duration::from_millis(limit_ms(&exporter_variable, 10_000).min(limit_ms("OTEL_BSP_EXPORT_TIMEOUT", 30_000)).into())
 }
 
 fn identity(variables: &Variables) -> Result<Option<ClientIdentity>, String> {
@@ -138,7 +138,7 @@ fn identity(variables: &Variables) -> Result<Option<ClientIdentity>, String> {
 
 /// The content of the PEM file that a setting names.
 fn pem(variables: &Variables, setting: &str) -> Result<Option<Vec<u8>>, String> {
-    let name = variables.of_exporter(setting);
+    let name = variables.exporter_variable(setting);
     let Some(path) = variables.get(&name) else { return Ok(None) };
     let content = fs::read(path).map_err(|error| format!("cannot read {path}, which {name} names: {error}"))?;
     if !String::from_utf8_lossy(&content).contains("-----BEGIN ") {

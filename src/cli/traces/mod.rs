@@ -21,7 +21,7 @@ use self::variables::Variables;
 use crate::{failure::Failure, output::Output};
 
 /// How long a program that ends waits for the collector to take its last spans.
-const LAST_SPANS: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The exporter. It sends the last spans when it is dropped.
 pub(super) struct Traces {
@@ -34,15 +34,15 @@ impl Traces {
     /// Starts to export under a service name and with attributes, unless the variables give others. `None` if traces are off, or
     /// cannot be sent. `warn` is told of that, and of each variable that has no effect.
     pub(super) fn start(service: &'static str, attributes: Vec<KeyValue>, warn: fn(&str)) -> Option<Self> {
-        let mut variables = Variables::of_process();
-        let started = is_on(&mut variables).then(|| Self::export(&mut variables, service, attributes));
+        let mut variables = Variables::from_env();
+        let started = is_enabled(&mut variables).then(|| Self::export(&mut variables, service, attributes));
         variables.warnings.iter().for_each(|warning| warn(warning));
         started?.inspect_err(|why| warn(&format!("no traces are sent: {why}"))).ok()
     }
 
     fn export(variables: &mut Variables, service: &'static str, attributes: Vec<KeyValue>) -> Result<Self, String> {
         warn_of_unsupported(variables);
-        // An error says that the implementation of TLS was chosen already.
+        // Fails only if a crypto provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime =
@@ -57,22 +57,22 @@ impl Traces {
 
 impl Drop for Traces {
     fn drop(&mut self) {
-        // The work is done, whether or not the collector hears of it.
-        let _ = self.provider.shutdown_with_timeout(LAST_SPANS);
+        // Losing the last spans must not fail the command.
+        let _ = self.provider.shutdown_with_timeout(SHUTDOWN_TIMEOUT);
     }
 }
 
 /// Starts the span of a command, below the one that the variables `TRACEPARENT` and `TRACESTATE` name. Without an exporter nothing is
 /// recorded, but the nodes still hear of that parent.
 pub(super) fn command(name: String) -> Context {
-    let variables = Variables::of_process();
+    let variables = Variables::from_env();
     let parent = telemetry::context_of_headers(variables.get("TRACEPARENT"), variables.get("TRACESTATE"));
     telemetry::start(SpanBuilder::from_name(name), &parent)
 }
 
 /// Ends the span of a command.
-pub(super) fn end(command: &Context, done: &Result<(), Failure>) {
-    if done.is_err() {
+pub(super) fn end(command: &Context, result: &Result<(), Failure>) {
+    if result.is_err() {
         command.span().set_status(Status::error("the command failed"));
     }
     command.span().end();
@@ -84,7 +84,7 @@ pub(super) fn print_warning(warning: &str) {
 }
 
 /// Whether spans are to be exported: an endpoint is named, or the exporter, which then has the standard's default endpoint.
-fn is_on(variables: &mut Variables) -> bool {
+fn is_enabled(variables: &mut Variables) -> bool {
     for file in ["OTEL_CONFIG_FILE", "OTEL_EXPERIMENTAL_CONFIG_FILE"] {
         variables.ignore_if_set(file, "use the other OTEL_ variables instead of a file");
     }
@@ -92,7 +92,7 @@ fn is_on(variables: &mut Variables) -> bool {
         return false;
     }
     let exporters = variables.choices("OTEL_TRACES_EXPORTER", &["otlp", "none"]);
-    let has_endpoint = variables.get(&variables.of_exporter("ENDPOINT")).is_some();
+    let has_endpoint = variables.get(&variables.exporter_variable("ENDPOINT")).is_some();
     !exporters.contains(&"none") && (has_endpoint || exporters.contains(&"otlp"))
 }
 
@@ -129,7 +129,7 @@ mod tests {
             (vec![("OTEL_CONFIG_FILE", "otel.yaml")], false, 1),
         ] {
             let mut variables = Variables::of(&set);
-            assert_eq!(is_on(&mut variables), expected, "{set:?}");
+            assert_eq!(is_enabled(&mut variables), expected, "{set:?}");
             assert_eq!(variables.warnings.len(), warnings, "{set:?}: {:?}", variables.warnings);
         }
     }

@@ -12,7 +12,7 @@ pub(super) struct Variables {
 }
 
 impl Variables {
-    pub(super) fn of_process() -> Self {
+    pub(super) fn from_env() -> Self {
         let values = env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
         Self { values: values.collect(), warnings: Vec::new() }
     }
@@ -28,7 +28,7 @@ impl Variables {
     }
 
     /// The variable with a setting of the exporter: the one for traces if it is set, or else the one for all signals.
-    pub(super) fn of_exporter(&self, setting: &str) -> String {
+    pub(super) fn exporter_variable(&self, setting: &str) -> String {
         let of_traces = format!("OTEL_EXPORTER_OTLP_TRACES_{setting}");
         if self.get(&of_traces).is_some() { of_traces } else { format!("OTEL_EXPORTER_OTLP_{setting}") }
     }

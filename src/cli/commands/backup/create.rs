@@ -16,7 +16,7 @@ use super::{bar, inspect, list};
 use crate::{
     failure::Failure,
     input::pipe,
-    output::{atomic_file::WholeFile, fields, visible},
+    output::{atomic_file::AtomicFile, fields, visible},
     session::Session,
 };
 
@@ -30,18 +30,18 @@ pub(super) async fn create(session: &Session, to: &str, recipients: &[String]) -
     if is_place {
         return into_place(session, &environment, to, &recipients).await;
     }
-    let mut out = WholeFile::begin(Path::new(to), "a backup")?;
+    let mut out = AtomicFile::create(Path::new(to), "a backup")?;
     let revision = fetch(session, &mut out, &recipients).await?;
     if recipients.names().is_empty() {
-        let look = |file: &Path| {
+        let check = |file: &Path| {
             let opened = environment.disk.open(file, OpenMode::Read)?;
             Ok(Kept { file: opened, path: file.into() }.inspect()?)
         };
-        let (contents, pairs, bytes) = out.end(look)?;
+        let (contents, pairs, bytes) = out.commit(check)?;
         return inspect::print_contents(&session.out, to, &contents, pairs, bytes);
     }
     // It cannot be inspected without the private key.
-    let bytes = out.end(|file| Ok(std::fs::metadata(file)?.len()))?;
+    let bytes = out.commit(|file| Ok(std::fs::metadata(file)?.len()))?;
     let recipients = recipients.names();
     let json = json!({ "file": to, "bytes": bytes, "revision": revision, "recipients": recipients });
     session.out.answer(&json, || {
@@ -86,7 +86,7 @@ async fn fetch(session: &Session, out: &mut impl Write, recipients: &Recipients)
 }
 
 /// Writes an unencrypted backup to a temporary file, and opens it.
-pub(crate) async fn fetched(session: &Session, environment: &Environment, file: &Path) -> Result<Kept, Failure> {
+pub(crate) async fn fetch_to_file(session: &Session, environment: &Environment, file: &Path) -> Result<Kept, Failure> {
     let mut out = std::fs::File::create_new(file)?;
     fetch(session, &mut out, &Recipients::parse(&[])?).await?;
     Ok(Kept { file: environment.disk.open(file, OpenMode::Read)?, path: file.into() })
@@ -100,27 +100,27 @@ async fn into_place(
 ) -> Result<(), Failure> {
     let place = Place::make(&environment.disk, to)?;
     let backup = session.reader()?.cluster().backup().await?;
-    let about = backup.about_bytes();
-    let bar = bar(about, "about ");
-    let pieces = stream::try_unfold(backup, |mut backup: Backup| async {
-        let piece = backup.next().await?;
-        Ok::<_, meshstore_api::Error>(piece.map(|piece| (piece, backup)))
+    let estimated_bytes = backup.about_bytes();
+    let bar = bar(estimated_bytes, "about ");
+    let chunks = stream::try_unfold(backup, |mut backup: Backup| async {
+        let chunk = backup.next().await?;
+        Ok::<_, meshstore_api::Error>(chunk.map(|chunk| (chunk, backup)))
     });
-    let pieces = pieces.inspect(|piece| bar.inc(piece.as_ref().map_or(0, |piece| piece.len() as u64)));
+    let chunks = chunks.inspect(|chunk| bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64)));
     let now_ms = environment.clock.wall_ms();
-    let (name, description) = backup::make(&place, recipients, (now_ms, about), pieces.boxed()).await?;
+    let (name, description) = backup::make(&place, recipients, (now_ms, estimated_bytes), chunks.boxed()).await?;
     bar.finish_and_clear();
-    let json = list::described_json(&name, &description);
+    let json = list::description_json(&name, &description);
     session.out.answer(&json, || {
-        let mut shown = vec![
+        let mut lines = vec![
             ("backup", visible(&format!("{place}/{name}.backup, {} bytes", description.bytes)).into_owned()),
             ("cluster", description.cluster_id.clone()),
             ("revision", format!("{}, log entry {}", description.revision, description.position)),
             ("state hash", description.state_hash.clone()),
         ];
         if !description.recipients.is_empty() {
-            shown.push(("encrypted", format!("for {}", description.recipients.join(", "))));
+            lines.push(("encrypted", format!("for {}", description.recipients.join(", "))));
         }
-        fields(&shown)
+        fields(&lines)
     })
 }

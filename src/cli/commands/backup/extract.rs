@@ -21,13 +21,13 @@ use meshstore_embedded::Loopback;
 use meshstore_platform::Environment;
 use serde_json::json;
 
-use super::{Which, bar, in_private};
+use super::{BackupSource, bar, with_private_dir};
 use crate::{failure::Failure, output::visible, session::Session};
 
 #[derive(Args, Debug)]
 pub(crate) struct Extract {
     #[command(flatten)]
-    which: Which,
+    source: BackupSource,
     /// Namespace in the backup
     #[arg(long, value_name = "NAME", required_unless_present = "collection", conflicts_with = "collection")]
     namespace: Option<String>,
@@ -48,11 +48,11 @@ pub(crate) struct Extract {
 impl Extract {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let environment = Environment::real();
-        let kept = self.which.open(&environment, &self.room).await?;
-        in_private(&environment, &self.room, async |directory: PathBuf| {
-            let node = Loopback::restore(kept, &directory).await?;
+        let backup = self.source.open(&environment, &self.room).await?;
+        with_private_dir(&environment, &self.room, async |directory: PathBuf| {
+            let node = Loopback::restore(backup, &directory).await?;
             let done = match Client::connect([node.endpoint()]).await {
-                Ok(client) => self.take(session, client).await,
+                Ok(client) => self.extract(session, client).await,
                 Err(error) => Err(error.into()),
             };
             node.close().await.map_err(Failure::from).and(done)
@@ -61,20 +61,20 @@ impl Extract {
     }
 
     /// Copies or compares. `from` is a client of the restored backup.
-    async fn take(&self, session: &Session, from: Client) -> Result<(), Failure> {
+    async fn extract(&self, session: &Session, from: Client) -> Result<(), Failure> {
         match (&self.namespace, &self.collection, &self.to) {
             (Some(name), _, None) => {
                 let from = Remote::new(from);
                 let live = Remote::new(session.reader()?);
-                told(session, name, &transfer::compare((&live, name), (&from, name)).await?)
+                print_difference(session, name, &transfer::compare((&live, name), (&from, name)).await?)
             }
             (Some(name), _, Some(to)) => {
                 let from = Remote::new(from);
                 let live = session.writer()?;
                 check_free(live.namespaces().show(to).await.map(drop), to)?;
-                let shown = from.client().namespaces().show(name).await?;
-                live.namespaces().create(to, &shown.metadata.value, shown.settings).await?;
-                for Index { name, fields, .. } in shown.indexes {
+                let info = from.client().namespaces().show(name).await?;
+                live.namespaces().create(to, &info.metadata.value, info.settings).await?;
+                for Index { name, fields, .. } in info.indexes {
                     live.kv(to.as_str()).create_index(&name, fields).await?;
                 }
                 let bar = bar(0, "");
@@ -87,14 +87,14 @@ impl Extract {
                 let copied = transfer::copy(source, (&target, to), transfer::IfExists::Fail, &mut progress).await;
                 let copied = copied.map_err(|error| Failure::Failed(error.to_string()))?;
                 bar.finish_and_clear();
-                taken(session, name, to, copied.written)
+                print_copied(session, name, to, copied.written)
             }
-            (None, Some(name), to) => self.take_collection(session, &from, name, to.as_deref()).await,
+            (None, Some(name), to) => self.extract_collection(session, &from, name, to.as_deref()).await,
             (None, None, _) => Err(Failure::usage("pass --namespace or --collection")),
         }
     }
 
-    async fn take_collection(
+    async fn extract_collection(
         &self,
         session: &Session,
         from: &Client,
@@ -104,34 +104,34 @@ impl Extract {
         let source = collection(from, name)?;
         let Some(to) = to else {
             let live = collection(&session.reader()?, name)?;
-            let mut old = Pages::of(&live);
-            let mut new = Pages::of(&source);
+            let mut old = Pages::new(&live);
+            let mut new = Pages::new(&source);
             let found = transfer::compare_parts(async || old.next().await, async || new.next().await).await?;
-            return told(session, name, &found);
+            return print_difference(session, name, &found);
         };
         let live = collection(&session.writer()?, to)?;
         check_free(live.show().await.map(drop), to)?;
-        let shown = source.show().await?;
-        let schema: CollectionSchema = parsed("schema", &shown.schema)?;
+        let info = source.show().await?;
+        let schema: CollectionSchema = parsed("schema", &info.schema)?;
         let declaration = Declaration {
-            description: shown.description,
-            schema_hint: shown.schema_hint,
-            schema: Some(on_the_way(&shown.schema, &schema)?),
-            settings: Some(shown.settings),
-            indexes: Some(shown.indexes.into_iter().map(|index| index.spec).collect()),
+            description: info.description,
+            schema_hint: info.schema_hint,
+            schema: Some(schema_during_copy(&info.schema, &schema)?),
+            settings: Some(info.settings),
+            indexes: Some(info.indexes.into_iter().map(|index| index.spec).collect()),
         };
         live.declare(declaration).await?;
-        let bar = bar(shown.documents, "");
-        let filled = fill(&live, &source, &schema.owner_field, |written| bar.set_position(written));
-        let written = filled.await.map_err(|error| {
-            let left = format!(
+        let bar = bar(info.documents, "");
+        let copying = copy_documents(&live, &source, &schema.owner_field, |written| bar.set_position(written));
+        let written = copying.await.map_err(|error| {
+            let advice = format!(
                 "the documents copied so far are in {to}: run `meshstore broker drop {to}` before you try again"
             );
-            Failure::Answer(error).after(&left)
+            Failure::Api(error).after(&advice)
         })?;
         bar.finish_and_clear();
-        live.declare(Declaration { schema: Some(shown.schema), ..Declaration::default() }).await?;
-        taken(session, name, to, written)?;
+        live.declare(Declaration { schema: Some(info.schema), ..Declaration::default() }).await?;
+        print_copied(session, name, to, written)?;
         match schema.owner_field == OWNER && !session.out.json {
             true => session.out.line(&format!("the copies belong to {}, which has inserted them", visible(owner(to)))),
             false => Ok(()),
@@ -147,7 +147,7 @@ const PERSON: &str = "person/";
 /// The schema to use while documents are copied. Its rules are turned off, because some documents may be older than
 /// their schema and not fit it. References must be enforced from the start, so a schema that has any is used
 /// unchanged.
-fn on_the_way(text: &str, schema: &CollectionSchema) -> Result<String, Failure> {
+fn schema_during_copy(text: &str, schema: &CollectionSchema) -> Result<String, Failure> {
     if text.is_empty() || schema.fields.values().any(|rules| !rules.references.is_empty()) {
         return Ok(text.into());
     }
@@ -155,14 +155,19 @@ fn on_the_way(text: &str, schema: &CollectionSchema) -> Result<String, Failure> 
 }
 
 /// Copies all documents, and returns their number. `field` is the one that names the owner of each.
-async fn fill(live: &Documents, source: &Documents, field: &str, progress: impl Fn(u64)) -> Result<u64, Error> {
-    let mut pages = Pages::of(source);
+async fn copy_documents(
+    live: &Documents,
+    source: &Documents,
+    field: &str,
+    progress: impl Fn(u64),
+) -> Result<u64, Error> {
+    let mut pages = Pages::new(source);
     let mut written = 0;
     while let Some(page) = pages.documents().await? {
         written += page.len() as u64;
-        let by_persons = if field.is_empty() || field == OWNER { BTreeMap::new() } else { by_persons(&page) };
+        let ids_by_person = if field.is_empty() || field == OWNER { BTreeMap::new() } else { ids_by_person(&page) };
         live.insert_texts(page.into_iter().map(|document| document.json).collect(), false).await?;
-        for (person, ids) in by_persons {
+        for (person, ids) in ids_by_person {
             let own = json!({ "_id": { "$in": ids }, field: person.trim_start_matches(PERSON) });
             live.update(&own, &json!({ "$set": { field: person } })).await?;
         }
@@ -173,7 +178,7 @@ async fn fill(live: &Documents, source: &Documents, field: &str, progress: impl 
 
 /// The IDs of documents that belong to persons, by owner. A bare name in the owner field means a person only if that
 /// person inserted the document. After copying, somebody else has inserted it, so the field must get the full name.
-fn by_persons(page: &[Document]) -> BTreeMap<String, Vec<String>> {
+fn ids_by_person(page: &[Document]) -> BTreeMap<String, Vec<String>> {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for Document { id, owner, .. } in page.iter().filter(|document| document.owner.starts_with(PERSON)) {
         found.entry(owner.clone()).or_default().push(id.clone());
@@ -187,8 +192,8 @@ fn owner(name: &str) -> &str {
 }
 
 /// Checks that nothing has this name yet.
-fn check_free(shown: Result<(), Error>, name: &str) -> Result<(), Failure> {
-    match shown {
+fn check_free(info: Result<(), Error>, name: &str) -> Result<(), Failure> {
+    match info {
         Err(Error::NotFound { .. }) => Ok(()),
         Err(error) => Err(error.into()),
         Ok(()) => Err(Failure::usage(format!("{name} already exists: choose another name with --to"))),
@@ -215,7 +220,7 @@ const PAGE: u32 = 500;
 const _: () = assert!(PAGE as usize <= limits::CHANGES);
 
 impl<'a> Pages<'a> {
-    fn of(collection: &'a Documents) -> Self {
+    fn new(collection: &'a Documents) -> Self {
         Self { collection, cursor: Some(String::new()) }
     }
 
@@ -232,13 +237,13 @@ impl<'a> Pages<'a> {
     }
 }
 
-fn taken(session: &Session, name: &str, to: &str, written: u64) -> Result<(), Failure> {
+fn print_copied(session: &Session, name: &str, to: &str, written: u64) -> Result<(), Failure> {
     session.out.answer(&json!({ "from": name, "to": to, "written": written }), || {
         format!("copied {written} from {} to {}", visible(name), visible(to))
     })
 }
 
-fn told(session: &Session, name: &str, found: &Difference) -> Result<(), Failure> {
+fn print_difference(session: &Session, name: &str, found: &Difference) -> Result<(), Failure> {
     let Difference { added, removed, changed, equal } = found;
     let json_of = |keys: &Keys| json!({ "count": keys.count, "first": keys.first });
     let json = json!({

@@ -5,16 +5,16 @@ use meshstore_node::backup::Contents;
 use meshstore_platform::Environment;
 use serde_json::{Value, json};
 
-use super::Which;
+use super::BackupSource;
 use crate::{
     failure::Failure,
     output::{Output, fields, table, visible},
 };
 
-pub(super) async fn inspect(out: &Output, which: &Which) -> Result<(), Failure> {
-    let kept = which.open(&Environment::real(), &std::env::temp_dir()).await?;
-    let title = kept.path.display().to_string();
-    let (contents, pairs, bytes) = kept.inspect()?;
+pub(super) async fn inspect(out: &Output, source: &BackupSource) -> Result<(), Failure> {
+    let backup = source.open(&Environment::real(), &std::env::temp_dir()).await?;
+    let title = backup.path.display().to_string();
+    let (contents, pairs, bytes) = backup.inspect()?;
     print_contents(out, &title, &contents, pairs, bytes)
 }
 

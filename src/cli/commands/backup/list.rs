@@ -19,7 +19,7 @@ pub(super) async fn list(out: &Output, place: &str) -> Result<(), Failure> {
             Err(fault) => unreadable.push(fault.to_string()),
         }
     }
-    let json: Vec<Value> = found.iter().map(|(name, description)| described_json(name, description)).collect();
+    let json: Vec<Value> = found.iter().map(|(name, description)| description_json(name, description)).collect();
     out.answer(&json!(json), || {
         let rows = found.iter().map(|(name, description)| {
             vec![
@@ -38,7 +38,7 @@ pub(super) async fn list(out: &Output, place: &str) -> Result<(), Failure> {
     if unreadable.is_empty() { Ok(()) } else { Err(Failure::Failed(visible(&unreadable.join("; ")).into_owned())) }
 }
 
-pub(super) fn described_json(name: &Name, description: &Description) -> Value {
+pub(super) fn description_json(name: &Name, description: &Description) -> Value {
     json!({
         "name": format!("{name}.backup"), "made_at_ms": name.made_at_ms(), "bytes": description.bytes,
         "cluster_id": description.cluster_id, "revision": description.revision, "position": description.position,

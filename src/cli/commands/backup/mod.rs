@@ -22,9 +22,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use meshstore_platform::Environment;
 use meshstore_server::backup::{Keep, Told};
 
-use self::source::Which;
-pub(super) use self::{create::fetched, source::private_key};
-use crate::{failure::Failure, output::atomic_file::about, session::Session};
+use self::source::BackupSource;
+pub(super) use self::{create::fetch_to_file, source::private_key};
+use crate::{failure::Failure, output::atomic_file::file_error, session::Session};
 
 /// The exit code after Ctrl-C, as in shells.
 const INTERRUPTED: i32 = 130;
@@ -72,7 +72,7 @@ pub(crate) enum Command {
             {PLACES}\n\n\
             Example:\n  \
             meshstore backup inspect monday.backup"))]
-    Inspect(Which),
+    Inspect(BackupSource),
     /// Check a backup: all checksums and totals, and with --restore that it can be restored
     #[command(
         after_help = format!("\
@@ -84,7 +84,7 @@ pub(crate) enum Command {
     )]
     Verify {
         #[command(flatten)]
-        which: Which,
+        source: BackupSource,
         /// Also restore the backup, into a temporary directory that is removed afterwards
         #[arg(long)]
         restore: bool,
@@ -152,9 +152,9 @@ impl Command {
         match self {
             Self::Create { to, recipient } => create::create(session, &to, &recipient).await,
             Self::List { place } => list::list(&session.out, &place).await,
-            Self::Inspect(which) => inspect::inspect(&session.out, &which).await,
-            Self::Verify { which, restore, room } => {
-                verify::verify(&session.out, &which, restore.then(|| room.unwrap_or_else(std::env::temp_dir))).await
+            Self::Inspect(source) => inspect::inspect(&session.out, &source).await,
+            Self::Verify { source, restore, room } => {
+                verify::verify(&session.out, &source, restore.then(|| room.unwrap_or_else(std::env::temp_dir))).await
             }
             Self::Restore(restore) => restore.run(&session.out).await,
             Self::Extract(extract) => extract.run(session).await,
@@ -169,30 +169,30 @@ impl Command {
 
 /// Runs `work` in a new directory that only the owner can read, and removes it afterwards, also after Ctrl-C: what is
 /// unpacked there is not encrypted, even if the backup is.
-pub(crate) async fn in_private<T>(
+pub(crate) async fn with_private_dir<T>(
     environment: &Environment,
     room: &Path,
     work: impl AsyncFnOnce(PathBuf) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let directory = room.join(format!("meshstore-backup-{:016x}", environment.clock.random() >> 64));
-    fs::DirBuilder::new().mode(0o700).create(&directory).map_err(|error| about(&error, &directory))?;
-    let left = directory.clone();
+    fs::DirBuilder::new().mode(0o700).create(&directory).map_err(|error| file_error(&error, &directory))?;
+    let to_remove = directory.clone();
     let interrupted = tokio::spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
-            let _ = fs::remove_dir_all(&left);
+            let _ = fs::remove_dir_all(&to_remove);
             std::process::exit(INTERRUPTED);
         }
     });
-    let done = work(directory.join("node")).await;
+    let result = work(directory.join("node")).await;
     interrupted.abort();
-    let removed = fs::remove_dir_all(&directory).map_err(|error| about(&error, &directory));
-    done.and_then(|done| removed.map(|()| done))
+    let removed = fs::remove_dir_all(&directory).map_err(|error| file_error(&error, &directory));
+    result.and_then(|result| removed.map(|()| result))
 }
 
 /// A progress bar, shown at a terminal.
-fn bar(bytes: u64, of: &str) -> ProgressBar {
+fn bar(bytes: u64, qualifier: &str) -> ProgressBar {
     let bar = ProgressBar::new(bytes);
-    let template = format!("{{bar:40}} {{bytes}} of {of}{{total_bytes}}, {{bytes_per_sec}}");
+    let template = format!("{{bar:40}} {{bytes}} of {qualifier}{{total_bytes}}, {{bytes_per_sec}}");
     match ProgressStyle::with_template(&template) {
         Ok(style) => bar.with_style(style),
         Err(_) => bar,
@@ -200,12 +200,12 @@ fn bar(bytes: u64, of: &str) -> ProgressBar {
 }
 
 /// Shows the progress of reading a backup.
-fn watched() -> Told {
+fn read_progress() -> Told {
     let bar = bar(0, "");
-    Arc::new(move |read, of| {
-        bar.set_length(of);
+    Arc::new(move |read, total| {
+        bar.set_length(total);
         bar.set_position(read);
-        if read >= of {
+        if read >= total {
             bar.finish_and_clear();
         }
     })

@@ -9,16 +9,16 @@ use crate::{failure::Failure, output::Output};
 pub(super) async fn prune(out: &Output, place: &str, keep: Keep, dry_run: bool) -> Result<(), Failure> {
     let place = Place::open(&Environment::real().disk, place)?;
     let names = place.names().await?;
-    let gone = expendable(&names, keep);
-    for name in gone.iter().filter(|_| !dry_run) {
+    let expired = expendable(&names, keep);
+    for name in expired.iter().filter(|_| !dry_run) {
         place.delete(name).await?;
     }
-    let files: Vec<String> = gone.iter().map(|name| format!("{name}.backup")).collect();
-    let kept = names.len() - gone.len();
+    let files: Vec<String> = expired.iter().map(|name| format!("{name}.backup")).collect();
+    let kept = names.len() - expired.len();
     out.answer(&json!({ "deleted": files, "kept": kept, "dry_run": dry_run }), || {
-        let done = if dry_run { "would be deleted" } else { "deleted" };
-        let mut lines: Vec<String> = files.iter().map(|file| format!("{file} {done}")).collect();
-        lines.push(format!("{} {done}, {kept} kept", gone.len()));
+        let verb = if dry_run { "would be deleted" } else { "deleted" };
+        let mut lines: Vec<String> = files.iter().map(|file| format!("{file} {verb}")).collect();
+        lines.push(format!("{} {verb}, {kept} kept", expired.len()));
         lines.join("\n")
     })
 }

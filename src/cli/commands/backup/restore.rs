@@ -5,11 +5,11 @@ use meshstore_node::recover::{self, Restored};
 use meshstore_platform::Environment;
 use serde_json::json;
 
-use super::Which;
+use super::BackupSource;
 use crate::{
     commands::{
         recover::next_steps,
-        serve::{Setup, WhichNode, config_marker},
+        serve::{NodeArgs, Setup, config_marker},
     },
     failure::Failure,
     output::{
@@ -22,9 +22,9 @@ use crate::{
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
     #[command(flatten)]
-    which: Which,
+    source: BackupSource,
     #[command(flatten)]
-    node: WhichNode,
+    node: NodeArgs,
     /// If the directory already holds a node's data, move it to old-epoch-N inside the directory
     #[arg(long)]
     set_aside: bool,
@@ -37,10 +37,10 @@ impl Restore {
         let config = setup.load(setup.flags())?;
         let data = &config.data_dir;
         let owner = Owner::of(data)?;
-        let kept = self.which.open(&environment, &nearest_existing(data)?).await?;
-        let title = kept.path.display().to_string();
+        let backup = self.source.open(&environment, &nearest_existing(data)?).await?;
+        let title = backup.path.display().to_string();
         let restore = async {
-            let restored = recover::restore(&environment, &config, kept, self.set_aside).await?;
+            let restored = recover::restore(&environment, &config, backup, self.set_aside).await?;
             config_marker::set(&environment, data, setup.is_built_in())?;
             Ok(restored)
         };
@@ -53,11 +53,11 @@ impl Restore {
         out.answer(&json, || {
             let node = config.node.id;
             let cluster = made.cluster;
-            let of = contents.cluster;
+            let old_cluster = contents.cluster;
             let mut lines = vec![
                 format!("Node {node} is the only voter of the new cluster {cluster:032x}."),
                 format!(
-                    "It has the data of cluster {of:032x} at revision {}, from {}; its own revision is {}.",
+                    "It has the data of cluster {old_cluster:032x} at revision {}, from {}; its own revision is {}.",
                     contents.revision,
                     visible(&title),
                     made.revision

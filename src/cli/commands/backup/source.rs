@@ -12,7 +12,7 @@ use meshstore_node::backup::Kept;
 use meshstore_platform::{Environment, disk::OpenMode};
 use meshstore_server::backup::{self, Key, Named};
 
-use super::watched;
+use super::read_progress;
 use crate::{
     failure::Failure,
     input::{
@@ -22,7 +22,7 @@ use crate::{
 };
 
 #[derive(Args, Debug)]
-pub(crate) struct Which {
+pub(crate) struct BackupSource {
     /// Backup to read: a file, - for standard input, PLACE/NAME.backup, or PLACE for the newest one in it
     backup: String,
     /// Cluster whose newest backup to read, if the place has backups of several: its ID, as `backup list` shows it
@@ -33,10 +33,10 @@ pub(crate) struct Which {
     pub(super) identity: Option<PathBuf>,
 }
 
-impl Which {
+impl BackupSource {
     /// Finds the backup. A pipe is found as a file.
     pub(super) async fn find(&self, environment: &Environment) -> Result<Named, Failure> {
-        // A directory named `-` is no place.
+        // `-` means standard input, even if a directory has that name.
         if pipe::is_dash(&self.backup) && self.cluster.is_none() {
             return Ok(Named::File(self.backup.clone().into()));
         }
@@ -48,10 +48,12 @@ impl Which {
         self.open_found(environment, &self.find(environment).await?, room)
     }
 
-    /// The same for what [`Self::find`] has returned.
+    /// Opens a backup that [`Self::find`] has located.
     pub(super) fn open_found(&self, environment: &Environment, named: &Named, room: &Path) -> Result<Kept, Failure> {
         let key = self.identity.as_deref().map(private_key).transpose()?;
-        let Some(mut pipe) = self.pipe()? else { return Ok(named.open(&environment.disk, key.as_ref(), watched())?) };
+        let Some(mut pipe) = self.pipe()? else {
+            return Ok(named.open(&environment.disk, key.as_ref(), read_progress())?);
+        };
         let name = input::name(&self.backup);
         // A backup is checked against its length, and decrypting seeks to its end.
         let mut copy = || {
@@ -67,7 +69,7 @@ impl Which {
         if file.is_empty()? {
             return Err(Failure::Failed(format!("{name} is empty, so it is no backup")));
         }
-        Ok(backup::open(file, name.into(), key.as_ref(), watched())?)
+        Ok(backup::open(file, name.into(), key.as_ref(), read_progress())?)
     }
 
     /// The pipe that the backup comes from, if it does: standard input, or a named one, such as `<(...)` of a shell.

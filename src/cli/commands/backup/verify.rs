@@ -7,35 +7,35 @@ use meshstore_platform::Environment;
 use meshstore_server::backup::Named;
 use serde_json::json;
 
-use super::{Which, in_private, watched};
+use super::{BackupSource, read_progress, with_private_dir};
 use crate::{
     failure::Failure,
     output::{Output, visible},
 };
 
 /// Checks a backup; with `room`, also by restoring it in that directory.
-pub(super) async fn verify(out: &Output, which: &Which, room: Option<PathBuf>) -> Result<(), Failure> {
+pub(super) async fn verify(out: &Output, source: &BackupSource, room: Option<PathBuf>) -> Result<(), Failure> {
     let environment = Environment::real();
-    let named = which.find(&environment).await?;
+    let named = source.find(&environment).await?;
     if let Named::Stored(_, _, description) = &named
-        && which.identity.is_none()
+        && source.identity.is_none()
         && room.is_none()
         && !description.recipients.is_empty()
     {
-        named.compare(&environment.disk, watched())?;
+        named.compare(&environment.disk, read_progress())?;
         let what = "unchanged since it was written; pass --identity to check whether it can be restored";
         let json = json!({ "backup": named.title(), "whole": true, "opened": false, "restored": false });
         return out.answer(&json, || format!("{}: {what}", visible(&named.title())));
     }
-    let kept = which.open_found(&environment, &named, &room.clone().unwrap_or_else(std::env::temp_dir))?;
-    let title = kept.path.display().to_string();
+    let backup = source.open_found(&environment, &named, &room.clone().unwrap_or_else(std::env::temp_dir))?;
+    let title = backup.path.display().to_string();
     let restored = room.is_some();
     let (contents, pairs) = match room {
         Some(room) => {
-            let rehearse = async |directory: PathBuf| Ok(recover::rehearse(&environment, kept, &directory).await?);
-            in_private(&environment, &room, rehearse).await?
+            let rehearse = async |directory: PathBuf| Ok(recover::rehearse(&environment, backup, &directory).await?);
+            with_private_dir(&environment, &room, rehearse).await?
         }
-        None => kept.inspect().map(|(contents, pairs, _)| (contents, pairs))?,
+        None => backup.inspect().map(|(contents, pairs, _)| (contents, pairs))?,
     };
     let hash = format!("{:032x}", contents.state_hash);
     let json = json!({

@@ -18,8 +18,8 @@ use tokio::{task::JoinSet, time::Instant};
 
 use crate::{commands::bench, failure::Failure, output::progress, session::Session};
 
-/// Prefix of the marker key which says that so many keys of a benchmark are there.
-const FILLED: &str = "bench/filled/";
+/// Prefix of the marker key that records how many benchmark keys exist.
+const MARKER_PREFIX: &str = "bench/filled/";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -59,7 +59,7 @@ impl Fill {
         #[expect(clippy::cast_precision_loss, reason = "a rate is shown in few digits")]
         let rate = self.records as f64 / seconds;
         for client in clients {
-            // The session expires by itself if nobody is there to end it.
+            // Best effort: a session that is not closed expires.
             let _ = client.with_deadline(Duration::from_secs(1)).close_session().await;
         }
         let json = json!({ "records": self.records, "seconds": seconds, "records_per_second": rate });
@@ -71,27 +71,27 @@ impl Fill {
 }
 
 /// Writes the keys that a benchmark reads, unless an earlier run did: it then left a marker key.
-pub(super) async fn missing(clients: &[Client], keys: u64, value: &Bytes) -> Result<(), Failure> {
+pub(super) async fn ensure_keys(clients: &[Client], keys: u64, value: &Bytes) -> Result<(), Failure> {
     let Some(client) = clients.first() else { return Ok(()) };
     let state = client.clone().with_read(meshstore_client::ReadMode::Linearizable).state();
-    let mark = format!("{FILLED}{keys}");
-    match state.get(&mark).await {
+    let marker = format!("{MARKER_PREFIX}{keys}");
+    match state.get(&marker).await {
         Ok(_) => return Ok(()),
         Err(Error::NotFound { .. }) => {}
         Err(error) => return Err(error.into()),
     }
     write(clients, 0..keys, 1_024, bench::key, value).await?;
-    state.put(&mark, Bytes::new()).await?;
+    state.put(&marker, Bytes::new()).await?;
     Ok(())
 }
 
-/// Deletes the keys of a benchmark that used so many. Others below `bench/` stay, unless they begin with the same zeros.
+/// Deletes the first `keys` benchmark keys by their common prefix. Other keys with that prefix are deleted, too.
 pub(super) async fn delete(client: &Client, keys: u64) -> Result<(), Failure> {
     let first = bench::key(0);
     let last = bench::key(keys.saturating_sub(1));
     let prefix: String = first.chars().zip(last.chars()).take_while(|(a, b)| a == b).map(|(same, _)| same).collect();
     // The markers go first, so that an interruption leaves none that promises keys.
-    client.state().delete_matching(&format!("{FILLED}*")).await?;
+    client.state().delete_matching(&format!("{MARKER_PREFIX}*")).await?;
     client.state().delete_matching(&format!("{prefix}*")).await?;
     Ok(())
 }

@@ -40,7 +40,7 @@ use crate::{
 };
 
 /// The longest latency that is recorded, in microseconds.
-const LONGEST_US: u64 = 600_000_000;
+const MAX_LATENCY_US: u64 = 600_000_000;
 
 #[derive(Args, Debug)]
 #[command(
@@ -108,7 +108,7 @@ enum Op {
 }
 
 /// The result of one measurement.
-struct Measured {
+struct Measurement {
     clients: u32,
     seconds: f64,
     latency_us: Histogram<u64>,
@@ -116,7 +116,7 @@ struct Measured {
 }
 
 /// What all clients of a measurement share.
-struct Course {
+struct Workload {
     op: Op,
     keys: u64,
     value: Bytes,
@@ -155,7 +155,7 @@ impl Run {
     async fn measure_all(&self, session: &Session, clients: &[Client]) -> Result<(), Failure> {
         let value = value(self.value_bytes, self.seed);
         if self.op != Op::Put {
-            fill::missing(clients, self.keys, &value).await?;
+            fill::ensure_keys(clients, self.keys, &value).await?;
         }
         let mut results = Vec::new();
         for count in &self.clients {
@@ -172,20 +172,20 @@ impl Run {
         if self.keep {
             return Ok(());
         }
-        fill::delete(&session.outside()?, self.keys).await
+        fill::delete(&session.plain_client()?, self.keys).await
     }
 
-    async fn measure(&self, count: u32, clients: &[Client], value: Bytes) -> Result<Measured, Failure> {
+    async fn measure(&self, count: u32, clients: &[Client], value: Bytes) -> Result<Measurement, Failure> {
         let measure_from = Instant::now() + self.warm_up;
         let end = measure_from + Duration::from_secs(self.seconds);
-        let course =
-            Arc::new(Course { op: self.op, keys: self.keys, value, measure_from, end, done: AtomicU64::new(0) });
+        let workload =
+            Arc::new(Workload { op: self.op, keys: self.keys, value, measure_from, end, done: AtomicU64::new(0) });
         let mut loops = JoinSet::new();
         for (number, client) in (0..count).zip(clients.iter().cycle()) {
             let rng = StdRng::seed_from_u64(self.seed.wrapping_add(u64::from(number)));
-            loops.spawn(closed_loop(client.clone(), course.clone(), rng));
+            loops.spawn(closed_loop(client.clone(), workload.clone(), rng));
         }
-        show_progress(&course, format!("{count} clients")).await;
+        show_progress(&workload, format!("{count} clients")).await;
         let mut latency_us = histogram()?;
         let mut errors = BTreeMap::new();
         while let Some(joined) = loops.join_next().await {
@@ -197,7 +197,7 @@ impl Run {
         }
         #[expect(clippy::cast_precision_loss, reason = "seconds of a measurement are few")]
         let seconds = self.seconds as f64;
-        Ok(Measured { clients: count, seconds, latency_us, errors })
+        Ok(Measurement { clients: count, seconds, latency_us, errors })
     }
 
     fn op_name(&self) -> &'static str {
@@ -208,7 +208,7 @@ impl Run {
         }
     }
 
-    fn json(&self, result: &Measured) -> Value {
+    fn json(&self, result: &Measurement) -> Value {
         let us = |quantile| result.latency_us.value_at_quantile(quantile);
         json!({
             "clients": result.clients, "op": self.op_name(), "value_bytes": self.value_bytes, "keys": self.keys,
@@ -219,7 +219,7 @@ impl Run {
         })
     }
 
-    fn text(&self, results: &[Measured]) -> String {
+    fn text(&self, results: &[Measurement]) -> String {
         let columns = ["clients", "op", "ops/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"];
         let rows = results.iter().map(|result| {
             let quantiles = [0.5, 0.99, 0.999].map(|at| milliseconds(result.latency_us.value_at_quantile(at)));
@@ -250,17 +250,17 @@ impl Signals {
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
 
-    /// Runs `work` until the next signal. Errors: also `Said`, with the exit code that shells use for that signal.
+    /// Runs `work` until the next signal. Errors: also `Exit`, with the exit code that shells use for that signal.
     async fn until_next(&mut self, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
         tokio::select! {
             done = work => done,
-            _ = self.interrupt.recv() => Err(Failure::Said(130)),
-            _ = self.terminate.recv() => Err(Failure::Said(143)),
+            _ = self.interrupt.recv() => Err(Failure::Exit(130)),
+            _ = self.terminate.recv() => Err(Failure::Exit(143)),
         }
     }
 }
 
-impl Measured {
+impl Measurement {
     #[expect(clippy::cast_precision_loss, reason = "a rate is shown in few digits")]
     fn rate(&self) -> f64 {
         self.latency_us.len() as f64 / self.seconds
@@ -273,7 +273,7 @@ fn milliseconds(us: u64) -> String {
 }
 
 fn histogram() -> Result<Histogram<u64>, Failure> {
-    Histogram::new_with_bounds(1, LONGEST_US, 3).map_err(|error| Failure::Failed(error.to_string()))
+    Histogram::new_with_bounds(1, MAX_LATENCY_US, 3).map_err(|error| Failure::Failed(error.to_string()))
 }
 
 /// One client for each connection to a node; each has connections of its own.
@@ -302,27 +302,27 @@ struct ClientStats {
     errors: BTreeMap<String, u64>,
 }
 
-async fn closed_loop(client: Client, course: Arc<Course>, mut rng: StdRng) -> Result<ClientStats, Failure> {
+async fn closed_loop(client: Client, workload: Arc<Workload>, mut rng: StdRng) -> Result<ClientStats, Failure> {
     let state = client.state();
     let mut latency_us = histogram()?;
     let mut errors = BTreeMap::new();
     loop {
         let began = Instant::now();
-        if began >= course.end {
+        if began >= workload.end {
             return Ok(ClientStats { latency_us, errors });
         }
-        let key = key(rng.random_range(0..course.keys));
-        let put = course.op == Op::Put || (course.op == Op::Mixed && rng.random());
+        let key = key(rng.random_range(0..workload.keys));
+        let put = workload.op == Op::Put || (workload.op == Op::Mixed && rng.random());
         let done =
-            if put { state.put(&key, course.value.clone()).await.map(drop) } else { state.get(&key).await.map(drop) };
-        course.done.fetch_add(1, Ordering::Relaxed);
-        if began < course.measure_from {
+            if put { state.put(&key, workload.value.clone()).await.map(drop) } else { state.get(&key).await.map(drop) };
+        workload.done.fetch_add(1, Ordering::Relaxed);
+        if began < workload.measure_from {
             continue;
         }
         match done {
             Ok(()) => {
-                let us = u64::try_from(began.elapsed().as_micros()).unwrap_or(LONGEST_US);
-                latency_us.saturating_record(us.clamp(1, LONGEST_US));
+                let us = u64::try_from(began.elapsed().as_micros()).unwrap_or(MAX_LATENCY_US);
+                latency_us.saturating_record(us.clamp(1, MAX_LATENCY_US));
             }
             Err(error) => *errors.entry(kind(&error)).or_insert(0) += 1,
         }
@@ -339,16 +339,16 @@ fn kind(error: &Error) -> String {
 }
 
 /// Draws a bar until the measurement ends.
-async fn show_progress(course: &Course, what: String) {
-    let total = course.end.saturating_duration_since(Instant::now());
+async fn show_progress(workload: &Workload, what: String) {
+    let total = workload.end.saturating_duration_since(Instant::now());
     let bar = ProgressBar::new(u64::try_from(total.as_millis()).unwrap_or(u64::MAX)).with_prefix(what);
     bar.set_style(progress::style("{prefix:>14} [{bar:30}] {msg}"));
     let began = Instant::now();
-    while Instant::now() < course.end {
+    while Instant::now() < workload.end {
         bar.set_position(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
-        let phase = if Instant::now() < course.measure_from { "warming up" } else { "measuring" };
-        bar.set_message(format!("{phase}, {} calls", course.done.load(Ordering::Relaxed)));
-        sleep_until(course.end.min(Instant::now() + Duration::from_millis(200))).await;
+        let phase = if Instant::now() < workload.measure_from { "warming up" } else { "measuring" };
+        bar.set_message(format!("{phase}, {} calls", workload.done.load(Ordering::Relaxed)));
+        sleep_until(workload.end.min(Instant::now() + Duration::from_millis(200))).await;
     }
     bar.finish_and_clear();
 }

@@ -13,7 +13,7 @@ use crate::{
     input::{
         self,
         options::duration,
-        sort_order::{fields, written},
+        sort_order::{format_fields, parse_fields},
     },
     output::{self, progress},
     session::Session,
@@ -64,7 +64,7 @@ pub(super) struct Declare {
 }
 
 /// Parses an index as written on the command line.
-fn index(text: &str) -> Result<IndexSpec, Failure> {
+fn parse_index(text: &str) -> Result<IndexSpec, Failure> {
     let wrong = |why: &str| Failure::usage(format!("{text:?} is not an index: {why}"));
     if text.trim_start().starts_with('{') {
         #[derive(serde::Deserialize)]
@@ -88,30 +88,30 @@ fn index(text: &str) -> Result<IndexSpec, Failure> {
             weights: Vec<u32>,
         }
         let parsed: Written = serde_json::from_str(text).map_err(|error| wrong(&told_in(text, &error)))?;
-        let Written { name, fields: of, unique, filter, text } = parsed;
+        let Written { name, fields: columns, unique, filter, text } = parsed;
         let text = text.map(|WrittenText { language, weights }| TextIndex { language, weights });
         let filter = filter.map_or(String::new(), |filter| filter.get().to_owned());
-        return Ok(IndexSpec { name, fields: fields(&of.join(","))?, unique, filter, text });
+        return Ok(IndexSpec { name, fields: parse_fields(&columns.join(","))?, unique, filter, text });
     }
-    let mut of = text.trim();
+    let mut columns = text.trim();
     let mut unique = false;
-    let mut words = false;
-    while let Some((before, flag)) = of.rsplit_once(char::is_whitespace) {
+    let mut is_text = false;
+    while let Some((before, flag)) = columns.rsplit_once(char::is_whitespace) {
         match flag {
             "unique" => unique = true,
-            "text" => words = true,
+            "text" => is_text = true,
             _ => break,
         }
-        of = before.trim_end();
+        columns = before.trim_end();
     }
-    let of = fields(of)?;
-    if of.is_empty() {
+    let columns = parse_fields(columns)?;
+    if columns.is_empty() {
         return Err(wrong("it names no field"));
     }
-    if of.iter().any(|by| by.field.contains(char::is_whitespace)) {
+    if columns.iter().any(|by| by.field.contains(char::is_whitespace)) {
         return Err(wrong("separate fields with commas; only `unique` and `text` may follow them"));
     }
-    Ok(IndexSpec { unique, text: words.then(TextIndex::default), ..IndexSpec::of(of) })
+    Ok(IndexSpec { unique, text: is_text.then(TextIndex::default), ..IndexSpec::of(columns) })
 }
 
 impl Declare {
@@ -131,63 +131,65 @@ impl Declare {
         } else {
             None
         };
-        let named = !indexes.is_empty() || exactly;
-        let indexes = indexes.iter().map(|text| index(text)).collect::<Result<Vec<_>, _>>()?;
+        let sets_indexes = !indexes.is_empty() || exactly;
+        let indexes = indexes.iter().map(|text| parse_index(text)).collect::<Result<Vec<_>, _>>()?;
         let schema_hint = if schema_hint.is_empty() { schema_hint } else { input::object(&schema_hint)? };
         let schema =
-            schema.map(|schema| input::described_argument::<Box<RawValue>>(FileKind::Schema, &schema)).transpose()?;
+            schema.map(|schema| input::deserialize_argument::<Box<RawValue>>(FileKind::Schema, &schema)).transpose()?;
         let is_empty = |schema: &str| schema.split_whitespace().collect::<String>() == "{}";
         let schema = schema.map(|schema| if is_empty(schema.get()) { String::new() } else { schema.get().to_owned() });
-        let indexes = named.then_some(indexes);
+        let indexes = sets_indexes.then_some(indexes);
         let declaration = Declaration { description, schema_hint, schema, settings, indexes };
-        let done = documents.declare_as(declaration, exactly).await?;
+        let response = documents.declare_as(declaration, exactly).await?;
         let json = json!({
-            "collection": done.collection_id, "created": done.created, "changed": done.changed,
-            "added_indexes": done.added_indexes, "dropped_indexes": done.dropped_indexes, "revision": done.revision,
+            "collection": response.collection_id, "created": response.created, "changed": response.changed,
+            "added_indexes": response.added_indexes, "dropped_indexes": response.dropped_indexes, "revision": response.revision,
         });
         session.out.answer(&json, || {
-            let what = match (done.created, done.changed) {
+            let what = match (response.created, response.changed) {
                 (true, _) => "created",
                 (false, true) => "changed",
-                (false, false) if done.added_indexes.is_empty() && done.dropped_indexes.is_empty() => "unchanged",
+                (false, false) if response.added_indexes.is_empty() && response.dropped_indexes.is_empty() => {
+                    "unchanged"
+                }
                 (false, false) => "indexes changed",
             };
-            let mut lines = vec![format!("{}: {what} (revision {})", done.collection_id, done.revision)];
+            let mut lines = vec![format!("{}: {what} (revision {})", response.collection_id, response.revision)];
             let spec =
                 |name: &str| before.indexes.iter().find(|index| index.spec.name == name).map(|index| &index.spec);
-            lines.extend(changed(&done.added_indexes, &done.dropped_indexes, spec));
+            lines.extend(index_changes(&response.added_indexes, &response.dropped_indexes, spec));
             lines.join("\n")
         })?;
-        if no_wait { Ok(()) } else { wait(documents, &done.added_indexes).await }
+        if no_wait { Ok(()) } else { wait_for_indexes(documents, &response.added_indexes).await }
     }
 }
 
 /// Describes the changes of indexes, by their names. One that was both dropped and added had another declaration
 /// before: `before` returns it, if it is known.
-pub(super) fn changed<'s>(
+pub(super) fn index_changes<'s>(
     added: &[String],
     dropped: &[String],
     before: impl Fn(&str) -> Option<&'s IndexSpec>,
 ) -> Vec<String> {
-    let shown = |sign: &str, name: &String| format!("{sign} index {}", output::visible(name));
+    let line = |sign: &str, name: &String| format!("{sign} index {}", output::visible(name));
     let replaced = |name: &String| {
-        let was = before(name).map(|spec| format!(" (was '{}')", as_written(spec))).unwrap_or_default();
-        format!("{} is rebuilt, because its declaration has changed{}", shown("~", name), output::visible(&was))
+        let was = before(name).map(|spec| format!(" (was '{}')", format_index(spec))).unwrap_or_default();
+        format!("{} is rebuilt, because its declaration has changed{}", line("~", name), output::visible(&was))
     };
-    let gone = dropped.iter().filter(|name| !added.contains(name)).map(|name| shown("-", name));
-    let new = added.iter().map(|name| if dropped.contains(name) { replaced(name) } else { shown("+", name) });
-    gone.chain(new).collect()
+    let removed = dropped.iter().filter(|name| !added.contains(name)).map(|name| line("-", name));
+    let new = added.iter().map(|name| if dropped.contains(name) { replaced(name) } else { line("+", name) });
+    removed.chain(new).collect()
 }
 
 /// An index in the form of `--index`, without its name and filter.
-fn as_written(spec: &IndexSpec) -> String {
+fn format_index(spec: &IndexSpec) -> String {
     let flags = [(spec.unique, " unique"), (spec.text.is_some(), " text"), (!spec.filter.is_empty(), " with a filter")];
     let flags: String = flags.iter().filter(|(is, _)| *is).map(|(_, flag)| *flag).collect();
-    written(&spec.fields) + &flags
+    format_fields(&spec.fields) + &flags
 }
 
 /// Waits until the indexes of a collection are built, and shows the progress.
-pub(super) async fn wait(documents: &Documents, added: &[String]) -> Result<(), Failure> {
+pub(super) async fn wait_for_indexes(documents: &Documents, added: &[String]) -> Result<(), Failure> {
     let bar = ProgressBar::hidden().with_prefix("indexes");
     let progress = |collection: &Collection| {
         if bar.is_hidden() {
@@ -212,14 +214,14 @@ mod tests {
     #[test]
     fn an_index_is_read_as_people_write_it() {
         let both = IndexSpec::of([SortField::ascending("item"), SortField::descending("at")]);
-        assert_eq!(index("item,-at").unwrap(), both);
-        assert_eq!(index("item, at desc").unwrap(), both);
-        assert_eq!(index("email unique").unwrap(), IndexSpec::ascending("email").unique());
-        assert_eq!(index("item, -at unique").unwrap(), both.clone().unique());
-        let json = index(r#"{"name": "open", "fields": ["-at"], "filter": {"open": true}}"#).unwrap();
+        assert_eq!(parse_index("item,-at").unwrap(), both);
+        assert_eq!(parse_index("item, at desc").unwrap(), both);
+        assert_eq!(parse_index("email unique").unwrap(), IndexSpec::ascending("email").unique());
+        assert_eq!(parse_index("item, -at unique").unwrap(), both.clone().unique());
+        let json = parse_index(r#"{"name": "open", "fields": ["-at"], "filter": {"open": true}}"#).unwrap();
         assert_eq!(json, IndexSpec::descending("at").named("open").only(r#"{"open": true}"#));
         for wrong in ["", "a sparse", "{\"fields\": [\"a\"], \"sparse\": true}", "{}"] {
-            assert!(matches!(index(wrong), Err(Failure::Usage(_))), "{wrong}");
+            assert!(matches!(parse_index(wrong), Err(Failure::Usage(_))), "{wrong}");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     failure::Failure,
     input::{
         options::duration,
-        paging::{Listing, Part},
+        paging::{Listing, Paging},
     },
     output::{self, List, time},
     session::Session,
@@ -25,7 +25,7 @@ pub(super) enum Command {
         /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
         collection: String,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// List requests for access that services made in their manifests
     #[command(after_help = "Example:\n  meshstore broker grants pending --owner shop")]
@@ -37,7 +37,7 @@ pub(super) enum Command {
         #[arg(long)]
         denied: bool,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Approve a service's request for access
     #[command(
@@ -69,21 +69,22 @@ impl Command {
     pub(super) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::List { collection, part } => {
+            Self::List { collection, paging } => {
                 let documents = session.reader()?.broker(service).collection(collection);
-                let page = documents.grants(part.request());
-                let Listing { items: found, next_cursor, revision } = part.fetch(documents.all_grants(), page).await?;
+                let page = documents.grants(paging.request());
+                let Listing { items: found, next_cursor, revision } =
+                    paging.fetch(documents.all_grants(), page).await?;
                 let items = found.iter().map(grant).collect();
                 let rows = found.iter().map(grant_row).collect();
                 let columns = ["service", "may", "granted", "by", "valid for", "reason"];
                 out.list(&columns, List { items, rows, next_cursor, revision })
             }
-            Self::Pending { owner, denied, part } => {
+            Self::Pending { owner, denied, paging } => {
                 let broker = session.reader()?.broker(service);
-                let of = (owner.as_str(), denied);
-                let page = broker.access_requests(of, part.request());
+                let filter = (owner.as_str(), denied);
+                let page = broker.access_requests(filter, paging.request());
                 let Listing { items: found, next_cursor, revision } =
-                    part.fetch(broker.all_access_requests(of), page).await?;
+                    paging.fetch(broker.all_access_requests(filter), page).await?;
                 let items = found.iter().map(request).collect();
                 let rows = found.iter().map(request_row).collect();
                 let columns = ["collection", "service", "asks for", "since", "denied by", "reason"];

@@ -19,8 +19,8 @@ use crate::{
     input::{
         self,
         options::duration,
-        paging::{Listing, Part},
-        sort_order::written,
+        paging::{Listing, Paging},
+        sort_order::format_fields,
     },
     output::{self, List, time},
     session::Session,
@@ -52,7 +52,7 @@ enum Command {
         #[arg(long, default_value = "", hide_default_value = true, value_name = "SERVICE")]
         owner: String,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Find documents that do not fit the collection's schema
     #[command(after_help = "\
@@ -159,11 +159,11 @@ impl Broker {
                 let collection = read(collection)?.show().await?;
                 out.answer(&object(&collection), || lines(&collection))
             }
-            Command::List { owner, part } => {
+            Command::List { owner, paging } => {
                 let broker = session.reader()?.broker(&service);
-                let page = broker.collections(&owner, part.request());
+                let page = broker.collections(&owner, paging.request());
                 let Listing { items: found, next_cursor, revision } =
-                    part.fetch(broker.all_collections(&owner), page).await?;
+                    paging.fetch(broker.all_collections(&owner), page).await?;
                 let items = found.iter().map(object).collect();
                 let rows = found.iter().map(row).collect();
                 let columns = ["name", "documents", "bytes", "indexes", "limits"];
@@ -180,15 +180,18 @@ impl Broker {
             Command::Apply { file, dry_run, strict, no_wait } => {
                 let text = input::file_text(&file, limits::VALUE_BYTES)?;
                 let applied = session.writer()?.broker(&service).apply_manifest(&text, (strict, dry_run)).await;
-                let applied = applied.map_err(|error| Failure::from(error).of_file(&file))?;
+                let applied = applied.map_err(|error| Failure::from(error).in_file(&file))?;
                 out.answer(&applied_object(&applied), || applied_lines(&applied, dry_run))?;
                 if !dry_run && !no_wait {
-                    for one in applied.collections.iter().filter(|one| one.error.is_empty()) {
-                        declare::wait(&write(one.name.clone())?, &one.added_indexes).await?;
+                    for entry in applied.collections.iter().filter(|entry| entry.error.is_empty()) {
+                        declare::wait_for_indexes(&write(entry.name.clone())?, &entry.added_indexes).await?;
                     }
                 }
-                let errors = applied.collections.iter().map(|one| &one.error);
-                match errors.chain(applied.requests.iter().map(|one| &one.error)).filter(|one| !one.is_empty()).count()
+                let errors = applied.collections.iter().map(|entry| &entry.error);
+                match errors
+                    .chain(applied.requests.iter().map(|entry| &entry.error))
+                    .filter(|entry| !entry.is_empty())
+                    .count()
                 {
                     0 => Ok(()),
                     count => Err(Failure::Unmet(format!("{count} of the manifest's declarations cannot be applied"))),
@@ -198,7 +201,7 @@ impl Broker {
     }
 }
 
-fn name_of(state: RequestState) -> &'static str {
+fn state_name(state: RequestState) -> &'static str {
     match state {
         RequestState::Granted => "granted",
         RequestState::Pending => "pending",
@@ -206,23 +209,23 @@ fn name_of(state: RequestState) -> &'static str {
     }
 }
 
-fn state(state: RequestState) -> &'static str {
+fn state_text(state: RequestState) -> &'static str {
     match state {
         RequestState::Pending => "waiting for the owner's approval",
-        state => name_of(state),
+        state => state_name(state),
     }
 }
 
 fn applied_object(applied: &AppliedManifest) -> Json {
     let AppliedManifest { service, collections, requests, warnings } = applied;
-    let collection = |one: &DeclaredCollection| {
-        let DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error } = one;
+    let collection = |entry: &DeclaredCollection| {
+        let DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error } = entry;
         json!({
             "name": name, "created": created, "changed": changed, "added_indexes": added_indexes,
             "dropped_indexes": dropped_indexes, "error": error,
         })
     };
-    let request = |RequestedAccess { collection, permission, state: at, error }: &RequestedAccess| json!({ "collection": collection, "permission": permission.name(), "state": name_of(*at), "error": error });
+    let request = |RequestedAccess { collection, permission, state: at, error }: &RequestedAccess| json!({ "collection": collection, "permission": permission.name(), "state": state_name(*at), "error": error });
     json!({
         "service": service, "collections": collections.iter().map(collection).collect::<Vec<_>>(),
         "requests": requests.iter().map(request).collect::<Vec<_>>(), "warnings": warnings,
@@ -231,9 +234,9 @@ fn applied_object(applied: &AppliedManifest) -> Json {
 
 fn applied_lines(applied: &AppliedManifest, dry_run: bool) -> String {
     let AppliedManifest { service, collections, requests, warnings } = applied;
-    let done = collections.iter().filter(|one| one.error.is_empty()).count();
-    let mood = if dry_run { "would match the manifest" } else { "match the manifest" };
-    let mut lines = vec![format!("{service}: {done} of {} collections {mood}", collections.len())];
+    let done = collections.iter().filter(|entry| entry.error.is_empty()).count();
+    let verb = if dry_run { "would match the manifest" } else { "match the manifest" };
+    let mut lines = vec![format!("{service}: {done} of {} collections {verb}", collections.len())];
     for DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error } in collections {
         let what = match (error.as_str(), created, changed) {
             ("", true, _) => "+ ",
@@ -243,10 +246,12 @@ fn applied_lines(applied: &AppliedManifest, dry_run: bool) -> String {
         };
         let why = if error.is_empty() { String::new() } else { format!(": {error}") };
         lines.push(format!("{what}collection {name}{why}"));
-        lines.extend(declare::changed(added_indexes, dropped_indexes, |_| None).iter().map(|line| format!("  {line}")));
+        lines.extend(
+            declare::index_changes(added_indexes, dropped_indexes, |_| None).iter().map(|line| format!("  {line}")),
+        );
     }
     for RequestedAccess { collection, permission, state: at, error } in requests {
-        let text = if error.is_empty() { state(*at) } else { error.as_str() };
+        let text = if error.is_empty() { state_text(*at) } else { error.as_str() };
         lines.push(format!("  {permission} access to {collection}: {text}"));
     }
     lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
@@ -260,7 +265,7 @@ fn index_object(index: &CollectionIndex) -> Json {
         IndexState::Building => ("building", ""),
         IndexState::Failed(why) => ("failed", why.as_str()),
     };
-    let fields: Vec<String> = spec.fields.iter().map(|field| written(std::slice::from_ref(field))).collect();
+    let fields: Vec<String> = spec.fields.iter().map(|field| format_fields(std::slice::from_ref(field))).collect();
     let mut object = json!({
         "name": spec.name, "fields": fields, "unique": spec.unique, "filter": output::parsed(&spec.filter),
         "state": state, "failed": failed, "built": built,
@@ -287,11 +292,11 @@ fn object(collection: &Collection) -> Json {
 }
 
 /// The limits of a collection.
-fn bounds(settings: &CollectionSettings) -> String {
+fn limits_text(settings: &CollectionSettings) -> String {
     let CollectionSettings { ttl_ms, max_documents, max_bytes } = settings;
     let bounds = [(max_documents, "documents"), (max_bytes, "bytes"), (ttl_ms, "ms after a write")];
     let bounds: Vec<_> =
-        bounds.iter().filter(|(most, _)| **most > 0).map(|(most, what)| format!("{most} {what}")).collect();
+        bounds.iter().filter(|(max, _)| **max > 0).map(|(max, what)| format!("{max} {what}")).collect();
     if bounds.is_empty() { "none".into() } else { bounds.join(", ") }
 }
 
@@ -301,7 +306,7 @@ fn lines(collection: &Collection) -> String {
         ("name", output::visible(name).into_owned()),
         ("owner", output::visible(owner).into_owned()),
         ("documents", format!("{} ({} bytes)", collection.documents, collection.bytes)),
-        ("limits", bounds(settings)),
+        ("limits", limits_text(settings)),
     ];
     for (label, text) in [("description", description), ("schema hint", schema_hint), ("schema", schema)] {
         if !text.is_empty() {
@@ -317,7 +322,7 @@ fn lines(collection: &Collection) -> String {
         let unique = if spec.unique { "unique, " } else { "" };
         let filter = if spec.filter.is_empty() { String::new() } else { format!("where {}, ", spec.filter) };
         let words = spec.text.as_ref().map_or(String::new(), |text| format!("{} text, ", text.language));
-        let text = format!("{} on {} ({unique}{filter}{words}{state})", spec.name, written(&spec.fields));
+        let text = format!("{} on {} ({unique}{filter}{words}{state})", spec.name, format_fields(&spec.fields));
         lines.push(("index", output::visible(&text).into_owned()));
     }
     lines.push(("created", format!("{} (revision {})", time(collection.created_at_ms), collection.create_revision)));
@@ -330,6 +335,6 @@ fn row(collection: &Collection) -> Vec<String> {
         collection.documents.to_string(),
         collection.bytes.to_string(),
         collection.indexes.len().to_string(),
-        bounds(&collection.settings),
+        limits_text(&collection.settings),
     ]
 }

@@ -15,18 +15,18 @@ pub(super) async fn run(session: &Session, documents: &Documents) -> Result<(), 
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos} of {len} documents, {eta} left") {
         bar.set_style(style);
     }
-    let found = documents.misfits(|checked| bar.set_position(checked)).await?;
+    let misfits = documents.misfits(|checked| bar.set_position(checked)).await?;
     let checked = bar.position();
     bar.finish_and_clear();
-    let items = found.iter().map(|one| json!({ "id": one.id, "field": one.field, "rule": one.rule }));
+    let items = misfits.iter().map(|misfit| json!({ "id": misfit.id, "field": misfit.field, "rule": misfit.rule }));
     let json = json!({ "checked": checked, "misfits": items.collect::<Vec<_>>() });
     let row = |text: &str| cell(&visible(text));
-    session.out.answer(&json, || match found.is_empty() {
+    session.out.answer(&json, || match misfits.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["id", "field", "what is wrong"],
-            found.iter().map(|one| vec![row(&one.id), row(&one.field), row(&one.rule)]),
+            misfits.iter().map(|misfit| vec![row(&misfit.id), row(&misfit.field), row(&misfit.rule)]),
         ),
     })?;
-    if found.is_empty() { Ok(()) } else { Err(Failure::Said(crate::failure::CONFLICT)) }
+    if misfits.is_empty() { Ok(()) } else { Err(Failure::Exit(crate::failure::CONFLICT)) }
 }

@@ -29,33 +29,35 @@ pub(crate) struct Check {
 impl Check {
     pub(super) fn run(self, out: &Output) -> Result<(), Failure> {
         let Self { file, mut setup } = self;
-        let is_typed = |config: &&PathBuf| env::var_os("MESHSTORE_CONFIG").is_none_or(|set| set != config.as_os_str());
+        let is_from_flag =
+            |config: &&PathBuf| env::var_os("MESHSTORE_CONFIG").is_none_or(|set| set != config.as_os_str());
         if let Some(file) = &file
-            && let Some(config) = setup.which.config.as_ref().filter(is_typed)
+            && let Some(config) = setup.node_args.config.as_ref().filter(is_from_flag)
             && file != config
         {
             let file = file.display();
             let config = config.display();
             return Err(Failure::usage(format!("both {file} and --config {config} name a file: pass only one")));
         }
-        setup.which.config = Some(file.unwrap_or_else(|| setup.file().to_owned()));
+        setup.node_args.config = Some(file.unwrap_or_else(|| setup.file().to_owned()));
         let cluster = load_cluster(setup.file())?;
         let mut notes = notes_on(&cluster);
         if setup.flags().data_dir.is_none() && cluster.nodes.iter().any(|node| node.data_dir.is_none()) {
             notes.push("a node without data_dir in the file must be started with --data or MESHSTORE_DATA".into());
         }
-        let ids = setup.which.node.map_or_else(|| cluster.nodes.iter().map(|node| node.id).collect(), |id| vec![id]);
+        let ids =
+            setup.node_args.node.map_or_else(|| cluster.nodes.iter().map(|node| node.id).collect(), |id| vec![id]);
         for id in &ids {
             let mut flags = Flags { node: Some(*id), ..setup.flags() };
-            // The command that starts the node may name it.
+            // A missing data directory is no error here: `serve --data` may supply it.
             flags.data_dir.get_or_insert_with(|| "data".into());
             let config = setup.load(flags)?;
-            let mut for_all = config.tls.iter().flat_map(|tls| [Some(&tls.ca), tls.tokens.as_ref()]).flatten();
-            if let Some(missing) = for_all.find(|file| !file.exists()) {
+            let mut shared_files = config.tls.iter().flat_map(|tls| [Some(&tls.ca), tls.tokens.as_ref()]).flatten();
+            if let Some(missing) = shared_files.find(|file| !file.exists()) {
                 return Err(Failure::usage(format!("{} does not exist, and every node needs it", missing.display())));
             }
-            let is_here = config.tls.as_ref().is_none_or(|tls| tls.key.exists());
-            if is_here || ids.len() == 1 {
+            let has_key = config.tls.as_ref().is_none_or(|tls| tls.key.exists());
+            if has_key || ids.len() == 1 {
                 check_files(&setup, &config).map_err(|why| Failure::usage(format!("node {id}: {why}")))?;
             } else {
                 notes.push(format!(
@@ -76,16 +78,17 @@ impl Check {
     }
 }
 
-/// What is allowed, and probably not meant.
+/// Notes on settings that are valid but probably unintended.
 fn notes_on(cluster: &Cluster) -> Vec<String> {
     let count = cluster.nodes.len();
     let even = count
         .is_multiple_of(2)
         .then(|| format!("{count} nodes survive no more failures than {}: use an odd number", count - 1));
     let local: Vec<_> = cluster.nodes.iter().filter(|node| node.peer.is_loopback()).collect();
-    let hidden = local.first().filter(|_| local.len() < count);
-    let hidden = hidden.map(|node| format!("nodes on other machines cannot reach node {} at {}", node.id, node.peer));
-    even.into_iter().chain(hidden).collect()
+    let unreachable = local.first().filter(|_| local.len() < count);
+    let unreachable =
+        unreachable.map(|node| format!("nodes on other machines cannot reach node {} at {}", node.id, node.peer));
+    even.into_iter().chain(unreachable).collect()
 }
 
 /// Reads the certificates, keys and tokens that the configuration names, as a start does.

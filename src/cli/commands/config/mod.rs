@@ -1,4 +1,4 @@
-//! `meshstore config`.
+//! `meshstore config`: runtime configuration as JSON by key, and the check of `cluster.toml`.
 
 mod check;
 
@@ -8,9 +8,9 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        keys::{Bare, Named, Which, deleted},
-        options::Attached,
-        paging::{Listing, Part},
+        keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
+        options::LeaseArgs,
+        paging::{Listing, Paging},
     },
     output::{self, List},
     session::Session,
@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[arg(value_name = "JSON", allow_hyphen_values = true)]
         value: Option<String>,
         #[command(flatten)]
-        with: Attached,
+        attachment: LeaseArgs,
     },
     /// Read a configuration value
     #[command(
@@ -53,9 +53,9 @@ pub(crate) enum Command {
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
         #[command(flatten)]
-        bare: Bare,
+        keys_only: KeysOnly,
     },
     /// Delete a configuration value, or all that match a prefix or pattern
     #[command(
@@ -63,7 +63,7 @@ pub(crate) enum Command {
     )]
     Delete {
         #[command(flatten)]
-        which: Which,
+        target: DeleteArgs,
     },
     /// Check a cluster.toml and the certificates that it names, without starting a node
     #[command(
@@ -77,9 +77,9 @@ impl Command {
         let out = &session.out;
         match self {
             Self::Check(check) => check.run(out),
-            Self::Save { key, value, with } => {
-                let value = input::json(&input::or_piped(value)?)?;
-                out.written(with.writer(session)?.config().save_json(&key, &value).await?)
+            Self::Save { key, value, attachment } => {
+                let value = input::json(&input::or_stdin(value)?)?;
+                out.written(attachment.writer(session)?.config().save_json(&key, &value).await?)
             }
             Self::Get { key, raw } => {
                 let stored = session.reader()?.config().get(&key).await?;
@@ -89,20 +89,22 @@ impl Command {
                 let (json, text) = output::stored_json("key", &key, "value", &stored);
                 out.answer(&json, || text)
             }
-            Self::List { prefix, part, bare } => {
+            Self::List { prefix, paging, keys_only } => {
                 let config = session.reader()?.config();
                 let Listing { items: keys, next_cursor, revision } =
-                    part.fetch(config.list_all_keys(&prefix), config.list_keys(&prefix, part.request())).await?;
-                if bare.is_wanted() {
-                    return bare.write(out, keys.iter().map(String::as_str), &next_cursor);
+                    paging.fetch(config.list_all_keys(&prefix), config.list_keys(&prefix, paging.request())).await?;
+                if keys_only.is_set() {
+                    return keys_only.write(out, keys.iter().map(String::as_str), &next_cursor);
                 }
                 let rows = keys.iter().map(|key| vec![output::key(key)]).collect();
                 let items = keys.into_iter().map(Into::into).collect();
                 out.list(&["key"], List { items, rows, next_cursor, revision })
             }
-            Self::Delete { which } => match which.named() {
-                Named::Key(key) => out.written(session.writer()?.config().delete(&key).await?),
-                Named::Matching(pattern) => deleted(out, session.writer()?.config().delete_matching(&pattern).await?),
+            Self::Delete { target } => match target.selector() {
+                KeySelector::Key(key) => out.written(session.writer()?.config().delete(&key).await?),
+                KeySelector::Matching(pattern) => {
+                    print_deleted(out, session.writer()?.config().delete_matching(&pattern).await?)
+                }
             },
         }
     }

@@ -6,12 +6,12 @@ use meshstore_platform::Environment;
 use serde_json::{Value as Json, json};
 
 use super::{
-    retention::written,
-    suggest::{Suggestion, Unused, grouped, suggest, unused},
+    retention::format_age,
+    suggest::{Suggestion, UnusedIndex, group_digits, suggest, unused},
 };
 use crate::{
     failure::Failure,
-    input::sort_order::written as sorted,
+    input::sort_order::format_fields,
     output::{Output, cell, table, time, visible},
     session::Session,
 };
@@ -20,7 +20,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Form {
+enum Format {
     Text,
     Json,
 }
@@ -40,14 +40,14 @@ pub(crate) struct Analyze {
     limit: usize,
     /// Output format; json is the same as --json
     #[arg(long, value_enum, default_value = "text", hide_default_value = true)]
-    output: Form,
+    output: Format,
 }
 
-/// The result.
+/// Everything that `data analyze` prints.
 struct Analysis {
     queries: OfAll<Queries>,
     sizes: Vec<CollectionSize>,
-    unused: Vec<Unused>,
+    unused: Vec<UnusedIndex>,
     suggestions: Vec<Suggestion>,
 }
 
@@ -61,7 +61,7 @@ impl Analyze {
         let suggestions = suggest(&queries.found, &sizes, &unused, now_ms);
         let mut analysis = Analysis { queries, sizes, unused, suggestions };
         analysis.queries.found.shapes.truncate(self.limit);
-        let out = Output::new(session.out.json || self.output == Form::Json);
+        let out = Output::new(session.out.json || self.output == Format::Json);
         out.answer(&analysis.object(), || analysis.text())
     }
 }
@@ -74,7 +74,7 @@ impl Analysis {
         let unused = self
             .unused
             .iter()
-            .map(|one| json!({ "collection": one.collection, "index": one.index, "since_ms": one.since_ms }));
+            .map(|usage| json!({ "collection": usage.collection, "index": usage.index, "since_ms": usage.since_ms }));
         let suggestions =
             self.suggestions.iter().map(|Suggestion { what, command }| json!({ "what": what, "command": command }));
         json!({
@@ -106,8 +106,9 @@ impl Analysis {
             parts.push(format!("Collections\n{}", table(&columns, self.sizes.iter().map(size_row))));
         }
         if !self.unused.is_empty() {
-            let row =
-                |one: &Unused| vec![cell(&visible(&one.collection)), cell(&visible(&one.index)), time(one.since_ms)];
+            let row = |usage: &UnusedIndex| {
+                vec![cell(&visible(&usage.collection)), cell(&visible(&usage.index)), time(usage.since_ms)]
+            };
             let columns = ["collection", "index", "since"];
             parts.push(format!("Indexes that no query has used\n{}", table(&columns, self.unused.iter().map(row))));
         }
@@ -123,7 +124,7 @@ impl Analysis {
 }
 
 /// A duration with its unit, for people.
-fn took(us: u64) -> String {
+fn format_duration(us: u64) -> String {
     match us {
         0..1_000 => format!("{us} us"),
         1_000..1_000_000 => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
@@ -131,49 +132,49 @@ fn took(us: u64) -> String {
     }
 }
 
-fn by(one: &ShapeUse) -> String {
-    match (one.scans, one.index.as_str()) {
+fn access_path(usage: &ShapeUse) -> String {
+    match (usage.scans, usage.index.as_str()) {
         (0, "") => "ids".into(),
         (0, index) => index.into(),
-        (scans, _) if scans == one.times.calls() => "all documents".into(),
+        (scans, _) if scans == usage.times.calls() => "all documents".into(),
         (scans, "") => format!("all documents ({scans} times)"),
         (scans, index) => format!("{index}, all documents {scans} times"),
     }
 }
 
-fn row(one: &ShapeUse) -> Vec<String> {
-    let shape = &one.shape;
-    let times = &one.times;
-    let examined = match one.returned {
-        0 => format!("{} (no results)", one.examined),
-        returned => (one.examined / returned).to_string(),
+fn row(usage: &ShapeUse) -> Vec<String> {
+    let shape = &usage.shape;
+    let times = &usage.times;
+    let examined = match usage.returned {
+        0 => format!("{} (no results)", usage.examined),
+        returned => (usage.examined / returned).to_string(),
     };
     vec![
         cell(&visible(&format!("{} {}", shape.operation, shape.collection))),
         cell(&visible(&shape.filter)),
         cell(&visible(&shape.sort)),
         times.calls().to_string(),
-        took(times.mean_us()),
-        took(times.p99_us()),
-        took(times.max_us),
+        format_duration(times.mean_us()),
+        format_duration(times.p99_us()),
+        format_duration(times.max_us),
         examined,
-        cell(&visible(&by(one))),
+        cell(&visible(&access_path(usage))),
     ]
 }
 
-fn shape_object(one: &ShapeUse) -> Json {
-    let shape = &one.shape;
-    let times = &one.times;
+fn shape_object(usage: &ShapeUse) -> Json {
+    let shape = &usage.shape;
+    let times = &usage.times;
     json!({
         "collection": shape.collection, "operation": shape.operation, "filter": shape.filter, "sort": shape.sort,
         "calls": times.calls(), "mean_us": times.mean_us(), "p99_us": times.p99_us(), "max_us": times.max_us,
-        "examined": one.examined, "returned": one.returned, "scans": one.scans,
-        "index": Some(&one.index).filter(|index| !index.is_empty()), "wanted_index": sorted(&one.wanted),
+        "examined": usage.examined, "returned": usage.returned, "scans": usage.scans,
+        "index": Some(&usage.index).filter(|index| !index.is_empty()), "wanted_index": format_fields(&usage.wanted),
     })
 }
 
 fn size_object(size: &CollectionSize) -> Json {
-    let grown = |past: &Option<PastSize>, in_ms| {
+    let growth = |past: &Option<PastSize>, in_ms| {
         past.as_ref().map(|past| {
             let (documents, bytes) = past.growth(&size.collection, in_ms);
             json!({ "documents": documents, "bytes": bytes })
@@ -181,13 +182,13 @@ fn size_object(size: &CollectionSize) -> Json {
     };
     json!({
         "name": size.collection.name, "documents": size.collection.documents, "bytes": size.collection.bytes,
-        "in_a_day": grown(&size.day_ago, DAY_MS), "in_a_week": grown(&size.week_ago, 7 * DAY_MS),
+        "in_a_day": growth(&size.day_ago, DAY_MS), "in_a_week": growth(&size.week_ago, 7 * DAY_MS),
         "kept_ms": Some(size.kept_ms).filter(|kept_ms| *kept_ms > 0),
     })
 }
 
 fn size_row(size: &CollectionSize) -> Vec<String> {
-    let grown = |past: &Option<PastSize>, in_ms| match past {
+    let growth = |past: &Option<PastSize>, in_ms| match past {
         None => "not known yet".into(),
         Some(past) => {
             let (documents, bytes) = past.growth(&size.collection, in_ms);
@@ -196,11 +197,11 @@ fn size_row(size: &CollectionSize) -> Vec<String> {
     };
     vec![
         cell(&visible(&size.collection.name)),
-        grouped(size.collection.documents),
-        grouped(size.collection.bytes),
-        grown(&size.day_ago, DAY_MS),
-        grown(&size.week_ago, 7 * DAY_MS),
-        if size.kept_ms == 0 { "forever".into() } else { written(size.kept_ms) },
+        group_digits(size.collection.documents),
+        group_digits(size.collection.bytes),
+        growth(&size.day_ago, DAY_MS),
+        growth(&size.week_ago, 7 * DAY_MS),
+        if size.kept_ms == 0 { "forever".into() } else { format_age(size.kept_ms) },
     ]
 }
 
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn times_are_short_and_say_their_unit() {
-        let shown = [0, 999, 1_000, 1_260, 999_999, 1_000_000, 61_550_000].map(took);
+        let shown = [0, 999, 1_000, 1_260, 999_999, 1_000_000, 61_550_000].map(format_duration);
         assert_eq!(shown, ["0 us", "999 us", "1.0 ms", "1.2 ms", "999.9 ms", "1.0 s", "61.5 s"]);
     }
 }

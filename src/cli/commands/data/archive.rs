@@ -18,7 +18,7 @@ use crate::{
 pub(crate) enum Command {
     /// List the archives of a collection, oldest first
     #[command(after_help = "Example:\n  meshstore data archive list shop.orders")]
-    List(Of),
+    List(ArchiveArgs),
     /// Print archived documents, one per line, as input for `meshstore doc insert --lines -`
     #[command(after_help = "\
             Examples:\n  \
@@ -27,7 +27,7 @@ pub(crate) enum Command {
             --name 01KD0M5V3W9Q4T6X8Z2B4D6F8H-200")]
     Read {
         #[command(flatten)]
-        of: Of,
+        args: ArchiveArgs,
         /// Only documents in this archive
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
@@ -38,7 +38,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Of {
+pub(crate) struct ArchiveArgs {
     /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service. May have been dropped
     collection: String,
     /// Archives of another cluster, such as the one from which this one was restored: the first eight digits of its ID
@@ -46,7 +46,7 @@ pub(crate) struct Of {
     cluster: String,
 }
 
-impl Of {
+impl ArchiveArgs {
     /// Finds the archives. Nodes that do not answer are reported, since some archives may be only there.
     async fn find(self, session: &Session, service: &str) -> Result<(Documents, Vec<KeptArchive>), Failure> {
         let documents = session.reader()?.broker(service).collection(self.collection);
@@ -61,8 +61,8 @@ impl Of {
 impl Command {
     pub(crate) async fn run(self, session: &Session, service: &str) -> Result<(), Failure> {
         match self {
-            Self::List(of) => {
-                let (_, found) = of.find(session, service).await?;
+            Self::List(args) => {
+                let (_, found) = args.find(session, service).await?;
                 let item = |KeptArchive { archive, address, .. }: &KeptArchive| {
                     json!({
                         "name": archive.name, "at_ms": archive.at_ms, "documents": archive.documents, "bytes": archive.bytes,
@@ -83,11 +83,11 @@ impl Command {
                     .out
                     .list(&["archive", "written at", "documents", "bytes"], List { items, rows, ..List::default() })
             }
-            Self::Read { of, name, identity } => {
+            Self::Read { args, name, identity } => {
                 let key = identity.as_deref().map(private_key).transpose()?;
-                let (collection, mut found) = of.find(session, service).await?;
+                let (collection, mut found) = args.find(session, service).await?;
                 if let Some(name) = name {
-                    found.retain(|one| one.archive.name == name);
+                    found.retain(|entry| entry.archive.name == name);
                     if found.is_empty() {
                         let missing =
                             meshstore_api::Error::NotFound { kind: meshstore_api::model::kind::ARCHIVE, name };
@@ -95,8 +95,8 @@ impl Command {
                     }
                 }
                 let mut all = Vec::new();
-                for one in &found {
-                    let text = documents(&one.archive.name, collection.read_archive(one).await?, key.as_ref())?;
+                for entry in &found {
+                    let text = documents(&entry.archive.name, collection.read_archive(entry).await?, key.as_ref())?;
                     match session.out.json {
                         true => all.extend(text.lines().map(parsed)),
                         false => session.out.raw(text.as_bytes())?,

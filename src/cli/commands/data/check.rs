@@ -16,25 +16,25 @@ use crate::{
 };
 
 /// The exit code if a check fails.
-const FOUND: u8 = crate::failure::CONFLICT;
+const CHECK_FAILED: u8 = crate::failure::CONFLICT;
 
 /// How many documents were checked, and those that do not fit, with their collections.
 async fn misfits(broker: &Broker, service: &str) -> Result<(u64, Vec<(String, Misfit)>), Failure> {
     let mut all = Vec::new();
     let mut checked = 0;
-    for collection in broker.all_collections(service).await?.into_iter().filter(|one| !one.schema.is_empty()) {
+    for collection in broker.all_collections(service).await?.into_iter().filter(|entry| !entry.schema.is_empty()) {
         let bar = ProgressBar::new(collection.documents).with_message(collection.name.clone());
         if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos} of {len} documents of {msg}") {
             bar.set_style(style);
         }
-        let mut looked = 0;
+        let mut scanned = 0;
         let documents = broker.collection(collection.name.as_str());
         let found = documents.misfits(|done| {
-            looked = done;
+            scanned = done;
             bar.set_position(done);
         });
         all.extend(found.await?.into_iter().map(|misfit| (collection.name.clone(), misfit)));
-        checked += looked;
+        checked += scanned;
         bar.finish_and_clear();
     }
     Ok((checked, all))
@@ -42,17 +42,17 @@ async fn misfits(broker: &Broker, service: &str) -> Result<(u64, Vec<(String, Mi
 
 pub(super) async fn validate(session: &Session, service: &str) -> Result<(), Failure> {
     let (checked, found) = misfits(&session.reader()?.broker(service), service).await?;
-    let item = |(collection, one): &(String, Misfit)| json!({ "collection": collection, "id": one.id, "field": one.field, "rule": one.rule });
+    let item = |(collection, entry): &(String, Misfit)| json!({ "collection": collection, "id": entry.id, "field": entry.field, "rule": entry.rule });
     let json = json!({ "checked": checked, "misfits": found.iter().map(item).collect::<Vec<_>>() });
     let row = |text: &str| cell(&visible(text));
     session.out.answer(&json, || match found.is_empty() {
         true => format!("all {checked} documents fit"),
         false => table(
             &["collection", "id", "field", "what is wrong"],
-            found.iter().map(|(name, one)| vec![row(name), row(&one.id), row(&one.field), row(&one.rule)]),
+            found.iter().map(|(name, entry)| vec![row(name), row(&entry.id), row(&entry.field), row(&entry.rule)]),
         ),
     })?;
-    if found.is_empty() { Ok(()) } else { Err(Failure::Said(FOUND)) }
+    if found.is_empty() { Ok(()) } else { Err(Failure::Exit(CHECK_FAILED)) }
 }
 
 /// A check, and the problems that it found.
@@ -61,26 +61,26 @@ struct Check {
     problems: Vec<String>,
 }
 
-pub(super) async fn all(
+pub(super) async fn run(
     session: &Session,
     service: &str,
     directory: &Path,
     manifest: Option<&Path>,
 ) -> Result<(), Failure> {
-    let client = session.outside()?;
+    let client = session.plain_client()?;
     let broker = client.broker(service);
-    let mut looked = Vec::new();
-    let begun = client.migrations(service).all().await?;
-    let waiting = match migration_file::pending(migration_file::all(directory)?, &begun) {
+    let mut checks = Vec::new();
+    let started = client.migrations(service).all().await?;
+    let pending = match migration_file::pending(migration_file::read_all(directory)?, &started) {
         Ok(files) => files.iter().map(|file| format!("{} is not applied", file.path.display())).collect(),
-        Err(Failure::Answer(error)) => vec![error.to_string()],
+        Err(Failure::Api(error)) => vec![error.to_string()],
         Err(failure) => return Err(failure),
     };
-    looked.push(Check { name: "migrations are applied", problems: waiting });
-    let open = begun.iter().filter(|one| matches!(one.state, MigrationState::Running | MigrationState::Paused));
-    looked.push(Check {
+    checks.push(Check { name: "migrations are applied", problems: pending });
+    let open = started.iter().filter(|entry| matches!(entry.state, MigrationState::Running | MigrationState::Paused));
+    checks.push(Check {
         name: "none is under way",
-        problems: open.map(|one| format!("{} {}", one.version, one.name)).collect(),
+        problems: open.map(|entry| format!("{} {}", entry.version, entry.name)).collect(),
     });
     let mut indexes = Vec::new();
     for collection in broker.all_collections(service).await? {
@@ -93,34 +93,35 @@ pub(super) async fn all(
             }
         }
     }
-    looked.push(Check { name: "indexes are built", problems: indexes });
+    checks.push(Check { name: "indexes are built", problems: indexes });
     let (_, found) = misfits(&broker, service).await?;
-    let told = |(name, one): (String, Misfit)| format!("{} of {name}: {} {}", one.id, one.field, one.rule);
-    looked.push(Check { name: "documents fit their schemas", problems: found.into_iter().map(told).collect() });
+    let describe = |(name, entry): (String, Misfit)| format!("{} of {name}: {} {}", entry.id, entry.field, entry.rule);
+    checks.push(Check { name: "documents fit their schemas", problems: found.into_iter().map(describe).collect() });
     if let Some(manifest) = manifest {
         let text = input::file_text(&manifest.to_string_lossy(), meshstore_api::limits::VALUE_BYTES)?;
         let applied = broker.apply_manifest(&text, (false, true)).await?;
-        let others = applied.collections.into_iter().filter(|one| {
-            one.created
-                || one.changed
-                || !(one.added_indexes.is_empty() && one.dropped_indexes.is_empty() && one.error.is_empty())
+        let differing = applied.collections.into_iter().filter(|entry| {
+            entry.created
+                || entry.changed
+                || !(entry.added_indexes.is_empty() && entry.dropped_indexes.is_empty() && entry.error.is_empty())
         });
-        looked.push(Check {
+        checks.push(Check {
             name: "collections are those of the manifest",
-            problems: others.map(|one| one.name).collect(),
+            problems: differing.map(|entry| entry.name).collect(),
         });
     }
-    let items = looked
+    let items = checks
         .iter()
         .map(|Check { name, problems }| json!({ "check": name, "ok": problems.is_empty(), "wrong": problems }));
-    let well = looked.iter().all(|check| check.problems.is_empty());
-    session.out.answer(&json!({ "ok": well, "checks": items.collect::<Vec<_>>() }), || {
+    let passed = checks.iter().all(|check| check.problems.is_empty());
+    session.out.answer(&json!({ "ok": passed, "checks": items.collect::<Vec<_>>() }), || {
         let line = |Check { name, problems }: &Check| {
             let mark = if problems.is_empty() { "ok " } else { "NOT" };
-            let problems: String = problems.iter().take(10).map(|one| format!("\n       {}", visible(one))).collect();
+            let problems: String =
+                problems.iter().take(10).map(|entry| format!("\n       {}", visible(entry))).collect();
             format!("{mark}  {name}{problems}")
         };
-        looked.iter().map(line).collect::<Vec<_>>().join("\n")
+        checks.iter().map(line).collect::<Vec<_>>().join("\n")
     })?;
-    if well { Ok(()) } else { Err(Failure::Said(FOUND)) }
+    if passed { Ok(()) } else { Err(Failure::Exit(CHECK_FAILED)) }
 }

@@ -15,24 +15,24 @@ use crate::{
 };
 
 /// A migration that was run, or would be.
-struct Done {
+struct Summary {
     version: u64,
     name: String,
     changes: Vec<Planned>,
     documents: u64,
 }
 
-fn json(done: &[Done], dry_run: bool) -> Value {
-    let change = |one: &Planned| json!({ "change": one.change, "breaking": one.breaking });
-    let one = |done: &Done| {
+fn json(done: &[Summary], dry_run: bool) -> Value {
+    let change = |step: &Planned| json!({ "change": step.change, "breaking": step.breaking });
+    let migration = |done: &Summary| {
         let changes: Vec<Value> = done.changes.iter().map(change).collect();
         json!({ "version": done.version, "name": done.name, "changes": changes, "documents": done.documents })
     };
-    json!({ "migrations": done.iter().map(one).collect::<Vec<_>>(), "dry_run": dry_run })
+    json!({ "migrations": done.iter().map(migration).collect::<Vec<_>>(), "dry_run": dry_run })
 }
 
 /// The description of a migration, for people.
-fn told(done: &Done, word: &str) -> String {
+fn summary_text(done: &Summary, word: &str) -> String {
     let mut text = format!("{word} {} {}", done.version, visible(&done.name));
     if done.documents > 0 {
         text.push_str(&format!(" ({} documents)", done.documents));
@@ -45,32 +45,33 @@ fn told(done: &Done, word: &str) -> String {
 }
 
 /// Waits until a migration is complete, and returns the number of its documents. Errors: why it failed.
-pub(super) async fn ended(migrations: &Migrations, version: u64, back: bool) -> Result<u64, Failure> {
+pub(super) async fn wait_for_completion(migrations: &Migrations, version: u64, back: bool) -> Result<u64, Failure> {
     let bar = ProgressBar::new(0);
     let mut documents = 0;
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos} of {len} documents, {eta} left") {
         bar.set_style(style);
     }
-    let show = |one: &Migration| {
-        let (done, all) = one.work.iter().fold((0, 0), |(done, all), one| (done + one.done, all + one.documents));
+    let show = |migration: &Migration| {
+        let (done, all) =
+            migration.work.iter().fold((0, 0), |(done, all), work| (done + work.done, all + work.documents));
         documents = all.max(documents);
         bar.set_length(all);
         bar.set_position(done);
     };
-    let one = migrations.ended(version, show).await;
+    let migration = migrations.ended(version, show).await;
     bar.finish_and_clear();
-    let one = one?;
-    let wanted = if back { MigrationState::Withdrawn } else { MigrationState::Applied };
-    match one.state {
-        state if state == wanted => Ok(documents),
-        MigrationState::Paused => Err(Failure::Answer(meshstore_api::Error::Refused(format!(
+    let migration = migration?;
+    let expected = if back { MigrationState::Withdrawn } else { MigrationState::Applied };
+    match migration.state {
+        state if state == expected => Ok(documents),
+        MigrationState::Paused => Err(Failure::Api(meshstore_api::Error::Refused(format!(
             "migration {version} is paused; continue it with `meshstore data resume`"
         )))),
-        _ => Err(Failure::Answer(meshstore_api::Error::Refused(format!(
+        _ => Err(Failure::Api(meshstore_api::Error::Refused(format!(
             "migration {version} ({}) cannot be {}, and nothing was changed: {}",
-            one.name,
+            migration.name,
             if back { "undone" } else { "applied" },
-            one.failed
+            migration.failed
         )))),
     }
 }
@@ -83,10 +84,14 @@ pub(super) async fn up(
     dry_run: bool,
 ) -> Result<(), Failure> {
     let migrations = migrations(session, service)?;
-    let begun = migrations.all().await?;
-    let mut after =
-        begun.iter().filter(|one| one.state == MigrationState::Applied).map(|one| one.version).max().unwrap_or(0);
-    let mut pending = migration_file::pending(migration_file::all(directory)?, &begun)?;
+    let started = migrations.all().await?;
+    let mut after = started
+        .iter()
+        .filter(|migration| migration.state == MigrationState::Applied)
+        .map(|migration| migration.version)
+        .max()
+        .unwrap_or(0);
+    let mut pending = migration_file::pending(migration_file::read_all(directory)?, &started)?;
     pending.retain(|file| to.is_none_or(|to| file.version <= to));
     let mut all = Vec::new();
     for file in pending {
@@ -95,11 +100,11 @@ pub(super) async fn up(
             true => vec![],
             false => migrations.begin(file.to_new(after), dry_run).await.map_err(|error| file.refused(error))?,
         };
-        let documents = if dry_run { 0 } else { ended(&migrations, file.version, false).await? };
+        let documents = if dry_run { 0 } else { wait_for_completion(&migrations, file.version, false).await? };
         after = file.version;
-        let done = Done { version: file.version, name: file.name, changes, documents };
+        let done = Summary { version: file.version, name: file.name, changes, documents };
         if !session.out.json {
-            session.out.line(&told(&done, if dry_run { "would apply" } else { "applied" }))?;
+            session.out.line(&summary_text(&done, if dry_run { "would apply" } else { "applied" }))?;
         }
         all.push(done);
     }
@@ -119,16 +124,18 @@ pub(super) async fn up(
 pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, dry_run: bool) -> Result<(), Failure> {
     let migrations = migrations(session, service)?;
     let mut applied = migrations.all().await?;
-    applied.retain(|one| one.state == MigrationState::Applied);
-    let before = applied.iter().rev().nth(1).map_or(0, |one| one.version);
-    let behind = to.unwrap_or(before);
+    applied.retain(|migration| migration.state == MigrationState::Applied);
+    let before = applied.iter().rev().nth(1).map_or(0, |migration| migration.version);
+    let target_version = to.unwrap_or(before);
     let mut all = Vec::new();
-    for Migration { version, name, .. } in applied.into_iter().rev().filter(|one| one.version > behind) {
+    for Migration { version, name, .. } in
+        applied.into_iter().rev().filter(|migration| migration.version > target_version)
+    {
         let changes = if dry_run && !all.is_empty() { vec![] } else { migrations.undo(version, dry_run).await? };
-        let documents = if dry_run { 0 } else { ended(&migrations, version, true).await? };
-        let done = Done { version, name, changes, documents };
+        let documents = if dry_run { 0 } else { wait_for_completion(&migrations, version, true).await? };
+        let done = Summary { version, name, changes, documents };
         if !session.out.json {
-            session.out.line(&told(&done, if dry_run { "would undo" } else { "undid" }))?;
+            session.out.line(&summary_text(&done, if dry_run { "would undo" } else { "undid" }))?;
         }
         all.push(done);
     }
@@ -139,8 +146,8 @@ pub(super) async fn down(session: &Session, service: &str, to: Option<u64>, dry_
     }
 }
 
-fn word(one: &Migration) -> &'static str {
-    match (one.state, one.back, one.failed.is_empty()) {
+fn state_name(migration: &Migration) -> &'static str {
+    match (migration.state, migration.back, migration.failed.is_empty()) {
         (MigrationState::Running, false, _) => "under way",
         (MigrationState::Running, true, _) => "being undone",
         (MigrationState::Paused, ..) => "paused",
@@ -151,36 +158,37 @@ fn word(one: &Migration) -> &'static str {
 }
 
 pub(super) async fn status(session: &Session, service: &str, directory: &Path) -> Result<(), Failure> {
-    let files = migration_file::all(directory)?;
-    let begun = migrations(session, service)?.all().await?;
+    let files = migration_file::read_all(directory)?;
+    let started = migrations(session, service)?.all().await?;
     let mut items = Vec::new();
     let mut rows = Vec::new();
-    for one in &begun {
-        let file = files.iter().find(|file| file.version == one.version);
-        let changed = one.state == MigrationState::Applied && file.is_some_and(|file| !file.says(one));
-        let (done, documents) = one.work.iter().fold((0, 0), |(done, all), one| (done + one.done, all + one.documents));
-        let note = match (one.failed.is_empty(), changed, one.work.is_empty()) {
-            (false, ..) => one.failed.clone(),
+    for migration in &started {
+        let file = files.iter().find(|file| file.version == migration.version);
+        let changed = migration.state == MigrationState::Applied && file.is_some_and(|file| !file.matches(migration));
+        let (done, documents) =
+            migration.work.iter().fold((0, 0), |(done, all), work| (done + work.done, all + work.documents));
+        let note = match (migration.failed.is_empty(), changed, migration.work.is_empty()) {
+            (false, ..) => migration.failed.clone(),
             (_, true, _) => "its file was changed afterwards".into(),
             (.., false) => format!("{done} of {documents} documents"),
             _ => String::new(),
         };
         items.push(json!({
-            "version": one.version, "name": one.name, "state": word(one), "by": one.author, "begun_at": time(one.begun_at_ms),
-            "changed_at": time(one.changed_at_ms), "failed": one.failed, "file_changed": changed, "done": done, "documents": documents,
+            "version": migration.version, "name": migration.name, "state": state_name(migration), "by": migration.author, "begun_at": time(migration.begun_at_ms),
+            "changed_at": time(migration.changed_at_ms), "failed": migration.failed, "file_changed": changed, "done": done, "documents": documents,
         }));
-        let name = cell(&visible(&one.name));
-        let at = time(one.changed_at_ms);
+        let name = cell(&visible(&migration.name));
+        let at = time(migration.changed_at_ms);
         rows.push(vec![
-            one.version.to_string(),
+            migration.version.to_string(),
             name,
-            word(one).into(),
+            state_name(migration).into(),
             at,
-            cell(&visible(&one.author)),
+            cell(&visible(&migration.author)),
             visible(&note).into_owned(),
         ]);
     }
-    for file in files.iter().filter(|file| !begun.iter().any(|one| one.version == file.version)) {
+    for file in files.iter().filter(|file| !started.iter().any(|migration| migration.version == file.version)) {
         items.push(json!({ "version": file.version, "name": file.name, "state": "waiting" }));
         let name = cell(&visible(&file.name));
         rows.push(vec![file.version.to_string(), name, "waiting".into(), String::new(), String::new(), String::new()]);

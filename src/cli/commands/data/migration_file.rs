@@ -25,14 +25,14 @@ pub(super) struct File {
 }
 
 /// The version and name in a file name.
-fn named(path: &Path) -> Option<(u64, String)> {
+fn parse_file_name(path: &Path) -> Option<(u64, String)> {
     let stem = path.file_stem()?.to_str()?;
     let (version, name) = stem.split_once(['_', '-'])?;
     Some((version.parse().ok().filter(|version| *version > 0)?, name.to_owned()))
 }
 
 /// The migrations in a directory, in the order of their versions; none if it does not exist.
-pub(super) fn all(directory: &Path) -> Result<Vec<File>, Failure> {
+pub(super) fn read_all(directory: &Path) -> Result<Vec<File>, Failure> {
     let entries = match std::fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(vec![]),
@@ -44,22 +44,22 @@ pub(super) fn all(directory: &Path) -> Result<Vec<File>, Failure> {
         if !path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml" || extension == "json") {
             continue;
         }
-        let shown = path.display().to_string();
-        let Some((version, name)) = named(&path) else {
-            return Err(Failure::usage(format!("{shown} is not a migration: name the file like NUMBER_NAME.yaml")));
+        let file_name = path.display().to_string();
+        let Some((version, name)) = parse_file_name(&path) else {
+            return Err(Failure::usage(format!("{file_name} is not a migration: name the file like NUMBER_NAME.yaml")));
         };
-        if let Some(twin) = files.iter().find(|file| file.version == version) {
+        if let Some(duplicate) = files.iter().find(|file| file.version == version) {
             return Err(Failure::usage(format!(
-                "{shown} and {} have the same number: renumber one of them",
-                twin.path.display()
+                "{file_name} and {} have the same number: renumber one of them",
+                duplicate.path.display()
             )));
         }
-        let text = input::file_text(&shown, limits::VALUE_BYTES)?;
-        let of_file = |failure: Failure| failure.of_file(&shown);
-        let migration: MigrationFile = input::described(FileKind::Migration, &text).map_err(of_file)?;
-        let written: Box<RawValue> = input::described(FileKind::Migration, &text).map_err(of_file)?;
+        let text = input::file_text(&file_name, limits::VALUE_BYTES)?;
+        let in_file = |failure: Failure| failure.in_file(&file_name);
+        let migration: MigrationFile = input::deserialize(FileKind::Migration, &text).map_err(in_file)?;
+        let raw: Box<RawValue> = input::deserialize(FileKind::Migration, &text).map_err(in_file)?;
         let mut digits = Digits::default();
-        let json = digits.read::<MigrationFile>("migration", written.get()).and_then(|file| digits.written(&file))?;
+        let json = digits.read::<MigrationFile>("migration", raw.get()).and_then(|file| digits.written(&file))?;
         files.push(File { path, version, name, migration, json });
     }
     files.sort_by_key(|file| file.version);
@@ -77,44 +77,46 @@ impl File {
         use meshstore_api::Error::{AlreadyExists, InvalidArgument, NotFound, Refused};
         match error {
             AlreadyExists { .. } | InvalidArgument { .. } | NotFound { .. } | Refused(_) => {
-                Failure::Partly { said: format!("{}: {error}", self.path.display()), error }
+                Failure::WithMessage { message: format!("{}: {error}", self.path.display()), error }
             }
-            error => Failure::Answer(error),
+            error => Failure::Api(error),
         }
     }
 
     /// Whether the file has the same content as a migration that was started.
-    pub(super) fn says(&self, begun: &Migration) -> bool {
-        MigrationFile::is_same(&begun.text, &self.json)
+    pub(super) fn matches(&self, started: &Migration) -> bool {
+        MigrationFile::is_same(&started.text, &self.json)
     }
 }
 
 /// The migrations that are not applied yet. Errors: `Refused` if the file of an applied one was changed or is missing,
 /// or a new one has too low a number.
-pub(super) fn pending(files: Vec<File>, begun: &[Migration]) -> Result<Vec<File>, Failure> {
-    let applied: Vec<&Migration> = begun.iter().filter(|one| one.state == MigrationState::Applied).collect();
-    for one in &applied {
-        match files.iter().find(|file| file.version == one.version) {
-            Some(file) if file.says(one) => {}
+pub(super) fn pending(files: Vec<File>, started: &[Migration]) -> Result<Vec<File>, Failure> {
+    let applied: Vec<&Migration> =
+        started.iter().filter(|migration| migration.state == MigrationState::Applied).collect();
+    for migration in &applied {
+        match files.iter().find(|file| file.version == migration.version) {
+            Some(file) if file.matches(migration) => {}
             Some(file) => {
-                return Err(Failure::Answer(meshstore_api::Error::Refused(format!(
+                return Err(Failure::Api(meshstore_api::Error::Refused(format!(
                     "{} was changed after it was applied: restore it, and write a new migration for the change",
                     file.path.display()
                 ))));
             }
             None => {
-                return Err(Failure::Answer(meshstore_api::Error::Refused(format!(
+                return Err(Failure::Api(meshstore_api::Error::Refused(format!(
                     "migration {} ({}) is applied, but its file is missing",
-                    one.version, one.name
+                    migration.version, migration.name
                 ))));
             }
         }
     }
-    let last = applied.last().map_or(0, |one| one.version);
-    if let Some(late) =
-        files.iter().find(|file| file.version < last && !applied.iter().any(|one| one.version == file.version))
+    let last = applied.last().map_or(0, |migration| migration.version);
+    if let Some(late) = files
+        .iter()
+        .find(|file| file.version < last && !applied.iter().any(|migration| migration.version == file.version))
     {
-        return Err(Failure::Answer(meshstore_api::Error::Refused(format!(
+        return Err(Failure::Api(meshstore_api::Error::Refused(format!(
             "{} comes before migration {last}, which is already applied: give it a higher number",
             late.path.display()
         ))));

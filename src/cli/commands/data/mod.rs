@@ -200,14 +200,14 @@ impl Group {
                 Err(Failure::usage("name the owner of the collections: pass --service, or set MESHSTORE_SERVICE"))
             }
             Command::Generate { name, manifest, renames, fills, directory } => {
-                let wanted = generate::Wanted {
+                let request = generate::Request {
                     name: &name,
                     manifest: manifest.as_deref(),
                     directory: directory.path(),
                     renames: &renames,
                     fills: &fills,
                 };
-                generate::run(session, service, &wanted).await
+                generate::run(session, service, &request).await
             }
             Command::Migrate { directory, to, dry_run } => {
                 migrate::up(session, service, directory.existing()?, to, dry_run).await
@@ -218,7 +218,7 @@ impl Group {
             Command::Resume => migrate::steer(session, service, meshstore_api::model::migration::Steer::Resume).await,
             Command::Cancel => migrate::steer(session, service, meshstore_api::model::migration::Steer::Cancel).await,
             Command::Check { directory, manifest } => {
-                check::all(session, service, directory.existing()?, manifest.as_deref()).await
+                check::run(session, service, directory.existing()?, manifest.as_deref()).await
             }
             Command::Validate => check::validate(session, service).await,
             Command::TestMigration { directory, room } => {
@@ -232,5 +232,5 @@ impl Group {
 }
 
 fn migrations(session: &Session, service: &str) -> Result<Migrations, Failure> {
-    Ok(session.outside()?.migrations(service))
+    Ok(session.plain_client()?.migrations(service))
 }

@@ -49,7 +49,7 @@ pub(crate) struct Set {
     /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
     collection: String,
     /// Age at which documents are deleted, such as 365d or 12h
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
     after: Duration,
     /// Field with the date from which the age counts; '' for the insertion [default: when the document was inserted]
     #[arg(long, value_name = "FIELD")]
@@ -65,21 +65,21 @@ pub(crate) struct Set {
 impl Set {
     /// Changes the given settings of the collection's retention, and keeps the others.
     async fn apply(self, documents: &Documents) -> meshstore_api::Result<Written> {
-        let present = match documents.retention().await {
+        let current = match documents.retention().await {
             Err(meshstore_api::Error::NotFound { .. }) => DocumentRetention::default(),
             retained => retained?.retention,
         };
         let retention = DocumentRetention {
             after_ms: u64::try_from(self.after.as_millis()).unwrap_or(u64::MAX),
-            field: self.field.unwrap_or(present.field),
-            archive: self.archive || present.archive && !self.no_archive,
+            field: self.field.unwrap_or(current.field),
+            archive: self.archive || current.archive && !self.no_archive,
         };
         documents.set_retention(retention).await
     }
 }
 
-/// A duration.
-fn time(text: &str) -> Result<Duration, String> {
+/// Parses an age such as `365d` or `12h`.
+fn parse_age(text: &str) -> Result<Duration, String> {
     match text.strip_suffix('d').map(|days| days.parse::<u32>()) {
         Some(Ok(days)) => Ok(Duration::from_millis(u64::from(days) * DAY_MS)),
         Some(Err(_)) => Err("write a time like 365d, 12h or 10m".into()),
@@ -88,7 +88,7 @@ fn time(text: &str) -> Result<Duration, String> {
 }
 
 /// A duration in its largest whole unit.
-pub(super) fn written(ms: u64) -> String {
+pub(super) fn format_age(ms: u64) -> String {
     let units = [(DAY_MS, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let whole = units.iter().find(|(unit, _)| ms >= *unit && ms.is_multiple_of(*unit));
     whole.map_or_else(|| format!("{ms}ms"), |(unit, name)| format!("{}{name}", ms / unit))
@@ -115,10 +115,10 @@ impl Command {
 fn object(retained: &Retained) -> Json {
     let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
     let DocumentRetention { after_ms, field, archive } = retention;
-    let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     json!({
-        "collection": collection, "after_ms": after_ms, "field": some(field), "archive": archive, "deleted": deleted,
-        "archived": archived, "held": held, "held_by": some(held_by), "undated": undated, "problem": some(problem),
+        "collection": collection, "after_ms": after_ms, "field": non_empty(field), "archive": archive, "deleted": deleted,
+        "archived": archived, "held": held, "held_by": non_empty(held_by), "undated": undated, "problem": non_empty(problem),
     })
 }
 
@@ -129,7 +129,7 @@ fn lines(retained: &Retained) -> String {
     let then = if *archive { "archived and deleted" } else { "deleted" };
     let mut lines = vec![
         ("collection", visible(collection).into_owned()),
-        ("documents", format!("{then} {} after {}", written(*after_ms), visible(&since))),
+        ("documents", format!("{then} {} after {}", format_age(*after_ms), visible(&since))),
         ("deleted", format!("{deleted}, {archived} of them archived")),
     ];
     if *held > 0 {
@@ -154,11 +154,11 @@ mod tests {
     #[test]
     fn days_are_understood_and_written() {
         for (text, ms) in [("365d", 365 * DAY_MS), ("12h", 43_200_000), ("90s", 90_000), ("1500ms", 1_500)] {
-            assert_eq!(time(text), Ok(Duration::from_millis(ms)), "{text}");
-            assert_eq!(written(ms), text);
+            assert_eq!(parse_age(text), Ok(Duration::from_millis(ms)), "{text}");
+            assert_eq!(format_age(ms), text);
         }
         for wrong in ["", "d", "-1d", "1.5d", "365", "1y", "99999999999d"] {
-            assert!(time(wrong).is_err(), "{wrong}");
+            assert!(parse_age(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use meshstore_client::{CollectionSize, IndexSpec, IndexState, Queries, SortField};
 use serde_json::json;
 
-use crate::input::sort_order::written;
+use crate::input::sort_order::format_fields;
 
 /// Queries that examine fewer documents per call are fast enough.
-const EXAMINED: u64 = 100;
+const SLOW_EXAMINED_PER_CALL: u64 = 100;
 /// Queries that examine fewer documents for each result have a suitable index.
-const IN_VAIN: u64 = 10;
+const WASTEFUL_EXAMINED_PER_RESULT: u64 = 10;
 /// How long an index must be unused before it is suggested to drop it: some reports run only once a week.
 const UNUSED_MS: u64 = 8 * 86_400_000;
 /// Growth by fewer documents a day needs no retention.
-const GROWTH: i64 = 10_000;
+const FAST_GROWTH_PER_DAY: i64 = 10_000;
 const DAY_MS: u64 = 86_400_000;
 /// The service that owns the collections of the contract registry.
-const OWN: &str = "registry";
+const REGISTRY_SERVICE: &str = "registry";
 
 /// A suggestion, with the command that carries it out.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) struct Suggestion {
 
 /// An index that no query has used.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Unused {
+pub(super) struct UnusedIndex {
     pub(super) collection: String,
     pub(super) index: String,
     /// The time since which it is unused: when it was declared, or when the statistics began.
@@ -36,7 +36,7 @@ pub(super) struct Unused {
 }
 
 /// A number with commas between groups of three digits.
-pub(super) fn grouped(number: u64) -> String {
+pub(super) fn group_digits(number: u64) -> String {
     let digits = number.to_string();
     let mut shown = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -49,15 +49,15 @@ pub(super) fn grouped(number: u64) -> String {
 }
 
 /// The indexes that no query has used, except unique ones, which are useful anyway.
-pub(super) fn unused(queries: &Queries, sizes: &[CollectionSize]) -> Vec<Unused> {
+pub(super) fn unused(queries: &Queries, sizes: &[CollectionSize]) -> Vec<UnusedIndex> {
     let mut found = Vec::new();
-    for size in sizes.iter().filter(|size| size.collection.owner != OWN) {
+    for size in sizes.iter().filter(|size| size.collection.owner != REGISTRY_SERVICE) {
         let name = &size.collection.name;
         for (index, declared_ms) in size.collection.indexes.iter().zip(&size.indexed_at_ms) {
-            let serves = !index.spec.unique && index.state == IndexState::Ready;
-            if serves && !queries.has_used(name, &index.spec.name) {
+            let is_droppable = !index.spec.unique && index.state == IndexState::Ready;
+            if is_droppable && !queries.has_used(name, &index.spec.name) {
                 let since_ms = queries.since_ms.max(*declared_ms);
-                found.push(Unused { collection: name.clone(), index: index.spec.name.clone(), since_ms });
+                found.push(UnusedIndex { collection: name.clone(), index: index.spec.name.clone(), since_ms });
             }
         }
     }
@@ -65,7 +65,7 @@ pub(super) fn unused(queries: &Queries, sizes: &[CollectionSize]) -> Vec<Unused>
 }
 
 /// Quotes a text for the shell if necessary.
-fn quoted(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b',' | b'-' | b':');
     if !text.is_empty() && text.bytes().all(plain) && !text.starts_with('-') {
         return text.into();
@@ -74,11 +74,11 @@ fn quoted(text: &str) -> String {
 }
 
 /// The option `--index` that declares an index.
-fn option(spec: &IndexSpec) -> String {
+fn index_option(spec: &IndexSpec) -> String {
     let part = |SortField { field, descending }: &SortField| format!("{field}_{}", if *descending { -1 } else { 1 });
-    let usual = spec.fields.iter().map(part).collect::<Vec<_>>().join("_");
-    let fields = written(&spec.fields);
-    let text = if spec.filter.is_empty() && spec.text.is_none() && (spec.name == usual || spec.name.is_empty()) {
+    let default_name = spec.fields.iter().map(part).collect::<Vec<_>>().join("_");
+    let fields = format_fields(&spec.fields);
+    let text = if spec.filter.is_empty() && spec.text.is_none() && (spec.name == default_name || spec.name.is_empty()) {
         format!("{fields}{}", if spec.unique { " unique" } else { "" })
     } else {
         let fields: Vec<&str> = fields.split(',').collect();
@@ -96,12 +96,12 @@ fn option(spec: &IndexSpec) -> String {
         json.to_string()
     };
     // With a space instead of `=`, a leading minus would be taken for an option.
-    format!("--index={}", quoted(&text))
+    format!("--index={}", shell_quote(&text))
 }
 
 /// A missing index, and the cost of the queries that it would speed up.
 #[derive(Default)]
-struct Lacking {
+struct MissingIndex {
     fields: Vec<SortField>,
     total_us: u64,
     calls: u64,
@@ -110,83 +110,91 @@ struct Lacking {
     returned: u64,
 }
 
-impl Lacking {
+impl MissingIndex {
     fn suggestion(self, name: &str, size: &CollectionSize) -> Suggestion {
         let on: Vec<&str> = self.fields.iter().map(|by| by.field.as_str()).collect();
-        let calls = |number| format!("{} {}", grouped(number), if number == 1 { "call" } else { "calls" });
+        let calls = |number| format!("{} {}", group_digits(number), if number == 1 { "call" } else { "calls" });
         let why = match self.scans {
             0 => {
-                let each = grouped(self.examined / self.returned.max(1));
+                let each = group_digits(self.examined / self.returned.max(1));
                 format!("{} examined {each} documents per result", calls(self.calls))
             }
-            scans => format!("{} went through all {} documents", calls(scans), grouped(size.collection.documents)),
+            scans => format!("{} went through all {} documents", calls(scans), group_digits(size.collection.documents)),
         };
         let what = format!("declare an index on {name}.{}: {why}", on.join(" and "));
-        Suggestion { what, command: format!("meshstore broker declare {name} {}", option(&IndexSpec::of(self.fields))) }
+        Suggestion {
+            what,
+            command: format!("meshstore broker declare {name} {}", index_option(&IndexSpec::of(self.fields))),
+        }
     }
 }
 
 /// All suggestions, the most useful first.
-pub(super) fn suggest(queries: &Queries, sizes: &[CollectionSize], unused: &[Unused], now_ms: u64) -> Vec<Suggestion> {
-    let of = |name: &str| sizes.iter().find(|size| size.collection.name == name);
-    let mut lacking: BTreeMap<(&str, String), Lacking> = BTreeMap::new();
-    for one in queries.shapes.iter().filter(|one| !one.wanted.is_empty()) {
-        let name = one.shape.collection.as_str();
-        let calls = one.times.calls();
+pub(super) fn suggest(
+    queries: &Queries,
+    sizes: &[CollectionSize],
+    unused: &[UnusedIndex],
+    now_ms: u64,
+) -> Vec<Suggestion> {
+    let find_size = |name: &str| sizes.iter().find(|size| size.collection.name == name);
+    let mut missing: BTreeMap<(&str, String), MissingIndex> = BTreeMap::new();
+    for entry in queries.shapes.iter().filter(|entry| !entry.wanted.is_empty()) {
+        let name = entry.shape.collection.as_str();
+        let calls = entry.times.calls();
         // A query may examine many documents for few results even if it uses an index.
-        let in_vain = one.scans > 0 || one.examined / one.returned.max(1) >= IN_VAIN;
-        let is_slow = one.examined / calls.max(1) >= EXAMINED;
-        if !in_vain || !is_slow || of(name).is_none_or(|size| serves(size, &one.wanted)) {
+        let is_wasteful = entry.scans > 0 || entry.examined / entry.returned.max(1) >= WASTEFUL_EXAMINED_PER_RESULT;
+        let is_slow = entry.examined / calls.max(1) >= SLOW_EXAMINED_PER_CALL;
+        if !is_wasteful || !is_slow || find_size(name).is_none_or(|size| has_index_on(size, &entry.wanted)) {
             continue;
         }
-        let known = lacking.entry((name, written(&one.wanted))).or_default();
-        known.fields.clone_from(&one.wanted);
-        known.total_us += one.times.total_us;
+        let known = missing.entry((name, format_fields(&entry.wanted))).or_default();
+        known.fields.clone_from(&entry.wanted);
+        known.total_us += entry.times.total_us;
         known.calls += calls;
-        known.examined += one.examined;
-        known.returned += one.returned;
-        known.scans += one.scans;
+        known.examined += entry.examined;
+        known.returned += entry.returned;
+        known.scans += entry.scans;
     }
-    let mut lacking: Vec<_> = lacking.into_iter().collect();
-    lacking.sort_by_key(|(_, one)| std::cmp::Reverse(one.total_us));
-    let lacking = lacking.into_iter().filter_map(|((name, _), one)| Some(one.suggestion(name, of(name)?)));
-    let mut all: Vec<Suggestion> = lacking.collect();
-    let old = unused.iter().filter(|one| one.since_ms + UNUSED_MS <= now_ms);
-    all.extend(old.filter_map(|one| dropped(of(&one.collection)?, one, now_ms)));
-    all.extend(sizes.iter().filter_map(kept));
+    let mut missing: Vec<_> = missing.into_iter().collect();
+    missing.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.total_us));
+    let missing = missing.into_iter().filter_map(|((name, _), entry)| Some(entry.suggestion(name, find_size(name)?)));
+    let mut all: Vec<Suggestion> = missing.collect();
+    let old = unused.iter().filter(|entry| entry.since_ms + UNUSED_MS <= now_ms);
+    all.extend(old.filter_map(|entry| suggest_drop(find_size(&entry.collection)?, entry, now_ms)));
+    all.extend(sizes.iter().filter_map(suggest_retention));
     all
 }
 
 /// Whether there is an index that begins with these fields.
-fn serves(size: &CollectionSize, wanted: &[SortField]) -> bool {
+fn has_index_on(size: &CollectionSize, wanted: &[SortField]) -> bool {
     let begins = |spec: &IndexSpec| {
         spec.text.is_none()
             && spec.filter.is_empty()
             && spec.fields.len() >= wanted.len()
-            && spec.fields.iter().zip(wanted).all(|(one, other)| one.field == other.field)
+            && spec.fields.iter().zip(wanted).all(|(entry, other)| entry.field == other.field)
     };
     size.collection.indexes.iter().any(|index| begins(&index.spec))
 }
 
-fn dropped(size: &CollectionSize, unused: &Unused, now_ms: u64) -> Option<Suggestion> {
+fn suggest_drop(size: &CollectionSize, unused: &UnusedIndex, now_ms: u64) -> Option<Suggestion> {
     let days = (now_ms - unused.since_ms) / DAY_MS;
-    let left = size.collection.indexes.iter().filter(|index| index.spec.name != unused.index);
-    let left: Vec<String> = left.map(|index| option(&index.spec)).collect();
-    let Unused { collection, index, .. } = unused;
+    let remaining = size.collection.indexes.iter().filter(|index| index.spec.name != unused.index);
+    let remaining: Vec<String> = remaining.map(|index| index_option(&index.spec)).collect();
+    let UnusedIndex { collection, index, .. } = unused;
     let what = format!(
         "drop the index {index} of {collection}: no query has used it for {days} days, and it slows down every write"
     );
-    let command = format!("meshstore broker declare {collection} --exactly {}", left.join(" "));
+    let command = format!("meshstore broker declare {collection} --exactly {}", remaining.join(" "));
     Some(Suggestion { what, command: command.trim_end().into() })
 }
 
-fn kept(size: &CollectionSize) -> Option<Suggestion> {
+fn suggest_retention(size: &CollectionSize) -> Option<Suggestion> {
     let (documents, _) = size.day_ago?.growth(&size.collection, DAY_MS);
     let settings = size.collection.settings;
     let bounded = size.kept_ms > 0 || settings.ttl_ms > 0 || settings.max_documents > 0 || settings.max_bytes > 0;
-    (documents >= GROWTH && !bounded && size.collection.owner != OWN).then(|| {
+    (documents >= FAST_GROWTH_PER_DAY && !bounded && size.collection.owner != REGISTRY_SERVICE).then(|| {
         let name = &size.collection.name;
-        let grown = grouped(documents.unsigned_abs());
+        let grown = group_digits(documents.unsigned_abs());
         let what = format!(
             "limit how long the documents of {name} are kept: there are {grown} more each day, and none is ever deleted"
         );
@@ -278,7 +286,7 @@ mod tests {
         ];
         let size = || size(others.to_vec());
         let looked = unused(&Queries { since_ms: 7, ..Queries::default() }, &[size()]);
-        let names: Vec<&str> = looked.iter().map(|one| one.index.as_str()).collect();
+        let names: Vec<&str> = looked.iter().map(|entry| entry.index.as_str()).collect();
         assert_eq!((names.as_slice(), looked[0].since_ms), (["item_1", "at_-1", "some", "title_text"].as_slice(), 7));
         assert_eq!(suggested(vec![], size(), UNUSED_MS), [], "it was not looked for long enough");
         let found = suggested(vec![], size(), UNUSED_MS + 7);
@@ -303,6 +311,6 @@ mod tests {
 
     #[test]
     fn numbers_are_read_in_groups() {
-        assert_eq!([0, 999, 1_000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
+        assert_eq!([0, 999, 1_000, 1_234_567].map(group_digits), ["0", "999", "1,000", "1,234,567"]);
     }
 }

@@ -12,76 +12,80 @@ use meshstore_platform::Environment;
 use serde_json::{Value, json};
 
 use super::{
-    migrate::ended,
+    migrate::wait_for_completion,
     migration_file::{self, File},
 };
 use crate::{
-    commands::backup::{fetched, in_private},
+    commands::backup::{fetch_to_file, with_private_dir},
     failure::Failure,
     output::{parsed, visible},
     session::Session,
 };
 
 /// How many documents that differ after undoing are named.
-const NAMED: usize = 3;
+const MAX_LISTED: usize = 3;
 
 /// The data of a service: its collections, and each document by its ID.
-type Held = BTreeMap<String, Value>;
+type Snapshot = BTreeMap<String, Value>;
 
-async fn held(broker: &Broker, service: &str) -> Result<Held, Failure> {
-    let mut held = Held::new();
+async fn snapshot(broker: &Broker, service: &str) -> Result<Snapshot, Failure> {
+    let mut snapshot = Snapshot::new();
     for Collection { name, schema, indexes, .. } in broker.all_collections(service).await? {
         for document in broker.collection(name.as_str()).find(&json!({}))?.all().await? {
-            // Whatever the order of its members is.
-            held.insert(format!("{name} {}", document.id), parsed(&document.json));
+            // Parsed, so that the order of members does not count as a difference.
+            snapshot.insert(format!("{name} {}", document.id), parsed(&document.json));
         }
         let mut specs: Vec<String> = indexes.into_iter().map(|index| format!("{:?}", index.spec)).collect();
         specs.sort();
-        held.insert(format!("{name} (schema and indexes)"), json!([parsed(&schema), specs]));
+        snapshot.insert(format!("{name} (schema and indexes)"), json!([parsed(&schema), specs]));
     }
-    Ok(held)
+    Ok(snapshot)
 }
 
 /// The names of entries that differ, or that only one of them has.
-fn differing(before: &Held, after: &Held) -> Vec<String> {
+fn differences(before: &Snapshot, after: &Snapshot) -> Vec<String> {
     let all = before.keys().chain(after.keys().filter(|name| !before.contains_key(*name)));
     all.filter(|name| before.get(*name) != after.get(*name)).cloned().collect()
 }
 
 pub(super) async fn run(session: &Session, service: &str, directory: &Path, room: &Path) -> Result<(), Failure> {
-    let begun = session.outside()?.migrations(service).all().await?;
-    let pending = migration_file::pending(migration_file::all(directory)?, &begun)?;
+    let started = session.plain_client()?.migrations(service).all().await?;
+    let pending = migration_file::pending(migration_file::read_all(directory)?, &started)?;
     if pending.is_empty() {
         return session
             .out
             .answer(&json!({ "migrations": [] }), || "nothing to test: all migrations are applied".into());
     }
-    let after = begun.iter().filter(|one| one.state == MigrationState::Applied).map(|one| one.version).max();
+    let after = started
+        .iter()
+        .filter(|migration| migration.state == MigrationState::Applied)
+        .map(|migration| migration.version)
+        .max();
     let environment = Environment::real();
-    in_private(&environment, room, async |directory| {
-        let kept = fetched(session, &environment, &directory.with_extension("backup")).await?;
-        let node = Loopback::restore(kept, &directory).await?;
-        let tried = match Client::connect([node.endpoint()]).await {
-            Ok(client) => all(session, &client, service, &pending, after.unwrap_or(0)).await,
+    with_private_dir(&environment, room, async |directory| {
+        let backup = fetch_to_file(session, &environment, &directory.with_extension("backup")).await?;
+        let node = Loopback::restore(backup, &directory).await?;
+        let result = match Client::connect([node.endpoint()]).await {
+            Ok(client) => test_all(session, &client, service, &pending, after.unwrap_or(0)).await,
             Err(error) => Err(error.into()),
         };
-        node.close().await.map_err(Failure::from).and(tried)
+        node.close().await.map_err(Failure::from).and(result)
     })
     .await
 }
 
 /// The error of a step of the test, with the name of the file.
-fn failed(file: &File, step: &str, why: Failure) -> Failure {
-    let said = format!("{}: {step} failed: {why}", file.path.display());
+fn step_failure(file: &File, step: &str, why: Failure) -> Failure {
+    let message = format!("{}: {step} failed: {why}", file.path.display());
     match why {
-        Failure::Answer(error) | Failure::Partly { error, .. } => Failure::Partly { said, error },
-        Failure::Usage(_) => Failure::Usage(said),
-        Failure::Failed(_) => Failure::Failed(said),
+        Failure::Api(error) | Failure::WithMessage { error, .. } => Failure::WithMessage { message, error },
+        Failure::Usage(_) => Failure::Usage(message),
+        Failure::Failed(_) => Failure::Failed(message),
         other => other,
     }
 }
 
-async fn all(
+async fn test_all(
     session: &Session,
     client: &Client,
     service: &str,
@@ -92,29 +96,29 @@ async fn all(
     let broker = client.broker(service);
     let mut items = Vec::new();
     for file in pending {
-        let before = held(&broker, service).await?;
+        let before = snapshot(&broker, service).await?;
         let begin = async |migrations: &Migrations| {
             migrations.begin(file.to_new(after), false).await?;
-            ended(migrations, file.version, false).await
+            wait_for_completion(migrations, file.version, false).await
         };
-        let documents = begin(&migrations).await.map_err(|why| failed(file, "applying it", why))?;
+        let documents = begin(&migrations).await.map_err(|why| step_failure(file, "applying it", why))?;
         let mut text = format!("{} {}: applied ({documents} documents)", file.version, visible(&file.name));
         let mut other = Vec::new();
         if let Down::Changes(_) = file.migration.down {
             let undo = async |migrations: &Migrations| {
                 migrations.undo(file.version, false).await?;
-                ended(migrations, file.version, true).await
+                wait_for_completion(migrations, file.version, true).await
             };
-            undo(&migrations).await.map_err(|why| failed(file, "undoing it", why))?;
-            other = differing(&before, &held(&broker, service).await?);
+            undo(&migrations).await.map_err(|why| step_failure(file, "undoing it", why))?;
+            other = differences(&before, &snapshot(&broker, service).await?);
             text.push_str(&match other.as_slice() {
                 [] => "; undone, with all data as before; applied again".into(),
                 some => {
-                    let named: Vec<_> = some.iter().take(NAMED).map(|name| visible(name)).collect();
+                    let named: Vec<_> = some.iter().take(MAX_LISTED).map(|name| visible(name)).collect();
                     format!("; undone, but {} not as before: {}; applied again", some.len(), named.join(", "))
                 }
             });
-            begin(&migrations).await.map_err(|why| failed(file, "applying it again", why))?;
+            begin(&migrations).await.map_err(|why| step_failure(file, "applying it again", why))?;
         } else {
             text.push_str("; it cannot be undone");
         }

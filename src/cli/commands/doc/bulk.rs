@@ -21,37 +21,37 @@ pub(super) fn counter() -> ProgressBar {
 pub(super) const PAGE: u32 = 100;
 
 /// How many documents to print.
-pub(super) enum Most {
+pub(super) enum Limit {
     All,
     /// The number given with `--limit`.
-    Asked(u32),
+    Explicit(u32),
     /// No number was given: [`PAGE`] documents, with a note if there are more.
-    Unsaid,
+    Default,
 }
 
-impl From<Option<u32>> for Most {
+impl From<Option<u32>> for Limit {
     fn from(limit: Option<u32>) -> Self {
-        limit.map_or(Self::Unsaid, Self::Asked)
+        limit.map_or(Self::Default, Self::Explicit)
     }
 }
 
 /// Prints the JSON of documents, one per line, page by page.
-pub(super) async fn write(session: &Session, query: Find, wanted: Most) -> Result<(), Failure> {
-    let most = match wanted {
-        Most::All => usize::MAX,
-        Most::Asked(most) => most as usize,
-        Most::Unsaid => PAGE as usize,
+pub(super) async fn write(session: &Session, query: Find, limit: Limit) -> Result<(), Failure> {
+    let max = match limit {
+        Limit::All => usize::MAX,
+        Limit::Explicit(max) => max as usize,
+        Limit::Default => PAGE as usize,
     };
-    let first = u32::try_from(most.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
+    let first = u32::try_from(max.min(limits::PAGE_MAX)).unwrap_or(u32::MAX);
     let mut pages = query.limit(first).pages();
-    let mut left = most;
+    let mut left = max;
     while let Some(page) = pages.next().await? {
         let lines: String =
             page.items.iter().take(left).map(|document| format!("{}\n", one_line(&document.json))).collect();
         session.out.raw(lines.as_bytes())?;
         left = left.saturating_sub(page.items.len());
         if left == 0 {
-            if matches!(wanted, Most::Unsaid) && !page.next_cursor.is_empty() {
+            if matches!(limit, Limit::Default) && !page.next_cursor.is_empty() {
                 let note = format!(
                     "only the first {PAGE} documents are shown: use --all for all, or --limit for another number"
                 );
@@ -92,10 +92,10 @@ where
 
 impl From<Unfinished> for Failure {
     fn from(unfinished: Unfinished) -> Self {
-        let go_on = match unfinished.done.behind.as_str() {
+        let resume_hint = match unfinished.done.behind.as_str() {
             "" => String::new(),
             behind => format!("\ncontinue with --behind '{behind}'"),
         };
-        Self::Partly { said: format!("{unfinished}{go_on}"), error: unfinished.error }
+        Self::WithMessage { message: format!("{unfinished}{resume_hint}"), error: unfinished.error }
     }
 }

@@ -17,7 +17,7 @@ use super::{bulk::counter, insert_report::Report};
 use crate::{failure::Failure, input, output::progress, session::Session};
 
 /// How many bytes of documents are read before they are sent.
-const READ: usize = limits::PAGE_BYTES;
+const BATCH_BYTES: usize = limits::PAGE_BYTES;
 
 /// Inserts the documents of the arguments: all or none of them; with `lines` any number, in parts, each of which is inserted
 /// completely or not at all; with `each` as many as possible.
@@ -37,7 +37,7 @@ pub(super) async fn insert(
         report.add(&documents.insert_texts(texts, each).await?);
         return report.end();
     }
-    let sources = arguments.iter().map(|argument| input::many(argument, limits::VALUE_BYTES));
+    let sources = arguments.iter().map(|argument| input::open_documents(argument, limits::VALUE_BYTES));
     let sources = sources.collect::<Result<Vec<_>, _>>()?;
     let bar = match sources.iter().map(|(_, bytes)| *bytes).sum::<Option<u64>>() {
         Some(bytes) => {
@@ -53,7 +53,7 @@ pub(super) async fn insert(
     bar.finish_and_clear();
     match inserted {
         Ok(()) => report.end(),
-        Err(failure) => Err(report.broken_off(failure)),
+        Err(failure) => Err(report.abort(failure)),
     }
 }
 
@@ -80,14 +80,14 @@ fn nothing_to_insert() -> Failure {
 
 /// Where a document was read: the file and the line.
 #[derive(Clone, Copy)]
-struct Place {
+struct Location {
     file: usize,
     line: u64,
 }
 
-impl Place {
-    /// The place in words, for messages.
-    fn told(self, arguments: &[String]) -> String {
+impl Location {
+    /// The location as messages show it.
+    fn describe(self, arguments: &[String]) -> String {
         let line = format!("line {}", self.line);
         match arguments.get(self.file).and_then(|argument| argument.strip_prefix('@')) {
             Some(file) => format!("{file}: {line}"),
@@ -108,7 +108,7 @@ struct Input<'a> {
 #[derive(Default)]
 struct Batch {
     texts: Vec<String>,
-    places: Vec<Place>,
+    locations: Vec<Location>,
     bytes: usize,
 }
 
@@ -119,15 +119,15 @@ impl Input<'_> {
         let mut batch = Batch::default();
         while let Some(source) = self.sources.get_mut(self.file) {
             let file = self.file;
-            let of_file = |error: Unreadable| match self.arguments.get(file).and_then(|path| path.strip_prefix('@')) {
-                Some(path) => Failure::from(error).of_file(path),
+            let in_file = |error: Unreadable| match self.arguments.get(file).and_then(|path| path.strip_prefix('@')) {
+                Some(path) => Failure::from(error).in_file(path),
                 None => error.into(),
             };
-            while let Some((line, text)) = source.next_value().map_err(of_file)? {
+            while let Some((line, text)) = source.next_value().map_err(in_file)? {
                 batch.bytes += text.len() + 1;
                 batch.texts.push(text.to_owned());
-                batch.places.push(Place { file, line });
-                if batch.bytes >= READ {
+                batch.locations.push(Location { file, line });
+                if batch.bytes >= BATCH_BYTES {
                     return Ok(batch);
                 }
             }
@@ -150,11 +150,11 @@ async fn insert_all<W: Write>(
         return Err(nothing_to_insert());
     }
     while !batch.texts.is_empty() {
-        let mut places = batch.places.as_slice();
+        let mut locations = batch.locations.as_slice();
         for part in parts(&batch.texts) {
-            let (of_part, rest) = places.split_at(part.len().min(places.len()));
-            insert_part(documents, each, part, of_part, input.arguments, report, bar).await?;
-            places = rest;
+            let (part_locations, rest) = locations.split_at(part.len().min(locations.len()));
+            insert_part(documents, each, part, part_locations, input.arguments, report, bar).await?;
+            locations = rest;
         }
         bar.inc(if by_bytes { batch.bytes } else { batch.texts.len() } as u64);
         batch = input.next()?;
@@ -167,15 +167,15 @@ async fn insert_part<W: Write>(
     documents: &Documents,
     each: bool,
     part: &[String],
-    places: &[Place],
+    locations: &[Location],
     arguments: &[String],
     report: &mut Report<W>,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let mut results = Vec::new();
     let inserted = documents.insert_part(part, each, &mut results).await;
-    for (one, place) in results.iter_mut().zip(places).filter(|(one, _)| !one.error.is_empty()) {
-        one.error = format!("{}: {}", place.told(arguments), one.error);
+    for (result, location) in results.iter_mut().zip(locations).filter(|(result, _)| !result.error.is_empty()) {
+        result.error = format!("{}: {}", location.describe(arguments), result.error);
     }
     // The bar may be on the same terminal.
     bar.suspend(|| report.add(&results));
@@ -184,10 +184,10 @@ async fn insert_part<W: Write>(
     let rest = part.get(results.len()..).unwrap_or_default();
     if refused
         && let Some((at, why)) = documents.first_refused(rest).await
-        && let Some(place) = places.get(results.len() + at)
+        && let Some(location) = locations.get(results.len() + at)
     {
-        let said = format!("{}: {why}", place.told(arguments));
-        return Err(Failure::Partly { said, error });
+        let message = format!("{}: {why}", location.describe(arguments));
+        return Err(Failure::WithMessage { message, error });
     }
     Err(error.into())
 }
@@ -235,8 +235,8 @@ mod tests {
         let failure = loop {
             match input.next() {
                 Ok(batch) => {
-                    assert!((READ..READ + LINE.len()).contains(&batch.bytes), "{} bytes", batch.bytes);
-                    assert_eq!(batch.texts.len(), batch.places.len());
+                    assert!((BATCH_BYTES..BATCH_BYTES + LINE.len()).contains(&batch.bytes), "{} bytes", batch.bytes);
+                    assert_eq!(batch.texts.len(), batch.locations.len());
                     read += batch.texts.len();
                     batches += 1;
                 }
@@ -244,7 +244,7 @@ mod tests {
             }
         };
         let dropped = 199_999 - read;
-        assert!(batches > 10 && dropped * LINE.len() < READ, "only the batch with the broken line is dropped");
+        assert!(batches > 10 && dropped * LINE.len() < BATCH_BYTES, "only the batch with the broken line is dropped");
         assert!(failure.starts_with("many: line 200000: a comma may only"), "{failure}");
     }
 
@@ -254,8 +254,8 @@ mod tests {
         let sources = vec![source("{}\n\n{}".as_bytes()), source("[{},\n{}]".as_bytes())];
         let mut input = Input { arguments: &arguments, sources, file: 0 };
         let batch = input.next().unwrap();
-        let places: Vec<String> = batch.places.iter().map(|place| place.told(&arguments)).collect();
-        assert_eq!(places, ["a: line 1", "a: line 3", "line 1", "line 2"]);
+        let locations: Vec<String> = batch.locations.iter().map(|location| location.describe(&arguments)).collect();
+        assert_eq!(locations, ["a: line 1", "a: line 3", "line 1", "line 2"]);
         assert!(input.next().unwrap().texts.is_empty() && input.next().unwrap().texts.is_empty());
     }
 }

@@ -27,15 +27,15 @@ pub(super) struct Report<W> {
     /// Text only: the lines of the first part.
     first: String,
     /// Text only: the lines of the refused documents.
-    waiting: SpooledTempFile,
+    refused_lines: SpooledTempFile,
     /// The first error of a write. The insertion goes on nevertheless, but nothing more is reported until its end.
     error: Option<io::Error>,
 }
 
 impl<W: Write> Report<W> {
     pub(super) fn new(out: W, json: bool) -> Self {
-        let waiting = SpooledTempFile::new(IN_MEMORY);
-        Self { out, json, parts: 0, inserted: 0, refused: 0, first: String::new(), waiting, error: None }
+        let refused_lines = SpooledTempFile::new(IN_MEMORY);
+        Self { out, json, parts: 0, inserted: 0, refused: 0, first: String::new(), refused_lines, error: None }
     }
 
     /// How many documents were reported.
@@ -47,7 +47,7 @@ impl<W: Write> Report<W> {
     pub(super) fn add(&mut self, results: &[Inserted]) {
         let before = self.count();
         self.parts += 1;
-        let refused = results.iter().filter(|one| !one.error.is_empty()).count();
+        let refused = results.iter().filter(|result| !result.error.is_empty()).count();
         self.inserted += results.len() - refused;
         self.refused += refused;
         if self.error.is_none() {
@@ -80,19 +80,19 @@ impl<W: Write> Report<W> {
             }
         }
         self.first = if self.parts == 1 { all } else { String::new() };
-        self.waiting.write_all(refused.as_bytes())
+        self.refused_lines.write_all(refused.as_bytes())
     }
 
     /// Ends the report. Errors: `Unmet` if documents were refused, whether anybody reads the report or not; standard output
     /// cannot be written.
     pub(super) fn end(mut self) -> Result<(), Failure> {
-        let lost = self.error.take();
-        let ended = match &lost {
+        let write_error = self.error.take();
+        let ended = match &write_error {
             Some(_) if self.json => Ok(()),
             _ => self.finish(),
         };
         let all = self.count();
-        match (self.refused, lost) {
+        match (self.refused, write_error) {
             (0, None) => Ok(ended?),
             (0, Some(error)) => Err(error.into()),
             (count, Some(error)) if !self.json => Err(Failure::Unmet(format!(
@@ -109,8 +109,8 @@ impl<W: Write> Report<W> {
             (false, 1) => self.out.write_all(self.first.as_bytes())?,
             (false, _) => {
                 writeln!(self.out, "{} inserted", self.inserted)?;
-                self.waiting.seek(SeekFrom::Start(0))?;
-                io::copy(&mut self.waiting, &mut self.out)?;
+                self.refused_lines.seek(SeekFrom::Start(0))?;
+                io::copy(&mut self.refused_lines, &mut self.out)?;
             }
         }
         self.out.flush()
@@ -118,7 +118,7 @@ impl<W: Write> Report<W> {
 
     /// Ends the report of an insertion that failed, and returns the failure with the number of documents before it. JSON that
     /// was begun is completed, so that it can be parsed; text is shown only of a complete insertion.
-    pub(super) fn broken_off(mut self, failure: Failure) -> Failure {
+    pub(super) fn abort(mut self, failure: Failure) -> Failure {
         let all = self.count();
         if all == 0 {
             return failure;
@@ -128,7 +128,7 @@ impl<W: Write> Report<W> {
             let _ = self.finish();
         }
         let rest = match &failure {
-            Failure::Answer(error) if error.may_have_applied() => "some of the later ones may have been, too",
+            Failure::Api(error) if error.may_have_applied() => "some of the later ones may have been, too",
             _ => "none of the later ones was",
         };
         failure.after(&format!("of the first {all} documents, {} were inserted, and {rest}", self.inserted))
@@ -160,16 +160,16 @@ mod tests {
 
     #[test]
     fn ids_are_shown_of_one_part_and_counted_of_more() {
-        let one = [inserted("a"), refused("b")];
+        let result = [inserted("a"), refused("b")];
         let two = [inserted("c"), refused("d")];
-        let unmet = |said: &str| Some(said.to_owned());
-        assert_eq!(written(false, &[&one[..1]]), ("a\n".into(), None));
+        let unmet = |message: &str| Some(message.to_owned());
+        assert_eq!(written(false, &[&result[..1]]), ("a\n".into(), None));
         assert_eq!(
-            written(false, &[&one]),
+            written(false, &[&result]),
             ("a\nnot inserted: b exists\n".into(), unmet("1 of 2 documents were not inserted"))
         );
         assert_eq!(
-            written(false, &[&one, &two]),
+            written(false, &[&result, &two]),
             (
                 "2 inserted\nnot inserted: b exists\nnot inserted: d exists\n".into(),
                 unmet("2 of 4 documents were not inserted")
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn json_is_one_object_however_many_parts_there_are() {
         let parts = [inserted("a"), refused("b"), inserted("c\"")];
-        let whole = json!({ "results": parts.iter().map(|one| json!({ "id": one.id, "error": one.error })).collect::<Vec<_>>() });
+        let whole = json!({ "results": parts.iter().map(|result| json!({ "id": result.id, "error": result.error })).collect::<Vec<_>>() });
         for parts in [&[&parts[..]][..], &[&parts[..1], &parts[1..]], &[&parts[..2], &parts[2..]]] {
             assert_eq!(written(true, parts).0, format!("{whole}\n"));
         }
@@ -193,22 +193,22 @@ mod tests {
             let mut out = Vec::new();
             let mut report = Report::new(&mut out, json);
             report.add(&[inserted("a")]);
-            let failure = report.broken_off(Failure::usage("line 2: no")).to_string();
+            let failure = report.abort(Failure::usage("line 2: no")).to_string();
             assert_eq!(
                 failure,
                 "line 2: no; of the first 1 documents, 1 were inserted, and none of the later ones was"
             );
             assert_eq!(String::from_utf8(out).unwrap(), shown);
             let mut out = Vec::new();
-            let failure = Report::new(&mut out, json).broken_off(Error::Unknown("gone".into()).into());
-            assert!(matches!(failure, Failure::Answer(_)) && out.is_empty(), "nothing was done before");
+            let failure = Report::new(&mut out, json).abort(Error::Unknown("gone".into()).into());
+            assert!(matches!(failure, Failure::Api(_)) && out.is_empty(), "nothing was done before");
         }
     }
 
     /// Accepts a number of writes, then nobody reads any more.
-    struct Closes(usize);
+    struct ClosingPipe(usize);
 
-    impl Write for Closes {
+    impl Write for ClosingPipe {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0 = self.0.checked_sub(1).ok_or(io::ErrorKind::BrokenPipe)?;
             Ok(bytes.len())
@@ -223,11 +223,11 @@ mod tests {
     fn an_insertion_goes_on_when_nobody_reads_its_report() {
         for json in [false, true] {
             for writes in 0..4 {
-                let mut report = Report::new(Closes(writes), json);
+                let mut report = Report::new(ClosingPipe(writes), json);
                 (0..5).for_each(|_| report.add(&[inserted("a")]));
                 assert_eq!(report.count(), 5);
                 assert!(matches!(report.end(), Err(Failure::OutputClosed)) || !json && writes > 0);
-                let mut report = Report::new(Closes(writes), json);
+                let mut report = Report::new(ClosingPipe(writes), json);
                 (0..5).for_each(|_| report.add(&[refused("a")]));
                 assert!(matches!(report.end(), Err(Failure::Unmet(_))));
             }
@@ -244,7 +244,7 @@ mod tests {
                 assert!(report.first.capacity() < 64 << 10);
             }
             assert_eq!((report.count(), report.refused), (1_000_000, 500_000));
-            assert_eq!(report.waiting.is_rolled(), !json, "the lines are in a file");
+            assert_eq!(report.refused_lines.is_rolled(), !json, "the lines are in a file");
         }
     }
 }

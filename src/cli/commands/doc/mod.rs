@@ -11,16 +11,16 @@ use serde_json::{Value as Json, json};
 use crate::{
     failure::Failure,
     input::{
-        object as given,
-        options::OfTransaction,
+        self,
+        options::TransactionArgs,
         paging::{Listing, fetch_listing},
-        sort_order::fields,
+        sort_order::parse_fields,
     },
     output::{self, List, explain, time},
     session::Session,
 };
 
-const TEXTS: &str = "\
+const HELP: &str = "\
 COLLECTION is SERVICE.COLLECTION, or only COLLECTION for one that belongs to your service (see --service). \
 DOCUMENT, FILTER and UPDATE are JSON; they can also be read from a file with @FILE, or from standard input with -.
 
@@ -32,27 +32,27 @@ Full-text search needs a text index, and returns the best matches first:
   {\"$text\": {\"$search\": \"coffee \\\"dark roast\\\" -milk espre*\"}}";
 
 #[derive(Args, Debug)]
-#[command(after_help = TEXTS)]
+#[command(after_help = HELP)]
 pub(crate) struct Doc {
     /// Act as this service [default: your own service, or an operator of the cluster if you are not a service]
     #[arg(long, global = true, default_value = "", hide_default_value = true, value_name = "SERVICE")]
     service: String,
     #[command(flatten)]
-    pub(crate) of: OfTransaction,
+    pub(crate) transaction_args: TransactionArgs,
     #[command(subcommand)]
     command: Command,
 }
 
 /// The collection.
 #[derive(Args, Clone, Debug)]
-struct In {
+struct CollectionArg {
     /// Collection: SERVICE.COLLECTION, or only COLLECTION if it belongs to your service
     collection: String,
 }
 
 /// Selects fields of the result.
 #[derive(Args, Clone, Debug)]
-struct Parts {
+struct Projection {
     /// Show only these fields and the ID; separate several with commas
     #[arg(long, value_name = "FIELDS", value_delimiter = ',', value_parser = name)]
     only: Vec<String>,
@@ -94,7 +94,7 @@ enum Command {
             meshstore doc insert shop.orders --lines @orders.jsonl")]
     Insert {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// JSON objects. Each may have its ID as the string `_id`; otherwise one is generated
         #[arg(required = true, value_name = "DOCUMENT")]
         documents: Vec<String>,
@@ -109,11 +109,11 @@ enum Command {
     #[command(after_help = "Example:\n  meshstore doc get shop.orders 01KB2M --only item,count")]
     Get {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// ID of the document
         id: String,
         #[command(flatten)]
-        parts: Parts,
+        projection: Projection,
         /// Print only the document's JSON
         #[arg(long, conflicts_with = "json")]
         raw: bool,
@@ -129,12 +129,12 @@ enum Command {
             meshstore doc find shop.orders '{\"item\": \"tea\"}' --explain")]
     Find {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// Filter as JSON, such as '{"item": "tea"}' [default: all documents]
         #[arg(default_value = "", hide_default_value = true)]
         filter: String,
         #[command(flatten)]
-        parts: Parts,
+        projection: Projection,
         /// Fields to sort by, such as item,-at; a minus or `desc` means descending order [default: by ID]
         #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
         sort: String,
@@ -165,7 +165,7 @@ enum Command {
     #[command(after_help = "Example:\n  meshstore doc count shop.orders '{\"item\": \"tea\"}'")]
     Count {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// Filter as JSON, such as '{"item": "tea"}' [default: all documents]
         #[arg(default_value = "", hide_default_value = true)]
         filter: String,
@@ -174,7 +174,7 @@ enum Command {
     #[command(after_help = "Example:\n  meshstore doc distinct shop.orders item '{\"count\": {\"$gt\": 1}}'")]
     Distinct {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// Field whose values are listed
         field: String,
         /// Filter as JSON, to include only some documents [default: all documents]
@@ -191,7 +191,7 @@ enum Command {
             meshstore doc update shop.orders '{}' '{\"$unset\": {\"note\": \"\"}}' --in-batches")]
     Update {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// Filter as JSON; {} for all documents
         filter: String,
         /// Fields to set, or update operators, as JSON
@@ -216,7 +216,7 @@ enum Command {
             '{\"state\": \"new\"}' '{\"state\": \"taken\"}'")]
     FindAndUpdate {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// Filter as JSON; {} for all documents
         filter: String,
         /// Fields to set, or update operators, as JSON
@@ -237,7 +237,7 @@ enum Command {
     )]
     Replace {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// ID of the document
         id: String,
         /// New content, a JSON object [default: standard input]
@@ -255,7 +255,7 @@ enum Command {
     )]
     Delete {
         #[command(flatten)]
-        place: In,
+        target: CollectionArg,
         /// Filter as JSON; {} for all documents
         filter: String,
         /// Maximum number of documents, taken in the order of their IDs; 0 for all that match, which must be at most
@@ -272,26 +272,29 @@ enum Command {
 
 impl Doc {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { service, of: _, command } = self;
-        let read = |place: In| Ok::<_, Failure>(session.reader()?.broker(&service).collection(place.collection));
-        let write = |place: In| Ok::<_, Failure>(session.writer()?.broker(&service).collection(place.collection));
+        let Self { service, transaction_args: _, command } = self;
+        let read =
+            |target: CollectionArg| Ok::<_, Failure>(session.reader()?.broker(&service).collection(target.collection));
+        let write =
+            |target: CollectionArg| Ok::<_, Failure>(session.writer()?.broker(&service).collection(target.collection));
         match command {
-            Command::Insert { place, documents, lines, each } => {
-                insert::insert(session, &write(place)?, documents, lines, each).await
+            Command::Insert { target, documents, lines, each } => {
+                insert::insert(session, &write(target)?, documents, lines, each).await
             }
-            Command::Get { place, id, parts, raw } => {
-                let document = read(place)?.get_as(&id, (parts.only, parts.without)).await?;
+            Command::Get { target, id, projection, raw } => {
+                let document = read(target)?.get_as(&id, (projection.only, projection.without)).await?;
                 match raw {
                     true => session.out.line(&document.json),
                     false => session.out.answer(&object(&document), || lines_of(&document)),
                 }
             }
-            Command::Find { place, filter, parts, sort, related, limit, skip, cursor, all, explain, raw } => {
-                let query = read(place)?.find_text(given(&filter)?).only(parts.only).without(parts.without);
-                let query = query.sort(fields(&sort)?).with_related(related);
+            Command::Find { target, filter, projection, sort, related, limit, skip, cursor, all, explain, raw } => {
+                let query =
+                    read(target)?.find_text(input::object(&filter)?).only(projection.only).without(projection.without);
+                let query = query.sort(parse_fields(&sort)?).with_related(related);
                 let from = query.clone().skip(skip).cursor(cursor.unwrap_or_default());
                 if raw {
-                    return bulk::write(session, from, if all { bulk::Most::All } else { limit.into() }).await;
+                    return bulk::write(session, from, if all { bulk::Limit::All } else { limit.into() }).await;
                 }
                 let page = from.limit(limit.unwrap_or(bulk::PAGE));
                 if explain {
@@ -303,38 +306,38 @@ impl Doc {
                 let rows = found.iter().map(row).collect();
                 session.out.list(&["id", "document", "changed", "owner"], List { items, rows, next_cursor, revision })
             }
-            Command::Count { place, filter } => {
-                let count = read(place)?.count_text(given(&filter)?).await?;
+            Command::Count { target, filter } => {
+                let count = read(target)?.count_text(input::object(&filter)?).await?;
                 session.out.answer(&json!({ "count": count }), || count.to_string())
             }
-            Command::Distinct { place, field, filter } => {
-                let values = read(place)?.distinct_text(&field, given(&filter)?).await?;
+            Command::Distinct { target, field, filter } => {
+                let values = read(target)?.distinct_text(&field, input::object(&filter)?).await?;
                 let parsed: Vec<Json> = values.iter().map(|value| output::parsed(value)).collect();
                 session.out.answer(&json!({ "values": parsed }), || output::visible(&values.join("\n")).into_owned())
             }
-            Command::Update { place, filter, update, upsert, limit, if_revision, batches } => {
-                let filter = given(&filter)?;
-                let update = given(&update)?;
+            Command::Update { target, filter, update, upsert, limit, if_revision, batches } => {
+                let filter = input::object(&filter)?;
+                let update = input::object(&update)?;
                 let new_id = String::new();
                 let modification = Modification { filter, update, upsert, new_id, limit, if_revision };
-                self::update(session, &write(place)?, modification, batches).await
+                self::update(session, &write(target)?, modification, batches).await
             }
-            Command::FindAndUpdate { place, filter, update, sort, upsert, before } => {
-                let filter = given(&filter)?;
-                let update = given(&update)?;
+            Command::FindAndUpdate { target, filter, update, sort, upsert, before } => {
+                let filter = input::object(&filter)?;
+                let update = input::object(&update)?;
                 let modification = Modification { filter, update, upsert, ..Modification::default() };
-                let wanted = FindAndUpdate { modification, sort: fields(&sort)?, before };
-                match write(place)?.find_and_update(wanted).await? {
+                let request = FindAndUpdate { modification, sort: parse_fields(&sort)?, before };
+                match write(target)?.find_and_update(request).await? {
                     Some(document) => session.out.answer(&object(&document), || lines_of(&document)),
                     None => session.out.answer(&Json::Null, || "none".into()),
                 }
             }
-            Command::Replace { place, id, document, upsert, if_revision } => {
-                let document = given(&crate::input::or_piped(document)?)?;
-                session.out.written(write(place)?.replace_text(&id, document, (if_revision, upsert)).await?)
+            Command::Replace { target, id, document, upsert, if_revision } => {
+                let document = input::object(&input::or_stdin(document)?)?;
+                session.out.written(write(target)?.replace_text(&id, document, (if_revision, upsert)).await?)
             }
-            Command::Delete { place, filter, limit, if_revision, batches } => {
-                delete(session, &write(place)?, given(&filter)?, limit, if_revision, batches).await
+            Command::Delete { target, filter, limit, if_revision, batches } => {
+                delete(session, &write(target)?, input::object(&filter)?, limit, if_revision, batches).await
             }
         }
     }

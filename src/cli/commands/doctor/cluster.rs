@@ -16,29 +16,29 @@ use meshstore_platform::{Clock, clock::RealClock};
 use super::{
     Finding, Level,
     quorum::{Quorum, reason},
-    rules::{self, Syncs, shown},
-    tls::{self, End},
+    rules::{self, SyncLatency, format_duration},
+    tls::{self, TlsEndpoint},
 };
 use crate::{failure::Failure, output::visible, session::Session};
 
 /// A node that has answered.
-struct Examined {
+struct NodeReport {
     status: Status,
     answer: ExamineResponse,
-    /// When the question left and the answer came, by the clock of this machine, in milliseconds since 1970.
-    asked_ms: u64,
-    heard_ms: u64,
+    /// When the request was sent and the response received, by this machine's clock, in milliseconds since 1970.
+    sent_ms: u64,
+    received_ms: u64,
 }
 
-impl Examined {
+impl NodeReport {
     fn name(&self) -> String {
         format!("node {}", self.status.node_id)
     }
 
-    /// The least and the most by which its clock is ahead of this machine's, in milliseconds.
+    /// Lower and upper bound of the node's clock offset from this machine, in milliseconds.
     fn ahead_ms(&self) -> (i128, i128) {
         let between = |later: u64, earlier: u64| i128::from(later) - i128::from(earlier);
-        (between(self.answer.answered_at_ms, self.heard_ms), between(self.answer.received_at_ms, self.asked_ms))
+        (between(self.answer.answered_at_ms, self.received_ms), between(self.answer.received_at_ms, self.sent_ms))
     }
 }
 
@@ -52,19 +52,19 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     let answered = answers.iter().filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
     let statuses: BTreeMap<_, _> = answered.map(|(address, status)| (status.node_id, (address, status))).collect();
     let Some((_, newest)) = statuses.values().max_by_key(|(_, status)| (status.term, status.last_log_index)) else {
-        return Err(nobody(&answers));
+        return Err(no_answer_failure(&answers));
     };
     let mut nodes = Vec::new();
     let mut unexamined = Vec::new();
-    let questions =
-        statuses.values().map(async |(address, status)| (status.node_id, ask(client, address, status).await));
-    for (id, answer) in join_all(questions).await {
+    let requests =
+        statuses.values().map(async |(address, status)| (status.node_id, examine_node(client, address, status).await));
+    for (id, answer) in join_all(requests).await {
         match answer {
             Ok(examined) => nodes.push(examined),
             Err(error @ (Error::PermissionDenied(_) | Error::Unauthenticated(_))) => return Err(error.into()),
             Err(error) => {
-                let seen = Finding::ok("members", format!("node {id} was not examined: {error}"));
-                unexamined.push(seen.warning("upgrade it if it runs an older program; otherwise read its log"));
+                let finding = Finding::ok("members", format!("node {id} was not examined: {error}"));
+                unexamined.push(finding.warning("upgrade it if it runs an older program; otherwise read its log"));
             }
         }
     }
@@ -77,7 +77,7 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     let mut findings = vec![quorum.finding()];
     for member in newest.members.iter().filter(|member| !statuses.contains_key(&member.node_id)) {
         let answer = answers.iter().find(|(address, _)| address.eq_ignore_ascii_case(&member.client_address));
-        findings.push(quorum.silent(member, answer.and_then(|(_, answer)| answer.as_ref().err())));
+        findings.push(quorum.unreachable_member(member, answer.and_then(|(_, answer)| answer.as_ref().err())));
     }
     findings.extend(endpoints(&answers, newest));
     findings.extend(unexamined);
@@ -90,18 +90,18 @@ pub(super) async fn examine(session: &Session) -> Result<Vec<Finding>, Failure> 
     findings.extend(distances(&nodes));
     findings.extend(reconnections(&nodes));
     findings.extend(machines(&nodes));
-    findings.extend(credentials(&nodes, End::of_client(&session.options)?));
+    findings.extend(credentials(&nodes, TlsEndpoint::of_client(&session.options)?));
     quorum.postpone(&mut findings);
     Ok(findings)
 }
 
-async fn ask(client: &Client, address: &str, status: &Status) -> meshstore_api::Result<Examined> {
-    let asked_ms = RealClock.wall_ms();
+async fn examine_node(client: &Client, address: &str, status: &Status) -> meshstore_api::Result<NodeReport> {
+    let sent_ms = RealClock.wall_ms();
     let answer = client.clone().pin(address)?.cluster().examine().await?;
-    Ok(Examined { status: status.clone(), answer, asked_ms, heard_ms: RealClock.wall_ms() })
+    Ok(NodeReport { status: status.clone(), answer, sent_ms, received_ms: RealClock.wall_ms() })
 }
 
-fn nobody(answers: &Answers) -> Failure {
+fn no_answer_failure(answers: &Answers) -> Failure {
     let errors = || answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().err()?)));
     if let Some((_, refusal)) = errors().find(|(_, error)| matches!(error, Error::Unauthenticated(_))) {
         return refusal.clone().into();
@@ -117,9 +117,9 @@ fn nobody(answers: &Answers) -> Failure {
 fn endpoints(answers: &Answers, newest: &Status) -> Vec<Finding> {
     let mut findings = Vec::new();
     if answers.iter().any(|(_, status)| status.as_ref().is_ok_and(|status| status.cluster_id != newest.cluster_id)) {
-        let seen = Finding::ok("members", "the nodes that answer belong to different clusters");
+        let finding = Finding::ok("members", "the nodes that answer belong to different clusters");
         findings.push(
-            seen.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),
+            finding.problem("stop a node that was started without its data, or name only one cluster in --endpoints; `meshstore status --json` has the ids"),
         );
     }
     for (address, answer) in answers {
@@ -131,10 +131,10 @@ fn endpoints(answers: &Answers, newest: &Status) -> Vec<Finding> {
     findings
 }
 
-fn unready(node: &Examined) -> Option<Finding> {
+fn unready(node: &NodeReport) -> Option<Finding> {
     let reason = Some(&node.answer.not_ready).filter(|reason| !reason.is_empty())?;
-    let seen = Finding::ok("members", format!("{} is not ready: {reason}", node.name()));
-    Some(seen.problem("read its log; the section Health of the operations manual explains each reason"))
+    let finding = Finding::ok("members", format!("{} is not ready: {reason}", node.name()));
+    Some(finding.problem("read its log; the section Health of the operations manual explains each reason"))
 }
 
 /// The nodes by a property, such as `100 on node 1, 2; 200 on node 3`. `None` if they all have the same.
@@ -147,29 +147,29 @@ fn differences(values: impl Iterator<Item = (u64, String)>) -> Option<String> {
     (all.len() > 1).then(|| all.join("; "))
 }
 
-fn versions(statuses: &[&Status], nodes: &[Examined]) -> Finding {
+fn versions(statuses: &[&Status], nodes: &[NodeReport]) -> Finding {
     let program =
         |status: &Status| format!("meshstore {} (feature level {})", status.version, status.known_feature_level);
     if let Some(differences) = differences(statuses.iter().map(|status| (status.node_id, program(status)))) {
         return Finding::ok("versions", differences).warning("upgrade the older nodes, one after the other");
     }
-    let seen = Finding::ok(
+    let finding = Finding::ok(
         "versions",
         statuses.first().map(|status| program(status)).unwrap_or_default() + " on all nodes that answer",
     );
     match nodes.iter().any(|node| node.answer.session_checks_off) {
-        true => seen.warning("the data is kept readable for the first release. Once you will not go back, run `meshstore member finish-upgrade`"),
-        false => seen,
+        true => finding.warning("the data is kept readable for the first release. Once you will not go back, run `meshstore member finish-upgrade`"),
+        false => finding,
     }
 }
 
-fn settings(nodes: &[Examined]) -> Vec<Finding> {
+fn settings(nodes: &[NodeReport]) -> Vec<Finding> {
     let names: BTreeSet<_> = nodes.iter().flat_map(|node| node.answer.settings.keys()).collect();
     let differing = names.into_iter().filter_map(|name| {
         let values =
             nodes.iter().filter_map(|node| Some((node.status.node_id, node.answer.settings.get(name)?.clone())));
-        let seen = Finding::ok("settings", format!("{name} is {}", differences(values)?));
-        Some(seen.problem("give all nodes the same cluster.toml, and restart them one after the other"))
+        let finding = Finding::ok("settings", format!("{name} is {}", differences(values)?));
+        Some(finding.problem("give all nodes the same cluster.toml, and restart them one after the other"))
     });
     let differing: Vec<_> = differing.collect();
     if differing.is_empty() && nodes.len() > 1 {
@@ -180,29 +180,30 @@ fn settings(nodes: &[Examined]) -> Vec<Finding> {
 }
 
 /// Compares the clocks of the nodes. Only a difference that the time on the network cannot explain counts.
-fn clocks(nodes: &[Examined]) -> Option<Finding> {
+fn clocks(nodes: &[NodeReport]) -> Option<Finding> {
     let first = nodes.iter().max_by_key(|node| node.ahead_ms().0).filter(|_| nodes.len() > 1)?;
     let last = nodes.iter().min_by_key(|node| node.ahead_ms().1)?;
     let time = |ms: i128| Duration::from_millis(u64::try_from(ms).unwrap_or_default());
     let apart = time(first.ahead_ms().0 - last.ahead_ms().1);
-    let found = rules::clocks(format!("{} is {} ahead of {}", first.name(), shown(apart), last.name()), apart);
+    let found =
+        rules::clocks(format!("{} is {} ahead of {}", first.name(), format_duration(apart), last.name()), apart);
     if found.level > Level::Ok {
         return Some(found);
     }
     let at_most =
         nodes.iter().map(|node| node.ahead_ms().1).max()? - nodes.iter().map(|node| node.ahead_ms().0).min()?;
-    Some(Finding::ok("clocks", format!("at most {} apart", shown(time(at_most + 1)))))
+    Some(Finding::ok("clocks", format!("at most {} apart", format_duration(time(at_most + 1)))))
 }
 
 /// The members that cannot reach each other, and the longest round trip.
-fn distances(nodes: &[Examined]) -> Vec<Finding> {
+fn distances(nodes: &[NodeReport]) -> Vec<Finding> {
     let trips = || nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
     let is_up = |id| nodes.iter().any(|node| node.status.node_id == id);
     let cut = trips().filter(|(_, trip)| !trip.problem.is_empty() && is_up(trip.node_id)).map(|(node, trip)| {
         let member = node.status.members.iter().find(|member| member.node_id == trip.node_id);
         let address = member.map_or("", |member| &member.peer_address);
-        let seen = format!("{} cannot reach node {} at {address}: {}", node.name(), trip.node_id, trip.problem);
-        Finding::ok("ports", seen)
+        let finding = format!("{} cannot reach node {} at {address}: {}", node.name(), trip.node_id, trip.problem);
+        Finding::ok("ports", finding)
             .problem("open this port between all members, and check that its host name resolves there")
     });
     let mut findings: Vec<_> = cut.collect();
@@ -221,11 +222,11 @@ fn distances(nodes: &[Examined]) -> Vec<Finding> {
 }
 
 /// The members that reach each other only until their connection closes.
-fn reconnections(nodes: &[Examined]) -> Vec<Finding> {
+fn reconnections(nodes: &[NodeReport]) -> Vec<Finding> {
     let trips = nodes.iter().flat_map(|node| node.answer.round_trips.iter().map(move |trip| (node, trip)));
     let failing = trips.filter(|(_, trip)| !trip.reconnect_problem.is_empty()).map(|(node, trip)| {
-        let seen = format!("{} cannot open a new connection to node {}, which {}", node.name(), trip.node_id, trip.reconnect_problem);
-        Finding::ok("ports", seen).problem(
+        let finding = format!("{} cannot open a new connection to node {}, which {}", node.name(), trip.node_id, trip.reconnect_problem);
+        Finding::ok("ports", finding).problem(
             "restart neither until this is mended: check that both have the same ca.crt and valid certificates, and that the \
              port is open",
         )
@@ -234,24 +235,25 @@ fn reconnections(nodes: &[Examined]) -> Vec<Finding> {
 }
 
 /// The certificates, authorities and tokens of the nodes, and of the doctor as their client.
-fn credentials(nodes: &[Examined], client: Option<End>) -> Vec<Finding> {
-    let end = |node: &Examined| End {
+fn credentials(nodes: &[NodeReport], client: Option<TlsEndpoint>) -> Vec<Finding> {
+    let end = |node: &NodeReport| TlsEndpoint {
         name: node.name(),
         expires_at_ms: node.answer.certificate_expires_at_ms,
         report: node.answer.tls.clone(),
     };
-    let nodes: Vec<End> = nodes.iter().map(end).collect();
+    let nodes: Vec<TlsEndpoint> = nodes.iter().map(end).collect();
     let now_ms = RealClock.wall_ms();
-    let ends: Vec<&End> = nodes.iter().chain(&client).collect();
+    let ends: Vec<&TlsEndpoint> = nodes.iter().chain(&client).collect();
     [tls::certificates(&ends, now_ms), tls::tokens(&nodes, now_ms)].concat()
 }
 
 /// The disk and limits of each node.
-fn machines(nodes: &[Examined]) -> Vec<Finding> {
-    let rules: [fn(&Examined) -> Option<Finding>; 3] = [
+fn machines(nodes: &[NodeReport]) -> Vec<Finding> {
+    let rules: [fn(&NodeReport) -> Option<Finding>; 3] = [
         |node| {
             let ExamineResponse { syncs, sync_median_us, sync_p99_us, .. } = node.answer;
-            let took = Syncs { median: Duration::from_micros(sync_median_us), p99: Duration::from_micros(sync_p99_us) };
+            let took =
+                SyncLatency { median: Duration::from_micros(sync_median_us), p99: Duration::from_micros(sync_p99_us) };
             (syncs > 0).then(|| rules::syncs(&node.name(), took))
         },
         |node| node.status.disk.as_ref().map(|disk| rules::space(&node.name(), disk.free_bytes, disk.needed_bytes)),
@@ -264,17 +266,17 @@ fn machines(nodes: &[Examined]) -> Vec<Finding> {
 mod tests {
     use super::*;
 
-    fn node(node_id: u64, ahead_ms: u64, way_ms: u64) -> Examined {
+    fn node(node_id: u64, ahead_ms: u64, way_ms: u64) -> NodeReport {
         let at_ms = 1_000_000 + way_ms + ahead_ms;
-        Examined {
+        NodeReport {
             status: Status { node_id, ..Status::default() },
             answer: ExamineResponse {
                 received_at_ms: at_ms,
                 answered_at_ms: at_ms + 500,
                 ..ExamineResponse::default()
             },
-            asked_ms: 1_000_000,
-            heard_ms: 1_000_500 + way_ms,
+            sent_ms: 1_000_000,
+            received_ms: 1_000_500 + way_ms,
         }
     }
 

@@ -14,18 +14,18 @@ use tokio::time::Instant;
 
 use super::{
     Finding,
-    rules::{self, Syncs},
-    tls::{self, End},
+    rules::{self, SyncLatency},
+    tls::{self, TlsEndpoint},
 };
 use crate::{commands::serve::Setup, failure::Failure, output::ownership::nearest_existing};
 
-/// So many blocks are written and synced one by one, unless that takes longer than [`PATIENCE`].
+/// Number of blocks that the disk test writes and syncs one by one, unless it reaches [`TIMEOUT`].
 const SYNCS: u64 = 50;
 const BLOCK: [u8; 4096] = [1; 4096];
-/// The most time for the disk, and for a connection.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// Time limit of the disk test and of each connection.
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// File systems by the numbers of `statfs`, and why they cannot hold a log.
-const UNFIT: [(u64, &str); 4] = [
+const UNSUITABLE_FILE_SYSTEMS: [(u64, &str); 4] = [
     (0x0102_1994, "is in memory (tmpfs), so a reboot deletes it"),
     (0x8584_58f6, "is in memory (ramfs), so a reboot deletes it"),
     (0x794c_7630, "is on an overlay file system, which a container loses when it is removed"),
@@ -38,8 +38,8 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
     let environment = setup.environment();
     let node = &config.node;
     let mut findings = Vec::new();
-    for (whom, address) in [("clients", &node.client), ("peers", &node.peer), ("HTTP", &node.http)] {
-        findings.push(port(&environment, whom, address).await);
+    for (purpose, address) in [("clients", &node.client), ("peers", &node.peer), ("HTTP", &node.http)] {
+        findings.push(port(&environment, purpose, address).await);
     }
     // `None` if the node could not call others at all.
     let peers = match config.tls.as_ref().map(|files| Security::open(files, node.id, &environment.clock)) {
@@ -60,7 +60,8 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
     let others = others.map(|other| (format!("node {} at {}", other.id, other.peer), &other.peer));
     let others = others.chain(config.join.iter().map(|member| (format!("the member at {member}"), member)));
     findings.extend(
-        join_all(others.map(|(name, address)| way_to(&environment, peers.as_ref(), &config, name, address))).await,
+        join_all(others.map(|(name, address)| check_connection(&environment, peers.as_ref(), &config, name, address)))
+            .await,
     );
     findings.extend(disk(&environment, &config).unwrap_or_else(|error| {
         let seen = Finding::ok("disks", format!("cannot write to {}: {error}", config.data_dir.display()));
@@ -72,7 +73,7 @@ pub(super) async fn examine(setup: &Setup) -> Result<Vec<Finding>, Failure> {
 }
 
 fn credentials(security: &Security, config: &Config, now_ms: u64) -> Vec<Finding> {
-    let node = End {
+    let node = TlsEndpoint {
         name: format!("node {}", config.node.id),
         expires_at_ms: Some(security.expires_at_ms()),
         report: Some(security.report(&config.tls_addresses())),
@@ -80,11 +81,11 @@ fn credentials(security: &Security, config: &Config, now_ms: u64) -> Vec<Finding
     [tls::certificates(&[&node], now_ms), tls::tokens(&[node], now_ms)].concat()
 }
 
-async fn port(environment: &Environment, whom: &str, address: &Address) -> Finding {
+async fn port(environment: &Environment, purpose: &str, address: &Address) -> Finding {
     let Err(error) = environment.net.listen(&address.to_string()).await else {
-        return Finding::ok("ports", format!("{address} is free for {whom}"));
+        return Finding::ok("ports", format!("{address} is free for {purpose}"));
     };
-    Finding::ok("ports", format!("cannot listen for {whom} on {address}: {error}")).problem(match error.kind() {
+    Finding::ok("ports", format!("cannot listen for {purpose} on {address}: {error}")).problem(match error.kind() {
         io::ErrorKind::AddrInUse => {
             "stop the program that has this port, or choose another; if the node runs already, use `meshstore doctor`"
         }
@@ -95,7 +96,7 @@ async fn port(environment: &Environment, whom: &str, address: &Address) -> Findi
 
 /// Times a connection to another node. A refusal takes a round trip, too, so that node need not run, unless it is to be joined.
 /// If it runs, it is called over `peers`, as the node will call it.
-async fn way_to(
+async fn check_connection(
     environment: &Environment,
     peers: Option<&Arc<dyn Net>>,
     config: &Config,
@@ -110,7 +111,7 @@ async fn way_to(
             .problem("add the name to DNS or /etc/hosts");
     };
     let began = Instant::now();
-    let failed = match tokio::time::timeout(PATIENCE, environment.net.connect(&found.to_string())).await {
+    let failed = match tokio::time::timeout(TIMEOUT, environment.net.connect(&found.to_string())).await {
         Ok(Ok(_)) => {
             let distance = rules::distance(&name, began.elapsed(), election_min);
             let channel =
@@ -124,7 +125,7 @@ async fn way_to(
             return rules::distance(&format!("{name}, which does not run yet"), began.elapsed(), election_min);
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no answer within {} s", PATIENCE.as_secs()),
+        Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
     };
     Finding::ok("ports", format!("cannot reach {name}: {failed}"))
         .problem("start that machine and its node, and open this port between all nodes")
@@ -132,35 +133,35 @@ async fn way_to(
 
 fn disk(environment: &Environment, config: &Config) -> io::Result<Vec<Finding>> {
     let name = config.data_dir.display().to_string();
-    let place = nearest_existing(&config.data_dir)?;
-    let mut findings = vec![rules::syncs(&name, time_syncs(&place)?)];
-    let kind = u64::try_from(i128::from(rustix::fs::statfs(&place)?.f_type)).unwrap_or_default();
-    if let Some((_, why)) = UNFIT.iter().find(|(unfit, _)| *unfit == kind) {
+    let directory = nearest_existing(&config.data_dir)?;
+    let mut findings = vec![rules::syncs(&name, time_syncs(&directory)?)];
+    let kind = u64::try_from(i128::from(rustix::fs::statfs(&directory)?.f_type)).unwrap_or_default();
+    if let Some((_, why)) = UNSUITABLE_FILE_SYSTEMS.iter().find(|(unfit, _)| *unfit == kind) {
         findings.push(
             Finding::ok("disks", format!("{name} {why}")).warning("put the data directory on a local disk or a volume"),
         );
     }
     let needed = config.cluster.storage.reserve_bytes + 2 * config.cluster.raft.segment_bytes;
-    findings.push(rules::space(&name, environment.disk.available_bytes(&place)?, needed));
+    findings.push(rules::space(&name, environment.disk.available_bytes(&directory)?, needed));
     Ok(findings)
 }
 
 /// Writes as the log does: into blocks that exist already, with `fdatasync`.
-fn time_syncs(directory: &Path) -> io::Result<Syncs> {
+fn time_syncs(directory: &Path) -> io::Result<SyncLatency> {
     let file = tempfile::tempfile_in(directory)?;
-    let places = (0..SYNCS).map(|block| block * BLOCK.len() as u64);
-    places.clone().try_for_each(|at| file.write_all_at(&[0; BLOCK.len()], at))?;
+    let offsets = (0..SYNCS).map(|block| block * BLOCK.len() as u64);
+    offsets.clone().try_for_each(|at| file.write_all_at(&[0; BLOCK.len()], at))?;
     file.sync_all()?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let mut times = Vec::new();
-    for at in places.take_while(|at| *at == 0 || Instant::now() < end) {
+    for at in offsets.take_while(|at| *at == 0 || Instant::now() < end) {
         file.write_all_at(&BLOCK, at)?;
         let began = Instant::now();
         file.sync_data()?;
         times.push(began.elapsed());
     }
     times.sort();
-    Ok(Syncs {
+    Ok(SyncLatency {
         median: times.get(times.len() / 2).copied().unwrap_or_default(),
         p99: times.last().copied().unwrap_or_default(),
     })

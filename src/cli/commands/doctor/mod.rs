@@ -106,7 +106,7 @@ impl Doctor {
             .out
             .answer(&json!({ "findings": findings.iter().map(object).collect::<Vec<_>>() }), || text(&findings))?;
         if findings.iter().any(|finding| finding.level == Level::Problem) {
-            Err(Failure::Said(CONFLICT))
+            Err(Failure::Exit(CONFLICT))
         } else {
             Ok(())
         }

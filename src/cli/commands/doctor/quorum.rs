@@ -63,7 +63,7 @@ impl Quorum {
     }
 
     /// The finding for a member that does not answer the doctor, with the error of that call.
-    pub(super) fn silent(&self, member: &Member, error: Option<&Error>) -> Finding {
+    pub(super) fn unreachable_member(&self, member: &Member, error: Option<&Error>) -> Finding {
         let Member { node_id, client_address, .. } = member;
         let why = error.map(|error| format!(": {}", reason(error))).unwrap_or_default();
         if let Some(Error::Unauthenticated(_)) = error {

@@ -1,4 +1,4 @@
-//! The limits by which the doctor judges, as pure functions of what was measured. `of` names the node or machine.
+//! The limits by which the doctor judges, as pure functions of what was measured. `subject` names the node or machine.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ const SYNC_SLOW: Duration = Duration::from_millis(10);
 /// A sync above this delays answers to the leader by a heartbeat.
 const SYNC_STALLS: Duration = Duration::from_millis(100);
 /// With fewer open files, a listener takes less than 4,096 connections.
-const FILES: u64 = 16_384;
+const MIN_OPEN_FILES: u64 = 16_384;
 /// Clocks that differ by more than this were not set by NTP.
 const CLOCKS_APART: Duration = Duration::from_secs(1);
 /// From here on, tokens and certificates visibly expire at different times on different nodes.
 const CLOCKS_FAR_APART: Duration = Duration::from_secs(60);
 
 /// A time with two or three digits.
-pub(super) fn shown(time: Duration) -> String {
+pub(super) fn format_duration(time: Duration) -> String {
     match time.as_secs_f64() * 1e3 {
         ms if ms < 1.0 => format!("{ms:.2} ms"),
         ms if ms < 10.0 => format!("{ms:.1} ms"),
@@ -28,64 +28,70 @@ pub(super) fn shown(time: Duration) -> String {
 
 /// How long syncs take.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Syncs {
+pub(super) struct SyncLatency {
     pub(super) median: Duration,
     pub(super) p99: Duration,
 }
 
-pub(super) fn syncs(of: &str, Syncs { median, p99 }: Syncs) -> Finding {
-    let seen = Finding::ok(
+pub(super) fn syncs(subject: &str, SyncLatency { median, p99 }: SyncLatency) -> Finding {
+    let finding = Finding::ok(
         "disks",
-        format!("{of}: half of the syncs take up to {}, 99 % up to {}", shown(median), shown(p99)),
+        format!(
+            "{subject}: half of the syncs take up to {}, 99 % up to {}",
+            format_duration(median),
+            format_duration(p99)
+        ),
     );
     let advice = "every write waits for a sync: put the data directory on an SSD that no other program keeps busy";
     match median {
-        _ if median > SYNC_STALLS => seen.problem(advice),
-        _ if median > SYNC_SLOW || p99 > SYNC_STALLS => seen.warning(advice),
-        _ => seen,
+        _ if median > SYNC_STALLS => finding.problem(advice),
+        _ if median > SYNC_SLOW || p99 > SYNC_STALLS => finding.warning(advice),
+        _ => finding,
     }
 }
 
-pub(super) fn space(of: &str, free: u64, needed: u64) -> Finding {
-    let seen = Finding::ok("space", format!("{of}: {} MiB are free, {} MiB are needed", free >> 20, needed >> 20));
+pub(super) fn space(subject: &str, free: u64, needed: u64) -> Finding {
+    let finding =
+        Finding::ok("space", format!("{subject}: {} MiB are free, {} MiB are needed", free >> 20, needed >> 20));
     match free {
-        _ if free < needed => seen.problem("free some space, or enlarge the disk: the node takes no more data"),
-        _ if free / 2 < needed => seen.warning("free some space, or enlarge the disk, before the data grows"),
-        _ => seen,
+        _ if free < needed => finding.problem("free some space, or enlarge the disk: the node takes no more data"),
+        _ if free / 2 < needed => finding.warning("free some space, or enlarge the disk, before the data grows"),
+        _ => finding,
     }
 }
 
-pub(super) fn open_files(of: &str, limit: Option<u64>) -> Finding {
-    let Some(limit) = limit else { return Finding::ok("limits", format!("{of}: any number of open files")) };
-    let seen = Finding::ok("limits", format!("{of}: {limit} open files, so {} connections of clients", limit / 4));
-    if limit < FILES {
-        seen.warning("raise the hard limit to 65536: LimitNOFILE in systemd, or `ulimit -Hn`").needing_all_voters()
+pub(super) fn open_files(subject: &str, limit: Option<u64>) -> Finding {
+    let Some(limit) = limit else { return Finding::ok("limits", format!("{subject}: any number of open files")) };
+    let finding =
+        Finding::ok("limits", format!("{subject}: {limit} open files, so {} connections of clients", limit / 4));
+    if limit < MIN_OPEN_FILES {
+        finding.warning("raise the hard limit to 65536: LimitNOFILE in systemd, or `ulimit -Hn`").needing_all_voters()
     } else {
-        seen
+        finding
     }
 }
 
 /// Judges two clocks that differ by at least this much.
-pub(super) fn clocks(seen: String, apart: Duration) -> Finding {
+pub(super) fn clocks(finding: String, apart: Duration) -> Finding {
     let advice = "run NTP (chrony, systemd-timesyncd) on every machine: times of records, retention, tokens and certificates use the clock";
     match apart {
-        _ if apart > CLOCKS_FAR_APART => Finding::ok("clocks", seen).problem(advice),
-        _ if apart > CLOCKS_APART => Finding::ok("clocks", seen).warning(advice),
-        _ => Finding::ok("clocks", seen),
+        _ if apart > CLOCKS_FAR_APART => Finding::ok("clocks", finding).problem(advice),
+        _ if apart > CLOCKS_APART => Finding::ok("clocks", finding).warning(advice),
+        _ => Finding::ok("clocks", finding),
     }
 }
 
 pub(super) fn distance(between: &str, round_trip: Duration, election_min: Duration) -> Finding {
-    let seen = Finding::ok("distance", format!("{between}: a round trip takes {}", shown(round_trip)));
+    let finding = Finding::ok("distance", format!("{between}: a round trip takes {}", format_duration(round_trip)));
     let min_ms = (round_trip.as_millis() * 3 / 2).next_multiple_of(50);
     let max_ms = (min_ms * 5 / 3).next_multiple_of(50);
     let advice = format!(
         "elections may fail: set election_min_ms = {min_ms} and election_max_ms = {max_ms} in cluster.toml on all nodes"
     );
     match round_trip {
-        _ if round_trip > election_min => seen.problem(advice),
-        _ if round_trip > election_min * 5 / 6 => seen.warning(advice),
-        _ => seen,
+        _ if round_trip > election_min => finding.problem(advice),
+        _ if round_trip > election_min * 5 / 6 => finding.warning(advice),
+        _ => finding,
     }
 }
 
@@ -106,24 +112,24 @@ pub(super) fn expiry(left_ms: u64) -> String {
     }
 }
 
-pub(super) fn certificate(of: &str, left_ms: u64, advice: &str) -> Finding {
-    let seen = Finding::ok("certificates", format!("{of}: {}", expiry(left_ms)));
+pub(super) fn certificate(subject: &str, left_ms: u64, advice: &str) -> Finding {
+    let finding = Finding::ok("certificates", format!("{subject}: {}", expiry(left_ms)));
     match urgency(left_ms) {
-        Level::Problem => seen.problem(advice),
-        Level::Warning => seen.warning(advice),
-        Level::Ok => seen,
+        Level::Problem => finding.problem(advice),
+        Level::Warning => finding.warning(advice),
+        Level::Ok => finding,
     }
 }
 
 pub(super) fn voters(count: usize) -> Finding {
     let survived = count.saturating_sub(1) / 2;
-    let seen = Finding::ok("members", format!("voters: {count}, of which {survived} may fail"));
+    let finding = Finding::ok("members", format!("voters: {count}, of which {survived} may fail"));
     match count {
-        1 => seen.warning("the data is on one disk only: add two nodes with `meshstore serve --join`"),
+        1 => finding.warning("the data is on one disk only: add two nodes with `meshstore serve --join`"),
         _ if count.is_multiple_of(2) => {
-            seen.warning("an even number survives no more failures than one less: add a voter, or remove one")
+            finding.warning("an even number survives no more failures than one less: add a voter, or remove one")
         }
-        _ => seen,
+        _ => finding,
     }
 }
 
@@ -137,13 +143,16 @@ mod tests {
     #[test]
     fn each_rule_has_its_limits() {
         let ms = Duration::from_millis;
-        let synced = |median, p99| syncs("", Syncs { median: ms(median), p99: ms(p99) }).level;
+        let synced = |median, p99| syncs("", SyncLatency { median: ms(median), p99: ms(p99) }).level;
         assert_eq!(
             [synced(10, 100), synced(20, 20), synced(1, 200), synced(200, 200)],
             [Ok, Warning, Warning, Problem]
         );
         assert_eq!([200, 199, 99].map(|free| space("", free, 100).level), [Ok, Warning, Problem]);
-        assert_eq!([None, Some(FILES), Some(1_024)].map(|limit| open_files("", limit).level), [Ok, Ok, Warning]);
+        assert_eq!(
+            [None, Some(MIN_OPEN_FILES), Some(1_024)].map(|limit| open_files("", limit).level),
+            [Ok, Ok, Warning]
+        );
         assert_eq!([1_000, 1_001, 60_001].map(|apart| clocks(String::new(), ms(apart)).level), [Ok, Warning, Problem]);
         assert_eq!([250, 251, 301].map(|trip| distance("", ms(trip), ms(300)).level), [Ok, Warning, Problem]);
         assert_eq!([30, 29, 6].map(|days| certificate("", days * DAY_MS, "").level), [Ok, Warning, Problem]);

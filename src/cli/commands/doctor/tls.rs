@@ -20,8 +20,8 @@ use crate::{
 const REPLACE_AUTHORITY: &str = "replace the authority, and then all certificates: see \"Changing certificates and tokens\" in the \
                                  security manual. If it signs nothing any more, remove it from ca.crt";
 
-/// One end of connections.
-pub(super) struct End {
+/// The TLS credentials of a node or of this client.
+pub(super) struct TlsEndpoint {
     /// Such as `node 2`.
     pub(super) name: String,
     /// When its certificate expires, in milliseconds since 1970; `None` if it has none.
@@ -30,7 +30,7 @@ pub(super) struct End {
     pub(super) report: Option<TlsReport>,
 }
 
-impl End {
+impl TlsEndpoint {
     /// The doctor itself as a client; `None` without TLS.
     pub(super) fn of_client(options: &Options) -> Result<Option<Self>, Failure> {
         let Some(ca) = &options.tls_ca else { return Ok(None) };
@@ -59,7 +59,7 @@ impl End {
     }
 
     /// Host names that its certificate lacks, and files with which it could not start.
-    fn mistakes(&self) -> Vec<Finding> {
+    fn misconfigurations(&self) -> Vec<Finding> {
         let Self { name, report: Some(report), .. } = self else { return Vec::new() };
         let mut findings = Vec::new();
         if !report.uncovered_addresses.is_empty() {
@@ -84,7 +84,7 @@ fn read_certificates(flag: &str, path: &Path) -> Result<Vec<Credential>, Failure
 }
 
 /// The findings about the certificates of these ends, and about their authorities.
-pub(super) fn certificates(ends: &[&End], now_ms: u64) -> Vec<Finding> {
+pub(super) fn certificates(ends: &[&TlsEndpoint], now_ms: u64) -> Vec<Finding> {
     let mut users = BTreeMap::<_, Vec<&str>>::new();
     for end in ends {
         for authority in end.authorities() {
@@ -92,17 +92,17 @@ pub(super) fn certificates(ends: &[&End], now_ms: u64) -> Vec<Finding> {
         }
     }
     let authorities = users.into_iter().map(|((expires_at_ms, name), users)| {
-        let of = format!("the authority {name}, used by {}", users.join(", "));
-        rules::certificate(&of, expires_at_ms.saturating_sub(now_ms), REPLACE_AUTHORITY)
+        let subject = format!("the authority {name}, used by {}", users.join(", "));
+        rules::certificate(&subject, expires_at_ms.saturating_sub(now_ms), REPLACE_AUTHORITY)
     });
-    let own = ends.iter().flat_map(|end| end.mistakes().into_iter().chain(end.certificate(now_ms)));
+    let own = ends.iter().flat_map(|end| end.misconfigurations().into_iter().chain(end.certificate(now_ms)));
     authorities.chain(own).collect()
 }
 
 /// The findings about the tokens of these nodes. Tokens that have expired do not count.
-pub(super) fn tokens(nodes: &[End], now_ms: u64) -> Vec<Finding> {
+pub(super) fn tokens(nodes: &[TlsEndpoint], now_ms: u64) -> Vec<Finding> {
     let mut known = BTreeMap::new();
-    for End { name, report, .. } in nodes {
+    for TlsEndpoint { name, report, .. } in nodes {
         let Some(report) = report else { continue };
         let all = report.tokens.iter().map(|token| (token.expires_at_ms.unwrap_or(u64::MAX), token.name.as_str()));
         known.insert(name, all.filter(|(expires_at_ms, _)| *expires_at_ms > now_ms).collect::<BTreeSet<_>>());
@@ -112,7 +112,7 @@ pub(super) fn tokens(nodes: &[End], now_ms: u64) -> Vec<Finding> {
     for (node, own) in &known {
         let missing: Vec<_> = all.difference(own).map(|(_, name)| *name).collect();
         if !missing.is_empty() {
-            findings.push(Finding::ok("tokens", format!("{node} does not know {}, which others accept", listed(&missing))).problem(
+            findings.push(Finding::ok("tokens", format!("{node} does not know {}, which others accept", token_list(&missing))).problem(
                 "copy the current tokens.toml to all nodes: until then a new token fails on some, and a revoked one still works",
             ));
         }
@@ -137,7 +137,7 @@ pub(super) fn tokens(nodes: &[End], now_ms: u64) -> Vec<Finding> {
 }
 
 /// The first tokens by name, and the number of the others.
-fn listed(tokens: &[&str]) -> String {
+fn token_list(tokens: &[&str]) -> String {
     match tokens.split_at_checked(3) {
         Some((first, others)) if !others.is_empty() => format!("token {} and {} more", first.join(", "), others.len()),
         _ => format!("token {}", tokens.join(", ")),
@@ -155,7 +155,7 @@ mod tests {
         let advice = |authority_days: u64| {
             let authority = Credential { name: "CN=a".into(), expires_at_ms: Some(authority_days * DAY_MS) };
             let report = TlsReport { authorities: vec![authority], ..TlsReport::default() };
-            let end = End { name: "node 1".into(), expires_at_ms: Some(3 * DAY_MS), report: Some(report) };
+            let end = TlsEndpoint { name: "node 1".into(), expires_at_ms: Some(3 * DAY_MS), report: Some(report) };
             let findings = certificates(&[&end], 0);
             (findings[0].level, findings[1].advice.clone())
         };

@@ -23,21 +23,21 @@ use tonic::Code;
 use super::remote::Remote;
 use crate::failure::Failure;
 
-/// Most keys of a page.
+/// Maximum number of keys in a page.
 const PAGE: i64 = 2_000;
-/// As the start of a range the first key, and as its end no end.
-const EDGE: Bytes = Bytes::from_static(&[0]);
+/// etcd's key for an unbounded start or end of a range.
+const UNBOUNDED: Bytes = Bytes::from_static(&[0]);
 
 /// What a pass has found.
 #[derive(Default)]
 pub(super) struct Differences {
     /// Keys of the source.
     pub(super) keys: u64,
-    /// Those of them that the target lacks, or has with another value or lease.
+    /// Source keys that the target lacks, or has with another value or lease.
     pub(super) different: u64,
     /// Keys that only the target has.
     pub(super) extra: u64,
-    /// One of either.
+    /// The first different or extra key, as an example for messages.
     pub(super) first: Option<Bytes>,
 }
 
@@ -48,7 +48,7 @@ enum Pass {
     WriteAndDelete,
 }
 
-pub(super) struct Copy {
+pub(super) struct Copier {
     from: Remote,
     to: Remote,
     /// All keys to be copied.
@@ -59,11 +59,11 @@ pub(super) struct Copy {
     batch: TxnRequest,
 }
 
-impl Copy {
+impl Copier {
     pub(super) fn new(from: Remote, to: Remote, prefix: &[u8]) -> Self {
-        let key = if prefix.is_empty() { EDGE } else { Bytes::copy_from_slice(prefix) };
+        let key = if prefix.is_empty() { UNBOUNDED } else { Bytes::copy_from_slice(prefix) };
         let all =
-            RangeRequest { key, range_end: prefix_end(prefix).unwrap_or(EDGE), limit: PAGE, ..Default::default() };
+            RangeRequest { key, range_end: prefix_end(prefix).unwrap_or(UNBOUNDED), limit: PAGE, ..Default::default() };
         Self { from, to, all, leases: BTreeMap::new(), batch: TxnRequest::default() }
     }
 
@@ -94,7 +94,7 @@ impl Copy {
                 rest.revision = page.header.map_or(0, |header| header.revision);
             }
             found.keys += page.kvs.len() as u64;
-            self.align(pass, page.kvs, same_keys, &mut found).await?;
+            self.reconcile(pass, page.kvs, same_keys, &mut found).await?;
             if !page.more {
                 return self.send().await.map(|()| found);
             }
@@ -102,7 +102,7 @@ impl Copy {
     }
 
     /// Compares a page of the source with the same range of the target.
-    async fn align(
+    async fn reconcile(
         &mut self,
         pass: Pass,
         source: Vec<KeyValue>,
@@ -147,9 +147,9 @@ impl Copy {
         if let Some(exists) = self.leases.get(&id) {
             return Ok(*exists);
         }
-        let asked = self.from.call(path::TIME_TO_LIVE, &wire::LeaseTimeToLiveRequest { id, keys: false }).await;
+        let response = self.from.call(path::TIME_TO_LIVE, &wire::LeaseTimeToLiveRequest { id, keys: false }).await;
         let wire::LeaseTimeToLiveResponse { granted_ttl: ttl, .. } =
-            asked.map_err(|status| self.from.failure(&status))?;
+            response.map_err(|status| self.from.failure(&status))?;
         self.leases.insert(id, ttl > 0);
         if ttl > 0 {
             let granted = match self.to.call(path::GRANT, &wire::LeaseGrantRequest { ttl, id }).await {

@@ -9,8 +9,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use self::{
-    copy::{Copy, Differences},
-    remote::{Files, Remote},
+    copy::{Copier, Differences},
+    remote::{Remote, TlsFiles},
 };
 use crate::{
     failure::Failure,
@@ -24,16 +24,16 @@ pub(crate) enum Command {
     #[command(
         after_help = "The command writes only what differs, so repeat it after an interruption, or to catch up. In the end it compares both sides, and exits with 5 if they differ. Keys get new revisions and versions. Leases keep their IDs, and begin their time anew. Without --timeout, each attempt of a call may take a minute.\n\nExamples:\n  meshstore etcd import 10.0.0.1:2379,10.0.0.2:2379\n  meshstore etcd import https://etcd:2379 --etcd-ca ca.crt --prefix /service/ --delete"
     )]
-    Import(Other),
+    Import(CopyArgs),
     /// Copy the namespace etcd, with its leases, to an etcd cluster
     #[command(
         after_help = "The same as import, in the other direction.\n\nExample:\n  meshstore etcd export 10.0.0.1:2379"
     )]
-    Export(Other),
+    Export(CopyArgs),
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct Other {
+pub(crate) struct CopyArgs {
     /// Addresses of the etcd cluster
     #[arg(value_name = "ETCD", required = true, value_delimiter = ',')]
     etcd: Vec<String>,
@@ -59,25 +59,25 @@ pub(crate) struct Other {
 
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let (Self::Import(other) | Self::Export(other)) = &self;
-        let ours = ours(session).await?;
-        let theirs = other.connect(session.options.timeout).await?;
+        let (Self::Import(args) | Self::Export(args)) = &self;
+        let ours = connect_meshstore(session).await?;
+        let theirs = args.connect(session.options.timeout).await?;
         let (from, to) = if matches!(self, Self::Import(_)) { (theirs, ours) } else { (ours, theirs) };
-        let mut copy = Copy::new(from, to, other.prefix.as_bytes());
-        let done = copy.write(other.delete).await?;
-        let left = copy.compare().await?;
-        let deleted = if other.delete { done.extra } else { 0 };
+        let mut copy = Copier::new(from, to, args.prefix.as_bytes());
+        let done = copy.write(args.delete).await?;
+        let remaining = copy.compare().await?;
+        let deleted = if args.delete { done.extra } else { 0 };
         let counts = [
-            ("keys", left.keys),
+            ("keys", remaining.keys),
             ("written", done.different),
             ("deleted", deleted),
             ("leases", copy.leases()),
-            ("differ", left.different + left.extra),
+            ("differ", remaining.different + remaining.extra),
         ];
         let json = counts.iter().map(|(name, count)| ((*name).to_owned(), json!(count))).collect();
         let text = || fields(&counts.map(|(name, count)| (name, count.to_string())));
         session.out.answer(&serde_json::Value::Object(json), text)?;
-        let Differences { first: Some(key), different, .. } = left else { return Ok(()) };
+        let Differences { first: Some(key), different, .. } = remaining else { return Ok(()) };
         let advice = match different {
             0 => "only the target has them; --delete removes them",
             _ => "the source is still being written to; stop its clients, and repeat the command",
@@ -86,10 +86,10 @@ impl Command {
     }
 }
 
-impl Other {
+impl CopyArgs {
     async fn connect(&self, timeout: Option<Duration>) -> Result<Remote, Failure> {
         let files =
-            Files { ca: self.etcd_ca.as_deref(), cert: self.etcd_cert.as_deref(), key: self.etcd_key.as_deref() };
+            TlsFiles { ca: self.etcd_ca.as_deref(), cert: self.etcd_cert.as_deref(), key: self.etcd_key.as_deref() };
         let mut remote = Remote::new("etcd", &self.etcd, files, None, timeout)?;
         if let Some(name) = &self.etcd_user {
             let password = std::env::var("ETCDCTL_PASSWORD");
@@ -99,7 +99,7 @@ impl Other {
     }
 }
 
-async fn ours(session: &Session) -> Result<Remote, Failure> {
+async fn connect_meshstore(session: &Session) -> Result<Remote, Failure> {
     let options = &session.options;
     if options.read.is_some() {
         return Err(Failure::usage("--read does not apply: a copy always reads the newest data"));
@@ -116,7 +116,7 @@ async fn ours(session: &Session) -> Result<Remote, Failure> {
         return Err(error.into());
     }
     let files =
-        Files { ca: options.tls_ca.as_deref(), cert: options.tls_cert.as_deref(), key: options.tls_key.as_deref() };
+        TlsFiles { ca: options.tls_ca.as_deref(), cert: options.tls_cert.as_deref(), key: options.tls_key.as_deref() };
     let token = options.token()?.filter(|_| files.ca.is_some());
     Remote::new("meshstore", &addresses, files, token, options.timeout)
 }

@@ -21,13 +21,13 @@ use crate::{failure::Failure, input::options::file};
 /// How often a call is tried at each address, and the pause after a failure. Together they outlast an election.
 const ROUNDS: usize = 5;
 const PAUSE: Duration = Duration::from_millis(300);
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long one attempt may take without `--timeout`. A page of a large range takes longer than an ordinary call.
-const CALL: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The files for TLS.
 #[derive(Clone, Copy)]
-pub(super) struct Files<'a> {
+pub(super) struct TlsFiles<'a> {
     pub(super) ca: Option<&'a Path>,
     pub(super) cert: Option<&'a Path>,
     pub(super) key: Option<&'a Path>,
@@ -49,7 +49,7 @@ impl Remote {
     pub(super) fn new(
         name: &str,
         addresses: &[String],
-        files: Files<'_>,
+        files: TlsFiles<'_>,
         token: Option<String>,
         timeout: Option<Duration>,
     ) -> Result<Self, Failure> {
@@ -73,7 +73,7 @@ impl Remote {
                 return Err(wrong(&"https:// needs --etcd-ca, and http:// excludes it"));
             }
             let endpoint = Endpoint::from_shared(format!("{scheme}{bare}")).map_err(|error| wrong(&error))?;
-            let endpoint = endpoint.connect_timeout(CONNECT).timeout(timeout.unwrap_or(CALL));
+            let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).timeout(timeout.unwrap_or(CALL_TIMEOUT));
             let secured = tls.clone().map_or(Ok(endpoint.clone()), |tls| endpoint.tls_config(tls));
             Ok(secured.map_err(|error| wrong(&error))?.connect_lazy())
         };
@@ -91,11 +91,11 @@ impl Remote {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        match self.anywhere(path, request).await {
+        match self.call_with_deadline(path, request).await {
             Err(status) if INVALID_TOKEN.is(&status) && self.login.is_some() => self.renew().await?,
             answer => return answer,
         }
-        self.anywhere(path, request).await
+        self.call_with_deadline(path, request).await
     }
 
     /// The failure of the command for a failed call.
@@ -106,21 +106,26 @@ impl Remote {
     async fn renew(&mut self) -> Result<(), Status> {
         self.token = None;
         let login = self.login.clone().unwrap_or_default();
-        self.token = Some(self.anywhere::<_, AuthenticateResponse>(path::AUTHENTICATE, &login).await?.token);
+        self.token = Some(self.call_with_deadline::<_, AuthenticateResponse>(path::AUTHENTICATE, &login).await?.token);
         Ok(())
     }
 
-    async fn anywhere<Q, A>(&mut self, path: &'static str, message: &Q) -> Result<A, Status>
+    async fn call_with_deadline<Q, A>(&mut self, path: &'static str, message: &Q) -> Result<A, Status>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let Some(timeout) = self.timeout else { return self.in_rounds(path, message, CALL).await };
-        let answer = tokio::time::timeout(timeout, self.in_rounds(path, message, timeout)).await;
+        let Some(timeout) = self.timeout else { return self.call_with_failover(path, message, CALL_TIMEOUT).await };
+        let answer = tokio::time::timeout(timeout, self.call_with_failover(path, message, timeout)).await;
         answer.map_err(|_| Status::deadline_exceeded(format!("no answer within {} ms", timeout.as_millis())))?
     }
 
-    async fn in_rounds<Q, A>(&mut self, path: &'static str, message: &Q, each: Duration) -> Result<A, Status>
+    async fn call_with_failover<Q, A>(
+        &mut self,
+        path: &'static str,
+        message: &Q,
+        attempt_timeout: Duration,
+    ) -> Result<A, Status>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
@@ -129,7 +134,7 @@ impl Remote {
         for _ in 0..ROUNDS * self.channels.len() {
             let Some(channel) = self.channels.first().cloned() else { break };
             let mut request = Request::new(message.clone());
-            request.set_timeout(each);
+            request.set_timeout(attempt_timeout);
             if let Some(token) = self.token.as_ref().and_then(|token| token.trim().parse().ok()) {
                 request.metadata_mut().insert("token", token);
             }

@@ -1,4 +1,4 @@
-//! Several values at once.
+//! `meshstore kv get-many`, `set-many` and `delete-many`.
 
 use clap::Args;
 use meshstore_api::{
@@ -9,7 +9,7 @@ use meshstore_client::{Condition, DeleteResult, Set, Value};
 use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
-use super::{In, render};
+use super::{NamespaceArg, render};
 use crate::{
     failure::Failure,
     input,
@@ -31,7 +31,7 @@ pub(crate) struct SetMany {
     /// File with up to 1,024 values; - reads standard input
     file: String,
     #[command(flatten)]
-    place: In,
+    target: NamespaceArg,
     /// Write as many as possible, and report why the others were refused; exits with 5 if there are any. Nothing is
     /// written if the namespace has no room for all of them
     #[arg(long)]
@@ -55,13 +55,14 @@ struct Line<'a> {
 
 impl SetMany {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { file, place, each } = self;
+        let Self { file, target, each } = self;
         let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;
-        let sets = sets(&text).map_err(|wrong| input::or_mistaken(FileKind::Values, &text, wrong).of_file(&file))?;
+        let sets = parse_sets(&text)
+            .map_err(|wrong| input::explain_wrong_kind(FileKind::Values, &text, wrong).in_file(&file))?;
         if sets.is_empty() {
-            return Err(Failure::usage("is empty: there are no values to write").of_file(&file));
+            return Err(Failure::usage("is empty: there are no values to write").in_file(&file));
         }
-        let kv = place.write(session)?;
+        let kv = target.write(session)?;
         let results = if each { kv.set_each(sets).await? } else { kv.set_many(sets).await? };
         let failed = results.iter().filter(|result| !result.error.is_empty()).count();
         let items = results
@@ -86,7 +87,7 @@ impl SetMany {
     }
 }
 
-fn sets(text: &str) -> Result<Vec<Set>, Failure> {
+fn parse_sets(text: &str) -> Result<Vec<Set>, Failure> {
     let mut values = Values::new(text.as_bytes(), limits::TRANSACTION_BYTES);
     let mut sets = Vec::new();
     while let Some((begin, text)) = values.next_value()? {
@@ -112,8 +113,8 @@ fn sets(text: &str) -> Result<Vec<Set>, Failure> {
 }
 
 /// Reads several values.
-pub(super) async fn get(session: &Session, place: &In, keys: Vec<String>) -> Result<(), Failure> {
-    let (entries, missing) = place.read(session)?.get_many(keys).await?;
+pub(super) async fn get(session: &Session, target: &NamespaceArg, keys: Vec<String>) -> Result<(), Failure> {
+    let (entries, missing) = target.read(session)?.get_many(keys).await?;
     let items: Vec<_> = entries.iter().map(render::object).collect();
     session.out.answer(&json!({ "items": items, "missing": missing }), || {
         let rows: Vec<_> = entries.iter().map(render::row).collect();
@@ -126,9 +127,14 @@ pub(super) async fn get(session: &Session, place: &In, keys: Vec<String>) -> Res
 }
 
 /// Deletes several values.
-pub(super) async fn delete(session: &Session, place: &In, keys: Vec<String>, each: bool) -> Result<(), Failure> {
+pub(super) async fn delete(
+    session: &Session,
+    target: &NamespaceArg,
+    keys: Vec<String>,
+    each: bool,
+) -> Result<(), Failure> {
     let deletions = keys.into_iter().map(Into::into).collect();
-    let results = place.write(session)?.delete_many_as(deletions, each).await?;
+    let results = target.write(session)?.delete_many_as(deletions, each).await?;
     let item = |result: &DeleteResult| match result.error.is_empty() {
         true => json!({ "key": result.key, "deleted": result.deleted }),
         false => json!({ "key": result.key, "error": result.error }),
@@ -158,15 +164,15 @@ mod tests {
     fn values_stand_one_after_the_other_or_in_an_array() {
         let one = r#"{"key": "a", "value": 1}"#;
         let two = r#"{"key": "b", "value": [2]}"#;
-        let both = sets(&format!("{one}\n{two}")).unwrap();
+        let both = parse_sets(&format!("{one}\n{two}")).unwrap();
         assert_eq!(both.iter().map(|set| set.key.as_str()).collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!(sets(&format!(" [{one}, {two}]")).unwrap(), both);
-        assert_eq!(sets("[]").unwrap(), []);
-        for (text, place) in [
+        assert_eq!(parse_sets(&format!(" [{one}, {two}]")).unwrap(), both);
+        assert_eq!(parse_sets("[]").unwrap(), []);
+        for (text, target) in [
             (format!("{one}\n2"), "line 2: must be an object, is the number 2"),
             (format!("[{one}, 2]"), "line 1: must be"),
         ] {
-            assert!(sets(&text).unwrap_err().to_string().contains(place), "{text}");
+            assert!(parse_sets(&text).unwrap_err().to_string().contains(target), "{text}");
         }
     }
 }

@@ -19,14 +19,14 @@ use crate::{
     failure::Failure,
     input,
     output::{
-        atomic_file::{WholeFile, about},
+        atomic_file::{AtomicFile, file_error},
         progress,
     },
     session::Session,
 };
 
 /// How often an export is started at most: it starts again if its revision could not be kept until the end.
-const STARTS: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -106,17 +106,17 @@ impl Export {
             return Ok(());
         };
         let (bar, mut progress) = bar();
-        let mut starts = 1;
+        let mut attempts = 1;
         let (out, Exported { revision, values }) = loop {
-            let mut out = BufWriter::new(WholeFile::begin(&file, "an export")?);
+            let mut out = BufWriter::new(AtomicFile::create(&file, "an export")?);
             match transfer::export(&storage, &namespace, &mut out, &mut progress).await {
                 Ok(exported) => break (out, exported),
-                Err(transfer::Failure::Answer(Error::ViewTooOld { .. })) if starts < STARTS => starts += 1,
+                Err(transfer::Failure::Answer(Error::ViewTooOld { .. })) if attempts < MAX_ATTEMPTS => attempts += 1,
                 Err(failure) => return Err(failure.into()),
             }
         };
-        let out = out.into_inner().map_err(|error| about(error.error(), &file))?;
-        out.end(|_| Ok(()))?;
+        let out = out.into_inner().map_err(|error| file_error(error.error(), &file))?;
+        out.commit(|_| Ok(()))?;
         bar.finish_and_clear();
         let json = json!({ "file": file, "revision": revision, "values": values });
         session.out.answer(&json, || format!("{values} values as of revision {revision} in {}", file.display()))
@@ -133,7 +133,7 @@ impl Import {
         bar.finish_and_clear();
         let Imported { written, skipped } = done.map_err(|failure| match failure {
             transfer::Failure::Answer(_) | transfer::Failure::File(_) => failure.into(),
-            failure => Failure::from(failure).of_file(&file.to_string_lossy()),
+            failure => Failure::from(failure).in_file(&file.to_string_lossy()),
         })?;
         if written + skipped == 0 {
             session.out.note(&format!("{} is empty: it has no values", input::name(&file.to_string_lossy())));
@@ -148,27 +148,27 @@ impl Import {
 /// A file that can be read twice; standard input is first copied to a temporary file.
 fn source(file: &Path) -> Result<File, Failure> {
     if file == Path::new("-") {
-        return kept(io::stdin().lock());
+        return spool(io::stdin().lock());
     }
     let opened = File::open(file);
     let opened = opened.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?;
-    if opened.metadata()?.is_file() { Ok(opened) } else { kept(opened) }
+    if opened.metadata()?.is_file() { Ok(opened) } else { spool(opened) }
 }
 
-fn kept(mut from: impl io::Read) -> Result<File, Failure> {
-    let mut kept = tempfile::tempfile()?;
-    io::copy(&mut from, &mut kept)?;
-    kept.rewind()?;
-    Ok(kept)
+fn spool(mut from: impl io::Read) -> Result<File, Failure> {
+    let mut temporary = tempfile::tempfile()?;
+    io::copy(&mut from, &mut temporary)?;
+    temporary.rewind()?;
+    Ok(temporary)
 }
 
 impl From<transfer::Failure> for Failure {
     fn from(failure: transfer::Failure) -> Self {
         match failure {
-            transfer::Failure::Answer(error) => Self::Answer(error),
+            transfer::Failure::Answer(error) => Self::Api(error),
             transfer::Failure::Line { .. } => Self::usage(failure.to_string()),
             transfer::Failure::Value { .. } | transfer::Failure::Batch { .. } => Self::Unmet(failure.to_string()),
-            // Also that nobody reads standard output any more.
+            // Includes a closed standard output.
             transfer::Failure::File(error) => error.into(),
         }
     }

@@ -1,10 +1,10 @@
-//! Indexes of a namespace.
+//! `meshstore kv index`: the secondary indexes of a namespace.
 
 use clap::Subcommand;
 use meshstore_client::Index;
 use serde_json::{Value as Json, json};
 
-use super::In;
+use super::NamespaceArg;
 use crate::{
     failure::Failure,
     input::sort_order,
@@ -29,7 +29,7 @@ pub(crate) enum Command {
         #[arg(allow_hyphen_values = true)]
         fields: String,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// Drop an index
     #[command(after_help = "Example:\n  meshstore kv index drop by-age -n users")]
@@ -37,25 +37,25 @@ pub(crate) enum Command {
         /// Name of the index
         name: String,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// List the indexes of a namespace, and the progress of building them
     #[command(after_help = "Example:\n  meshstore kv index list -n users")]
     List {
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
 }
 
 impl Command {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
-            Self::Create { name, fields, place } => {
-                session.out.written(place.write(session)?.create_index(&name, sort_order::fields(&fields)?).await?)
-            }
-            Self::Drop { name, place } => session.out.written(place.write(session)?.drop_index(&name).await?),
-            Self::List { place } => {
-                let indexes = place.read(session)?.indexes().await?;
+            Self::Create { name, fields, target } => session
+                .out
+                .written(target.write(session)?.create_index(&name, sort_order::parse_fields(&fields)?).await?),
+            Self::Drop { name, target } => session.out.written(target.write(session)?.drop_index(&name).await?),
+            Self::List { target } => {
+                let indexes = target.read(session)?.indexes().await?;
                 let items = indexes.iter().map(object).collect();
                 let rows = indexes.iter().map(row).collect();
                 session.out.list(&["name", "fields", "state"], List { items, rows, ..List::default() })
@@ -71,12 +71,12 @@ pub(super) fn object(index: &Index) -> Json {
     json!({ "name": name, "fields": fields, "ready": ready, "built": built })
 }
 
-/// The progress of building it.
+/// Whether an index is ready, or how far its build is.
 pub(super) fn state(index: &Index) -> String {
     if index.ready { "ready".into() } else { format!("being built: {} values so far", index.built) }
 }
 
 fn row(index: &Index) -> Vec<String> {
-    let fields = sort_order::written(&index.fields);
+    let fields = sort_order::format_fields(&index.fields);
     vec![output::cell(&output::visible(&index.name)), output::cell(&output::visible(&fields)), state(index)]
 }

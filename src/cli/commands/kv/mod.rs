@@ -16,8 +16,8 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        keys::{Bare, Named, Which, deleted},
-        options::Attached,
+        keys::{DeleteArgs, KeySelector, KeysOnly, print_deleted},
+        options::LeaseArgs,
         paging::{Listing, fetch_listing},
     },
     output::{self, List, Output},
@@ -28,13 +28,13 @@ const VALUES: &str = "VALUE is JSON (with --bytes: any bytes). It can also be re
 
 /// The namespace.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct In {
+pub(crate) struct NamespaceArg {
     /// Namespace
     #[arg(long, short, default_value = "default", value_parser = NonEmptyStringValueParser::new())]
     namespace: String,
 }
 
-impl In {
+impl NamespaceArg {
     fn read(&self, session: &Session) -> Result<Kv, Failure> {
         Ok(session.reader()?.kv(&self.namespace))
     }
@@ -47,7 +47,7 @@ impl In {
 /// Conditions on the existing value.
 #[derive(Args, Clone, Debug)]
 #[group(multiple = false)]
-pub(crate) struct If {
+pub(crate) struct ConditionArgs {
     /// Only if the value has version N; 0 means that it must not exist
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
@@ -56,7 +56,7 @@ pub(crate) struct If {
     if_revision: Option<u64>,
 }
 
-impl If {
+impl ConditionArgs {
     fn condition(&self) -> Option<Condition> {
         let revision = self.if_revision.map(Condition::ModRevision);
         self.if_version.map(Condition::Version).or(revision)
@@ -73,7 +73,7 @@ pub(crate) enum Command {
         /// Key of the value
         key: String,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
         /// Show the version that was current at this revision, if the namespace still keeps it
         #[arg(long, value_name = "REVISION")]
         as_of: Option<u64>,
@@ -90,7 +90,7 @@ pub(crate) enum Command {
         #[arg(allow_hyphen_values = true)]
         value: Option<String>,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
         /// Store any bytes instead of JSON
         #[arg(long)]
         bytes: bool,
@@ -101,9 +101,9 @@ pub(crate) enum Command {
         #[arg(long)]
         create: bool,
         #[command(flatten)]
-        only: If,
+        precondition: ConditionArgs,
         #[command(flatten)]
-        with: Attached,
+        attachment: LeaseArgs,
     },
     /// Delete a value, or all that match a prefix or pattern
     #[command(after_help = "\
@@ -114,11 +114,11 @@ pub(crate) enum Command {
             meshstore kv delete --matching 'user:*:draft' -n users")]
     Delete {
         #[command(flatten)]
-        which: Which,
+        keys: DeleteArgs,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
         #[command(flatten)]
-        only: If,
+        precondition: ConditionArgs,
     },
     /// Check whether a value exists; exits with 3 if not
     #[command(after_help = "Example:\n  meshstore kv has user:1 -n users && echo yes")]
@@ -126,7 +126,7 @@ pub(crate) enum Command {
         /// Key of the value
         key: String,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// Show several values, as of one revision
     #[command(after_help = "Example:\n  meshstore kv get-many user:1 user:2 -n users")]
@@ -135,7 +135,7 @@ pub(crate) enum Command {
         #[arg(required = true)]
         keys: Vec<String>,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// Write several values from a file, all or none
     SetMany(batch::SetMany),
@@ -155,7 +155,7 @@ pub(crate) enum Command {
         #[arg(long)]
         each: bool,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// List keys in sorted order
     #[command(after_help = "\
@@ -172,7 +172,7 @@ pub(crate) enum Command {
         #[arg(default_value = "", hide_default_value = true)]
         pattern: String,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
         /// Maximum number of keys, 0 to 1000
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1000))]
         #[arg(allow_negative_numbers = true)]
@@ -188,7 +188,7 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with_all = ["limit", "offset", "cursor"])]
         all: bool,
         #[command(flatten)]
-        bare: Bare,
+        keys_only: KeysOnly,
     },
     /// Count the values of a namespace, or those that match a filter
     #[command(after_help = "\
@@ -198,9 +198,9 @@ pub(crate) enum Command {
             meshstore kv count -n users --where 'age>=18'")]
     Count {
         #[command(flatten)]
-        wanted: query::Wanted,
+        filter_args: query::FilterArgs,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// Find values that match a filter
     Query(query::Query),
@@ -213,7 +213,7 @@ pub(crate) enum Command {
         /// Key of the value
         key: String,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// Set the attributes of a value
     #[command(
@@ -226,7 +226,7 @@ pub(crate) enum Command {
         #[arg(value_name = "JSON")]
         attributes: Option<String>,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
         /// Replace all existing attributes instead of merging
         #[arg(long)]
         replace: bool,
@@ -240,7 +240,7 @@ pub(crate) enum Command {
         /// Key of the value
         key: String,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
     },
     /// Restore a value and its attributes as they were at a revision
     #[command(after_help = "Example:\n  meshstore kv restore user:1 --as-of 1042 -n users")]
@@ -251,9 +251,9 @@ pub(crate) enum Command {
         #[arg(long, value_name = "REVISION")]
         as_of: u64,
         #[command(flatten)]
-        place: In,
+        target: NamespaceArg,
         #[command(flatten)]
-        only: If,
+        precondition: ConditionArgs,
     },
     /// Delete all values of a namespace, with their older versions
     #[command(after_help = "Examples:\n  meshstore kv clear -n users\n  meshstore kv clear --all-namespaces")]
@@ -303,62 +303,64 @@ impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let out = &session.out;
         match self {
-            Self::Get { key, place, as_of, raw } => get(session, &place, &key, as_of, raw).await,
-            Self::Set { key, value, place, bytes, metadata, create, only, with } => {
-                let value = input::or_piped(value)?;
+            Self::Get { key, target, as_of, raw } => get(session, &target, &key, as_of, raw).await,
+            Self::Set { key, value, target, bytes, metadata, create, precondition, attachment } => {
+                let value = input::or_stdin(value)?;
                 let value = match bytes {
                     true => Value::Bytes(input::bytes(&value)?.into()),
                     false => Value::Json(input::json(&value)?),
                 };
-                let condition = only.condition();
-                let lease = with.lease;
+                let condition = precondition.condition();
+                let lease = attachment.lease;
                 let set = Set { key, value, attributes: metadata, overwrite: !create, condition, lease };
-                saved(session, place.write(session)?.set(set).await?)
+                print_saved(session, target.write(session)?.set(set).await?)
             }
-            Self::Delete { which, place, only } => match which.named() {
-                Named::Key(key) => delete(session, &place, &key, &only).await,
-                Named::Matching(_) if only.condition().is_some() => {
+            Self::Delete { keys, target, precondition } => match keys.selector() {
+                KeySelector::Key(key) => delete(session, &target, &key, &precondition).await,
+                KeySelector::Matching(_) if precondition.condition().is_some() => {
                     Err(Failure::usage("--if-version and --if-revision work only with a single key"))
                 }
-                Named::Matching(pattern) => deleted(out, place.write(session)?.delete_matching(&pattern).await?),
+                KeySelector::Matching(pattern) => {
+                    print_deleted(out, target.write(session)?.delete_matching(&pattern).await?)
+                }
             },
-            Self::Has { key, place } => {
-                let exists = place.read(session)?.has(&key).await?;
+            Self::Has { key, target } => {
+                let exists = target.read(session)?.has(&key).await?;
                 out.answer(&json!({ "exists": exists }), || if exists { "yes" } else { "no" }.into())?;
-                if exists { Ok(()) } else { Err(Failure::Said(crate::failure::NOT_FOUND)) }
+                if exists { Ok(()) } else { Err(Failure::Exit(crate::failure::NOT_FOUND)) }
             }
-            Self::GetMany { keys, place } => batch::get(session, &place, keys).await,
+            Self::GetMany { keys, target } => batch::get(session, &target, keys).await,
             Self::SetMany(many) => many.run(session).await,
-            Self::DeleteMany { keys, each, place } => batch::delete(session, &place, keys, each).await,
-            Self::List { pattern, place, limit, offset, cursor, all, bare } => {
+            Self::DeleteMany { keys, each, target } => batch::delete(session, &target, keys, each).await,
+            Self::List { pattern, target, limit, offset, cursor, all, keys_only } => {
                 let filter = KeyFilter { pattern, limit: Some(limit), offset, cursor: cursor.unwrap_or_default() };
-                list(session, &place, filter, all, bare).await
+                list(session, &target, filter, all, keys_only).await
             }
-            Self::Count { wanted, place } => {
-                let kv = place.read(session)?;
-                let filter = wanted.filter()?;
+            Self::Count { filter_args, target } => {
+                let kv = target.read(session)?;
+                let filter = filter_args.filter()?;
                 let count = if filter.is_empty() { kv.count().await? } else { kv.count_where(filter).await? };
                 out.answer(&json!({ "count": count }), || count.to_string())
             }
-            Self::Metadata { key, place } => {
-                let metadata = place.read(session)?.metadata(&key).await?;
+            Self::Metadata { key, target } => {
+                let metadata = target.read(session)?.metadata(&key).await?;
                 let json = serde_json::Value::Object(render::metadata(&metadata));
                 out.answer(&json, || output::fields(&render::metadata_lines(&metadata)))
             }
-            Self::SetMetadata { key, attributes, place, replace, if_revision } => {
-                let kv = place.write(session)?;
-                let attributes = input::json(&input::or_piped(attributes)?)?;
+            Self::SetMetadata { key, attributes, target, replace, if_revision } => {
+                let kv = target.write(session)?;
+                let attributes = input::json(&input::or_stdin(attributes)?)?;
                 out.written(match if_revision {
                     Some(revision) => kv.set_metadata_if(&key, &attributes, !replace, revision).await?,
                     None => kv.set_metadata(&key, &attributes, !replace).await?,
                 })
             }
-            Self::History { key, place } => {
-                let versions = place.read(session)?.history(&key).await?;
+            Self::History { key, target } => {
+                let versions = target.read(session)?.history(&key).await?;
                 render::history(session, &versions)
             }
-            Self::Restore { key, as_of, place, only } => {
-                saved(session, place.write(session)?.restore_as(&key, (as_of, only.condition())).await?)
+            Self::Restore { key, as_of, target, precondition } => {
+                print_saved(session, target.write(session)?.restore_as(&key, (as_of, precondition.condition())).await?)
             }
             Self::Clear { namespace, .. } => clear(session, namespace).await,
             Self::Export(export) => export.run(session).await,
@@ -379,7 +381,7 @@ async fn clear(session: &Session, namespace: Option<String>) -> Result<(), Failu
     let client = session.writer()?;
     session.out.written(match namespace {
         Some(namespace) => {
-            // Nobody clears what is not there but by a wrong name.
+            // A missing namespace is most likely a typo, so report it.
             client.namespaces().show(&namespace).await?;
             client.kv(namespace).clear().await?
         }
@@ -387,8 +389,14 @@ async fn clear(session: &Session, namespace: Option<String>) -> Result<(), Failu
     })
 }
 
-async fn get(session: &Session, place: &In, key: &str, as_of: Option<u64>, raw: bool) -> Result<(), Failure> {
-    let kv = place.read(session)?;
+async fn get(
+    session: &Session,
+    target: &NamespaceArg,
+    key: &str,
+    as_of: Option<u64>,
+    raw: bool,
+) -> Result<(), Failure> {
+    let kv = target.read(session)?;
     let entry = match as_of {
         Some(revision) => kv.get_at(key, revision).await?,
         None => kv.get(key).await?,
@@ -399,9 +407,14 @@ async fn get(session: &Session, place: &In, key: &str, as_of: Option<u64>, raw: 
     session.out.answer(&render::object(&entry), || render::lines(&entry))
 }
 
-async fn delete(session: &Session, place: &In, key: &str, only: &If) -> Result<(), Failure> {
-    let kv = place.write(session)?;
-    let deleted = match only.condition() {
+async fn delete(
+    session: &Session,
+    target: &NamespaceArg,
+    key: &str,
+    precondition: &ConditionArgs,
+) -> Result<(), Failure> {
+    let kv = target.write(session)?;
+    let deleted = match precondition.condition() {
         Some(condition) => kv.delete_if(key, condition).await?,
         None => kv.delete(key).await?,
     };
@@ -409,23 +422,29 @@ async fn delete(session: &Session, place: &In, key: &str, only: &If) -> Result<(
     session.out.answer(&json!({ "deleted": deleted }), || text.into())
 }
 
-async fn list(session: &Session, place: &In, filter: KeyFilter, all: bool, bare: Bare) -> Result<(), Failure> {
-    let kv = place.read(session)?;
+async fn list(
+    session: &Session,
+    target: &NamespaceArg,
+    filter: KeyFilter,
+    all: bool,
+    keys_only: KeysOnly,
+) -> Result<(), Failure> {
+    let kv = target.read(session)?;
     let pattern = filter.pattern.clone();
     let Listing { items: keys, next_cursor, revision } =
         fetch_listing(all, kv.list_all(&pattern), kv.list(filter)).await?;
-    if bare.is_wanted() {
-        return bare.write(&session.out, keys.iter().map(String::as_str), &next_cursor);
+    if keys_only.is_set() {
+        return keys_only.write(&session.out, keys.iter().map(String::as_str), &next_cursor);
     }
     let rows = keys.iter().map(|key| vec![output::key(key)]).collect();
     let items = keys.into_iter().map(Into::into).collect();
     session.out.list(&["key"], List { items, rows, next_cursor, revision })
 }
 
-fn saved(session: &Session, saved: Saved) -> Result<(), Failure> {
+fn print_saved(session: &Session, saved: Saved) -> Result<(), Failure> {
     let Saved { revision, version } = saved;
-    session.out.answer(&json!({ "revision": revision, "version": version }), || match session.out.waits {
-        true => Output::waiting(revision),
+    session.out.answer(&json!({ "revision": revision, "version": version }), || match session.out.in_transaction {
+        true => Output::pending_commit(revision),
         false => format!("done at revision {revision}: version {version}"),
     })
 }

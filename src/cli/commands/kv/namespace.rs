@@ -8,7 +8,7 @@ use super::index;
 use crate::{
     failure::Failure,
     input::{
-        paging::{Listing, Part},
+        paging::{Listing, Paging},
         sort_order,
     },
     output::{self, List, time},
@@ -91,7 +91,7 @@ pub(crate) enum Command {
         /// Only those whose names match; * stands for any characters
         pattern: Option<String>,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Count namespaces
     #[command(after_help = "Example:\n  meshstore kv namespace count 'billing*'")]
@@ -126,13 +126,13 @@ impl Command {
                 let namespace = session.reader()?.namespaces().show(&name).await?;
                 out.answer(&object(&namespace), || lines(&namespace))
             }
-            Self::List { pattern, part } => {
+            Self::List { pattern, paging } => {
                 let namespaces = session.reader()?.namespaces();
                 let Listing { items: found, next_cursor, revision } = match pattern {
-                    None => part.fetch(namespaces.list_all(), namespaces.list(part.request())).await?,
+                    None => paging.fetch(namespaces.list_all(), namespaces.list(paging.request())).await?,
                     Some(pattern) => {
-                        let page = async { Ok(namespaces.matching(&pattern, part.request()).await?.0) };
-                        part.fetch(namespaces.all_matching(&pattern), page).await?
+                        let page = async { Ok(namespaces.matching(&pattern, paging.request()).await?.0) };
+                        paging.fetch(namespaces.all_matching(&pattern), page).await?
                     }
                 };
                 let items = found.iter().map(object).collect();
@@ -163,10 +163,9 @@ fn object(namespace: &Namespace) -> Json {
 }
 
 /// The limits of a namespace.
-fn bounds(settings: &NamespaceSettings) -> String {
+fn limits_text(settings: &NamespaceSettings) -> String {
     let bounds = [(settings.max_entries, "values"), (settings.max_bytes, "bytes")];
-    let bounds: Vec<_> =
-        bounds.iter().filter(|(most, _)| *most > 0).map(|(most, what)| format!("{most} {what}")).collect();
+    let bounds: Vec<_> = bounds.iter().filter(|(max, _)| *max > 0).map(|(max, what)| format!("{max} {what}")).collect();
     if bounds.is_empty() { "none".into() } else { bounds.join(", ") }
 }
 
@@ -175,12 +174,12 @@ fn lines(namespace: &Namespace) -> String {
     let mut lines = vec![
         ("name", output::visible(name).into_owned()),
         ("values", format!("{entries} ({bytes} bytes)")),
-        ("limits", bounds(settings)),
+        ("limits", limits_text(settings)),
         ("history", format!("{} older versions", settings.history)),
         ("metadata", output::visible(&metadata.value).into_owned()),
     ];
     for index in indexes {
-        let fields = output::visible(&sort_order::written(&index.fields)).into_owned();
+        let fields = output::visible(&sort_order::format_fields(&index.fields)).into_owned();
         lines.push(("index", format!("{} on {fields} ({})", output::visible(&index.name), index::state(index))));
     }
     if metadata.version > 0 {
@@ -202,6 +201,6 @@ fn row(namespace: &Namespace) -> Vec<String> {
         namespace.entries.to_string(),
         namespace.bytes.to_string(),
         namespace.settings.history.to_string(),
-        bounds(&namespace.settings),
+        limits_text(&namespace.settings),
     ]
 }

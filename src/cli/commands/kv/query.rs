@@ -3,7 +3,7 @@
 use clap::Args;
 use meshstore_client::{Filter, KvQuery};
 
-use super::{In, render};
+use super::{NamespaceArg, render};
 use crate::{
     failure::Failure,
     input::{
@@ -29,7 +29,7 @@ FILTER is a condition as JSON, or an array of conditions that must all hold, als
 
 /// Selects values.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct FilterArgs {
     /// Filter as JSON; @FILE reads a file, - standard input [default: all values]
     #[arg(value_name = "FILTER")]
     filter: Option<String>,
@@ -38,7 +38,7 @@ pub(crate) struct Wanted {
     conditions: Vec<String>,
 }
 
-impl Wanted {
+impl FilterArgs {
     pub(super) fn filter(&self) -> Result<Filter, Failure> {
         let mut all = match &self.filter {
             None => Vec::new(),
@@ -48,7 +48,7 @@ impl Wanted {
             },
         };
         for text in &self.conditions {
-            match condition::read(text).map_err(Failure::Usage)? {
+            match condition::parse(text).map_err(Failure::Usage)? {
                 Filter::All(several) => all.extend(several),
                 one => all.push(one),
             }
@@ -68,9 +68,9 @@ impl Wanted {
             meshstore kv query -n users --where 'age in [18, 21]' --explain"))]
 pub(crate) struct Query {
     #[command(flatten)]
-    wanted: Wanted,
+    filter_args: FilterArgs,
     #[command(flatten)]
-    place: In,
+    target: NamespaceArg,
     /// Fields to sort by, such as name,-age; a minus or `desc` means descending order [default: by key]
     #[arg(long, value_name = "FIELDS", default_value = "", hide_default_value = true, allow_hyphen_values = true)]
     sort: String,
@@ -94,8 +94,8 @@ pub(crate) struct Query {
 
 impl Query {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { wanted, place, sort, limit, offset, cursor, all, explain } = self;
-        let query = place.read(session)?.query(wanted.filter()?).sort(sort_order::fields(&sort)?);
+        let Self { filter_args, target, sort, limit, offset, cursor, all, explain } = self;
+        let query = target.read(session)?.query(filter_args.filter()?).sort(sort_order::parse_fields(&sort)?);
         let page: KvQuery = query.clone().limit(limit).offset(offset).cursor(cursor.unwrap_or_default());
         if explain {
             let explanation = page.explain().await?.explanation;

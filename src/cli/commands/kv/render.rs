@@ -56,14 +56,14 @@ pub(super) fn lines(entry: &Entry) -> String {
 }
 
 fn value(value: &Value) -> String {
-    output::shown(bytes(value))
+    output::display_bytes(bytes(value))
 }
 
 /// The metadata of a value, as lines of text.
 pub(super) fn metadata_lines(metadata: &Metadata) -> Vec<(&'static str, String)> {
     let written = metadata.mod_revision;
     let version = metadata.version;
-    // Attributes have revisions of their own, and their time is the later one then.
+    // Attributes have their own revision; the update time belongs to the later of the two writes.
     let updated = written.max(metadata.attributes_revision);
     let version =
         if updated == written { version.to_string() } else { format!("{version} ({})", output::revision(written)) };

@@ -1,4 +1,4 @@
-//! `meshstore kv begin`, `commit` and `rollback`: a transaction that the leader keeps, for a person in a shell.
+//! `meshstore kv begin`, `commit` and `rollback`: an interactive transaction that spans several commands.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ enum Level {
 }
 
 /// A duration longer than zero.
-fn some_time(text: &str) -> Result<Duration, String> {
+fn positive_duration(text: &str) -> Result<Duration, String> {
     duration(text).and_then(|time| if time.is_zero() { Err("must be longer than 0".into()) } else { Ok(time) })
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Begin {
     #[arg(long, value_enum, default_value = "serializable")]
     isolation: Level,
     /// Time after which the transaction is aborted unless it is committed, at most 5m
-    #[arg(long = "open", value_name = "TIME", default_value = "30s", value_parser = some_time)]
+    #[arg(long = "open", value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
     time: Duration,
 }
 
@@ -53,7 +53,7 @@ impl Begin {
             Level::ReadCommitted => Isolation::ReadCommitted,
             Level::ReadUncommitted => Isolation::ReadUncommitted,
         };
-        let Begun { id, revision, expires_in } = session.outside()?.begin_held_id(isolation, self.time).await?;
+        let Begun { id, revision, expires_in } = session.plain_client()?.begin_held_id(isolation, self.time).await?;
         let json = json!({ "transaction": id, "revision": revision, "expires_in_ms": expires_in.as_millis() });
         session.out.answer(&json, || id)
     }
@@ -62,7 +62,7 @@ impl Begin {
 /// Commits the transaction.
 pub(super) async fn commit(session: &Session, id: Option<String>, despite_refusals: bool) -> Result<(), Failure> {
     let id = session.transaction(id)?;
-    let client = session.outside()?;
+    let client = session.plain_client()?;
     let committed = match despite_refusals {
         true => client.commit_held(&id).await,
         false => client.commit_held_whole(&id).await,
@@ -71,8 +71,8 @@ pub(super) async fn commit(session: &Session, id: Option<String>, despite_refusa
     session.out.answer(&json!({ "revision": revision }), || format!("committed at revision {revision}"))
 }
 
-/// Ends it without writing anything.
+/// Rolls the transaction back.
 pub(super) async fn rollback(session: &Session, id: Option<String>) -> Result<(), Failure> {
-    session.outside()?.rollback_held(&session.transaction(id)?).await?;
+    session.plain_client()?.rollback_held(&session.transaction(id)?).await?;
     session.out.answer(&json!({ "rolled_back": true }), || "rolled back".into())
 }

@@ -1,4 +1,4 @@
-//! Changes of whole meshes: their members, and applying a file or restoring an earlier revision.
+//! `meshstore mesh seed`, `join`, `leave`, `evict`, `delete`, `report`, `apply`, `confirm` and `rollback`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use meshstore_api::limits;
 use meshstore_client::topology::{Changed, JoinPolicy, MeshChange, NodeChange, Topology};
 use serde_json::json;
 
-use super::{By, file, item, key, names, planned, policy, port, render, writer};
+use super::{Attribution, file, item, key, names, policy, port, print_plan, render, writer};
 use crate::{
     failure::Failure,
     input::{self, options::duration},
@@ -72,7 +72,7 @@ pub(crate) enum Change {
         #[arg(long)]
         description: Option<String>,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Add a node to a mesh
     #[command(after_help = "Example:\n  meshstore mesh join geant paris --address 10.0.0.2 --join-key @key.txt")]
@@ -87,7 +87,7 @@ pub(crate) enum Change {
         #[arg(long, value_name = "KEY")]
         join_key: Option<String>,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Remove a node from its mesh, with the routes from and to it
     #[command(after_help = "Example:\n  meshstore mesh leave geant paris")]
@@ -97,7 +97,7 @@ pub(crate) enum Change {
         /// Name of the node
         node: String,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Remove a node that others want to remove, as `leave` does; needs --reason
     #[command(after_help = "Example:\n  meshstore mesh evict geant paris --reason 'it babbles'")]
@@ -107,7 +107,7 @@ pub(crate) enum Change {
         /// Name of the node
         node: String,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Delete a mesh with its nodes and their routes
     #[command(after_help = "Example:\n  meshstore mesh delete lab --reason 'it was a trial'")]
@@ -115,7 +115,7 @@ pub(crate) enum Change {
         /// Name of the mesh
         mesh: String,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Report which revision a node has applied, as mesh engines do; `converged` shows it
     #[command(after_help = "Example:\n  meshstore mesh report paris 1042")]
@@ -140,7 +140,7 @@ pub(crate) enum Change {
         #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "dry_run")]
         confirm_within: Option<Duration>,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Confirm a change that was made with `apply --confirm-within`, so that it stays
     #[command(after_help = "Examples:\n  meshstore mesh confirm\n  meshstore mesh confirm 1042")]
@@ -149,7 +149,7 @@ pub(crate) enum Change {
         #[arg(default_value_t = 0, hide_default_value = true)]
         revision: u64,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Restore all meshes as they were at a revision, in one change
     #[command(after_help = "Example:\n  meshstore mesh rollback 1000 --dry-run")]
@@ -160,7 +160,7 @@ pub(crate) enum Change {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
 }
 
@@ -170,16 +170,16 @@ async fn ids(topology: &Topology, mesh: &str, node: &str) -> Result<(String, Str
     Ok((mesh, topology.node_by_name(node).await?.value.id))
 }
 
-async fn changed(session: &Session, topology: &Topology, done: &Changed, said: &str) -> Result<(), Failure> {
+async fn print_change(session: &Session, topology: &Topology, done: &Changed, message: &str) -> Result<(), Failure> {
     let Changed { revision, edits } = done;
     let json = json!({ "revision": revision, "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
     let names = names(topology, edits).await;
     session.out.answer(&json, || {
-        let told = render::edits_text(edits, &names);
-        match (edits.is_empty(), session.out.waits) {
-            (true, _) => told,
-            (false, true) => format!("{told}\n{}", Output::waiting(*revision)),
-            (false, false) => format!("{told}\n{said}"),
+        let text = render::edits_text(edits, &names);
+        match (edits.is_empty(), session.out.in_transaction) {
+            (true, _) => text,
+            (false, true) => format!("{text}\n{}", Output::pending_commit(*revision)),
+            (false, false) => format!("{text}\n{message}"),
         }
     })
 }
@@ -187,14 +187,14 @@ async fn changed(session: &Session, topology: &Topology, done: &Changed, said: &
 impl Change {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
-            Self::Seed { mesh, node, new, join, join_key, description, by } => {
+            Self::Seed { mesh, node, new, join, join_key, description, attribution } => {
                 if join == JoinPolicy::KeyRequired && join_key.is_none() {
                     return Err(Failure::usage(
                         "the mesh needs a join key: pass --join-key KEY, or --join open or closed",
                     ));
                 }
                 let change = MeshChange { join: Some(join), description, ..MeshChange::default() };
-                let topology = writer(session, by)?;
+                let topology = writer(session, attribution)?;
                 let join_key = key(join_key)?;
                 let fields = new.fields(&topology, &node).await?;
                 let (mesh_id, node_id) = topology.seed_mesh(&mesh, (change, join_key), fields).await?;
@@ -203,26 +203,26 @@ impl Change {
                     format!("mesh {mesh} has ID {mesh_id}, and its first node {node} has ID {node_id}")
                 })
             }
-            Self::Join { mesh, node, new, join_key, by } => {
-                let topology = writer(session, by)?;
+            Self::Join { mesh, node, new, join_key, attribution } => {
+                let topology = writer(session, attribution)?;
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 let fields = new.fields(&topology, &node).await?;
                 let node_id = topology.join_mesh(&mesh_id, key(join_key)?.as_deref(), fields).await?;
                 let json = json!({ "mesh_id": mesh_id, "node_id": node_id });
                 session.out.answer(&json, || format!("node {node} of mesh {mesh} has ID {node_id}"))
             }
-            Self::Leave { mesh, node, by } => {
-                let topology = writer(session, by)?;
+            Self::Leave { mesh, node, attribution } => {
+                let topology = writer(session, attribution)?;
                 let (mesh_id, node_id) = ids(&topology, &mesh, &node).await?;
                 session.out.written(topology.leave_mesh(&mesh_id, &node_id).await?)
             }
-            Self::Evict { mesh, node, by } => {
-                let topology = writer(session, by)?;
+            Self::Evict { mesh, node, attribution } => {
+                let topology = writer(session, attribution)?;
                 let (mesh_id, node_id) = ids(&topology, &mesh, &node).await?;
                 session.out.written(topology.evict_node(&mesh_id, &node_id).await?)
             }
-            Self::Delete { mesh, by } => {
-                let topology = writer(session, by)?;
+            Self::Delete { mesh, attribution } => {
+                let topology = writer(session, attribution)?;
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 session.out.written(topology.delete_mesh(&mesh_id).await?)
             }
@@ -231,18 +231,20 @@ impl Change {
                 let node_id = topology.node_by_name(&node).await?.value.id;
                 session.out.written(topology.report_applied(&node_id, revision).await?)
             }
-            Self::Apply { file, dry_run, confirm_within, by } => {
-                apply(session, file, dry_run, confirm_within, by).await
+            Self::Apply { file, dry_run, confirm_within, attribution } => {
+                apply(session, file, dry_run, confirm_within, attribution).await
             }
-            Self::Confirm { revision, by } => session.out.written(writer(session, by)?.confirm(revision).await?),
-            Self::Rollback { revision, dry_run, by } => {
-                let topology = writer(session, by)?;
+            Self::Confirm { revision, attribution } => {
+                session.out.written(writer(session, attribution)?.confirm(revision).await?)
+            }
+            Self::Rollback { revision, dry_run, attribution } => {
+                let topology = writer(session, attribution)?;
                 if dry_run {
-                    return planned(session, &topology, &topology.plan_rollback(revision).await?).await;
+                    return print_plan(session, &topology, &topology.plan_rollback(revision).await?).await;
                 }
                 let done = topology.rollback(revision).await?;
-                let said = format!("restored the state of revision {revision}, at revision {}", done.revision);
-                changed(session, &topology, &done, &said).await
+                let message = format!("restored the state of revision {revision}, at revision {}", done.revision);
+                print_change(session, &topology, &done, &message).await
             }
         }
     }
@@ -254,24 +256,24 @@ async fn apply(
     file: String,
     dry_run: bool,
     confirm_within: Option<Duration>,
-    by: By,
+    attribution: Attribution,
 ) -> Result<(), Failure> {
     let text = input::file_text(&file, limits::TRANSACTION_BYTES)?;
-    let (spec, kept, join_key) = file::read(&text).map_err(|wrong| wrong.of_file(&file))?;
-    let topology = writer(session, by)?.keeping(kept);
+    let (spec, kept, join_key) = file::read(&text).map_err(|wrong| wrong.in_file(&file))?;
+    let topology = writer(session, attribution)?.keeping(kept);
     match confirm_within {
-        _ if dry_run => planned(session, &topology, &topology.plan(spec, join_key).await?).await,
+        _ if dry_run => print_plan(session, &topology, &topology.plan(spec, join_key).await?).await,
         None => {
             let done = topology.apply(spec, join_key).await?;
-            changed(session, &topology, &done, &format!("applied at revision {}", done.revision)).await
+            print_change(session, &topology, &done, &format!("applied at revision {}", done.revision)).await
         }
         Some(within) => {
             let done = topology.apply_to_confirm(spec, join_key, within).await?;
-            let said = format!(
+            let message = format!(
                 "applied at revision {}; it is rolled back unless you confirm it within {within:?} (meshstore mesh confirm)",
                 done.revision
             );
-            changed(session, &topology, &done, &said).await
+            print_change(session, &topology, &done, &message).await
         }
     }
 }

@@ -117,7 +117,7 @@ fn version<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>,
 /// Reads a file. Returns the mesh that it describes, which lists it lacks, and the join key. Errors name the place,
 /// like `nodes[3].port`.
 pub(super) fn read(text: &str) -> Result<(Spec, Kept, Option<String>), Failure> {
-    let file: File = input::described(FileKind::Mesh, text)?;
+    let file: File = input::deserialize(FileKind::Mesh, text)?;
     let File { mesh, regions, nodes, routes } = file;
     let kept = Kept { nodes: nodes.is_none(), routes: routes.is_none() };
     let region = |(index, part): (usize, RegionPart)| {

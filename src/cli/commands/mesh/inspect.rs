@@ -1,4 +1,4 @@
-//! Shows meshes, their history, and which of their nodes have applied the last change.
+//! `meshstore mesh list`, `show`, `nodes`, `export`, `history`, `diff` and `converged`: the commands that only read.
 
 use std::time::Duration;
 
@@ -6,19 +6,19 @@ use clap::Subcommand;
 use meshstore_client::topology::{Applied, Convergence, Selector, Topology};
 use serde_json::json;
 
-use super::{file, planned, render};
+use super::{file, print_plan, render};
 use crate::{
     failure::Failure,
-    input::{options::duration, paging::Part},
+    input::{options::duration, paging::Paging},
     output::{self, List},
     session::Session,
 };
 
 /// How long `converged` waits by default.
-const CONVERGED: &str = "10s";
+const DEFAULT_WAIT: &str = "10s";
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Look {
+pub(crate) enum Inspect {
     /// List all meshes
     #[command(after_help = "Example:\n  meshstore mesh list")]
     List,
@@ -52,7 +52,7 @@ pub(crate) enum Look {
         #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
         since: u64,
         #[command(flatten)]
-        part: Part,
+        paging: Paging,
     },
     /// Show the differences between two revisions
     #[command(after_help = "Examples:\n  meshstore mesh diff 1000\n  meshstore mesh diff 1000 1042")]
@@ -71,7 +71,7 @@ pub(crate) enum Look {
         /// Name of the mesh
         mesh: String,
         /// How long to wait, up to 5m
-        #[arg(long, value_name = "TIME", value_parser = duration, default_value = CONVERGED)]
+        #[arg(long, value_name = "TIME", value_parser = duration, default_value = DEFAULT_WAIT)]
         within: Duration,
         /// Revision to wait for [default: that of the last change]
         #[arg(long, default_value_t = 0, hide_default_value = true)]
@@ -79,7 +79,7 @@ pub(crate) enum Look {
     },
 }
 
-impl Look {
+impl Inspect {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         let topology = session.reader()?.topology();
         let out = &session.out;
@@ -98,16 +98,16 @@ impl Look {
                 out.list(&["node", "id", "address", "status", "updated"], List { items, rows, ..List::default() })
             }
             Self::Show { mesh } => {
-                let shown = topology.show(&id_of(&mesh).await?).await?;
-                out.answer(&render::topology_json(&shown), || render::topology_text(&shown))
+                let snapshot = topology.show(&id_of(&mesh).await?).await?;
+                out.answer(&render::topology_json(&snapshot), || render::topology_text(&snapshot))
             }
             Self::Export { mesh } => out.line(&file::write(&topology.show(&id_of(&mesh).await?).await?)?),
-            Self::History { since, last, part } => history(session, &topology, since, last, part).await,
-            Self::Diff { from, to } => planned(session, &topology, &topology.diff(from, to).await?).await,
+            Self::History { since, last, paging } => history(session, &topology, since, last, paging).await,
+            Self::Diff { from, to } => print_plan(session, &topology, &topology.diff(from, to).await?).await,
             Self::Converged { mesh, within, revision } => {
                 let nodes = Selector { mesh_id: id_of(&mesh).await?, ..Selector::default() };
-                let told = topology.wait_until_applied(nodes, revision, within).await?;
-                converged(session, &told)
+                let convergence = topology.wait_until_applied(nodes, revision, within).await?;
+                converged(session, &convergence)
             }
         }
     }
@@ -118,10 +118,10 @@ async fn history(
     topology: &Topology,
     since: u64,
     last: Option<usize>,
-    part: Part,
+    paging: Paging,
 ) -> Result<(), Failure> {
     let mut entries = Vec::new();
-    let mut page = part.request();
+    let mut page = paging.request();
     let next_cursor = loop {
         let found = topology.history(since, page.clone()).await?;
         entries.extend(found.items);
@@ -129,7 +129,7 @@ async fn history(
             entries.drain(..entries.len().saturating_sub(last));
         }
         page.cursor = found.next_cursor;
-        if !(part.all || last.is_some()) || page.cursor.is_empty() {
+        if !(paging.all || last.is_some()) || page.cursor.is_empty() {
             break page.cursor;
         }
     };
@@ -147,8 +147,8 @@ async fn history(
     })
 }
 
-fn converged(session: &Session, told: &Convergence) -> Result<(), Failure> {
-    let Convergence { revision, converged, nodes } = told;
+fn converged(session: &Session, convergence: &Convergence) -> Result<(), Failure> {
+    let Convergence { revision, converged, nodes } = convergence;
     let item = |node: &Applied| {
         json!({
             "node_id": node.node_id, "node_name": node.node_name, "revision": node.revision,

@@ -1,4 +1,4 @@
-//! Single items of meshes: a mesh itself, a node, a route, a region; and which node of a mesh a storage node represents.
+//! `meshstore mesh change`, `change-node`, `route`, `region` and `identity`: commands on single items of the topology.
 
 use clap::{Args, Subcommand};
 use meshstore_api::{Error, Result, model::kind};
@@ -7,7 +7,7 @@ use meshstore_client::topology::{
 };
 use serde_json::json;
 
-use super::{By, policy, port, render, status, writer};
+use super::{Attribution, policy, port, render, status, writer};
 use crate::{
     failure::Failure,
     output::{self, List},
@@ -16,7 +16,7 @@ use crate::{
 
 /// The options for a changed node.
 #[derive(Args, Debug)]
-pub(crate) struct OfNode {
+pub(crate) struct NodeArgs {
     /// New name
     #[arg(long)]
     name: Option<String>,
@@ -48,7 +48,7 @@ pub(crate) struct OfNode {
 
 /// The options for a new or changed route.
 #[derive(Args, Debug)]
-pub(crate) struct OfRoute {
+pub(crate) struct RouteFields {
     /// Whether the route can be used in both directions; --both-ways alone means true
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     both_ways: Option<bool>,
@@ -68,26 +68,26 @@ pub(crate) struct OfRoute {
 
 /// A route that is added or changed.
 #[derive(Args, Debug)]
-pub(crate) struct WrittenRoute {
+pub(crate) struct RouteArgs {
     /// Name of the node where the route begins
     source: String,
     /// Name of the node where the route ends
     target: String,
     #[command(flatten)]
-    of: OfRoute,
+    fields: RouteFields,
     #[command(flatten)]
-    by: By,
+    attribution: Attribution,
 }
 
-impl From<OfRoute> for RouteChange {
-    fn from(OfRoute { both_ways: bidirectional, latency, bandwidth, cost, status }: OfRoute) -> Self {
+impl From<RouteFields> for RouteChange {
+    fn from(RouteFields { both_ways: bidirectional, latency, bandwidth, cost, status }: RouteFields) -> Self {
         Self { bidirectional, latency, bandwidth, cost, status }
     }
 }
 
 /// The options for a new or changed region.
 #[derive(Args, Debug)]
-pub(crate) struct OfRegion {
+pub(crate) struct RegionArgs {
     /// Description
     #[arg(long)]
     description: Option<String>,
@@ -111,7 +111,7 @@ pub(crate) struct OfRegion {
     status: Option<Status>,
 }
 
-impl OfRegion {
+impl RegionArgs {
     fn change(self, name: Option<String>) -> RegionChange {
         let Self { description, kind, location, latitude, longitude, global, status } = self;
         RegionChange { name, description, kind, location, latitude, longitude, global, status }
@@ -143,7 +143,7 @@ pub(crate) enum Item {
         #[arg(long, value_parser = status)]
         status: Option<Status>,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Change a node of a mesh; `join` adds one
     #[command(
@@ -153,9 +153,9 @@ pub(crate) enum Item {
         /// Name of the node
         node: String,
         #[command(flatten)]
-        of: OfNode,
+        fields: NodeArgs,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Manage routes between nodes
     #[command(subcommand)]
@@ -184,10 +184,10 @@ pub(crate) enum Routes {
     },
     /// Add a route between two nodes of a mesh
     #[command(after_help = "Example:\n  meshstore mesh route add paris amsterdam --both-ways --cost 5")]
-    Add(WrittenRoute),
+    Add(RouteArgs),
     /// Change a route; options that you omit change nothing
     #[command(after_help = "Example:\n  meshstore mesh route change paris amsterdam --status disconnected")]
-    Change(WrittenRoute),
+    Change(RouteArgs),
     /// Delete a route
     #[command(after_help = "Example:\n  meshstore mesh route delete paris amsterdam")]
     Delete {
@@ -196,7 +196,7 @@ pub(crate) enum Routes {
         /// Name of the node where the route ends
         target: String,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
 }
 
@@ -211,9 +211,9 @@ pub(crate) enum Regions {
         /// Name of the region
         region: String,
         #[command(flatten)]
-        of: OfRegion,
+        fields: RegionArgs,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Change a region; options that you omit change nothing
     #[command(after_help = "Example:\n  meshstore mesh region change eu-west --name eu-west-1")]
@@ -224,9 +224,9 @@ pub(crate) enum Regions {
         #[arg(long)]
         name: Option<String>,
         #[command(flatten)]
-        of: OfRegion,
+        fields: RegionArgs,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
     /// Delete a region; its nodes stay, without a region
     #[command(after_help = "Example:\n  meshstore mesh region delete eu-west")]
@@ -234,7 +234,7 @@ pub(crate) enum Regions {
         /// Name of the region
         region: String,
         #[command(flatten)]
-        by: By,
+        attribution: Attribution,
     },
 }
 
@@ -252,18 +252,18 @@ async fn node(topology: &Topology, name: &str) -> Result<Node> {
 impl Item {
     pub(super) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
-            Self::Change { mesh, name, description, join, join_key, status, by } => {
-                let topology = writer(session, by)?;
+            Self::Change { mesh, name, description, join, join_key, status, attribution } => {
+                let topology = writer(session, attribution)?;
                 let join_key = super::key(join_key)?;
                 let mesh_id = topology.mesh_by_name(&mesh).await?.value.id;
                 let change = MeshChange { name, description, join, join_key_hash: None, status };
                 session.out.written(topology.modify_mesh(&mesh_id, change, join_key).await?)
             }
-            Self::ChangeNode { node: name, of, by } => {
-                let topology = writer(session, by)?;
+            Self::ChangeNode { node: name, fields, attribution } => {
+                let topology = writer(session, attribution)?;
                 let node = node(&topology, &name).await?;
-                let OfNode { name, address, port, region, description, platform, node_version, public_key, status } =
-                    of;
+                let NodeArgs { name, address, port, region, description, platform, node_version, public_key, status } =
+                    fields;
                 let region_id = match region.as_deref() {
                     None | Some("") => region,
                     Some(region) => Some(region_id(&topology, region).await?),
@@ -332,19 +332,19 @@ impl Routes {
                 }
                 session.out.list(&render::ROUTE_COLUMNS, List { items, rows, ..List::default() })
             }
-            Self::Add(WrittenRoute { source, target, of, by }) => {
-                let topology = writer(session, by)?;
+            Self::Add(RouteArgs { source, target, fields, attribution }) => {
+                let topology = writer(session, attribution)?;
                 let (mesh, from, to) = ends(&topology, &source, &target).await?;
-                let id = topology.add_route(&mesh, &from, &to, of.into()).await?;
+                let id = topology.add_route(&mesh, &from, &to, fields.into()).await?;
                 session.out.answer(&json!({ "route_id": id }), || format!("route {source} -> {target} has ID {id}"))
             }
-            Self::Change(WrittenRoute { source, target, of, by }) => {
-                let topology = writer(session, by)?;
+            Self::Change(RouteArgs { source, target, fields, attribution }) => {
+                let topology = writer(session, attribution)?;
                 let (mesh, from, to) = ends(&topology, &source, &target).await?;
-                session.out.written(topology.modify_route(&mesh, &from, &to, of.into()).await?)
+                session.out.written(topology.modify_route(&mesh, &from, &to, fields.into()).await?)
             }
-            Self::Delete { source, target, by } => {
-                let topology = writer(session, by)?;
+            Self::Delete { source, target, attribution } => {
+                let topology = writer(session, attribution)?;
                 let (mesh, from, to) = ends(&topology, &source, &target).await?;
                 session.out.written(topology.delete_route(&mesh, &from, &to).await?)
             }
@@ -363,17 +363,17 @@ impl Regions {
                     .out
                     .list(&["region", "id", "type", "location", "status"], List { items, rows, ..List::default() })
             }
-            Self::Add { region, of, by } => {
-                let id = writer(session, by)?.add_region(&region, of.change(None)).await?;
+            Self::Add { region, fields, attribution } => {
+                let id = writer(session, attribution)?.add_region(&region, fields.change(None)).await?;
                 session.out.answer(&json!({ "region_id": id }), || format!("region {region} has ID {id}"))
             }
-            Self::Change { region, name, of, by } => {
-                let topology = writer(session, by)?;
+            Self::Change { region, name, fields, attribution } => {
+                let topology = writer(session, attribution)?;
                 let id = region_id(&topology, &region).await?;
-                session.out.written(topology.modify_region(&id, of.change(name)).await?)
+                session.out.written(topology.modify_region(&id, fields.change(name)).await?)
             }
-            Self::Delete { region, by } => {
-                let topology = writer(session, by)?;
+            Self::Delete { region, attribution } => {
+                let topology = writer(session, attribution)?;
                 let id = region_id(&topology, &region).await?;
                 session.out.written(topology.delete_region(&id).await?)
             }

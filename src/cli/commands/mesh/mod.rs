@@ -14,7 +14,7 @@ use crate::{failure::Failure, input, session::Session};
 
 /// Author and reason of a change.
 #[derive(Args, Debug)]
-pub(crate) struct By {
+pub(crate) struct Attribution {
     /// Author of the change [default: the caller]
     #[arg(long, default_value = "", hide_default_value = true)]
     author: String,
@@ -29,15 +29,15 @@ fn port(text: &str) -> Result<u32, &'static str> {
 }
 
 fn policy(text: &str) -> Result<JoinPolicy, &'static str> {
-    JoinPolicy::named(&constant(text)).ok_or("must be open, key-required or closed")
+    JoinPolicy::named(&to_constant_case(text)).ok_or("must be open, key-required or closed")
 }
 
 fn status(text: &str) -> Result<Status, &'static str> {
-    Status::named(&constant(text)).ok_or("must be a status like pending, healthy or disconnected")
+    Status::named(&to_constant_case(text)).ok_or("must be a status like pending, healthy or disconnected")
 }
 
 /// A word as the API spells it: `key-required` is `KEY_REQUIRED`.
-fn constant(word: &str) -> String {
+fn to_constant_case(word: &str) -> String {
     word.trim().to_uppercase().replace(['-', ' '], "_")
 }
 
@@ -48,7 +48,7 @@ pub(crate) enum Command {
     #[command(flatten)]
     Item(item::Item),
     #[command(flatten)]
-    Look(inspect::Look),
+    Inspect(inspect::Inspect),
 }
 
 fn key(argument: Option<String>) -> Result<Option<String>, Failure> {
@@ -56,14 +56,14 @@ fn key(argument: Option<String>) -> Result<Option<String>, Failure> {
     Ok(text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
-fn writer(session: &Session, by: By) -> Result<Topology, Failure> {
-    Ok(session.writer()?.topology().by(by.author, by.reason))
+fn writer(session: &Session, attribution: Attribution) -> Result<Topology, Failure> {
+    Ok(session.writer()?.topology().by(attribution.author, attribution.reason))
 }
 
 /// The names of the nodes at the ends of changed routes, as far as the edits do not contain them.
 async fn names(topology: &Topology, edits: &[Edit]) -> render::Names {
     let mut names = render::Names::new();
-    for id in render::unnamed(edits) {
+    for id in render::unnamed_nodes(edits) {
         // A node that no longer exists is shown by its id.
         if let Ok(node) = topology.node(&id).await {
             names.insert(id, node.value.name);
@@ -72,7 +72,7 @@ async fn names(topology: &Topology, edits: &[Edit]) -> render::Names {
     names
 }
 
-async fn planned(session: &Session, topology: &Topology, edits: &[Edit]) -> Result<(), Failure> {
+async fn print_plan(session: &Session, topology: &Topology, edits: &[Edit]) -> Result<(), Failure> {
     let json = json!({ "edits": edits.iter().map(render::edit_json).collect::<Vec<_>>() });
     let names = names(topology, edits).await;
     session.out.answer(&json, || render::edits_text(edits, &names))
@@ -83,7 +83,7 @@ impl Command {
         match self {
             Self::Change(change) => change.run(session).await,
             Self::Item(item) => item.run(session).await,
-            Self::Look(look) => look.run(session).await,
+            Self::Inspect(inspect) => inspect.run(session).await,
         }
     }
 }

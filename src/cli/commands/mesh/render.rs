@@ -145,7 +145,7 @@ pub(super) fn topology_text(shown: &MeshTopology) -> String {
 pub(super) type Names = BTreeMap<String, String>;
 
 /// The ids of nodes at the ends of changed routes whose names the edits do not contain.
-pub(super) fn unnamed(edits: &[Edit]) -> BTreeSet<String> {
+pub(super) fn unnamed_nodes(edits: &[Edit]) -> BTreeSet<String> {
     let items = || edits.iter().flat_map(|edit| [&edit.before, &edit.after]).flatten();
     let mut ends = BTreeSet::new();
     for item in items() {
@@ -178,17 +178,17 @@ pub(super) fn edits_text(edits: &[Edit], names: &Names) -> String {
         }
     }
     let mut lines: Vec<String> = edits.iter().map(|edit| edit_line(edit, &known)).collect();
-    lines.extend(going_text(edits));
+    lines.extend(removal_summary(edits));
     lines.join("\n")
 }
 
 /// How many items are deleted; `None` if there are none.
-fn going_text(edits: &[Edit]) -> Option<String> {
-    let mut going = BTreeMap::<&str, usize>::new();
+fn removal_summary(edits: &[Edit]) -> Option<String> {
+    let mut removed = BTreeMap::<&str, usize>::new();
     for item in edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref()) {
-        *going.entry(item.kind().prefix()).or_default() += 1;
+        *removed.entry(item.kind().prefix()).or_default() += 1;
     }
-    let counts = going.iter().map(|(kind, count)| match (*kind, count) {
+    let counts = removed.iter().map(|(kind, count)| match (*kind, count) {
         (kind, 1) => format!("1 {kind}"),
         ("mesh", count) => format!("{count} meshes"),
         (kind, count) => format!("{count} {kind}s"),

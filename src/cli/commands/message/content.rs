@@ -38,26 +38,26 @@ pub(super) async fn write_out(mut message: LargeMessage, out: &Output) -> Result
 /// Writes the content to a file, which appears only when it is complete and checked. Returns the message without its
 /// content.
 pub(super) async fn save(mut message: LargeMessage, path: &Path) -> Result<Stored<Message>, Failure> {
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".part");
-    let unfinished = PathBuf::from(unfinished);
-    let cannot =
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".part");
+    let temporary = PathBuf::from(temporary);
+    let write_error =
         |path: &Path, error: std::io::Error| Failure::usage(format!("cannot write {}: {error}", path.display()));
-    let mut file = std::fs::File::create(&unfinished).map_err(|error| cannot(&unfinished, error))?;
+    let mut file = std::fs::File::create(&temporary).map_err(|error| write_error(&temporary, error))?;
     let bar = bar(message.size());
     let copied = async {
         while let Some(chunk) = message.next().await? {
-            file.write_all(&chunk).map_err(|error| cannot(&unfinished, error))?;
+            file.write_all(&chunk).map_err(|error| write_error(&temporary, error))?;
             bar.inc(chunk.len() as u64);
         }
-        file.sync_all().map_err(|error| cannot(&unfinished, error))?;
-        std::fs::rename(&unfinished, path).map_err(|error| cannot(path, error))
+        file.sync_all().map_err(|error| write_error(&temporary, error))?;
+        std::fs::rename(&temporary, path).map_err(|error| write_error(path, error))
     };
     let copied: Result<(), Failure> = copied.await;
     bar.finish_and_clear();
     if copied.is_err() {
-        // The first failure is the one to tell.
-        let _ = std::fs::remove_file(&unfinished);
+        // Report the original failure, not that of the cleanup.
+        let _ = std::fs::remove_file(&temporary);
     }
     copied?;
     let mut stored = message.message().clone();
@@ -66,9 +66,9 @@ pub(super) async fn save(mut message: LargeMessage, path: &Path) -> Result<Store
 }
 
 /// The content as a person sees it.
-pub(super) fn shown(message: &Message) -> String {
+pub(super) fn display(message: &Message) -> String {
     match message.large {
-        None => output::shown(&message.content),
+        None => output::display_bytes(&message.content),
         Some(large) => format!("({} bytes)", large.size),
     }
 }

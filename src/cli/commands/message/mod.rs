@@ -1,4 +1,4 @@
-//! `meshstore message`.
+//! `meshstore message`: messages between mesh nodes.
 
 mod content;
 mod retention;
@@ -15,8 +15,8 @@ use crate::{
     failure::Failure,
     input::{
         self,
-        options::moment,
-        paging::{Listing, Part},
+        options::point_in_time,
+        paging::{Listing, Paging},
         pipe,
     },
     output::{self, List},
@@ -98,7 +98,7 @@ pub(crate) struct ListArguments {
     #[arg(long, value_name = "TIMESTAMP", allow_negative_numbers = true, value_parser = timestamp)]
     until: Option<i64>,
     #[command(flatten)]
-    part: Part,
+    paging: Paging,
 }
 
 /// Parses a timestamp: a number is taken unchanged, a date or a time ago becomes milliseconds since 1970, as in the
@@ -106,7 +106,7 @@ pub(crate) struct ListArguments {
 fn timestamp(text: &str) -> Result<i64, &'static str> {
     match text.parse() {
         Ok(number) => Ok(number),
-        Err(_) => moment(text).map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
+        Err(_) => point_in_time(text).map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
     }
 }
 
@@ -145,7 +145,7 @@ impl Store {
         let Self { id, from, to, timestamp, file, content } = self;
         let content = match file {
             Some(file) => input::file(&file, limits::LARGE_MESSAGE_BYTES)?,
-            None => input::bytes_up_to(&input::or_piped(content)?, limits::LARGE_MESSAGE_BYTES)?,
+            None => input::bytes_up_to(&input::or_stdin(content)?, limits::LARGE_MESSAGE_BYTES)?,
         };
         let id = id.unwrap_or_else(|| format!("{:032x}", RealClock.random()));
         let timestamp = timestamp.unwrap_or_else(|| i64::try_from(RealClock.wall_ms()).unwrap_or(i64::MAX));
@@ -156,8 +156,8 @@ impl Store {
             let id = output::visible(&id);
             let revision = written.revision;
             let leader = written.leader_id;
-            match session.out.waits {
-                true => output::Output::waiting(revision),
+            match session.out.in_transaction {
+                true => output::Output::pending_commit(revision),
                 false => format!("stored {id} at revision {revision} (leader: node {leader})"),
             }
         })
@@ -166,11 +166,11 @@ impl Store {
 
 impl ListArguments {
     async fn run(self, session: &Session) -> Result<(), Failure> {
-        let Self { from, to, since, until, part } = self;
+        let Self { from, to, since, until, paging } = self;
         let filter = MessageFilter { from, to, since, until };
         let messages = session.reader()?.messages();
         let Listing { items: found, next_cursor, revision } =
-            part.fetch(messages.list_all(filter.clone()), messages.list(filter, part.request())).await?;
+            paging.fetch(messages.list_all(filter.clone()), messages.list(filter, paging.request())).await?;
         let items = found.iter().map(object).collect();
         let list = List { items, rows: found.iter().map(row).collect(), next_cursor, revision };
         session.out.list(&["timestamp", "id", "from", "to", "content", "revision"], list)
@@ -202,7 +202,7 @@ fn text(stored: &Stored<Message>) -> String {
         ("from", visible(from)),
         ("to", visible(to)),
         ("timestamp", timestamp.to_string()),
-        ("content", content::shown(&stored.value)),
+        ("content", content::display(&stored.value)),
     ];
     lines.extend(output::version_fields(stored));
     output::fields(&lines)
@@ -211,6 +211,6 @@ fn text(stored: &Stored<Message>) -> String {
 fn row(stored: &Stored<Message>) -> Vec<String> {
     let Message { id, from, to, timestamp, .. } = &stored.value;
     let cell = |text: &str| output::cell(&output::visible(text));
-    let content = output::cell(&content::shown(&stored.value));
+    let content = output::cell(&content::display(&stored.value));
     vec![timestamp.to_string(), cell(id), cell(from), cell(to), content, stored.mod_revision.to_string()]
 }

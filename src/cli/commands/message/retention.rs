@@ -10,7 +10,7 @@ use crate::{
     failure::Failure,
     input::{
         options,
-        paging::{Listing, Part},
+        paging::{Listing, Paging},
     },
     output::{self, List},
     session::Session,
@@ -28,7 +28,7 @@ pub(crate) enum Command {
     Get(Mailbox),
     /// List all retention rules, ordered by receiver
     #[command(after_help = "Example:\n  meshstore message retention list")]
-    List(Part),
+    List(Paging),
     /// Delete the retention rule of a receiver
     #[command(after_help = "Example:\n  meshstore message retention delete node-2")]
     Delete(Mailbox),
@@ -63,13 +63,13 @@ impl Command {
             Self::Set(Set { mailbox, max_age, max_count }) => {
                 let max_age_ms = max_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
                 let rules = session.writer()?.retention();
-                let present = match rules.get(mailbox.mailbox.as_deref()).await {
+                let current = match rules.get(mailbox.mailbox.as_deref()).await {
                     Err(meshstore_api::Error::NotFound { .. }) => Retention { max_age_ms: None, max_count: None },
                     stored => stored?.value,
                 };
                 let retention = Retention {
-                    max_age_ms: max_age_ms.or(present.max_age_ms).filter(|age_ms| *age_ms > 0),
-                    max_count: max_count.or(present.max_count).filter(|count| *count > 0),
+                    max_age_ms: max_age_ms.or(current.max_age_ms).filter(|age_ms| *age_ms > 0),
+                    max_count: max_count.or(current.max_count).filter(|count| *count > 0),
                 };
                 out.written(rules.set(mailbox.mailbox.as_deref(), retention).await?)
             }
@@ -79,10 +79,10 @@ impl Command {
                 let stored = session.reader()?.retention().get(named).await?;
                 out.answer(&object(&name, &stored), || text(&name, &stored))
             }
-            Self::List(part) => {
+            Self::List(paging) => {
                 let rules = session.reader()?.retention();
                 let Listing { items: found, next_cursor, revision } =
-                    part.fetch(rules.list_all(), rules.list(part.request())).await?;
+                    paging.fetch(rules.list_all(), rules.list(paging.request())).await?;
                 let items = found.iter().map(|(mailbox, stored)| object(mailbox, stored)).collect();
                 let list = List {
                     items,
@@ -101,7 +101,7 @@ impl Command {
 
 fn object(mailbox: &str, stored: &Stored<Retention>) -> Value {
     let mut object = Map::new();
-    object.insert("mailbox".into(), mailbox.as_str().into());
+    object.insert("mailbox".into(), mailbox.into());
     object.insert("max_age_ms".into(), stored.value.max_age_ms.into());
     object.insert("max_count".into(), stored.value.max_count.into());
     output::put_version(&mut object, stored);

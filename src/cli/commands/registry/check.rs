@@ -5,7 +5,7 @@ use meshstore_api::Error;
 use meshstore_client::repositories::{Compatibility, ContractAction, Push, Registry, Settings, StorageBackend};
 use meshstore_embedded::Memory;
 
-use super::{contract_in, exact::Exact, render, word};
+use super::{exact::Exact, read_contract, render, word};
 use crate::{failure::Failure, output::Output};
 
 #[derive(Args, Debug)]
@@ -35,13 +35,15 @@ impl Check {
         }
         let registry = Registry::new(Exact(Memory::new()?));
         let contracts = registry.contracts();
-        let contract = contract_in(&file)?;
+        let contract = read_contract(&file)?;
         let before = match against {
             None => None,
             Some(before) => {
-                let told =
-                    |error: Error| Failure::Partly { said: format!("{before} (the earlier contract): {error}"), error };
-                let pushed = contracts.push(&contract_in(&before)?, Push::default()).await.map_err(told)?;
+                let with_file = |error: Error| Failure::WithMessage {
+                    message: format!("{before} (the earlier contract): {error}"),
+                    error,
+                };
+                let pushed = contracts.push(&read_contract(&before)?, Push::default()).await.map_err(with_file)?;
                 contracts.act(&pushed.id, ContractAction::SetCompatibility(compatibility)).await?;
                 Some(pushed.id)
             }
@@ -49,7 +51,7 @@ impl Check {
         contracts.set_settings(Settings { refuse_findings, ..Settings::default() }).await?;
         let checked = contracts.push(&contract, Push { allow_breaking, dry_run: true, ..Push::default() }).await?;
         match before.filter(|before| *before != checked.id) {
-            Some(before) => Err(Failure::Answer(Error::Refused(format!(
+            Some(before) => Err(Failure::Api(Error::Refused(format!(
                 "the ID has changed from {before} to {}: that makes it another contract, and consumers of the old one lose it",
                 checked.id
             )))),

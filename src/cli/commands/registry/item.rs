@@ -4,7 +4,7 @@ use clap::Subcommand;
 use meshstore_client::repositories::{Calls, Command as Change, Items, Question, Repository};
 use serde_json::{Value, json};
 
-use super::Slice;
+use super::OffsetPaging;
 use crate::{
     failure::Failure,
     input,
@@ -44,7 +44,7 @@ pub(crate) enum Command {
         #[arg(default_value = "", hide_default_value = true)]
         filter: String,
         #[command(flatten)]
-        slice: Slice,
+        paging: OffsetPaging,
     },
     /// Change an item by an action, such as resolving an issue
     #[command(
@@ -76,8 +76,8 @@ impl Command {
                 let item = parsed(items.first().map_or("null", String::as_str));
                 return out.answer(&item, || pretty(&item));
             }
-            Self::List { repository, filter, slice } => {
-                let question = Question::List { repository, filter, part: slice.part() };
+            Self::List { repository, filter, paging } => {
+                let question = Question::List { repository, filter, part: paging.part() };
                 let Items { items, total } = session.reader()?.ask(question).await?;
                 let items: Vec<Value> = items.iter().map(|item| parsed(item)).collect();
                 let rows = items.iter().map(|item| {
@@ -93,7 +93,7 @@ impl Command {
                     vec![text("id").into(), cell(text("contract_id")), status.into(), cell(what)]
                 });
                 let rows = rows.collect();
-                return slice.answer(
+                return paging.answer(
                     out,
                     &["id", "contract", "status", "what"],
                     List { items, rows, ..List::default() },

@@ -1,4 +1,4 @@
-//! Actions on contracts: status, reviews, rollback.
+//! `meshstore registry set-status`, `submit`, `approve`, `reject`, `deprecate`, `compatibility`, `rollback` and `delete`.
 
 use clap::Subcommand;
 use meshstore_client::repositories::{Compatibility, ContractAction, ContractStatus};

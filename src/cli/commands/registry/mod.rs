@@ -68,9 +68,9 @@ enum Command {
     )]
     List {
         #[command(flatten)]
-        which: Which,
+        args: FilterArgs,
         #[command(flatten)]
-        slice: Slice,
+        paging: OffsetPaging,
     },
     /// Find contracts that contain any of some words, best matches first
     #[command(
@@ -82,7 +82,7 @@ enum Command {
         #[arg(required = true, allow_hyphen_values = true)]
         words: Vec<String>,
         #[command(flatten)]
-        which: Which,
+        args: FilterArgs,
         /// Maximum number of contracts, up to 100
         #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100))]
         limit: u32,
@@ -92,7 +92,7 @@ enum Command {
         /// Id of the contract
         id: String,
         #[command(flatten)]
-        slice: Slice,
+        paging: OffsetPaging,
     },
     /// Show the differences between two versions of a contract, and which of them break consumers
     #[command(
@@ -182,7 +182,7 @@ struct Schemas {
     #[arg(long, value_name = "ID")]
     contract: Option<String>,
     #[command(flatten)]
-    slice: Slice,
+    paging: OffsetPaging,
     /// First rebuild the catalog of schemas from the contracts
     #[arg(long)]
     rebuild: bool,
@@ -190,7 +190,7 @@ struct Schemas {
 
 /// The options that select contracts.
 #[derive(Args, Debug)]
-struct Which {
+struct FilterArgs {
     /// Only contracts with this status: proposed, draft, pending_review, active, deprecated or retired
     #[arg(long, value_parser = word::<ContractStatus>)]
     status: Option<ContractStatus>,
@@ -205,7 +205,7 @@ struct Which {
     pii: Option<bool>,
 }
 
-impl Which {
+impl FilterArgs {
     fn filter(self) -> ContractFilter {
         let Self { status, owner, schema: schema_name, pii: has_pii } = self;
         ContractFilter { status, schema_name, owner, has_pii }
@@ -214,7 +214,7 @@ impl Which {
 
 /// The part of a list to show.
 #[derive(Args, Debug)]
-struct Slice {
+struct OffsetPaging {
     /// Maximum number of items, up to 100
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
     limit: u32,
@@ -223,7 +223,7 @@ struct Slice {
     offset: u64,
 }
 
-impl Slice {
+impl OffsetPaging {
     fn part(&self) -> Part {
         Part { limit: self.limit, offset: self.offset }
     }
@@ -246,9 +246,10 @@ impl Slice {
 fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     let word = text.trim().to_lowercase().replace([' ', '-'], "_");
     serde_json::from_value(word.into()).map_err(|error| {
-        let told = error.to_string();
-        told.split_once("expected ")
-            .map_or_else(|| told.clone(), |(_, all)| format!("must be {}", all.replace('`', "")))
+        let message = error.to_string();
+        message
+            .split_once("expected ")
+            .map_or_else(|| message.clone(), |(_, all)| format!("must be {}", all.replace('`', "")))
     })
 }
 
@@ -262,18 +263,18 @@ impl Group {
             Command::Push(push) => push.run(out, &writer()?).await,
             Command::Pull { id, version } => pull(out, &reader()?, &id, version.as_deref()).await,
             Command::Show { id } => render::contract(out, &existing(&reader()?, &id).await?),
-            Command::List { which, slice } => {
-                let (found, total) = reader()?.contracts().list(which.filter(), slice.part()).await?;
-                slice.answer(out, &render::CONTRACTS, render::contracts(&found), total)
+            Command::List { args, paging } => {
+                let (found, total) = reader()?.contracts().list(args.filter(), paging.part()).await?;
+                paging.answer(out, &render::CONTRACTS, render::contracts(&found), total)
             }
-            Command::Search { words, which, limit } => {
-                let hits = reader()?.contracts().search(&words.join(" "), which.filter(), limit).await?;
+            Command::Search { words, args, limit } => {
+                let hits = reader()?.contracts().search(&words.join(" "), args.filter(), limit).await?;
                 render::hits(out, &hits)
             }
-            Command::Versions { id, slice } => {
+            Command::Versions { id, paging } => {
                 existing(&reader()?, &id).await?;
-                let (found, total) = reader()?.contracts().list_versions(&id, slice.part()).await?;
-                slice.answer(out, &render::VERSIONS, render::versions(&found), total)
+                let (found, total) = reader()?.contracts().list_versions(&id, paging.part()).await?;
+                paging.answer(out, &render::VERSIONS, render::versions(&found), total)
             }
             Command::Diff { id, from, to } => {
                 render::difference(out, &reader()?.contracts().diff(&id, &from, &to).await?)
@@ -283,11 +284,11 @@ impl Group {
                     writer()?.schema_catalog().rebuild_catalog().await?;
                 }
                 let Schemas {
-                    name, physical_name, field: field_name, pii: has_pii, contract: contract_id, slice, ..
+                    name, physical_name, field: field_name, pii: has_pii, contract: contract_id, paging, ..
                 } = schemas;
                 let filter = SchemaFilter { name, physical_name, field_name, has_pii, contract_id };
-                let (found, total) = reader()?.schema_catalog().find_schemas(filter, slice.part()).await?;
-                slice.answer(out, &render::SCHEMAS, render::schemas(&found), total)
+                let (found, total) = reader()?.schema_catalog().find_schemas(filter, paging.part()).await?;
+                paging.answer(out, &render::SCHEMAS, render::schemas(&found), total)
             }
             Command::Act(command) => {
                 let (id, action) = command.action();
@@ -320,14 +321,14 @@ impl Group {
 }
 
 /// Reads the file with a contract; `-` is standard input.
-fn contract_in(file: &str) -> Result<String, Failure> {
+fn read_contract(file: &str) -> Result<String, Failure> {
     input::file_text(file, limits::VALUE_BYTES)
 }
 
 impl PushCommand {
     async fn run(self, out: &Output, registry: &Registry) -> Result<(), Failure> {
         let Self { file, bump, notes, allow_breaking, create, update, dry_run } = self;
-        let contract = contract_in(&file)?;
+        let contract = read_contract(&file)?;
         let mode = match (create, update) {
             (true, _) => PushMode::Create,
             (_, true) => PushMode::Update,

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Findings that are shown one by one.
-const FINDINGS: usize = 10;
+const MAX_FINDINGS: usize = 10;
 
 fn value(item: &impl Serialize) -> Value {
     serde_json::to_value(item).unwrap_or_default()
@@ -35,14 +35,14 @@ fn visible(text: &str) -> String {
 pub(super) const CONTRACTS: [&str; 6] = ["id", "name", "version", "status", "owner", "updated"];
 
 pub(super) fn contracts(found: &[Contract]) -> List {
-    let row = |one: &Contract| {
+    let row = |entry: &Contract| {
         vec![
-            cell(&one.id),
-            cell(&one.name),
-            one.version.clone(),
-            name(&one.status),
-            cell(&one.owner),
-            time(one.updated_at_ms),
+            cell(&entry.id),
+            cell(&entry.name),
+            entry.version.clone(),
+            name(&entry.status),
+            cell(&entry.owner),
+            time(entry.updated_at_ms),
         ]
     };
     List { items: found.iter().map(value).collect(), rows: found.iter().map(row).collect(), ..List::default() }
@@ -51,9 +51,15 @@ pub(super) fn contracts(found: &[Contract]) -> List {
 pub(super) const VERSIONS: [&str; 5] = ["version", "by", "at", "breaking", "notes"];
 
 pub(super) fn versions(found: &[ContractVersion]) -> List {
-    let row = |one: &ContractVersion| {
-        let breaking = if one.is_breaking { "yes" } else { "" };
-        vec![one.version.clone(), cell(&one.created_by), time(one.created_at_ms), breaking.into(), cell(&one.notes)]
+    let row = |entry: &ContractVersion| {
+        let breaking = if entry.is_breaking { "yes" } else { "" };
+        vec![
+            entry.version.clone(),
+            cell(&entry.created_by),
+            time(entry.created_at_ms),
+            breaking.into(),
+            cell(&entry.notes),
+        ]
     };
     List { items: found.iter().map(value).collect(), rows: found.iter().map(row).collect(), ..List::default() }
 }
@@ -61,12 +67,12 @@ pub(super) fn versions(found: &[ContractVersion]) -> List {
 pub(super) const SCHEMAS: [&str; 6] = ["schema", "contract", "version", "fields", "key", "personal"];
 
 pub(super) fn schemas(found: &[SchemaEntry]) -> List {
-    let row = |one: &SchemaEntry| {
-        let personal = if one.has_pii { "yes" } else { "" };
-        let contract = if one.contract_name.is_empty() { &one.contract_id } else { &one.contract_name };
-        let version = one.contract_version.clone();
-        let fields = one.field_count.to_string();
-        vec![cell(&one.name), cell(contract), version, fields, cell(&one.primary_key_field), personal.into()]
+    let row = |entry: &SchemaEntry| {
+        let personal = if entry.has_pii { "yes" } else { "" };
+        let contract = if entry.contract_name.is_empty() { &entry.contract_id } else { &entry.contract_name };
+        let version = entry.contract_version.clone();
+        let fields = entry.field_count.to_string();
+        vec![cell(&entry.name), cell(contract), version, fields, cell(&entry.primary_key_field), personal.into()]
     };
     List { items: found.iter().map(value).collect(), rows: found.iter().map(row).collect(), ..List::default() }
 }
@@ -98,7 +104,7 @@ pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure>
             ("updated", format!("{} by {}", time(contract.updated_at_ms), visible(&contract.updated_by))),
         ];
         if let Some(review) = review {
-            let told = match (review.decided_by.as_str(), review.approved) {
+            let text = match (review.decided_by.as_str(), review.approved) {
                 ("", _) if *status == ContractStatus::PendingReview => {
                     format!("waiting for {}", review.reviewers.join(", "))
                 }
@@ -106,7 +112,7 @@ pub(super) fn contract(out: &Output, contract: &Contract) -> Result<(), Failure>
                 (by, true) => format!("approved by {by} {}", review.feedback),
                 (by, false) => format!("rejected by {by}: {}", review.feedback),
             };
-            lines.push(("review", visible(told.trim_end())));
+            lines.push(("review", visible(text.trim_end())));
         }
         if let Some(deprecation) = deprecation {
             let instead = match deprecation.replacement.as_str() {
@@ -127,25 +133,25 @@ fn change(Change { kind, field, from, to, breaking, hint }: &Change) -> String {
         (from, Value::Null) => format!(": {from}"),
         (from, to) => format!(": {from} -> {to}"),
     };
-    let told = if *breaking { format!(" (breaks consumers: {hint})") } else { String::new() };
-    visible(&format!("  {} {}{sides}{told}", if *breaking { "!" } else { " " }, format_args!("{field} {}", name(kind))))
+    let text = if *breaking { format!(" (breaks consumers: {hint})") } else { String::new() };
+    visible(&format!("  {} {}{sides}{text}", if *breaking { "!" } else { " " }, format_args!("{field} {}", name(kind))))
 }
 
 fn detail(Detail { field, from, to }: &Detail) -> String {
     let shown = |value: &Value| cell(&digits::written(&value.to_string()));
-    let told = match (from, to) {
+    let text = match (from, to) {
         (Value::Null, to) => format!("added: {}", shown(to)),
         (from, Value::Null) => format!("removed: {}", shown(from)),
         (from, to) => format!("changed: {} -> {}", shown(from), shown(to)),
     };
-    format!("    {} {told}", visible(field))
+    format!("    {} {text}", visible(field))
 }
 
 /// All that differs between two versions, line by line.
-fn differing(changes: &[Change], details: &[Detail], sections: &[String]) -> Vec<String> {
+fn difference_lines(changes: &[Change], details: &[Detail], sections: &[String]) -> Vec<String> {
     let mut lines: Vec<String> = changes.iter().map(change).chain(details.iter().map(detail)).collect();
-    let is_told = |section: &&String| *section == "schema" && !details.is_empty();
-    let others: Vec<&str> = sections.iter().filter(|section| !is_told(section)).map(String::as_str).collect();
+    let has_details = |section: &&String| *section == "schema" && !details.is_empty();
+    let others: Vec<&str> = sections.iter().filter(|section| !has_details(section)).map(String::as_str).collect();
     if !others.is_empty() {
         lines.push(format!("  other sections: {}", visible(&others.join(", "))));
     }
@@ -155,36 +161,36 @@ fn differing(changes: &[Change], details: &[Detail], sections: &[String]) -> Vec
 pub(super) fn pushed(out: &Output, pushed: &Pushed, dry_run: bool) -> Result<(), Failure> {
     let Pushed { id, version, before, changed, .. } = pushed;
     let would = if dry_run { "would be " } else { "" };
-    let told = match (changed, before.as_str()) {
+    let text = match (changed, before.as_str()) {
         (false, _) => format!("{id} {version}: nothing has changed"),
         (true, "") => format!("{id} {version}: {would}created"),
         (true, before) => format!("{id} {version}: {would}changed, was {before}"),
     };
-    out.answer(&value(pushed), || looked_over(&told, pushed))
+    out.answer(&value(pushed), || push_text(&text, pushed))
 }
 
-/// A contract that could be pushed.
+/// Prints the result of a successful `registry check`.
 pub(super) fn checked(out: &Output, pushed: &Pushed) -> Result<(), Failure> {
     let Pushed { id, version, before, changed, .. } = pushed;
-    let told = match (changed, before.as_str()) {
+    let text = match (changed, before.as_str()) {
         (false, _) => format!("{id} {version}: nothing has changed"),
         (true, "") => format!("{id} {version}: valid"),
         (true, before) => format!("{id} {version}: valid as the successor of {before}"),
     };
-    out.answer(&value(pushed), || looked_over(&told, pushed))
+    out.answer(&value(pushed), || push_text(&text, pushed))
 }
 
 /// The text for a pushed contract, with its changes and recommendations.
-fn looked_over(told: &str, Pushed { changes, details, sections, findings, .. }: &Pushed) -> String {
-    let mut lines = vec![visible(told)];
-    lines.extend(differing(changes, details, sections));
+fn push_text(text: &str, Pushed { changes, details, sections, findings, .. }: &Pushed) -> String {
+    let mut lines = vec![visible(text)];
+    lines.extend(difference_lines(changes, details, sections));
     let finding = |Finding { place, message, rule }: &Finding| visible(&format!("  {place}: {message} ({rule})"));
     if !findings.is_empty() {
         lines.push("recommendations:".into());
     }
-    lines.extend(findings.iter().take(FINDINGS).map(finding));
-    if findings.len() > FINDINGS {
-        lines.push(format!("  and {} more (all with --json)", findings.len() - FINDINGS));
+    lines.extend(findings.iter().take(MAX_FINDINGS).map(finding));
+    if findings.len() > MAX_FINDINGS {
+        lines.push(format!("  and {} more (all with --json)", findings.len() - MAX_FINDINGS));
     }
     lines.join("\n")
 }
@@ -193,7 +199,7 @@ pub(super) fn difference(out: &Output, difference: &Difference) -> Result<(), Fa
     let Difference { from, to, changes, details, sections } = difference;
     out.answer(&value(difference), || {
         let mut lines = vec![format!("{from} -> {to}")];
-        lines.extend(differing(changes, details, sections));
+        lines.extend(difference_lines(changes, details, sections));
         if lines.len() == 1 {
             lines.push("  no differences".into());
         }

@@ -13,13 +13,13 @@ use super::FILE;
 use crate::failure::Failure;
 
 /// An empty file in the data directory.
-const MARK: &str = "NO_CONFIG";
+const MARKER: &str = "NO_CONFIG";
 
 /// Sets or removes the mark before a start. Errors: `Usage` if the directory needs a file; those of [`Directory::open`].
 pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bool) -> Result<(), Failure> {
     let data = &config.data_dir;
-    let mark = data.join(MARK);
-    if mark.exists() == is_built_in {
+    let marker = data.join(MARKER);
+    if marker.exists() == is_built_in {
         return Ok(());
     }
     let directory = Directory::open(environment, data, config.node.id)?;
@@ -28,7 +28,7 @@ pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bo
             "there is no {FILE} here, but the node in {} has run with a configuration: name it with --config. To run without \
              one, and so without TLS and permissions, create the empty file {}",
             data.display(),
-            mark.display()
+            marker.display()
         )));
     }
     set(environment, data, is_built_in)
@@ -37,10 +37,10 @@ pub(super) fn update(environment: &Environment, config: &Config, is_built_in: bo
 /// Sets or removes the mark, whatever the directory was used for before.
 pub(crate) fn set(environment: &Environment, data: &Path, is_built_in: bool) -> Result<(), Failure> {
     let disk = &environment.disk;
-    let mark = data.join(MARK);
-    if mark.exists() == is_built_in {
+    let marker = data.join(MARKER);
+    if marker.exists() == is_built_in {
         return Ok(());
     }
-    let changed = if is_built_in { disk.open(&mark, OpenMode::Create).map(drop) } else { disk.remove_file(&mark) };
-    Ok(changed.and_then(|()| disk.sync_dir(data)).map_err(|error| Fault::io("cannot change", &mark, &error))?)
+    let changed = if is_built_in { disk.open(&marker, OpenMode::Create).map(drop) } else { disk.remove_file(&marker) };
+    Ok(changed.and_then(|()| disk.sync_dir(data)).map_err(|error| Fault::io("cannot change", &marker, &error))?)
 }

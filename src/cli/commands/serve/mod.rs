@@ -1,4 +1,4 @@
-//! `meshstore serve`.
+//! `meshstore serve`: loads the configuration, starts logging and tracing, and runs a node.
 
 mod bootstrap_check;
 pub(super) mod config_marker;
@@ -23,7 +23,7 @@ use meshstore_platform::config::{Config, Engine, Flags, Log};
 use opentelemetry::KeyValue;
 use tracing_subscriber::EnvFilter;
 
-pub(super) use self::setup::{FILE, LAST_ID, PORTS, Setup, WhichNode, built_in_data_dir, load_cluster};
+pub(super) use self::setup::{FILE, LAST_ID, NodeArgs, PORTS, Setup, built_in_data_dir, load_cluster};
 use self::sighup::Hangups;
 use crate::{
     failure::Failure,
@@ -94,18 +94,18 @@ impl Serve {
         if is_built_in {
             tracing::info!(target: LOG_TARGET, data = %config.data_dir.display(), "there is no {FILE}, so this node has the default settings");
         }
-        let welcomed = (is_built_in && !config.log.json).then(|| config.clone());
+        let welcome_config = (is_built_in && !config.log.json).then(|| config.clone());
         let when_ready = move |node: &Node| {
-            if let Some(config) = welcomed {
+            if let Some(config) = welcome_config {
                 Output::new(false).note(&welcome::text(&config, node.status(false).members.len()));
             }
         };
         let traces = start_traces(&config);
-        let ended = meshstore_server::run_in(self.setup.environment(), config, Box::new(when_ready));
+        let result = meshstore_server::run_in(self.setup.environment(), config, Box::new(when_ready));
         drop(traces);
-        match ended {
-            Err(fault) if fault.asks_for_rebuild() => Err(start_again()),
-            ended => Ok(ended?),
+        match result {
+            Err(fault) if fault.asks_for_rebuild() => Err(restart()),
+            result => Ok(result?),
         }
     }
 }
@@ -121,12 +121,12 @@ fn start_traces(config: &Config) -> Option<Traces> {
 
 /// Replaces this process by a new one with the same arguments and the same process id. Returns only if that fails, with
 /// the reason.
-fn start_again() -> Failure {
+fn restart() -> Failure {
     tracing::warn!(target: LOG_TARGET, "restarting");
     let cannot = |error: io::Error| Failure::Failed(format!("the node cannot restart itself: {error}"));
     let mut arguments = env::args_os();
     let program = env::current_exe();
-    match program.map(|program| still_there(program, Path::new(RUNNING))) {
+    match program.map(|program| restart_path(program, Path::new(SELF_EXE))) {
         Ok(program) => {
             let name = arguments.next().unwrap_or_else(|| program.clone().into());
             cannot(process::Command::new(program).arg0(name).args(arguments).exec())
@@ -136,14 +136,14 @@ fn start_again() -> Failure {
 }
 
 /// The program of this process, even if its file was removed or replaced.
-const RUNNING: &str = "/proc/self/exe";
-/// What the system appends to the name of such a file.
-const DELETED: &[u8] = b" (deleted)";
+const SELF_EXE: &str = "/proc/self/exe";
+/// What Linux appends to the path of a running program whose file was deleted.
+const DELETED_SUFFIX: &[u8] = b" (deleted)";
 
 /// The path from which to start the program of this process again: its file, or `running` if that was removed or
 /// replaced. A replaced file is not used, because the operator decides when the new version starts.
-fn still_there(program: PathBuf, running: &Path) -> PathBuf {
-    let is_gone = |name: &OsStr| name.as_bytes().ends_with(DELETED);
+fn restart_path(program: PathBuf, running: &Path) -> PathBuf {
+    let is_gone = |name: &OsStr| name.as_bytes().ends_with(DELETED_SUFFIX);
     if is_gone(program.as_os_str()) && !program.exists() { running.to_owned() } else { program }
 }
 
@@ -155,10 +155,10 @@ fn start_log(log: &Log) -> Result<(), Failure> {
     let filter = EnvFilter::builder()
         .parse(format!("{QUIET},{}", log.filter))
         .map_err(|error| Failure::usage(error.to_string()))?;
-    // Colours are for people, not for files; NO_COLOR is theirs to say (no-color.org).
+    // Colours only at a terminal, and not if NO_COLOR is set (no-color.org).
     let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(colours);
-    // It would report a line that cannot be written to standard error, too, and panic because that fails as well.
+    // Otherwise the subscriber reports a failed write to standard error, and panics when that fails too.
     let subscriber = subscriber.log_internal_errors(false);
     let started = if log.json { subscriber.json().try_init() } else { subscriber.try_init() };
     started.map_err(|error| Failure::Failed(format!("cannot start the log: {error}")))
@@ -173,9 +173,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let running = Path::new("running");
         let replaced = directory.path().join("meshstore (deleted)");
-        assert_eq!(still_there(replaced.clone(), running), running);
+        assert_eq!(restart_path(replaced.clone(), running), running);
         std::fs::write(&replaced, "a program of that name").unwrap();
-        assert_eq!(still_there(replaced.clone(), running), replaced);
-        assert_eq!(still_there("/bin/meshstore".into(), running), Path::new("/bin/meshstore"));
+        assert_eq!(restart_path(replaced.clone(), running), replaced);
+        assert_eq!(restart_path("/bin/meshstore".into(), running), Path::new("/bin/meshstore"));
     }
 }

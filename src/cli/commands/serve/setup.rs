@@ -26,12 +26,12 @@ use crate::{
 pub(crate) const FILE: &str = "cluster.toml";
 /// Node N listens at these ports plus N, unless it is told otherwise: for clients, for peers, for HTTP.
 pub(crate) const PORTS: [(&str, u64); 3] = [("client", 7400), ("peer", 7500), ("http", 7600)];
-/// The highest id whose usual ports are its own.
+/// The highest node id whose default ports do not collide with those of another kind.
 pub(crate) const LAST_ID: u64 = 99;
 
 /// Which node is meant, where its data is, and where it is reached.
 #[derive(Args, Debug, Default)]
-pub(crate) struct WhichNode {
+pub(crate) struct NodeArgs {
     /// Configuration file of the cluster, the same for all nodes [default: cluster.toml]
     #[arg(long, env = "MESHSTORE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -55,7 +55,7 @@ pub(crate) struct WhichNode {
 #[derive(Args, Debug)]
 pub(crate) struct Setup {
     #[command(flatten)]
-    pub(crate) which: WhichNode,
+    pub(crate) node_args: NodeArgs,
     /// Allow plain text on addresses that other machines can reach. Without [tls] in the file, whoever reaches them may
     /// do everything
     #[arg(long, env = "MESHSTORE_INSECURE", value_parser = BoolishValueParser::new())]
@@ -71,38 +71,38 @@ pub(crate) struct Setup {
 
 impl Setup {
     /// For the commands that prepare the first node of a new cluster. They open no port, so any address is allowed.
-    pub(crate) fn of_first_node(which: WhichNode) -> Self {
-        Self { which, insecure: true, listen: None, join: Vec::new() }
+    pub(crate) fn of_first_node(node_args: NodeArgs) -> Self {
+        Self { node_args, insecure: true, listen: None, join: Vec::new() }
     }
 
     pub(crate) fn flags(&self) -> Flags {
         Flags {
-            node: self.which.node,
-            data_dir: self.which.data.clone(),
+            node: self.node_args.node,
+            data_dir: self.node_args.data.clone(),
             insecure: self.insecure,
             join: self.join.clone(),
-            peer: self.which.peer.clone(),
-            client: self.which.client.clone(),
-            http: self.which.http.clone(),
+            peer: self.node_args.peer.clone(),
+            client: self.node_args.client.clone(),
+            http: self.node_args.http.clone(),
             ..Flags::default()
         }
     }
 
     pub(crate) fn file(&self) -> &Path {
-        self.which.config.as_deref().unwrap_or(Path::new(FILE))
+        self.node_args.config.as_deref().unwrap_or(Path::new(FILE))
     }
 
     /// Whether the node runs without a file.
     pub(crate) fn is_built_in(&self) -> bool {
         // A node that is named and joins nobody belongs to a file. Without it, it would found a cluster of its own.
-        let needs_file = self.which.config.is_some() || (self.which.node.is_some() && self.join.is_empty());
+        let needs_file = self.node_args.config.is_some() || (self.node_args.node.is_some() && self.join.is_empty());
         !needs_file && matches!(Path::new(FILE).try_exists(), Ok(false))
     }
 
     /// The command that starts the node with this configuration.
     pub(crate) fn serve_command(&self, config: &Config) -> String {
         let file = if self.is_built_in() { String::new() } else { format!(" --config FILE --node {}", config.node.id) };
-        let addresses = PORTS.into_iter().zip([&self.which.client, &self.which.peer, &self.which.http]);
+        let addresses = PORTS.into_iter().zip([&self.node_args.client, &self.node_args.peer, &self.node_args.http]);
         let addresses: String =
             addresses.filter_map(|((name, _), given)| Some(format!(" --{name} {}", given.as_ref()?))).collect();
         format!("meshstore serve{file} --data {}{addresses}", config.data_dir.display())
@@ -110,7 +110,7 @@ impl Setup {
 
     /// The configuration of the node. Errors: `Usage`.
     pub(crate) fn load(&self, flags: Flags) -> Result<Config, Failure> {
-        if self.which.config.is_none() && !self.is_built_in() && matches!(Path::new(FILE).try_exists(), Ok(false)) {
+        if self.node_args.config.is_none() && !self.is_built_in() && matches!(Path::new(FILE).try_exists(), Ok(false)) {
             return Err(Failure::usage(format!(
                 "cannot read the configuration {FILE}: there is no such file. Name one with --config. To run without one, leave out \
                  --node for the first node, and pass --join for the others"
@@ -121,8 +121,8 @@ impl Setup {
             file if pipe::is_dash(file) => Config::parse(&pipe::settings_text()?, Path::new(STANDARD_INPUT), &flags)?,
             file => Config::load(file, &flags)?,
         };
-        let is_open = self.listen.filter(|ip| !ip.is_loopback() && !self.insecure);
-        match (is_open, &config.tls) {
+        let exposed_ip = self.listen.filter(|ip| !ip.is_loopback() && !self.insecure);
+        match (exposed_ip, &config.tls) {
             (Some(ip), None) => Err(Failure::usage(format!(
                 "--listen {ip} lets other machines reach the node, which runs without TLS: whoever reaches it may read and write \
                  everything. Set up TLS (`meshstore init --help`), or pass --insecure if the network is trusted"

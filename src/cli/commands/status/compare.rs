@@ -7,18 +7,18 @@ use std::{
 
 use meshstore_client::{Client, Status as NodeStatus};
 
-use super::{Answers, alive, best};
+use super::{Responses, alive, most_current};
 
 /// How often nodes are asked for hashes of equal revisions, while writes go on.
 const HASH_ROUNDS: u32 = 10;
 
 /// Explains why the cluster accepts no writes: no node that answers leads with a quorum. `None` if one does.
-pub(super) fn without_quorum(answers: &Answers) -> Option<String> {
-    let formed = || alive(answers).filter(|status| !status.members.is_empty());
+pub(super) fn without_quorum(responses: &Responses) -> Option<String> {
+    let formed = || alive(responses).filter(|status| !status.members.is_empty());
     if formed().next().is_none() || formed().any(|status| status.role == "leader" && !status.without_quorum) {
         return None;
     }
-    let voters = best(answers)?.members.iter().filter(|member| member.voter);
+    let voters = most_current(responses)?.members.iter().filter(|member| member.voter);
     let voters: BTreeSet<u64> = voters.map(|member| member.node_id).collect();
     let answering = formed().filter(|status| voters.contains(&status.node_id)).map(|status| status.node_id);
     let answering = answering.collect::<BTreeSet<_>>().len();
@@ -59,16 +59,16 @@ impl Comparison {
 }
 
 /// Compares the hashes of nodes at the same position of the log.
-pub(super) fn compare(answers: &Answers) -> Comparison {
+pub(super) fn compare(responses: &Responses) -> Comparison {
     let mut at: BTreeMap<(u64, u64), Vec<(u64, &str)>> = BTreeMap::new();
-    for status in alive(answers) {
+    for status in alive(responses) {
         if !status.state_hash.is_empty() {
             let nodes = at.entry((status.applied_index, status.revision)).or_default();
             nodes.push((status.node_id, &status.state_hash));
         }
     }
     let alone = |status: &NodeStatus| status.members.len() == 1 && !status.state_hash.is_empty();
-    let mut equal = if alive(answers).any(alone) { Comparison::Alone } else { Comparison::TooFew };
+    let mut equal = if alive(responses).any(alone) { Comparison::Alone } else { Comparison::TooFew };
     for ((applied_index, _), mut nodes) in at {
         nodes.sort_unstable();
         // A node that was reached by two addresses is not two nodes.
@@ -84,11 +84,11 @@ pub(super) fn compare(answers: &Answers) -> Comparison {
     equal
 }
 
-/// Asks again while writes go on, until all that answer stand at one position, or patience ends.
-pub(super) async fn settle(client: &Client, mut answers: Answers) -> (Answers, Comparison) {
+/// Polls until all responding nodes are at the same log position, at most [`HASH_ROUNDS`] times.
+pub(super) async fn settle(client: &Client, mut responses: Responses) -> (Responses, Comparison) {
     for round in 1..=HASH_ROUNDS {
-        let comparison = compare(&answers);
-        let alive = alive(&answers).count();
+        let comparison = compare(&responses);
+        let alive = alive(&responses).count();
         let done = match comparison {
             Comparison::Equal { nodes, .. } => nodes >= alive,
             Comparison::Differ(_) | Comparison::Alone => true,
@@ -98,10 +98,10 @@ pub(super) async fn settle(client: &Client, mut answers: Answers) -> (Answers, C
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
-        answers = client.cluster().status_of_all(true).await;
+        responses = client.cluster().status_of_all(true).await;
     }
-    let comparison = compare(&answers);
-    (answers, comparison)
+    let comparison = compare(&responses);
+    (responses, comparison)
 }
 
 #[cfg(test)]
@@ -142,8 +142,11 @@ mod tests {
         };
         let follower = |id| node(id, "follower", false);
         assert_eq!(without_quorum(&vec![follower(1), node(2, "leader", false)]), None);
-        let said = without_quorum(&vec![follower(1)]).unwrap();
-        assert!(said.contains("1 of 3 voters answer, 2 are needed") && said.contains("start the others"), "{said}");
+        let message = without_quorum(&vec![follower(1)]).unwrap();
+        assert!(
+            message.contains("1 of 3 voters answer, 2 are needed") && message.contains("start the others"),
+            "{message}"
+        );
         assert!(without_quorum(&vec![node(2, "leader", true)]).unwrap().contains("1 of 3 voters"), "it is cut off");
         assert!(without_quorum(&vec![follower(1), follower(2)]).unwrap().contains("election"));
         let unformed = NodeStatus { node_id: 1, ..Default::default() };

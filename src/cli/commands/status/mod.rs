@@ -1,4 +1,4 @@
-//! `meshstore status`.
+//! `meshstore status`: the role, log position and alarms of every node.
 
 mod compare;
 
@@ -30,11 +30,11 @@ pub(crate) struct Status {
     watch: Option<Duration>,
 }
 
-type Answers = Vec<(String, meshstore_api::Result<NodeStatus>)>;
+type Responses = Vec<(String, meshstore_api::Result<NodeStatus>)>;
 
-/// Those that answered.
-fn alive(answers: &Answers) -> impl Iterator<Item = &NodeStatus> {
-    answers.iter().filter_map(|(_, answer)| answer.as_ref().ok())
+/// The statuses of the nodes that responded.
+fn alive(responses: &Responses) -> impl Iterator<Item = &NodeStatus> {
+    responses.iter().filter_map(|(_, answer)| answer.as_ref().ok())
 }
 
 impl Status {
@@ -48,7 +48,7 @@ impl Status {
             session.out.clear()?;
             if let Err(failure) = self.show(session, &client).await {
                 match failure {
-                    // Who looks at a cluster that is down wants to see it come back.
+                    // Keep watching through an outage.
                     Failure::Unavailable(_) | Failure::Failed(_) => {}
                     other => return Err(other),
                 }
@@ -58,20 +58,20 @@ impl Status {
     }
 
     async fn show(&self, session: &Session, client: &Client) -> Result<(), Failure> {
-        let mut answers = client.cluster().status_of_all(self.hash).await;
-        let mut comparison = compare(&answers);
+        let mut responses = client.cluster().status_of_all(self.hash).await;
+        let mut comparison = compare(&responses);
         if self.hash {
-            (answers, comparison) = settle(client, answers).await;
+            (responses, comparison) = settle(client, responses).await;
         }
         let json = json!({
-            "nodes": answers.iter().map(node_json).collect::<Vec<_>>(),
+            "nodes": responses.iter().map(node_json).collect::<Vec<_>>(),
             "hash": self.hash.then(|| comparison.name()),
         });
-        session.out.answer(&json, || text(&answers, self.hash.then_some(&comparison)))?;
-        if !answers.iter().any(|(_, answer)| answer.is_ok()) {
+        session.out.answer(&json, || text(&responses, self.hash.then_some(&comparison)))?;
+        if !responses.iter().any(|(_, answer)| answer.is_ok()) {
             return Err(Failure::Unavailable("no node answers".into()));
         }
-        let without_quorum = without_quorum(&answers);
+        let without_quorum = without_quorum(&responses);
         match comparison {
             Comparison::Differ(_) if self.hash => Err(Failure::Failed("the states of the nodes differ".into())),
             Comparison::TooFew if self.hash => Err(Failure::Unavailable(
@@ -162,23 +162,23 @@ fn disk_cell(disk: Option<&DiskSpace>) -> String {
 }
 
 /// Problems that need attention: nodes that are short of disk space, refused writes, differing data, failed backups.
-fn alarms(answers: &Answers) -> Vec<String> {
+fn alarms(responses: &Responses) -> Vec<String> {
     let mut lines = Vec::new();
-    for status in alive(answers) {
+    for status in alive(responses) {
         let Some(disk) = status.disk.filter(|disk| disk.short) else { continue };
         let free = disk.free_bytes >> 20;
         let needed = disk.needed_bytes.div_ceil(1 << 20);
         let what = if disk.full { "the disk is full" } else { "short of disk space" };
         lines.push(format!("ALARM node {}: {what}: {free} MiB free, {needed} MiB needed", status.node_id));
     }
-    for status in alive(answers).filter(|status| !status.writes_refused.is_empty()) {
+    for status in alive(responses).filter(|status| !status.writes_refused.is_empty()) {
         let reason = output::visible(&status.writes_refused);
         lines.push(format!("ALARM writes are refused: {reason}"));
     }
-    for status in alive(answers).filter(|status| !status.divergence.is_empty()) {
+    for status in alive(responses).filter(|status| !status.divergence.is_empty()) {
         lines.push(format!("ALARM {}", output::visible(&status.divergence)));
     }
-    let backups = best(answers).and_then(|status| status.backups.as_ref());
+    let backups = most_current(responses).and_then(|status| status.backups.as_ref());
     if let Some(backups) = backups.filter(|backups| !backups.alarm.is_empty()) {
         lines.push(format!("ALARM {}", output::visible(&backups.alarm)));
     }
@@ -186,24 +186,24 @@ fn alarms(answers: &Answers) -> Vec<String> {
 }
 
 /// How far the nodes are that still verify their storage.
-fn verifying(answers: &Answers) -> Option<String> {
+fn verifying(responses: &Responses) -> Option<String> {
     let line = |status: &NodeStatus| {
         let node = status.node_id;
         let percent = status.verifying_percent?;
         Some(format!("node {node} has verified {percent} % of its storage, and is slower until it is done"))
     };
-    let lines: Vec<String> = alive(answers).filter_map(line).collect();
+    let lines: Vec<String> = alive(responses).filter_map(line).collect();
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// The versions that the nodes run, if these differ because the cluster is being upgraded.
-fn programs(answers: &Answers) -> Option<String> {
+fn version_mismatch(responses: &Responses) -> Option<String> {
     let program = |status: &NodeStatus| (status.version.clone(), status.known_feature_level);
-    let first = alive(answers).next().map(program)?;
-    if alive(answers).all(|status| program(status) == first) {
+    let first = alive(responses).next().map(program)?;
+    if alive(responses).all(|status| program(status) == first) {
         return None;
     }
-    let lines = alive(answers).map(|status| {
+    let lines = alive(responses).map(|status| {
         let node = status.node_id;
         let version = &status.version;
         let level = status.known_feature_level.max(1);
@@ -212,7 +212,7 @@ fn programs(answers: &Answers) -> Option<String> {
     Some(format!("the nodes run different versions:\n{}", lines.collect::<Vec<_>>().join("\n")))
 }
 
-fn text(answers: &Answers, hash: Option<&Comparison>) -> String {
+fn text(responses: &Responses, hash: Option<&Comparison>) -> String {
     let mut columns = vec![
         "endpoint",
         "node",
@@ -227,7 +227,7 @@ fn text(answers: &Answers, hash: Option<&Comparison>) -> String {
         "disk",
     ];
     columns.extend(hash.map(|_| "state hash"));
-    let rows = answers.iter().map(|(address, answer)| match answer {
+    let rows = responses.iter().map(|(address, answer)| match answer {
         Err(_) => vec![address.clone(), "?".into(), "unreachable".into()],
         Ok(status) => {
             let mut row = vec![address.clone(), status.node_id.to_string(), output::cell(&status.role)];
@@ -241,25 +241,25 @@ fn text(answers: &Answers, hash: Option<&Comparison>) -> String {
     });
     let mut parts = vec![table(&columns, rows)];
     let unreachable =
-        answers.iter().filter_map(|(address, answer)| Some(format!("{address}: {}", answer.as_ref().err()?)));
+        responses.iter().filter_map(|(address, answer)| Some(format!("{address}: {}", answer.as_ref().err()?)));
     let unreachable: Vec<String> = unreachable.map(|line| output::visible(&line).into_owned()).collect();
     if !unreachable.is_empty() {
         parts.push(unreachable.join("\n"));
     }
-    let alarms = alarms(answers);
+    let alarms = alarms(responses);
     if !alarms.is_empty() {
         parts.push(alarms.join("\n"));
     }
-    parts.extend(verifying(answers));
-    parts.extend(programs(answers));
-    parts.extend(best(answers).map(cluster_text));
+    parts.extend(verifying(responses));
+    parts.extend(version_mismatch(responses));
+    parts.extend(most_current(responses).map(cluster_text));
     parts.extend(hash.map(|comparison| match comparison {
         Comparison::Equal { nodes, applied_index } => {
             format!("{nodes} nodes have the same data at log index {applied_index}")
         }
         Comparison::Differ(applied_index) => format!("NODES DIFFER at log index {applied_index}"),
         Comparison::Alone => {
-            let hash = best(answers).map_or("", |status| &status.state_hash);
+            let hash = most_current(responses).map_or("", |status| &status.state_hash);
             format!(
                 "there is only one node, and nothing to compare it with: the hash of its state is {}",
                 output::visible(hash)
@@ -270,9 +270,9 @@ fn text(answers: &Answers, hash: Option<&Comparison>) -> String {
     parts.join("\n\n")
 }
 
-/// The one that knows most: the leader, else the one that is furthest.
-fn best(answers: &Answers) -> Option<&NodeStatus> {
-    alive(answers).max_by_key(|status| (status.role == "leader", status.term, status.applied_index))
+/// The status of the leader, or else of the node with the highest term and applied index.
+fn most_current(responses: &Responses) -> Option<&NodeStatus> {
+    alive(responses).max_by_key(|status| (status.role == "leader", status.term, status.applied_index))
 }
 
 fn cluster_text(status: &NodeStatus) -> String {
@@ -317,8 +317,8 @@ mod tests {
             let status = NodeStatus { node_id, version: version.into(), known_feature_level, ..Default::default() };
             (format!("{node_id}"), Ok(status))
         };
-        assert_eq!(programs(&vec![node(1, "0.2.0", 2), node(2, "0.2.0", 2)]), None);
-        let told = programs(&vec![node(1, "0.2.0", 2), node(2, "0.1.0", 0)]).unwrap();
-        assert!(told.ends_with("node 2 runs meshstore 0.1.0 (feature level 1)"), "{told}");
+        assert_eq!(version_mismatch(&vec![node(1, "0.2.0", 2), node(2, "0.2.0", 2)]), None);
+        let text = version_mismatch(&vec![node(1, "0.2.0", 2), node(2, "0.1.0", 0)]).unwrap();
+        assert!(text.ends_with("node 2 runs meshstore 0.1.0 (feature level 1)"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! What a file says of a transaction.
+//! Parses the file of `meshstore txn` into preconditions and operations.
 
 use meshstore_api::model::file_kind::FileKind;
 use meshstore_client::{
@@ -14,7 +14,7 @@ use crate::{failure::Failure, input};
 struct File {
     #[serde(default)]
     require: Vec<Requirement>,
-    /// With which goes what is written; not entries of logs, which stay.
+    /// The lease to which writes are attached, except log entries.
     lease: Option<u64>,
     change: Vec<Step>,
 }
@@ -28,7 +28,7 @@ struct Requirement {
     node_state: Option<String>,
     route: Option<String>,
     config: Option<String>,
-    log_entry: Option<Place>,
+    log_entry: Option<LogEntryPlace>,
     value: Option<ValuePlace>,
     document: Option<DocumentPlace>,
     exists: Option<bool>,
@@ -115,7 +115,7 @@ enum Record {
     NodeState(String),
     Route(String),
     Config(String),
-    LogEntry(Place),
+    LogEntry(LogEntryPlace),
     Value(ValuePlace),
 }
 
@@ -136,17 +136,17 @@ pub(super) struct DocumentPlace {
     pub(super) id: String,
 }
 
-/// Something that can be required.
+/// What a precondition refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Thing {
+pub(super) enum Target {
     Record(RecordId),
     Value(ValuePlace),
     Document(DocumentPlace),
 }
 
-/// What is done.
+/// One write of the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum Operation {
     Change(Change),
     SetValue(String, Set),
     DeleteValue(ValuePlace),
@@ -156,64 +156,64 @@ pub(super) enum Wanted {
     DeleteDocuments { collection: String, filter: String },
 }
 
-/// A transaction that the leader is to keep.
+/// The preconditions and operations of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Together {
-    pub(super) required: Vec<(Thing, Condition)>,
-    /// With which goes what is written; not entries of logs, which stay, nor documents.
+pub(super) struct Plan {
+    pub(super) required: Vec<(Target, Condition)>,
+    /// The lease to which writes are attached, except log entries and documents.
     pub(super) lease: Option<u64>,
-    pub(super) steps: Vec<Wanted>,
+    pub(super) steps: Vec<Operation>,
 }
 
-/// What a file asks for.
+/// How the transaction of a file is executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
-    /// What one call can do.
+pub(super) enum Request {
+    /// Only mesh records are involved, so a single commit call suffices.
     OneCall(Transaction),
-    Held(Together),
+    Interactive(Plan),
 }
 
-/// An entry of a group's log.
+/// An entry of a group's log. `expecting` keeps the Rust name of the type out of parse errors, whose texts are stable.
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Place {
+#[serde(deny_unknown_fields, expecting = "struct Place with 3 elements")]
+struct LogEntryPlace {
     group: String,
     term: u64,
     index: u64,
 }
 
-impl From<Place> for RecordId {
-    fn from(Place { group, term, index }: Place) -> Self {
+impl From<LogEntryPlace> for RecordId {
+    fn from(LogEntryPlace { group, term, index }: LogEntryPlace) -> Self {
         Self::LogEntry(EntryId { group, index, term })
     }
 }
 
 /// The transaction that a file describes. What is wrong is named with its place.
-pub(super) fn read(text: &str) -> Result<Asked, Failure> {
-    let file: File = input::described(FileKind::Transaction, text)?;
-    let mut together = Together { lease: file.lease, ..Together::default() };
+pub(super) fn read(text: &str) -> Result<Request, Failure> {
+    let file: File = input::deserialize(FileKind::Transaction, text)?;
+    let mut plan = Plan { lease: file.lease, ..Plan::default() };
     for (index, requirement) in file.require.into_iter().enumerate() {
-        together.required.push(required(requirement).ok_or_else(|| {
+        plan.required.push(precondition(requirement).ok_or_else(|| {
             Failure::usage(format!("require[{index}]: must have exactly one record and one condition"))
         })?);
     }
     for (index, step) in file.change.into_iter().enumerate() {
         let wrong = |wrong| Failure::usage(format!("change[{index}]: {wrong}"));
-        together.steps.push(wanted(step).map_err(wrong)?);
+        plan.steps.push(operation(step).map_err(wrong)?);
     }
-    Ok(together.one_call().map_or(Asked::Held(together), Asked::OneCall))
+    Ok(plan.one_call().map_or(Request::Interactive(plan), Request::OneCall))
 }
 
-impl Together {
-    /// The same as one call; `None` if values or documents are in it.
+impl Plan {
+    /// Converts the plan to a single call; `None` if it involves values or documents.
     fn one_call(&self) -> Option<Transaction> {
         let mut transaction = Transaction::default();
-        for (thing, condition) in &self.required {
-            let Thing::Record(record) = thing else { return None };
+        for (target, condition) in &self.required {
+            let Target::Record(record) = target else { return None };
             transaction = transaction.require(record.clone(), *condition);
         }
         for step in &self.steps {
-            let Wanted::Change(change) = step.clone() else { return None };
+            let Operation::Change(change) = step.clone() else { return None };
             transaction = transaction.change(match (self.lease, change) {
                 (None, change) | (Some(_), change @ (Change::AppendEntry { .. } | Change::Delete(_))) => change,
                 (Some(lease), change) => change.attached_to(lease),
@@ -223,7 +223,7 @@ impl Together {
     }
 }
 
-fn required(requirement: Requirement) -> Option<(Thing, Condition)> {
+fn precondition(requirement: Requirement) -> Option<(Target, Condition)> {
     let Requirement {
         message,
         state,
@@ -245,20 +245,20 @@ fn required(requirement: Requirement) -> Option<(Thing, Condition)> {
         config.map(RecordId::Config),
         log_entry.map(RecordId::from),
     ];
-    let records = records.into_iter().map(|record| record.map(Thing::Record));
-    let things = records.chain([value.map(Thing::Value), document.map(Thing::Document)]);
+    let records = records.into_iter().map(|record| record.map(Target::Record));
+    let targets = records.chain([value.map(Target::Value), document.map(Target::Document)]);
     let exists = exists.map(|exists| if exists { Condition::Exists } else { Condition::Missing });
     let conditions = [exists, version.map(Condition::Version), mod_revision.map(Condition::ModRevision)];
-    Some((only(things)?, only(conditions)?))
+    Some((exactly_one(targets)?, exactly_one(conditions)?))
 }
 
-/// The one that is there; `None` if there is none, or more than one.
-fn only<T>(of: impl IntoIterator<Item = Option<T>>) -> Option<T> {
-    let mut of = of.into_iter().flatten();
-    of.next().filter(|_| of.next().is_none())
+/// The only `Some` among the options; `None` if there are none or several.
+fn exactly_one<T>(options: impl IntoIterator<Item = Option<T>>) -> Option<T> {
+    let mut options = options.into_iter().flatten();
+    options.next().filter(|_| options.next().is_none())
 }
 
-fn wanted(step: Step) -> Result<Wanted, String> {
+fn operation(step: Step) -> Result<Operation, String> {
     let text = |json: Box<RawValue>| json.get().to_owned();
     Ok(match step {
         Step::SetValue { namespace, key, value, value_base64 } => {
@@ -267,20 +267,23 @@ fn wanted(step: Step) -> Result<Wanted, String> {
                 (None, Some(base64)) => Value::Bytes(bytes("value", None, Some(base64))?),
                 _ => return Err("must have either value or value_base64".into()),
             };
-            Wanted::SetValue(namespace, Set::new(key, value))
+            Operation::SetValue(namespace, Set::new(key, value))
         }
-        Step::InsertDocument { collection, document } => Wanted::Insert { collection, document: text(document) },
+        Step::InsertDocument { collection, document } => Operation::Insert { collection, document: text(document) },
         Step::UpdateDocuments { collection, filter, update, upsert } => {
             let filter = text(filter);
             let update = text(update);
-            Wanted::Update { collection, modification: Modification { filter, update, upsert, ..Default::default() } }
+            Operation::Update {
+                collection,
+                modification: Modification { filter, update, upsert, ..Default::default() },
+            }
         }
         Step::ReplaceDocument { collection, id, document } => {
-            Wanted::Replace { place: DocumentPlace { collection, id }, document: text(document) }
+            Operation::Replace { place: DocumentPlace { collection, id }, document: text(document) }
         }
-        Step::DeleteDocuments { collection, filter } => Wanted::DeleteDocuments { collection, filter: text(filter) },
-        Step::Delete(Record::Value(place)) => Wanted::DeleteValue(place),
-        step => Wanted::Change(change(step)?),
+        Step::DeleteDocuments { collection, filter } => Operation::DeleteDocuments { collection, filter: text(filter) },
+        Step::Delete(Record::Value(place)) => Operation::DeleteValue(place),
+        step => Operation::Change(change(step)?),
     })
 }
 
@@ -325,11 +328,11 @@ fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<byt
 mod tests {
     use super::{super::EXAMPLE, *};
 
-    /// What is done by one call.
+    /// Parses a file that needs no interactive transaction.
     fn one_call(text: &str) -> Transaction {
         match read(text).unwrap() {
-            Asked::OneCall(transaction) => transaction,
-            Asked::Held(together) => panic!("{together:?}"),
+            Request::OneCall(transaction) => transaction,
+            Request::Interactive(plan) => panic!("{plan:?}"),
         }
     }
 
@@ -349,19 +352,21 @@ mod tests {
 
     #[test]
     fn null_is_a_value() {
-        let Asked::Held(together) = read("change: [{set_value: {key: k, value: null}}]").unwrap() else { panic!() };
-        assert_eq!(together.steps, [Wanted::SetValue(String::new(), Set::new("k", Value::Json("null".into())))]);
+        let Request::Interactive(plan) = read("change: [{set_value: {key: k, value: null}}]").unwrap() else {
+            panic!()
+        };
+        assert_eq!(plan.steps, [Operation::SetValue(String::new(), Set::new("k", Value::Json("null".into())))]);
     }
 
     #[test]
     fn a_file_is_a_transaction() {
         let text = EXAMPLE.split("\n\n").nth(1).unwrap();
-        let Asked::Held(together) = read(text).unwrap() else { panic!("values and documents are in it") };
-        let counts = (together.required.len(), together.steps.len());
+        let Request::Interactive(plan) = read(text).unwrap() else { panic!("values and documents are in it") };
+        let counts = (plan.required.len(), plan.steps.len());
         assert_eq!(counts, (2, 12));
         let collection = "shop.orders".to_owned();
         let document = r#"{"item":"tea"}"#.to_owned();
-        assert_eq!(together.steps[7], Wanted::Insert { collection, document });
+        assert_eq!(plan.steps[7], Operation::Insert { collection, document });
         let item = "\n    - ";
         let of_one_call = |step: &&str| !step.contains("set_value") && !step.contains("_document");
         let steps: Vec<&str> = text.split(item).filter(of_one_call).collect();

@@ -1,70 +1,70 @@
-//! A transaction with values or documents in it: the leader keeps it while it is put together, and it is committed as one.
+//! Runs a `txn` file with values or documents as an interactive transaction.
 
 use meshstore_api::{Error, Result};
 use meshstore_client::{Change, Client, Condition, HeldTransaction, Isolation, RecordId, Written};
 
 use super::{
-    file::{DocumentPlace, Thing, Together, ValuePlace, Wanted},
+    file::{DocumentPlace, Operation, Plan, Target, ValuePlace},
     unmet_text,
 };
 use crate::failure::Failure;
 
-/// How often it is made anew that was overtaken by others.
-const RACES: u32 = 16;
+/// How often a transaction is retried after a conflict has aborted it.
+const MAX_RETRIES: u32 = 16;
 
-/// Makes it, wholly or not at all.
-pub(super) async fn run(client: &Client, asked: &Together) -> Result<Written, Failure> {
-    let mut races = 0;
+/// Executes the plan atomically, retrying on conflicts.
+pub(super) async fn run(client: &Client, plan: &Plan) -> Result<Written, Failure> {
+    let mut retries = 0;
     loop {
         let transaction = client.begin_held(Isolation::Serializable).await?;
-        match attempt(transaction, asked).await {
-            Err(Failure::Answer(Error::TransactionAborted(_))) if races < RACES => races += 1,
-            ended => return ended,
+        match attempt(transaction, plan).await {
+            Err(Failure::Api(Error::TransactionAborted(_))) if retries < MAX_RETRIES => retries += 1,
+            result => return result,
         }
     }
 }
 
-async fn attempt(transaction: HeldTransaction, asked: &Together) -> Result<Written, Failure> {
-    for (index, (thing, condition)) in asked.required.iter().enumerate() {
-        let there = there(&transaction, thing).await?;
-        if !holds(*condition, there) {
-            return Err(Failure::Unmet(unmet_text(index, transaction.revision(), there)));
+async fn attempt(transaction: HeldTransaction, plan: &Plan) -> Result<Written, Failure> {
+    for (index, (target, condition)) in plan.required.iter().enumerate() {
+        let current = current_version(&transaction, target).await?;
+        if !holds(*condition, current) {
+            return Err(Failure::Unmet(unmet_text(index, transaction.revision(), current)));
         }
     }
-    let client = transaction.client().with_lease(asked.lease.unwrap_or_default());
-    for (index, step) in asked.steps.iter().enumerate() {
-        let done = make(&transaction, &client, step).await;
+    let client = transaction.client().with_lease(plan.lease.unwrap_or_default());
+    for (index, step) in plan.steps.iter().enumerate() {
+        let done = execute(&transaction, &client, step).await;
         done.map_err(|error| match error {
-            Error::TransactionAborted(_) => Failure::Answer(error),
+            Error::TransactionAborted(_) => Failure::Api(error),
             error => {
-                Failure::Answer(error).after(&format!("this was change[{index}] in the file, and nothing was changed"))
+                Failure::Api(error).after(&format!("this was change[{index}] in the file, and nothing was changed"))
             }
         })?;
     }
     Ok(transaction.commit().await?)
 }
 
-fn holds(condition: Condition, there: Option<(u64, u64)>) -> bool {
+fn holds(condition: Condition, current: Option<(u64, u64)>) -> bool {
     match condition {
-        Condition::Exists => there.is_some(),
-        Condition::Missing => there.is_none(),
-        Condition::Version(wanted) => there.is_some_and(|(version, _)| version == wanted),
-        Condition::ModRevision(wanted) => there.is_some_and(|(_, written)| written == wanted),
+        Condition::Exists => current.is_some(),
+        Condition::Missing => current.is_none(),
+        Condition::Version(expected) => current.is_some_and(|(version, _)| version == expected),
+        Condition::ModRevision(expected) => current.is_some_and(|(_, mod_revision)| mod_revision == expected),
     }
 }
 
-/// The version of what is there, and the revision that wrote it last; `None`: there is nothing.
-async fn there(transaction: &HeldTransaction, thing: &Thing) -> Result<Option<(u64, u64)>> {
-    let found = match thing {
-        Thing::Value(ValuePlace { namespace, key }) => {
+/// The target's version and the revision of its last write; `None` if it does not exist.
+async fn current_version(transaction: &HeldTransaction, target: &Target) -> Result<Option<(u64, u64)>> {
+    let found = match target {
+        Target::Value(ValuePlace { namespace, key }) => {
             let entry = transaction.kv(namespace).get(key).await;
             entry.map(|entry| (entry.metadata.version, entry.metadata.mod_revision))
         }
-        Thing::Document(DocumentPlace { collection, id }) => {
+        Target::Document(DocumentPlace { collection, id }) => {
             let document = transaction.broker("").collection(collection).get(id).await;
             document.map(|document| (document.version, document.revision))
         }
-        Thing::Record(record) => match record {
+        Target::Record(record) => match record {
             RecordId::Message(id) => transaction.messages().get(id).await.map(|it| (it.version, it.mod_revision)),
             RecordId::State(key) => transaction.state().get(key).await.map(|it| (it.version, it.mod_revision)),
             RecordId::NodeState(id) => transaction.node_state().get(id).await.map(|it| (it.version, it.mod_revision)),
@@ -83,23 +83,23 @@ async fn there(transaction: &HeldTransaction, thing: &Thing) -> Result<Option<(u
     }
 }
 
-async fn make(transaction: &HeldTransaction, client: &Client, step: &Wanted) -> Result<()> {
+async fn execute(transaction: &HeldTransaction, client: &Client, step: &Operation) -> Result<()> {
     let documents = |collection: &str| transaction.broker("").collection(collection);
     match step {
-        Wanted::Change(Change::Delete(record)) => delete(transaction, record).await,
-        Wanted::Change(change) => write(client, change).await,
-        Wanted::SetValue(namespace, set) => client.kv(namespace).set(set.clone()).await.map(drop),
-        Wanted::DeleteValue(ValuePlace { namespace, key }) => transaction.kv(namespace).delete(key).await.map(drop),
-        Wanted::Insert { collection, document } => {
+        Operation::Change(Change::Delete(record)) => delete(transaction, record).await,
+        Operation::Change(change) => write(client, change).await,
+        Operation::SetValue(namespace, set) => client.kv(namespace).set(set.clone()).await.map(drop),
+        Operation::DeleteValue(ValuePlace { namespace, key }) => transaction.kv(namespace).delete(key).await.map(drop),
+        Operation::Insert { collection, document } => {
             documents(collection).insert_texts(vec![document.clone()], false).await.map(drop)
         }
-        Wanted::Update { collection, modification } => {
+        Operation::Update { collection, modification } => {
             documents(collection).modify(modification.clone()).await.map(drop)
         }
-        Wanted::Replace { place: DocumentPlace { collection, id }, document } => {
+        Operation::Replace { place: DocumentPlace { collection, id }, document } => {
             documents(collection).replace_text(id, document.clone(), (None, false)).await.map(drop)
         }
-        Wanted::DeleteDocuments { collection, filter } => {
+        Operation::DeleteDocuments { collection, filter } => {
             documents(collection).delete_text(filter.clone(), (0, None)).await.map(drop)
         }
     }
@@ -124,7 +124,7 @@ async fn write(client: &Client, change: &Change) -> Result<()> {
 
 /// Deletes a record, if there is one.
 async fn delete(transaction: &HeldTransaction, record: &RecordId) -> Result<()> {
-    if there(transaction, &Thing::Record(record.clone())).await?.is_none() {
+    if current_version(transaction, &Target::Record(record.clone())).await?.is_none() {
         return Ok(());
     }
     match record {

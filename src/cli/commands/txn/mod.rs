@@ -1,6 +1,6 @@
 //! `meshstore txn`: a transaction from a file.
 //!
-//! What one call can change together goes as one call. Where values or documents are among it, the leader keeps a transaction for it.
+//! Changes of mesh records are sent as one call. A file with values or documents needs an interactive transaction.
 
 mod file;
 mod interactive;
@@ -9,7 +9,7 @@ use clap::Args;
 use meshstore_api::limits;
 use meshstore_client::{Transacted, Written, transaction::Unmet};
 
-use self::file::{Asked, read};
+use self::file::{Request, read};
 use crate::{failure::Failure, input, session::Session};
 
 const EXAMPLE: &str = "\
@@ -60,19 +60,19 @@ pub(crate) struct Txn {
 impl Txn {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         let text = input::file_text(&self.file, limits::TRANSACTION_BYTES)?;
-        let asked = read(&text).map_err(|wrong| wrong.of_file(&self.file))?;
+        let request = read(&text).map_err(|wrong| wrong.in_file(&self.file))?;
         let client = session.writer()?;
-        let transaction = match asked {
-            Asked::OneCall(transaction) => transaction,
-            Asked::Held(asked) => return session.out.written(interactive::run(&client, &asked).await?),
+        let transaction = match request {
+            Request::OneCall(transaction) => transaction,
+            Request::Interactive(request) => return session.out.written(interactive::run(&client, &request).await?),
         };
         let required = transaction.preconditions.clone();
         let Transacted { revision, leader_id, succeeded } = client.commit(transaction).await?;
         if !succeeded {
             let unmet = client.first_unmet(&required, revision).await;
             return Err(Failure::Unmet(match unmet.ok().flatten() {
-                Some(Unmet { index, there }) => unmet_text(index, revision, there),
-                // It is kept no longer, say.
+                Some(Unmet { index, there: current }) => unmet_text(index, revision, current),
+                // For example, that revision is no longer readable.
                 None => format!("a condition under `require` did not hold at revision {revision}: nothing was changed"),
             }));
         }
@@ -80,11 +80,11 @@ impl Txn {
     }
 }
 
-/// The message for a condition that was not met. `there` is the version of the record, and the revision that wrote it
+/// The message for a condition that was not met. `current` is the version of the record, and the revision that wrote it
 /// last.
-fn unmet_text(index: usize, revision: u64, there: Option<(u64, u64)>) -> String {
-    let there = there.map_or("the record did not exist".into(), |(version, written)| {
-        format!("it had version {version}, last written at revision {written}")
+fn unmet_text(index: usize, revision: u64, current: Option<(u64, u64)>) -> String {
+    let current = current.map_or("the record did not exist".into(), |(version, mod_revision)| {
+        format!("it had version {version}, last written at revision {mod_revision}")
     });
-    format!("condition require[{index}] did not hold at revision {revision} ({there}): nothing was changed")
+    format!("condition require[{index}] did not hold at revision {revision} ({current}): nothing was changed")
 }

@@ -46,21 +46,21 @@ pub(super) async fn run(out: &Output, command: &[String], change: &Value) -> Res
         };
     }
     let line = format!("{}\n", digits::written(&change.to_string()));
-    let ended = tokio::task::spawn_blocking(move || feed(child, &line)).await.map_err(io::Error::from)?;
+    let ended = tokio::task::spawn_blocking(move || run_with_input(child, &line)).await.map_err(io::Error::from)?;
     let status = ended.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
     if code == 0 {
         return Ok(());
     }
-    let again = way_to_repeat(change, revision);
+    let again = replay_option(change, revision);
     out.note(&format!(
         "{program} has failed with exit code {code} at revision {revision}; to repeat that, pass {again}"
     ));
-    Err(Failure::Said(u8::try_from(code).unwrap_or(1)))
+    Err(Failure::Exit(u8::try_from(code).unwrap_or(1)))
 }
 
 /// The option with which a new watch shows this change again.
-fn way_to_repeat(change: &Value, revision: u64) -> String {
+fn replay_option(change: &Value, revision: u64) -> String {
     if change.get("resynced").is_some() {
         // Its revision is that of the comparison. The change itself is older, and no longer kept.
         "--current, which shows all values but no deletions".into()
@@ -75,7 +75,7 @@ fn text(value: &Value) -> String {
     digits::written(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)).into_owned()
 }
 
-fn feed(mut command: Command, line: &str) -> io::Result<ExitStatus> {
+fn run_with_input(mut command: Command, line: &str) -> io::Result<ExitStatus> {
     let mut child = command.spawn()?;
     if let Some(mut input) = child.stdin.take() {
         // A command need not read it.
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn a_change_that_was_found_by_comparing_is_not_repeated_by_its_revision() {
-        assert_eq!(way_to_repeat(&json!({"event": "changed"}), 7), "--after 6");
-        assert_eq!(way_to_repeat(&json!({"event": "there"}), 7), "--current");
-        assert!(way_to_repeat(&json!({"event": "changed", "resynced": true}), 7).starts_with("--current, "));
+        assert_eq!(replay_option(&json!({"event": "changed"}), 7), "--after 6");
+        assert_eq!(replay_option(&json!({"event": "there"}), 7), "--current");
+        assert!(replay_option(&json!({"event": "changed", "resynced": true}), 7).starts_with("--current, "));
     }
 }

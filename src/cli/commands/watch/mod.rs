@@ -18,13 +18,13 @@ use super::{doc, kv, mesh, message, state};
 use crate::{
     failure::Failure,
     input::{self, options::duration},
-    output::{self, Output, cell, parsed, shown, visible},
+    output::{self, Output, cell, display_bytes, parsed, visible},
     session::Session,
 };
 
 /// The keys to watch.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Which {
+pub(crate) struct KeyArgs {
     /// Watch only this key. It is the id of a message or node, or the destination of a route
     #[arg(value_name = "KEY")]
     only: Option<String>,
@@ -33,11 +33,11 @@ pub(crate) struct Which {
     prefix: Option<String>,
 }
 
-impl Which {
+impl KeyArgs {
     /// A single word after `--` is the key if none was named, as with every other command. So a key is never run as a program.
-    fn keys(self, span: &mut Span, out: &Output) -> Keys {
-        let is_key = self.only.is_none() && self.prefix.is_none() && span.command.len() == 1;
-        let only = if is_key { span.command.pop() } else { self.only };
+    fn keys(self, args: &mut WatchArgs, out: &Output) -> Keys {
+        let is_key = self.only.is_none() && self.prefix.is_none() && args.command.len() == 1;
+        let only = if is_key { args.command.pop() } else { self.only };
         if let Some(key) = only.as_ref().filter(|_| is_key && !out.json && io::stderr().is_terminal()) {
             out.note(&format!(
                 "watching the key {}; to run it as a command for all keys, add --prefix ''",
@@ -54,7 +54,7 @@ impl Which {
 
 /// Where the watch begins, and when it ends.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Span {
+pub(crate) struct WatchArgs {
     /// Begin with the first change after this revision [default: with the next change]
     #[arg(long, value_name = "REVISION")]
     after: Option<u64>,
@@ -71,7 +71,7 @@ pub(crate) struct Span {
 
 /// Whether the current content is shown first.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct First {
+pub(crate) struct InitialContent {
     /// Show the current content first, then its changes
     #[arg(long, conflicts_with = "after")]
     current: bool,
@@ -79,31 +79,35 @@ pub(crate) struct First {
 
 /// The options of a watch on keys.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Keyed {
+pub(crate) struct KeyWatch {
     #[command(flatten)]
-    which: Which,
+    key_args: KeyArgs,
     #[command(flatten)]
-    first: First,
+    first: InitialContent,
     #[command(flatten)]
-    span: Span,
+    args: WatchArgs,
 }
 
-impl Keyed {
-    fn of(mut self, table: impl FnOnce(Keys) -> Target, out: &Output) -> (Target, Option<First>, Span) {
-        (table(self.which.keys(&mut self.span, out)), Some(self.first), self.span)
+impl KeyWatch {
+    fn into_parts(
+        mut self,
+        table: impl FnOnce(Keys) -> Target,
+        out: &Output,
+    ) -> (Target, Option<InitialContent>, WatchArgs) {
+        (table(self.key_args.keys(&mut self.args, out)), Some(self.first), self.args)
     }
 }
 
-const EXAMPLES: &str = "The watch runs until you press Ctrl-C. If its node fails, it continues at another one. If no node still has all \
+const RESUME_HELP: &str = "The watch runs until you press Ctrl-C. If its node fails, it continues at another one. If no node still has all \
                         changes since then, it shows the differences from what it showed before, marked (resynced).";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Watch the values of a namespace, which need not exist yet
-    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExamples:\n  meshstore watch kv -n users\n  meshstore watch kv user:1 -n users --current\n  meshstore watch kv -n users --prefix user: --after 1042 --json"))]
+    #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExamples:\n  meshstore watch kv -n users\n  meshstore watch kv user:1 -n users --current\n  meshstore watch kv -n users --prefix user: --after 1042 --json"))]
     Kv {
         #[command(flatten)]
-        which: Which,
+        key_args: KeyArgs,
         /// Namespace to watch
         #[arg(long, short, default_value = "default")]
         namespace: String,
@@ -111,28 +115,28 @@ pub(crate) enum Command {
         #[arg(long)]
         metadata: bool,
         #[command(flatten)]
-        first: First,
+        first: InitialContent,
         #[command(flatten)]
-        span: Span,
+        args: WatchArgs,
     },
     /// Watch shared state, by key
-    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch state --prefix flags/ --current"))]
-    State(Keyed),
+    #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch state --prefix flags/ --current"))]
+    State(KeyWatch),
     /// Watch messages, by id
-    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch messages --json | jq ."))]
-    Messages(Keyed),
+    #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch messages --json | jq ."))]
+    Messages(KeyWatch),
     /// Watch the routing table, by destination
-    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch routes --current"))]
-    Routes(Keyed),
+    #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch routes --current"))]
+    Routes(KeyWatch),
     /// Watch the runtime state of mesh nodes, by node id
-    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExample:\n  meshstore watch node-state node-1"))]
-    NodeState(Keyed),
+    #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExample:\n  meshstore watch node-state node-1"))]
+    NodeState(KeyWatch),
     /// Watch runtime configuration, by key
-    #[command(after_help = format!("{EXAMPLES}\n\n{HELP}\n\nExamples:\n  meshstore watch config --prefix log.\n  meshstore watch config --prefix proxy/ -- systemctl reload proxy"))]
-    Config(Keyed),
+    #[command(after_help = format!("{RESUME_HELP}\n\n{HELP}\n\nExamples:\n  meshstore watch config --prefix log.\n  meshstore watch config --prefix proxy/ -- systemctl reload proxy"))]
+    Config(KeyWatch),
     /// Watch the documents of a collection
     #[command(
-        after_help = format!("{EXAMPLES} It also ends when the collection is dropped, or when you may no longer read it.\n\nWith FILTER you see only documents that match. One that begins to match appears as new, one that no longer matches as deleted.\n\n{HELP}\n\nExamples:\n  meshstore watch documents shop.orders --current\n  meshstore watch documents shop.orders '{{\"state\": \"new\"}}' --json")
+        after_help = format!("{RESUME_HELP} It also ends when the collection is dropped, or when you may no longer read it.\n\nWith FILTER you see only documents that match. One that begins to match appears as new, one that no longer matches as deleted.\n\n{HELP}\n\nExamples:\n  meshstore watch documents shop.orders --current\n  meshstore watch documents shop.orders '{{\"state\": \"new\"}}' --json")
     )]
     Documents {
         /// Collection, as SERVICE.COLLECTION; for your own service the name of the collection is enough
@@ -145,9 +149,9 @@ pub(crate) enum Command {
         #[arg(long, default_value = "", hide_default_value = true, value_name = "SERVICE")]
         service: String,
         #[command(flatten)]
-        first: First,
+        first: InitialContent,
         #[command(flatten)]
-        span: Span,
+        args: WatchArgs,
     },
     /// Watch the definition of meshes: their nodes, routes and regions
     #[command(
@@ -155,42 +159,42 @@ pub(crate) enum Command {
     )]
     Topology {
         #[command(flatten)]
-        span: Span,
+        args: WatchArgs,
     },
 }
 
 impl Command {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
-        let (target, first, span) = match self {
-            Self::Kv { which, namespace, metadata, first, mut span } => (
-                Target::Values { namespace, keys: which.keys(&mut span, &session.out), attributes: metadata },
+        let (target, first, args) = match self {
+            Self::Kv { key_args, namespace, metadata, first, mut args } => (
+                Target::Values { namespace, keys: key_args.keys(&mut args, &session.out), attributes: metadata },
                 Some(first),
-                span,
+                args,
             ),
-            Self::State(keyed) => keyed.of(Target::State, &session.out),
-            Self::Messages(keyed) => keyed.of(Target::Messages, &session.out),
-            Self::Routes(keyed) => keyed.of(Target::Routes, &session.out),
-            Self::NodeState(keyed) => keyed.of(Target::NodeStates, &session.out),
-            Self::Config(keyed) => keyed.of(Target::Config, &session.out),
-            Self::Documents { collection, filter, service, first, mut span } => {
-                let (collection, filter) = arguments_of_documents(collection, filter, &mut span.command);
+            Self::State(keyed) => keyed.into_parts(Target::State, &session.out),
+            Self::Messages(keyed) => keyed.into_parts(Target::Messages, &session.out),
+            Self::Routes(keyed) => keyed.into_parts(Target::Routes, &session.out),
+            Self::NodeState(keyed) => keyed.into_parts(Target::NodeStates, &session.out),
+            Self::Config(keyed) => keyed.into_parts(Target::Config, &session.out),
+            Self::Documents { collection, filter, service, first, mut args } => {
+                let (collection, filter) = arguments_of_documents(collection, filter, &mut args.command);
                 let filter = input::object(&filter)?;
-                (Target::Documents { service, collection, filter }, Some(first), span)
+                (Target::Documents { service, collection, filter }, Some(first), args)
             }
-            Self::Topology { span } => (Target::Topology, None, span),
+            Self::Topology { args } => (Target::Topology, None, args),
         };
         let mut watching = session.reader()?.watch(target);
         if first.is_some_and(|first| first.current) {
             watching = watching.current();
         }
-        if let Some(revision) = span.after {
+        if let Some(revision) = args.after {
             watching = watching.after(revision);
         }
-        if let Some(every) = span.progress {
+        if let Some(every) = args.progress {
             watching = watching.progress(every);
         }
         tokio::select! {
-            done = show(session, watching, &span) => done,
+            done = show(session, watching, &args) => done,
             // Ctrl-C is the normal end of a watch, and no error.
             ended = tokio::signal::ctrl_c() => Ok(ended?),
         }
@@ -210,19 +214,19 @@ fn arguments_of_documents(collection: Option<String>, filter: String, words: &mu
     }
 }
 
-async fn show(session: &Session, watching: Watching, span: &Span) -> Result<(), Failure> {
+async fn show(session: &Session, watching: Watching, args: &WatchArgs) -> Result<(), Failure> {
     let out = &session.out;
     let mut watch = watching.start().await?;
     let mut count = 0;
-    while span.count.is_none_or(|most| count < most) {
+    while args.count.is_none_or(|max| count < max) {
         match watch.next().await? {
             Event::Content { revision, records } => {
-                let left = span.count.map_or(usize::MAX, |most| usize::try_from(most - count).unwrap_or(usize::MAX));
+                let left = args.count.map_or(usize::MAX, |max| usize::try_from(max - count).unwrap_or(usize::MAX));
                 count += records.len() as u64;
                 for record in records.iter().take(left) {
                     let object = object(revision, "there", record, false);
                     out.answer(&object, || line(revision, '=', record, false))?;
-                    handler::run(out, &span.command, &object).await?;
+                    handler::run(out, &args.command, &object).await?;
                 }
             }
             Event::Changes { revision, changes, resynced } => {
@@ -231,19 +235,19 @@ async fn show(session: &Session, watching: Watching, span: &Span) -> Result<(), 
                     let (name, sign) = kind(change, resynced);
                     let object = object(revision, name, change, resynced);
                     out.answer(&object, || line(revision, sign, change, resynced))?;
-                    handler::run(out, &span.command, &object).await?;
+                    handler::run(out, &args.command, &object).await?;
                 }
             }
             Event::Current { revision } => out.answer(&json!({ "event": "current", "revision": revision }), || {
                 format!("revision {revision}  end of the current content; changes follow")
             })?,
             Event::Reset { after, complete } => {
-                let told = if complete { "" } else { ", without deletions" };
+                let caveat = if complete { "" } else { ", without deletions" };
                 out.answer(&json!({ "event": "reset", "after_revision": after, "complete": complete }), || {
-                    format!("the changes after revision {after} are no longer kept; the differences follow{told}")
+                    format!("the changes after revision {after} are no longer kept; the differences follow{caveat}")
                 })?;
             }
-            Event::Progress { revision } if span.progress.is_some() => {
+            Event::Progress { revision } if args.progress.is_some() => {
                 out.answer(&json!({ "event": "progress", "revision": revision }), || {
                     format!("revision {revision}  all changes shown")
                 })?;
@@ -257,33 +261,35 @@ async fn show(session: &Session, watching: Watching, span: &Span) -> Result<(), 
 /// The name of a change in JSON, and its sign. After a resync nobody knows whether a record is new, so it counts as
 /// changed.
 fn kind(change: &Watched, resynced: bool) -> (&'static str, char) {
-    let of = |now: bool, before: bool| match (now, before) {
+    let classify = |now: bool, before: bool| match (now, before) {
         (true, false) if !resynced => ("created", '+'),
         (true, _) => ("changed", '~'),
         (false, _) => ("deleted", '-'),
     };
     match change {
-        // Whether there was one before is known even if it is not shown.
+        // The version tells whether the value is new, even if the event lacks the previous value.
         Watched::Value { now, before, .. } => {
             let first = now.as_ref().is_some_and(|entry| entry.metadata.version == 1);
-            of(now.is_some(), before.is_some() || !first)
+            classify(now.is_some(), before.is_some() || !first)
         }
         Watched::Attributes { .. } => ("attributes", '~'),
         Watched::Namespace(NamespaceEvent::Created) => ("namespace_created", '+'),
         Watched::Namespace(NamespaceEvent::Cleared) => ("namespace_cleared", '-'),
         Watched::Namespace(NamespaceEvent::Deleted) => ("namespace_deleted", '-'),
-        Watched::Message(changed) => of_stored(changed, of),
-        Watched::State(changed) => of_stored(changed, of),
-        Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => of_stored(changed, of),
+        Watched::Message(changed) => stored_kind(changed, classify),
+        Watched::State(changed) => stored_kind(changed, classify),
+        Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => {
+            stored_kind(changed, classify)
+        }
         Watched::Topology(_) => ("topology", '~'),
         // A document that begins to match the filter counts as new, however often it was written before.
-        Watched::Document { now, before, .. } => of(now.is_some(), before.is_some()),
+        Watched::Document { now, before, .. } => classify(now.is_some(), before.is_some()),
     }
 }
 
-fn of_stored<T>(changed: &Changed<T>, of: impl Fn(bool, bool) -> (&'static str, char)) -> (&'static str, char) {
+fn stored_kind<T>(changed: &Changed<T>, classify: impl Fn(bool, bool) -> (&'static str, char)) -> (&'static str, char) {
     let first = changed.now.as_ref().is_some_and(|stored| stored.version == 1);
-    of(changed.now.is_some(), changed.before.is_some() || !first)
+    classify(changed.now.is_some(), changed.before.is_some() || !first)
 }
 
 fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value {
@@ -304,8 +310,8 @@ fn object(revision: u64, event: &str, change: &Watched, resynced: bool) -> Value
             (now.as_ref().map(message::object), before.as_ref().map(message::object))
         }
         Watched::State(Changed { key, now, before }) => {
-            let of = |stored: &Option<_>| stored.as_ref().map(|stored| state::object(key, stored));
-            (of(now), of(before))
+            let to_json = |stored: &Option<_>| stored.as_ref().map(|stored| state::object(key, stored));
+            (to_json(now), to_json(before))
         }
         Watched::NodeState(Changed { key, now, before }) => (json("node_id", key, now), json("node_id", key, before)),
         Watched::Route(Changed { key, now, before }) => {
@@ -334,7 +340,7 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
             let text = |entry: &Option<meshstore_client::Entry>| {
                 entry.as_ref().map(|entry| {
                     let attributes = entry.metadata.attributes.as_deref().filter(|it| *it != "{}");
-                    let value = cell(&shown(kv::render::bytes(&entry.value)));
+                    let value = cell(&display_bytes(kv::render::bytes(&entry.value)));
                     attributes.map_or(value.clone(), |it| format!("{value}  metadata {}", cell(&visible(it))))
                 })
             };
@@ -353,10 +359,11 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
             return format!("revision {revision}  {sign} the namespace {what}{mark}");
         }
         Watched::Message(Changed { now, before, .. }) => {
-            (now.as_ref().map(of_message), before.as_ref().map(of_message))
+            (now.as_ref().map(message_text), before.as_ref().map(message_text))
         }
         Watched::State(Changed { now, before, .. }) => {
-            let text = |stored: &Option<Stored<bytes::Bytes>>| stored.as_ref().map(|it| cell(&shown(&it.value)));
+            let text =
+                |stored: &Option<Stored<bytes::Bytes>>| stored.as_ref().map(|it| cell(&display_bytes(&it.value)));
             (text(now), text(before))
         }
         Watched::NodeState(changed) | Watched::Route(changed) | Watched::Config(changed) => {
@@ -382,11 +389,11 @@ fn line(revision: u64, sign: char, change: &Watched, resynced: bool) -> String {
     line + mark
 }
 
-fn of_message(stored: &Stored<Message>) -> String {
+fn message_text(stored: &Stored<Message>) -> String {
     let Message { from, to, content, timestamp, large, .. } = &stored.value;
     let content = match large {
         Some(large) => format!("({} bytes)", large.size),
-        None => cell(&shown(content)),
+        None => cell(&display_bytes(content)),
     };
     format!("{} -> {} at {timestamp}: {content}", visible(from), visible(to))
 }

@@ -22,19 +22,19 @@ pub(super) struct Changes {
 
 /// What a comparison cannot show, by `collection.field`.
 #[derive(Debug, Default)]
-pub(super) struct Said {
-    /// Of all numbers, in what is compared and in what is said.
+pub(super) struct Hints {
+    /// Preserves the digits of the numbers in schemas, filters and fill values.
     pub(super) digits: Digits,
     /// The new names of renamed fields.
-    pub(super) renamed: BTreeMap<String, String>,
+    pub(super) renames: BTreeMap<String, String>,
     /// The values for documents that lack a field.
-    pub(super) filled: BTreeMap<String, Value>,
+    pub(super) fills: BTreeMap<String, Value>,
     /// Fields that were not declared before, but which some documents have.
-    pub(super) held: BTreeSet<String>,
+    pub(super) populated: BTreeSet<String>,
 }
 
 /// The name of a collection without its service.
-pub(super) fn short(collection: &Collection) -> String {
+pub(super) fn short_name(collection: &Collection) -> String {
     collection.name.split_once('.').map_or(collection.name.as_str(), |(_, name)| name).into()
 }
 
@@ -44,14 +44,14 @@ pub(super) fn schema(collection: &Collection) -> CollectionSchema {
 
 /// The declared indexes, without those that belong to `unique` fields.
 fn indexes(collection: &Collection) -> Vec<IndexSpec> {
-    let made: Vec<String> = schema(collection)
+    let implicit: Vec<String> = schema(collection)
         .fields
         .iter()
         .filter(|(_, rules)| rules.unique)
         .map(|(name, _)| format!("unique_{name}"))
         .collect();
     let specs = collection.indexes.iter().map(|index| index.spec.clone());
-    specs.filter(|spec| !made.contains(&spec.name)).collect()
+    specs.filter(|spec| !implicit.contains(&spec.name)).collect()
 }
 
 fn index(collection: &str, spec: &IndexSpec) -> WrittenIndex {
@@ -69,9 +69,9 @@ fn index(collection: &str, spec: &IndexSpec) -> WrittenIndex {
     }
 }
 
-fn created(collection: &Collection) -> Change {
+fn create_collection(collection: &Collection) -> Change {
     Change::CreateCollection(NewCollection {
-        name: short(collection),
+        name: short_name(collection),
         description: collection.description.clone(),
         schema: (!collection.schema.is_empty()).then(|| schema(collection)),
         indexes: indexes(collection).iter().map(|spec| index("", spec)).collect(),
@@ -80,20 +80,22 @@ fn created(collection: &Collection) -> Change {
 }
 
 /// Sorts collections so that each comes after those that it refers to.
-fn in_order(mut left: Vec<&Collection>) -> Vec<&Collection> {
+fn in_dependency_order(mut remaining: Vec<&Collection>) -> Vec<&Collection> {
     let mut ordered = Vec::new();
-    while !left.is_empty() {
-        let waits = |one: &Collection| {
-            let fields = schema(one).fields;
+    while !remaining.is_empty() {
+        let has_dependency = |collection: &Collection| {
+            let fields = schema(collection).fields;
             let mut targets =
                 fields.values().map(|rules| rules.references.as_str()).filter(|target| !target.is_empty());
             targets.any(|target| {
-                left.iter().any(|other| other.name != one.name && (other.name == target || short(other) == target))
+                remaining
+                    .iter()
+                    .any(|other| other.name != collection.name && (other.name == target || short_name(other) == target))
             })
         };
-        // Of those that refer to each other the first one has to begin.
-        let at = left.iter().position(|one| !waits(one)).unwrap_or(0);
-        ordered.push(left.remove(at));
+        // A cycle of references is broken at its first collection.
+        let at = remaining.iter().position(|collection| !has_dependency(collection)).unwrap_or(0);
+        ordered.push(remaining.remove(at));
     }
     ordered
 }
@@ -104,13 +106,13 @@ pub(super) fn is_within(name: &str, field: &str) -> bool {
 }
 
 /// Whether a rule uses one of these fields.
-fn speaks(text: &str, fields: &[String]) -> bool {
-    let mut words = text.split(|one: char| !(one.is_alphanumeric() || matches!(one, '_' | '-' | '.')));
+fn mentions(text: &str, fields: &[String]) -> bool {
+    let mut words = text.split(|char: char| !(char.is_alphanumeric() || matches!(char, '_' | '-' | '.')));
     words.any(|word| fields.iter().any(|field| is_within(word, field)))
 }
 
-fn check_speaks(check: &Rule, fields: &[String]) -> bool {
-    speaks(&check.that, fields) || check.filter.as_ref().is_some_and(|filter| speaks(&filter.to_string(), fields))
+fn check_mentions(check: &Rule, fields: &[String]) -> bool {
+    mentions(&check.that, fields) || check.filter.as_ref().is_some_and(|filter| mentions(&filter.to_string(), fields))
 }
 
 impl Changes {
@@ -125,58 +127,65 @@ impl Changes {
     }
 
     /// The migrations that turn the existing collections into the wanted ones, in order.
-    pub(super) fn between(there: &[Collection], wanted: &[Collection], said: &Said) -> Vec<Self> {
-        let is_in = |one: &Collection, all: &[Collection]| all.iter().any(|other| other.name == one.name);
-        let mut come = Self::default();
+    pub(super) fn between(existing: &[Collection], declared: &[Collection], hints: &Hints) -> Vec<Self> {
+        let is_in = |collection: &Collection, all: &[Collection]| all.iter().any(|other| other.name == collection.name);
+        let mut added = Self::default();
         let mut changed = Self::default();
-        let mut gone = Self::default();
-        for one in in_order(wanted.iter().filter(|one| !is_in(one, there)).collect()) {
-            come.add(created(one), Change::DropCollection(short(one)));
+        let mut removed = Self::default();
+        for collection in
+            in_dependency_order(declared.iter().filter(|collection| !is_in(collection, existing)).collect())
+        {
+            added.add(create_collection(collection), Change::DropCollection(short_name(collection)));
         }
-        for one in wanted {
-            if let Some(there) = there.iter().find(|other| other.name == one.name) {
-                Changing::new(&mut changed, there, one, said).carry_out();
+        for collection in declared {
+            if let Some(existing) = existing.iter().find(|other| other.name == collection.name) {
+                CollectionDiff::new(&mut changed, existing, collection, hints).generate();
             }
         }
-        for one in in_order(there.iter().filter(|one| !is_in(one, wanted)).collect()).into_iter().rev() {
-            gone.add(Change::DropCollection(short(one)), created(one));
+        for collection in
+            in_dependency_order(existing.iter().filter(|collection| !is_in(collection, declared)).collect())
+                .into_iter()
+                .rev()
+        {
+            removed.add(Change::DropCollection(short_name(collection)), create_collection(collection));
         }
         if changed.is_empty() {
-            // Nothing has to be gone through.
-            come.up.extend(gone.up);
-            come.down.splice(0..0, gone.down);
-            gone = Self::default();
+            // No documents need scanning, so one migration can both create and drop collections.
+            added.up.extend(removed.up);
+            added.down.splice(0..0, removed.down);
+            removed = Self::default();
         }
-        [come, changed, gone].into_iter().filter(|part| !part.is_empty()).collect()
+        [added, changed, removed].into_iter().filter(|part| !part.is_empty()).collect()
     }
 }
 
-/// A collection while it is being changed.
-struct Changing<'c> {
+/// Generates the changes of one collection.
+struct CollectionDiff<'c> {
     changes: &'c mut Changes,
-    said: &'c Said,
+    hints: &'c Hints,
     name: String,
-    /// As the changes so far make it.
-    now: CollectionSchema,
-    wanted: CollectionSchema,
+    /// The schema after the changes generated so far.
+    current: CollectionSchema,
+    declared: CollectionSchema,
     current_indexes: Vec<IndexSpec>,
     declared_indexes: Vec<IndexSpec>,
-    renamed: Vec<(String, String)>,
+    renames: Vec<(String, String)>,
 }
 
-impl<'c> Changing<'c> {
-    fn new(changes: &'c mut Changes, there: &Collection, wanted: &Collection, said: &'c Said) -> Self {
-        let name = short(wanted);
-        let of_it = |(from, to): (&String, &String)| Some((from.strip_prefix(&format!("{name}."))?.into(), to.clone()));
-        let renamed = said.renamed.iter().filter_map(of_it).collect();
+impl<'c> CollectionDiff<'c> {
+    fn new(changes: &'c mut Changes, existing: &Collection, declared: &Collection, hints: &'c Hints) -> Self {
+        let name = short_name(declared);
+        let in_collection =
+            |(from, to): (&String, &String)| Some((from.strip_prefix(&format!("{name}."))?.into(), to.clone()));
+        let renames = hints.renames.iter().filter_map(in_collection).collect();
         Self {
             changes,
-            said,
-            now: schema(there),
-            wanted: schema(wanted),
-            current_indexes: indexes(there),
-            declared_indexes: indexes(wanted),
-            renamed,
+            hints,
+            current: schema(existing),
+            declared: schema(declared),
+            current_indexes: indexes(existing),
+            declared_indexes: indexes(declared),
+            renames,
             name,
         }
     }
@@ -185,20 +194,20 @@ impl<'c> Changing<'c> {
         self.name.clone()
     }
 
-    fn carry_out(mut self) {
-        let renamed = self.renamed.clone();
-        let new_name = |name: &str| renamed.iter().any(|(from, _)| is_within(name, from));
-        let stays = |name: &String| self.wanted.fields.contains_key(name) && !new_name(name);
-        let goes = self.now.fields.keys().filter(|name| !stays(name));
-        // What comes goes on the way back.
-        let comes = self.wanted.fields.keys().filter(|name| !self.now.fields.contains_key(*name));
-        let touched: Vec<String> = goes.chain(comes).cloned().collect();
-        let indexes = self.without_indexes(&touched);
-        let checks = self.without_checks(&touched);
-        for (from, to) in &renamed {
+    fn generate(mut self) {
+        let renames = self.renames.clone();
+        let is_renamed = |name: &str| renames.iter().any(|(from, _)| is_within(name, from));
+        let stays = |name: &String| self.declared.fields.contains_key(name) && !is_renamed(name);
+        let affected = self.current.fields.keys().filter(|name| !stays(name));
+        // Added fields count too, because a rollback drops them.
+        let new_fields = self.declared.fields.keys().filter(|name| !self.current.fields.contains_key(*name));
+        let touched: Vec<String> = affected.chain(new_fields).cloned().collect();
+        let indexes = self.drop_indexes(&touched);
+        let checks = self.drop_checks(&touched);
+        for (from, to) in &renames {
             self.rename(from, to);
         }
-        self.bare();
+        self.set_schema();
         self.fields();
         for check in checks {
             let down = Change::DropCheck { collection: self.collection(), name: check.name.clone() };
@@ -210,13 +219,13 @@ impl<'c> Changing<'c> {
         }
     }
 
-    /// Has the indexes go that do not stay, or speak of what goes. Which come then.
-    fn without_indexes(&mut self, goes: &[String]) -> Vec<IndexSpec> {
+    /// Drops the indexes that are removed, changed, or use an affected field. Returns those to create afterwards.
+    fn drop_indexes(&mut self, affected: &[String]) -> Vec<IndexSpec> {
         let before = std::mem::take(&mut self.current_indexes);
         let after = std::mem::take(&mut self.declared_indexes);
         let touched = |spec: &IndexSpec| {
-            speaks(&spec.filter, goes)
-                || spec.fields.iter().any(|by| goes.iter().any(|field| is_within(&by.field, field)))
+            mentions(&spec.filter, affected)
+                || spec.fields.iter().any(|by| affected.iter().any(|field| is_within(&by.field, field)))
         };
         let stays = |spec: &&IndexSpec| before.contains(spec) && after.contains(spec) && !touched(spec);
         for spec in before.iter().filter(|spec| !stays(spec)) {
@@ -226,16 +235,16 @@ impl<'c> Changing<'c> {
         after.iter().filter(|spec| !stays(spec)).cloned().collect()
     }
 
-    /// The same of checks.
-    fn without_checks(&mut self, goes: &[String]) -> Vec<Rule> {
-        let before = self.now.checks.clone();
-        let after = self.wanted.checks.clone();
-        let stays = |check: &&Rule| before.contains(check) && after.contains(check) && !check_speaks(check, goes);
+    /// Drops the checks that are removed, changed, or use an affected field. Returns those to add afterwards.
+    fn drop_checks(&mut self, affected: &[String]) -> Vec<Rule> {
+        let before = self.current.checks.clone();
+        let after = self.declared.checks.clone();
+        let stays = |check: &&Rule| before.contains(check) && after.contains(check) && !check_mentions(check, affected);
         for check in before.iter().filter(|check| !stays(check)) {
             let up = Change::DropCheck { collection: self.collection(), name: check.name.clone() };
             self.changes.add(up, add_check(self.collection(), check.clone()));
         }
-        self.now.checks.retain(|check| stays(&check));
+        self.current.checks.retain(|check| stays(&check));
         after.iter().filter(|check| !stays(check)).cloned().collect()
     }
 
@@ -248,58 +257,58 @@ impl<'c> Changing<'c> {
         let up = change(from, to);
         let down = change(to, from);
         self.changes.add(up, down);
-        let renamed = |name: &str| match is_within(name, from) {
+        let new_name = |name: &str| match is_within(name, from) {
             true => format!("{to}{}", name.get(from.len()..).unwrap_or_default()),
             false => name.into(),
         };
-        let fields = std::mem::take(&mut self.now.fields);
-        self.now.fields = fields.into_iter().map(|(name, rules)| (renamed(&name), rules)).collect();
-        self.now.primary_key = renamed(&self.now.primary_key);
-        self.now.owner_field = renamed(&self.now.owner_field);
+        let fields = std::mem::take(&mut self.current.fields);
+        self.current.fields = fields.into_iter().map(|(name, rules)| (new_name(&name), rules)).collect();
+        self.current.primary_key = new_name(&self.current.primary_key);
+        self.current.owner_field = new_name(&self.current.owner_field);
     }
 
-    /// What is said of the whole collection. Fields that documents have already are named, and so stay on the way back; the rules of a
-    /// field go alone while parts of it stay.
-    fn bare(&mut self) {
-        let wanted = &self.wanted.fields;
-        let mut fields = self.now.fields.clone();
-        fields.retain(|name, _| wanted.contains_key(name) || !wanted.keys().any(|other| is_within(other, name)));
-        let held = wanted.keys().filter(|name| self.said.held.contains(&format!("{}.{name}", self.name)));
-        for name in held {
+    /// Changes the schema without touching values: sets collection-wide options, declares fields that documents already
+    /// have (so that a rollback keeps their values), and removes the rules of a field whose subfields stay.
+    fn set_schema(&mut self) {
+        let declared = &self.declared.fields;
+        let mut fields = self.current.fields.clone();
+        fields.retain(|name, _| declared.contains_key(name) || !declared.keys().any(|other| is_within(other, name)));
+        let populated = declared.keys().filter(|name| self.hints.populated.contains(&format!("{}.{name}", self.name)));
+        for name in populated {
             fields.entry(name.clone()).or_default();
         }
-        let next = CollectionSchema { fields, checks: self.now.checks.clone(), ..self.wanted.clone() };
-        if next != self.now {
+        let next = CollectionSchema { fields, checks: self.current.checks.clone(), ..self.declared.clone() };
+        if next != self.current {
             let set = |schema| Change::SetSchema { collection: self.name.clone(), schema };
             let up = set(next.clone());
-            let down = set(self.now.clone());
+            let down = set(self.current.clone());
             self.changes.add(up, down);
-            self.now = next;
+            self.current = next;
         }
     }
 
     fn fields(&mut self) {
-        let before = self.now.fields.clone();
-        let after = self.wanted.fields.clone();
+        let before = self.current.fields.clone();
+        let after = self.declared.fields.clone();
         for (field, rules) in before.iter().filter(|(field, _)| !after.contains_key(*field)) {
             let up = Change::DropField { collection: self.collection(), field: field.clone() };
             // Its values are gone, so that it can only be required again if it has a default.
             let rules = FieldRules { required: rules.required && rules.default.is_some(), ..rules.clone() };
-            self.changes.add(up, self.added(field, rules));
+            self.changes.add(up, self.add_field(field, rules));
         }
         for (field, rules) in after {
             match before.get(&field) {
                 Some(same) if *same == rules => {}
-                Some(other) => self.changed(&field, other, &rules),
+                Some(other) => self.change_field(&field, other, &rules),
                 None => {
                     let down = Change::DropField { collection: self.collection(), field: field.clone() };
-                    self.changes.add(self.added(&field, rules), down);
+                    self.changes.add(self.add_field(&field, rules), down);
                 }
             }
         }
     }
 
-    fn changed(&mut self, field: &str, before: &FieldRules, after: &FieldRules) {
+    fn change_field(&mut self, field: &str, before: &FieldRules, after: &FieldRules) {
         let change = |rules: &FieldRules| Change::ChangeField {
             collection: self.name.clone(),
             field: field.into(),
@@ -309,20 +318,20 @@ impl<'c> Changing<'c> {
         let up = change(after);
         let down = change(before);
         // What was not required may be missing in some documents.
-        let filled = |one: &FieldRules, other: &FieldRules, value: Option<&Value>| {
-            let value = value.or(other.default.as_ref()).filter(|_| other.required && !one.required)?;
+        let backfill = |old: &FieldRules, new: &FieldRules, value: Option<&Value>| {
+            let value = value.or(new.default.as_ref()).filter(|_| new.required && !old.required)?;
             Some(fill(&self.name, field, value))
         };
-        let said = self.said.filled.get(&format!("{}.{field}", self.name));
-        let first = filled(before, after, said);
-        let last = filled(after, before, None);
+        let fill_value = self.hints.fills.get(&format!("{}.{field}", self.name));
+        let first = backfill(before, after, fill_value);
+        let last = backfill(after, before, None);
         self.changes.up.extend(first);
         self.changes.add(up, down);
         self.changes.down.splice(0..0, last);
     }
 
-    fn added(&self, field: &str, rules: FieldRules) -> Change {
-        let using = self.said.filled.get(&format!("{}.{field}", self.name)).cloned().map(Using::Value);
+    fn add_field(&self, field: &str, rules: FieldRules) -> Change {
+        let using = self.hints.fills.get(&format!("{}.{field}", self.name)).cloned().map(Using::Value);
         Change::AddField { collection: self.collection(), field: field.into(), rules, using }
     }
 }
@@ -344,9 +353,9 @@ fn add_check(collection: String, Rule { name, that, filter }: Rule) -> Change {
 type Fields = Vec<(String, FieldRules)>;
 
 /// The fields that are removed from a collection, and those that are added.
-pub(super) fn gone_and_come(there: &Collection, wanted: &Collection) -> (Fields, Fields) {
-    let before = schema(there).fields;
-    let after = schema(wanted).fields;
+pub(super) fn removed_and_added(existing: &Collection, declared: &Collection) -> (Fields, Fields) {
+    let before = schema(existing).fields;
+    let after = schema(declared).fields;
     let names = |fields: &BTreeMap<String, FieldRules>| fields.keys().cloned().collect::<BTreeSet<_>>();
     let old = names(&before);
     let new = names(&after);
@@ -381,32 +390,32 @@ mod tests {
     }
 
     /// A short description of the change.
-    fn told(changes: &[Change]) -> Vec<String> {
-        let one = |change: &Change| {
+    fn summary(changes: &[Change]) -> Vec<String> {
+        let describe = |change: &Change| {
             let json = serde_json::to_value(change).unwrap();
-            let (name, of) = json.as_object().unwrap().iter().next().unwrap();
-            let what = ["field", "from", "name"].iter().find_map(|member| of.get(member)?.as_str());
-            format!("{name} {}", what.or(of.as_str()).unwrap_or_default()).trim_end().to_owned()
+            let (name, body) = json.as_object().unwrap().iter().next().unwrap();
+            let what = ["field", "from", "name"].iter().find_map(|member| body.get(member)?.as_str());
+            format!("{name} {}", what.or(body.as_str()).unwrap_or_default()).trim_end().to_owned()
         };
-        changes.iter().map(one).collect()
+        changes.iter().map(describe).collect()
     }
 
     #[test]
     fn collections_come_before_documents_are_gone_through_and_go_behind_that() {
         let fields = |fields: Value| json!({ "fields": fields });
         let refers = |to: &str| fields(json!({"it": {"references": to}}));
-        let there = [
+        let existing = [
             collection("a", fields(json!({})), &[]),
             collection("old", fields(json!({})), &[]),
             collection("older", refers("old"), &[]),
         ];
-        let wanted = [
+        let declared = [
             collection("lines", refers("orders"), &[]),
             collection("orders", refers("shop.a"), &[]),
             collection("a", fields(json!({"x": {}})), &[]),
         ];
-        let parts = Changes::between(&there, &wanted, &Said::default());
-        let ups: Vec<_> = parts.iter().map(|part| told(&part.up)).collect();
+        let parts = Changes::between(&existing, &declared, &Hints::default());
+        let ups: Vec<_> = parts.iter().map(|part| summary(&part.up)).collect();
         assert_eq!(
             ups,
             [
@@ -415,58 +424,58 @@ mod tests {
                 vec!["dropCollection older", "dropCollection old"],
             ]
         );
-        assert_eq!(told(&parts[2].down), ["createCollection old", "createCollection older"]);
-        // Without that it is one migration.
-        assert_eq!(Changes::between(&there[..1], &wanted[..2], &Said::default()).len(), 1);
+        assert_eq!(summary(&parts[2].down), ["createCollection old", "createCollection older"]);
+        // Without changed collections there is one migration.
+        assert_eq!(Changes::between(&existing[..1], &declared[..2], &Hints::default()).len(), 1);
     }
 
     #[test]
     fn indexes_and_checks_go_before_the_fields_of_which_they_speak() {
         let check = |that: &str| json!([{ "name": "order", "that": that }]);
-        let there =
+        let existing =
             [collection("a", json!({"fields": {"from": {}, "till": {}}, "checks": check("from <= till")}), &["from"])];
-        let wanted = [collection(
+        let declared = [collection(
             "a",
             json!({"fields": {"from": {}, "to": {}}, "checks": check("from <= to")}),
             &["from", "to"],
         )];
-        let parts = Changes::between(&there, &wanted, &Said::default());
+        let parts = Changes::between(&existing, &declared, &Hints::default());
         assert_eq!(
-            told(&parts[0].up),
+            summary(&parts[0].up),
             ["dropCheck order", "dropField till", "addField to", "addCheck order", "addIndex to_1"]
         );
         assert_eq!(
-            told(&parts[0].down),
+            summary(&parts[0].down),
             ["dropIndex to_1", "dropCheck order", "dropField to", "addField till", "addCheck order"]
         );
-        let said = Said { renamed: [("a.till".into(), "to".into())].into(), ..Said::default() };
-        let parts = Changes::between(&there, &wanted, &said);
-        assert_eq!(told(&parts[0].up), ["dropCheck order", "renameField till", "addCheck order", "addIndex to_1"]);
+        let hints = Hints { renames: [("a.till".into(), "to".into())].into(), ..Hints::default() };
+        let parts = Changes::between(&existing, &declared, &hints);
+        assert_eq!(summary(&parts[0].up), ["dropCheck order", "renameField till", "addCheck order", "addIndex to_1"]);
     }
 
     #[test]
     fn what_documents_had_before_stays_on_the_way_back() {
-        let there = [collection("a", json!({}), &[])];
-        let wanted = [collection("a", json!({"fields": {"x": {"type": "integer"}}}), &[])];
-        let said = Said { held: ["a.x".into()].into(), ..Said::default() };
-        let parts = Changes::between(&there, &wanted, &said);
-        assert_eq!(told(&parts[0].up), ["setSchema", "changeField x"]);
-        assert_eq!(told(&parts[0].down), ["changeField x", "setSchema"]);
+        let existing = [collection("a", json!({}), &[])];
+        let declared = [collection("a", json!({"fields": {"x": {"type": "integer"}}}), &[])];
+        let hints = Hints { populated: ["a.x".into()].into(), ..Hints::default() };
+        let parts = Changes::between(&existing, &declared, &hints);
+        assert_eq!(summary(&parts[0].up), ["setSchema", "changeField x"]);
+        assert_eq!(summary(&parts[0].down), ["changeField x", "setSchema"]);
     }
 
     #[test]
     fn what_must_be_there_from_now_on_is_filled() {
         let field = |rules: Value| [collection("a", json!({"fields": {"x": rules}}), &[])];
         let needed = || field(json!({"type": "string", "required": true, "default": "?"}));
-        let parts = Changes::between(&field(json!({"type": "string"})), &needed(), &Said::default());
-        assert_eq!(told(&parts[0].up), ["update", "changeField x"]);
+        let parts = Changes::between(&field(json!({"type": "string"})), &needed(), &Hints::default());
+        assert_eq!(summary(&parts[0].up), ["update", "changeField x"]);
         // What was required and is gone has no values to come back with, unless there is a default.
         let rules = |parts: &[Changes]| match &parts[0].down[0] {
             Change::AddField { rules, .. } => rules.required,
             other => panic!("{other:?}"),
         };
         let empty = || [collection("a", json!({}), &[])];
-        assert!(rules(&Changes::between(&needed(), &empty(), &Said::default())));
-        assert!(!rules(&Changes::between(&field(json!({"required": true})), &empty(), &Said::default())));
+        assert!(rules(&Changes::between(&needed(), &empty(), &Hints::default())));
+        assert!(!rules(&Changes::between(&field(json!({"required": true})), &empty(), &Hints::default())));
     }
 }

@@ -10,32 +10,36 @@ use meshstore_api::model::{
 use meshstore_client::Broker;
 use serde_json::{Value, json};
 
-use super::diff::{Said, gone_and_come, is_within, schema, short};
+use super::diff::{Hints, is_within, removed_and_added, schema, short_name};
 use crate::{failure::Failure, output::visible};
 
 /// A collection as it is now, and as the manifest declares it.
 type Pair<'c> = (&'c Collection, &'c Collection);
 
-fn pairs<'c>(there: &'c [Collection], wanted: &'c [Collection]) -> Vec<Pair<'c>> {
-    let same = |one: &'c Collection| Some((there.iter().find(|other| other.name == one.name)?, one));
-    wanted.iter().filter_map(same).collect()
+fn pairs<'c>(existing: &'c [Collection], declared: &'c [Collection]) -> Vec<Pair<'c>> {
+    let same = |one: &'c Collection| Some((existing.iter().find(|other| other.name == one.name)?, one));
+    declared.iter().filter_map(same).collect()
 }
 
 /// Splits `users.mail=email` into collection, field and value.
-fn parted<'t>(pairs: &[Pair<'_>], text: &'t str, option: &str) -> Result<(String, &'t str, &'t str), Failure> {
+fn parse_assignment<'t>(
+    pairs: &[Pair<'_>],
+    text: &'t str,
+    option: &str,
+) -> Result<(String, &'t str, &'t str), Failure> {
     let form = || {
         Failure::usage(format!("{option} {}: must be COLLECTION.FIELD=..., with an existing collection", visible(text)))
     };
-    let (place, said) = text.split_once('=').ok_or_else(form)?;
-    let field = pairs.iter().find_map(|(there, _)| {
-        let name = short(there);
-        Some((place.strip_prefix(&name)?.strip_prefix('.')?, name))
+    let (path, value) = text.split_once('=').ok_or_else(form)?;
+    let field = pairs.iter().find_map(|(existing, _)| {
+        let name = short_name(existing);
+        Some((path.strip_prefix(&name)?.strip_prefix('.')?, name))
     });
-    let (field, name) = field.filter(|(field, _)| !field.is_empty() && !said.is_empty()).ok_or_else(form)?;
-    Ok((name, field, said))
+    let (field, name) = field.filter(|(field, _)| !field.is_empty() && !value.is_empty()).ok_or_else(form)?;
+    Ok((name, field, value))
 }
 
-fn yes(question: &str) -> Result<bool, Failure> {
+fn confirm(question: &str) -> Result<bool, Failure> {
     eprint_now(&format!("{question} [y/N] "))?;
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;
@@ -49,78 +53,80 @@ fn eprint_now(text: &str) -> Result<(), Failure> {
 }
 
 /// Whether two fields may be the same one: their types are compatible.
-fn may_be_one(one: &FieldRules, other: &FieldRules) -> bool {
+fn have_compatible_types(one: &FieldRules, other: &FieldRules) -> bool {
     one.kind == other.kind || one.kind == FieldType::Any || other.kind == FieldType::Any
 }
 
 /// Finds out which fields were renamed. Returns a hint for each possible rename that could not be asked about.
-pub(super) fn renamed(
-    there: &[Collection],
-    wanted: &[Collection],
+pub(super) fn find_renames(
+    existing: &[Collection],
+    declared: &[Collection],
     options: &[String],
-    said: &mut Said,
+    hints: &mut Hints,
     may_ask: bool,
 ) -> Result<Vec<String>, Failure> {
-    let pairs = pairs(there, wanted);
-    let mut open = Vec::new();
+    let pairs = pairs(existing, declared);
+    let mut notes = Vec::new();
     for text in options {
-        let (name, from, to) = parted(&pairs, text, "--rename")?;
-        let pair = pairs.iter().find(|(there, _)| short(there) == name);
-        let (gone, come) = pair.map(|(there, wanted)| gone_and_come(there, wanted)).unwrap_or_default();
+        let (name, from, to) = parse_assignment(&pairs, text, "--rename")?;
+        let pair = pairs.iter().find(|(existing, _)| short_name(existing) == name);
+        let (removed, added) =
+            pair.map(|(existing, declared)| removed_and_added(existing, declared)).unwrap_or_default();
         let is_in =
             |fields: &[(String, FieldRules)], name: &str| fields.iter().any(|(field, _)| is_within(field, name));
-        if !is_in(&gone, from) || !is_in(&come, to) {
+        if !is_in(&removed, from) || !is_in(&added, to) {
             let why = format!(
                 "--rename {}: {from} must be a field of {name} that the manifest removes, and {to} one that it adds",
                 visible(text)
             );
             return Err(Failure::usage(why));
         }
-        said.renamed.insert(format!("{name}.{from}"), to.into());
+        hints.renames.insert(format!("{name}.{from}"), to.into());
     }
     let may_ask = may_ask && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-    for (there, wanted) in pairs {
-        let name = short(there);
-        let (gone, come) = gone_and_come(there, wanted);
-        for (from, before) in gone {
-            for (to, after) in &come {
-                let is_said = said.renamed.iter().any(|(old, new)| {
+    for (existing, declared) in pairs {
+        let name = short_name(existing);
+        let (removed, added) = removed_and_added(existing, declared);
+        for (from, before) in removed {
+            for (to, after) in &added {
+                let is_decided = hints.renames.iter().any(|(old, new)| {
                     let old = old.strip_prefix(&format!("{name}."));
                     old.is_some_and(|old| is_within(&from, old) || is_within(to, new))
                 });
-                if is_said || !may_be_one(&before, after) {
+                if is_decided || !have_compatible_types(&before, after) {
                     continue;
                 }
                 if !may_ask {
-                    open.push(format!(
+                    notes.push(format!(
                         "{name}: field {from} is removed with its values, and {to} is added; if {from} was renamed, pass --rename {name}.{from}={to}"
                     ));
-                } else if yes(&visible(&format!(
+                } else if confirm(&visible(&format!(
                     "{name}: field {from} is removed, and {to} is added. Was {from} renamed to {to}?"
                 )))? {
-                    said.renamed.insert(format!("{name}.{from}"), to.clone());
+                    hints.renames.insert(format!("{name}.{from}"), to.clone());
                 }
             }
         }
     }
-    Ok(open)
+    Ok(notes)
 }
 
 /// Finds the new fields that some documents already have.
-pub(super) async fn held(
+pub(super) async fn find_populated(
     broker: &Broker,
-    there: &[Collection],
-    wanted: &[Collection],
-    said: &mut Said,
+    existing: &[Collection],
+    declared: &[Collection],
+    hints: &mut Hints,
 ) -> Result<(), Failure> {
-    for (there, wanted) in pairs(there, wanted).into_iter().filter(|(there, _)| there.documents > 0) {
-        let name = short(there);
-        let (_, come) = gone_and_come(there, wanted);
-        for (field, _) in come.into_iter().filter(|(field, _)| !said.renamed.values().any(|new| is_within(field, new)))
+    for (existing, declared) in pairs(existing, declared).into_iter().filter(|(existing, _)| existing.documents > 0) {
+        let name = short_name(existing);
+        let (_, added) = removed_and_added(existing, declared);
+        for (field, _) in
+            added.into_iter().filter(|(field, _)| !hints.renames.values().any(|new| is_within(field, new)))
         {
             let filter = json!({ &field: { "$exists": true } });
-            if broker.collection(there.name.as_str()).count(&filter).await? > 0 {
-                said.held.insert(format!("{name}.{field}"));
+            if broker.collection(existing.name.as_str()).count(&filter).await? > 0 {
+                hints.populated.insert(format!("{name}.{field}"));
             }
         }
     }
@@ -128,35 +134,35 @@ pub(super) async fn held(
 }
 
 /// Collects the values for newly required fields. Errors: `Usage` if one is missing.
-pub(super) async fn filled(
+pub(super) async fn find_fills(
     broker: &Broker,
-    there: &[Collection],
-    wanted: &[Collection],
+    existing: &[Collection],
+    declared: &[Collection],
     options: &[String],
-    said: &mut Said,
+    hints: &mut Hints,
 ) -> Result<(), Failure> {
-    let pairs = pairs(there, wanted);
+    let pairs = pairs(existing, declared);
     let mut lacking = Vec::new();
     for text in options {
-        let (name, field, value) = parted(&pairs, text, "--fill")?;
-        let value = serde_json::from_str(&said.digits.held(value)).unwrap_or_else(|_| Value::from(value));
-        said.filled.insert(format!("{name}.{field}"), value);
+        let (name, field, value) = parse_assignment(&pairs, text, "--fill")?;
+        let value = serde_json::from_str(&hints.digits.held(value)).unwrap_or_else(|_| Value::from(value));
+        hints.fills.insert(format!("{name}.{field}"), value);
     }
-    for (there, wanted) in pairs {
-        let name = short(there);
-        let before = schema(there).fields;
-        for (field, rules) in schema(wanted).fields.into_iter().filter(|(_, rules)| rules.required) {
-            let place = format!("{name}.{field}");
-            let old = said.renamed.iter().find(|(old, new)| **new == field && old.starts_with(&format!("{name}.")));
+    for (existing, declared) in pairs {
+        let name = short_name(existing);
+        let before = schema(existing).fields;
+        for (field, rules) in schema(declared).fields.into_iter().filter(|(_, rules)| rules.required) {
+            let path = format!("{name}.{field}");
+            let old = hints.renames.iter().find(|(old, new)| **new == field && old.starts_with(&format!("{name}.")));
             let old = old.and_then(|(old, _)| old.strip_prefix(&format!("{name}."))).unwrap_or(&field);
-            if said.filled.contains_key(&place) || before.get(old).is_some_and(|rules| rules.required) {
+            if hints.fills.contains_key(&path) || before.get(old).is_some_and(|rules| rules.required) {
                 continue;
             }
-            let without = broker.collection(there.name.as_str()).count(&json!({ old: null })).await?;
+            let without = broker.collection(existing.name.as_str()).count(&json!({ old: null })).await?;
             if without > 0 && rules.default.is_none() {
                 lacking.push(format!(
-                    "{place} is required, but {without} documents lack it: set a default in the manifest, or pass a value for them: \
-                     --fill {place}=VALUE"
+                    "{path} is required, but {without} documents lack it: set a default in the manifest, or pass a value for them: \
+                     --fill {path}=VALUE"
                 ));
             }
         }

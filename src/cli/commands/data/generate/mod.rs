@@ -22,17 +22,17 @@ use meshstore_platform::Environment;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use self::diff::{Changes, Said};
+use self::diff::{Changes, Hints};
 use super::migration_file;
 use crate::{
-    commands::backup::in_private,
+    commands::backup::with_private_dir,
     failure::Failure,
     input,
     output::{digits::written, parsed, visible},
     session::Session,
 };
 
-const EMPTY: &str = "\
+const TEMPLATE: &str = "\
 # What is done, in this order; docs/migrations.md has all changes.
 up:
   # - createCollection: {name: users, schema: {fields: {email: {type: string, required: true, unique: true}}}}
@@ -46,16 +46,16 @@ down:
 ";
 
 /// A part of a file, in YAML.
-fn part_of(name: &str, part: &impl Serialize, digits: &Digits) -> Result<String, Failure> {
+fn yaml_section(name: &str, part: &impl Serialize, digits: &Digits) -> Result<String, Failure> {
     let part = parsed(&digits.written(part)?);
     let text = yaml::written(&json!({ name: part })).map_err(Failure::Failed)?;
     Ok(written(&text).into_owned())
 }
 
 /// The collections that a manifest declares, as an empty temporary node creates them.
-async fn declared(service: &str, manifest: &Path) -> Result<Vec<Collection>, Failure> {
+async fn declared_collections(service: &str, manifest: &Path) -> Result<Vec<Collection>, Failure> {
     let text = input::file_text(&manifest.to_string_lossy(), limits::VALUE_BYTES)?;
-    in_private(&Environment::real(), &std::env::temp_dir(), async |directory| {
+    with_private_dir(&Environment::real(), &std::env::temp_dir(), async |directory| {
         let node = Loopback::open(&directory).await?;
         let read = async {
             let broker = Client::connect([node.endpoint()]).await?.broker(service);
@@ -72,7 +72,7 @@ async fn declared(service: &str, manifest: &Path) -> Result<Vec<Collection>, Fai
 }
 
 /// The arguments of `data generate`.
-pub(super) struct Wanted<'w> {
+pub(super) struct Request<'w> {
     pub(super) name: &'w str,
     pub(super) manifest: Option<&'w Path>,
     pub(super) directory: &'w Path,
@@ -83,15 +83,17 @@ pub(super) struct Wanted<'w> {
 }
 
 /// The texts of migrations that change the collections to match a manifest, and possible renames to look at.
-async fn compared(
+async fn migration_texts(
     session: &Session,
     service: &str,
     manifest: &Path,
-    wanted: &Wanted<'_>,
+    request: &Request<'_>,
 ) -> Result<(Vec<String>, Vec<String>), Failure> {
-    let client = session.outside()?;
-    let waiting =
-        migration_file::pending(migration_file::all(wanted.directory)?, &client.migrations(service).all().await?)?;
+    let client = session.plain_client()?;
+    let waiting = migration_file::pending(
+        migration_file::read_all(request.directory)?,
+        &client.migrations(service).all().await?,
+    )?;
     if let Some(file) = waiting.first() {
         return Err(Failure::usage(format!(
             "{} is not applied yet: apply it first (`meshstore data migrate`), because the manifest is compared with the current collections",
@@ -99,27 +101,27 @@ async fn compared(
         )));
     }
     let broker = client.broker(service);
-    let mut there = broker.all_collections(service).await?;
-    let mut declared = declared(service, manifest).await?;
-    let mut said = Said::default();
-    for one in there.iter_mut().chain(&mut declared) {
-        one.schema = said.digits.held(&one.schema);
-        one.indexes.iter_mut().for_each(|index| index.spec.filter = said.digits.held(&index.spec.filter));
+    let mut existing = broker.all_collections(service).await?;
+    let mut declared = declared_collections(service, manifest).await?;
+    let mut hints = Hints::default();
+    for one in existing.iter_mut().chain(&mut declared) {
+        one.schema = hints.digits.held(&one.schema);
+        one.indexes.iter_mut().for_each(|index| index.spec.filter = hints.digits.held(&index.spec.filter));
     }
-    let open = hints::renamed(&there, &declared, wanted.renames, &mut said, !session.out.json)?;
-    hints::held(&broker, &there, &declared, &mut said).await?;
-    hints::filled(&broker, &there, &declared, wanted.fills, &mut said).await?;
+    let open = hints::find_renames(&existing, &declared, request.renames, &mut hints, !session.out.json)?;
+    hints::find_populated(&broker, &existing, &declared, &mut hints).await?;
+    hints::find_fills(&broker, &existing, &declared, request.fills, &mut hints).await?;
     let mut texts = Vec::new();
-    for Changes { up, down } in Changes::between(&there, &declared, &said) {
-        // As it is read again.
+    for Changes { up, down } in Changes::between(&existing, &declared, &hints) {
+        // Serialized through the type that parses migration files.
         let file = MigrationFile { description: String::new(), up, down: Down::Changes(down) };
-        texts.push(part_of("up", &file.up, &said.digits)? + &part_of("down", &file.down, &said.digits)?);
+        texts.push(yaml_section("up", &file.up, &hints.digits)? + &yaml_section("down", &file.down, &hints.digits)?);
     }
     Ok((texts, open))
 }
 
-pub(super) async fn run(session: &Session, service: &str, wanted: &Wanted<'_>) -> Result<(), Failure> {
-    let Wanted { name, manifest, directory, .. } = *wanted;
+pub(super) async fn run(session: &Session, service: &str, request: &Request<'_>) -> Result<(), Failure> {
+    let Request { name, manifest, directory, .. } = *request;
     if name.is_empty() || !name.chars().all(|one| one.is_ascii_alphanumeric() || matches!(one, '_' | '-')) {
         return Err(Failure::usage(format!(
             "{:?} is not a valid name for a migration: use letters, digits, _ and -",
@@ -127,14 +129,14 @@ pub(super) async fn run(session: &Session, service: &str, wanted: &Wanted<'_>) -
         )));
     }
     let (texts, open) = match manifest {
-        None => (vec![EMPTY.to_owned()], vec![]),
-        Some(manifest) => compared(session, service, manifest, wanted).await?,
+        None => (vec![TEMPLATE.to_owned()], vec![]),
+        Some(manifest) => migration_texts(session, service, manifest, request).await?,
     };
     if let Some(manifest) = manifest.filter(|_| texts.is_empty()) {
-        let told = || format!("nothing to do: the collections match {}", manifest.display());
-        return session.out.answer(&json!({ "file": Value::Null }), told);
+        let summary = || format!("nothing to do: the collections match {}", manifest.display());
+        return session.out.answer(&json!({ "file": Value::Null }), summary);
     }
-    let first = migration_file::all(directory)?.last().map_or(1, |file| file.version + 1);
+    let first = migration_file::read_all(directory)?.last().map_or(1, |file| file.version + 1);
     std::fs::create_dir_all(directory)?;
     let mut written = Vec::new();
     for (version, text) in (first..).zip(&texts) {
@@ -144,8 +146,8 @@ pub(super) async fn run(session: &Session, service: &str, wanted: &Wanted<'_>) -
     }
     let json = json!({ "file": written.first(), "version": first, "files": written, "open": open });
     session.out.answer(&json, || {
-        let told = written.iter().map(|path| format!("wrote {path}: read it before you apply it"));
-        told.chain(open.iter().map(|open| visible(open).into_owned())).collect::<Vec<_>>().join("\n")
+        let summary = written.iter().map(|path| format!("wrote {path}: read it before you apply it"));
+        summary.chain(open.iter().map(|open| visible(open).into_owned())).collect::<Vec<_>>().join("\n")
     })
 }
 
@@ -157,9 +159,9 @@ mod tests {
 
     #[test]
     fn a_file_to_begin_with_can_be_used_as_it_invites() {
-        let read = |text: &str| input::described::<MigrationFile>(FileKind::Migration, text).unwrap();
-        assert_eq!((read(EMPTY).up.len(), read(EMPTY).down), (0, Down::Changes(vec![])));
-        let used = read(&EMPTY.replace("  # - ", "  - "));
+        let read = |text: &str| input::deserialize::<MigrationFile>(FileKind::Migration, text).unwrap();
+        assert_eq!((read(TEMPLATE).up.len(), read(TEMPLATE).down), (0, Down::Changes(vec![])));
+        let used = read(&TEMPLATE.replace("  # - ", "  - "));
         let Down::Changes(down) = used.down else { panic!("{used:?}") };
         assert_eq!((used.up.len(), down.len()), (3, 3));
     }
@@ -169,7 +171,7 @@ mod tests {
         let json = r#"{"a":[12345678901234567890123,1.10,-5],"b":"12345678901234567890123"}"#;
         let mut digits = Digits::default();
         let value: Value = digits.read("text", json).unwrap();
-        let text = part_of("up", &value, &digits).unwrap();
+        let text = yaml_section("up", &value, &digits).unwrap();
         assert_eq!(yaml::json(&text).unwrap(), format!("{{\"up\":{json}}}"), "{text}");
     }
 }

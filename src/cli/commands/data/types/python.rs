@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use meshstore_api::model::schema::{FieldRules, FieldType};
 use serde_json::{Value, json};
 
-use super::{Code, Described, Fields, ID, comment_lines, element, literals, snake_case, type_name};
+use super::{Code, DocumentType, Fields, ID, comment_lines, element, literals, snake_case, type_name};
 
 const IMPORTS: &str = "\
 # ruff: noqa
@@ -19,9 +19,10 @@ import datetime as dt
 from decimal import Decimal
 from typing import Any, ClassVar, Literal, Optional, Union
 ";
-const TAKEN_TYPES: [&str; 9] = ["Any", "ClassVar", "Decimal", "Union", "Literal", "Optional", "None", "True", "False"];
+const RESERVED_TYPES: [&str; 9] =
+    ["Any", "ClassVar", "Decimal", "Union", "Literal", "Optional", "None", "True", "False"];
 /// Python's keywords, and the names that a field would hide from the annotations after it.
-const TAKEN_FIELDS: [&str; 42] = [
+const RESERVED_FIELDS: [&str; 42] = [
     "and", "as", "assert", "async", "await", "break", "class", "continue", "def", "del", "elif", "else", "except",
     "finally", "for", "from", "global", "if", "import", "in", "is", "lambda", "nonlocal", "not", "or", "pass", "raise",
     "return", "try", "while", "with", "yield", "bool", "dc", "dict", "dt", "float", "int", "list", "str", "other", "",
@@ -29,45 +30,49 @@ const TAKEN_FIELDS: [&str; 42] = [
 const OTHER: &str = "    #: All other fields.\n    \
                      other: dict[str, Any] = dc.field(default_factory=dict, metadata={\"rest\": True})\n";
 
-/// The file with the types of some collections. `about` is its first comment.
-pub(super) fn file(about: &str, collections: &[Described]) -> String {
-    let mut code = Code::new(format!("# {about}\n{IMPORTS}"), &TAKEN_TYPES);
+/// The file with the types of some collections. `header` is its first comment.
+pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
+    let mut code = Code::new(format!("# {header}\n{IMPORTS}"), &RESERVED_TYPES);
     for collection in collections {
         class(&mut code, &collection.type_name, &collection.fields, Some(collection));
     }
     code.text
 }
 
-/// Writes the class of a collection's documents, or without `of` that of an object in them. Returns its name.
-fn class(code: &mut Code, name: &str, fields: &Fields, of: Option<&Described>) -> String {
-    let name = code.fresh(name);
+/// Writes the class of a collection's documents, or without `collection` that of an object in them. Returns its name.
+fn class(code: &mut Code, name: &str, fields: &Fields, collection: Option<&DocumentType>) -> String {
+    let name = code.unique_name(name);
     let mut text = format!("\n\n@dc.dataclass\nclass {name}:\n");
-    if let Some(of) = of {
-        let _ = writeln!(text, "    {}\n", json!(of.description));
-        let _ = writeln!(text, "    __collection__: ClassVar[str] = {}\n", json!(of.name));
+    if let Some(collection) = collection {
+        let _ = writeln!(text, "    {}\n", json!(collection.description));
+        let _ = writeln!(text, "    __collection__: ClassVar[str] = {}\n", json!(collection.name));
     }
     let id = Fields { rules: FieldRules { kind: FieldType::String, ..FieldRules::default() }, ..Fields::default() };
-    let id = of.filter(|_| !fields.inner.contains_key(ID)).map(|_| (ID, &id));
-    let mut all: Vec<_> = fields.inner.iter().map(|(field, below)| (field.as_str(), below)).chain(id).collect();
+    let id = collection.filter(|_| !fields.inner.contains_key(ID)).map(|_| (ID, &id));
+    let mut all: Vec<_> = fields.inner.iter().map(|(field, child)| (field.as_str(), child)).chain(id).collect();
     // Fields with a default must follow those without one.
-    all.sort_by_key(|(_, below)| !below.must_be_given());
+    all.sort_by_key(|(_, child)| !child.is_mandatory());
     let mut taken: Vec<String> = Vec::new();
-    for (field, below) in all {
-        let kind = match below.inner.is_empty() {
-            true => kind(&below.rules),
-            false => class(code, &format!("{name}{}", type_name(field)), below, None),
+    for (field, child) in all {
+        let kind = match child.inner.is_empty() {
+            true => kind(&child.rules),
+            false => class(code, &format!("{name}{}", type_name(field)), child, None),
         };
-        let mut own = snake_case(field.trim_start_matches(|one: char| !one.is_alphanumeric()));
-        while TAKEN_FIELDS.contains(&own.as_str()) || taken.contains(&own) {
-            own.push('_');
+        let mut identifier = snake_case(field.trim_start_matches(|char: char| !char.is_alphanumeric()));
+        while RESERVED_FIELDS.contains(&identifier.as_str()) || taken.contains(&identifier) {
+            identifier.push('_');
         }
-        for line in comment_lines(&below.rules.description) {
+        for line in comment_lines(&child.rules.description) {
             let _ = writeln!(text, "    #: {line}");
         }
-        let _ = writeln!(text, "    {own}: {}", declaration(&kind, below, Some(field).filter(|_| own != field)));
-        taken.push(own);
+        let _ = writeln!(
+            text,
+            "    {identifier}: {}",
+            declaration(&kind, child, Some(field).filter(|_| identifier != field))
+        );
+        taken.push(identifier);
     }
-    if of.is_none_or(|of| !of.is_closed) {
+    if collection.is_none_or(|collection| !collection.is_closed) {
         text.push_str(OTHER);
     }
     code.text.push_str(&text);
@@ -80,7 +85,7 @@ fn declaration(kind: &str, field: &Fields, stored: Option<&str>) -> String {
     let metadata = [("name", stored), ("references", refers_to)].into_iter();
     let metadata: Vec<_> = metadata.filter_map(|(key, value)| Some(format!("\"{key}\": {}", json!(value?)))).collect();
     let optional = if kind == "Any" { kind.into() } else { format!("Optional[{kind}]") };
-    match (field.must_be_given(), metadata.join(", ").as_str()) {
+    match (field.is_mandatory(), metadata.join(", ").as_str()) {
         (true, "") => kind.into(),
         (true, metadata) => format!("{kind} = dc.field(metadata={{{metadata}}})"),
         (false, "") => format!("{optional} = None"),

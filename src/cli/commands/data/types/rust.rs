@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use meshstore_api::model::schema::{FieldRules, FieldType};
 use serde_json::Value;
 
-use super::{Code, Described, Fields, comment_lines, element, snake_case, type_name};
+use super::{Code, DocumentType, Fields, comment_lines, element, snake_case, type_name};
 
 const IMPORTS: &str = "\
 use serde::{Deserialize, Serialize};
@@ -18,44 +18,44 @@ const KEYWORDS: [&str; 38] = [
     "return", "static", "struct", "trait", "true", "try", "type", "unsafe", "use", "where",
 ];
 
-/// The file with the types of some collections. `about` is its first comment.
-pub(super) fn file(about: &str, collections: &[Described]) -> String {
-    let mut code = Code::new(format!("//! {about}\n\n{IMPORTS}"), &["Map", "Value", "Serialize", "Deserialize"]);
+/// The file with the types of some collections. `header` is its first comment.
+pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
+    let mut code = Code::new(format!("//! {header}\n\n{IMPORTS}"), &["Map", "Value", "Serialize", "Deserialize"]);
     for collection in collections {
-        structure(&mut code, &collection.type_name, &collection.fields, Some(collection));
+        write_struct(&mut code, &collection.type_name, &collection.fields, Some(collection));
     }
     code.text
 }
 
-/// Writes the struct of a collection's documents, or without `of` that of an object in them. Returns its name.
-fn structure(code: &mut Code, name: &str, fields: &Fields, of: Option<&Described>) -> String {
-    let name = code.fresh(name);
+/// Writes the struct of a collection's documents, or without `collection` that of an object in them. Returns its name.
+fn write_struct(code: &mut Code, name: &str, fields: &Fields, collection: Option<&DocumentType>) -> String {
+    let name = code.unique_name(name);
     let mut text = String::from("\n");
-    documented(of.map_or("", |of| &of.description), "", &mut text);
+    write_doc_comment(collection.map_or("", |collection| &collection.description), "", &mut text);
     let _ = writeln!(text, "#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]\npub struct {name} {{");
-    for (field, below) in &fields.inner {
-        let own = field_name(field);
+    for (field, child) in &fields.inner {
+        let identifier = field_name(field);
         let place = format!("{name}{}", type_name(field));
-        let kind = match below.inner.is_empty() {
-            true => kind(code, &place, &below.rules),
-            false => structure(code, &place, below, None),
+        let kind = match child.inner.is_empty() {
+            true => kind(code, &place, &child.rules),
+            false => write_struct(code, &place, child, None),
         };
-        documented(&below.rules.description, "    ", &mut text);
+        write_doc_comment(&child.rules.description, "    ", &mut text);
         let mut serde = Vec::new();
-        if own.trim_start_matches("r#") != field {
+        if identifier.trim_start_matches("r#") != field {
             serde.push(format!("rename = {field:?}"));
         }
-        if !below.rules.required {
+        if !child.rules.required {
             serde.push("default".into());
             serde.push("skip_serializing_if = \"Option::is_none\"".into());
         }
         if !serde.is_empty() {
             let _ = writeln!(text, "    #[serde({})]", serde.join(", "));
         }
-        let kind = if below.rules.required { kind } else { format!("Option<{kind}>") };
-        let _ = writeln!(text, "    pub {own}: {kind},");
+        let kind = if child.rules.required { kind } else { format!("Option<{kind}>") };
+        let _ = writeln!(text, "    pub {identifier}: {kind},");
     }
-    if of.is_none_or(|of| !of.is_closed) {
+    if collection.is_none_or(|collection| !collection.is_closed) {
         text.push_str("    /// All other fields.\n    #[serde(flatten)]\n    pub other: Map<String, Value>,\n");
     }
     let _ = writeln!(code.text, "{text}}}");
@@ -65,7 +65,7 @@ fn structure(code: &mut Code, name: &str, fields: &Fields, of: Option<&Described
 fn kind(code: &mut Code, place: &str, rules: &FieldRules) -> String {
     let words: Option<Vec<&str>> = rules.values.iter().flatten().map(Value::as_str).collect();
     if let Some(words) = words.filter(|words| !words.is_empty()) {
-        return choice(code, place, &words);
+        return write_enum(code, place, &words);
     }
     match rules.kind {
         FieldType::Object => "Map<String, Value>".into(),
@@ -85,8 +85,8 @@ fn scalar(kind: FieldType) -> &'static str {
 }
 
 /// Writes the enum of a field that allows these words. Returns its name.
-fn choice(code: &mut Code, place: &str, words: &[&str]) -> String {
-    let name = code.fresh(place);
+fn write_enum(code: &mut Code, place: &str, words: &[&str]) -> String {
+    let name = code.unique_name(place);
     let mut text = format!(
         "\n#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]\npub enum {name} {{\n"
     );
@@ -113,7 +113,7 @@ fn field_name(name: &str) -> String {
     }
 }
 
-fn documented(description: &str, indent: &str, into: &mut String) {
+fn write_doc_comment(description: &str, indent: &str, into: &mut String) {
     for line in comment_lines(description) {
         let _ = writeln!(into, "{indent}/// {line}");
     }

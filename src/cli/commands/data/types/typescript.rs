@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use meshstore_api::model::schema::{FieldRules, FieldType};
 use serde_json::json;
 
-use super::{Code, Described, Fields, ID, comment_lines, element, literals, type_name};
+use super::{Code, DocumentType, Fields, ID, comment_lines, element, literals, type_name};
 
 /// The optional member lets any string be an id, but not the id of another collection.
 const ID_TYPE: &str = "\
@@ -13,35 +13,38 @@ const ID_TYPE: &str = "\
 export type Id<Collection extends string, Value = string> = Value & { readonly __collection?: Collection };
 ";
 
-/// The file with the types of some collections. `about` is its first comment.
-pub(super) fn file(about: &str, collections: &[Described]) -> String {
-    let mut code = Code::new(format!("// {about}\n\n{ID_TYPE}"), &["Id", "Array", "Record"]);
+/// The file with the types of some collections. `header` is its first comment.
+pub(super) fn file(header: &str, collections: &[DocumentType]) -> String {
+    let mut code = Code::new(format!("// {header}\n\n{ID_TYPE}"), &["Id", "Array", "Record"]);
     for collection in collections {
         interface(&mut code, &collection.type_name, &collection.fields, Some(collection));
     }
     code.text
 }
 
-/// Writes the interface of a collection's documents, or without `of` that of an object in them. Returns its name.
-fn interface(code: &mut Code, name: &str, fields: &Fields, of: Option<&Described>) -> String {
-    let name = code.fresh(name);
-    let mut text = format!("\n{}export interface {name} {{\n", comment(of.map_or("", |of| &of.description), ""));
-    if let Some(of) = of.filter(|_| !fields.inner.contains_key(ID)) {
-        let _ = writeln!(text, "  {ID}?: Id<{}>;", json!(of.name));
+/// Writes the interface of a collection's documents, or without `collection` that of an object in them. Returns its name.
+fn interface(code: &mut Code, name: &str, fields: &Fields, collection: Option<&DocumentType>) -> String {
+    let name = code.unique_name(name);
+    let mut text = format!(
+        "\n{}export interface {name} {{\n",
+        comment(collection.map_or("", |collection| &collection.description), "")
+    );
+    if let Some(collection) = collection.filter(|_| !fields.inner.contains_key(ID)) {
+        let _ = writeln!(text, "  {ID}?: Id<{}>;", json!(collection.name));
     }
-    for (field, below) in &fields.inner {
-        let kind = match below.inner.is_empty() {
-            true => kind(&below.rules),
-            false => interface(code, &format!("{name}{}", type_name(field)), below, None),
+    for (field, child) in &fields.inner {
+        let kind = match child.inner.is_empty() {
+            true => kind(&child.rules),
+            false => interface(code, &format!("{name}{}", type_name(field)), child, None),
         };
-        let kind = match below.must_be_given() {
+        let kind = match child.is_mandatory() {
             true => format!(": {kind}"),
-            false if below.rules.required || kind == "unknown" => format!("?: {kind}"),
+            false if child.rules.required || kind == "unknown" => format!("?: {kind}"),
             false => format!("?: {kind} | null"),
         };
-        let _ = writeln!(text, "{}  {}{kind};", comment(&below.rules.description, "  "), member(field));
+        let _ = writeln!(text, "{}  {}{kind};", comment(&child.rules.description, "  "), member(field));
     }
-    if of.is_none_or(|of| !of.is_closed) {
+    if collection.is_none_or(|collection| !collection.is_closed) {
         text.push_str("  [other: string]: unknown;\n");
     }
     let _ = writeln!(code.text, "{text}}}");
@@ -72,8 +75,8 @@ fn kind(rules: &FieldRules) -> String {
 
 /// The name of a member, quoted if it has to be.
 fn member(name: &str) -> String {
-    let is_plain = name.starts_with(|one: char| !one.is_ascii_digit())
-        && name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+    let is_plain = name.starts_with(|char: char| !char.is_ascii_digit())
+        && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');
     if is_plain { name.into() } else { json!(name).to_string() }
 }
 

@@ -168,7 +168,7 @@ fn limits_are_written_down_as_they_are() {
 #[test]
 fn every_operation_of_the_audit_trail_is_written_down() {
     let page = read("docs/audit.md");
-    let source = read("src/api/model/audit.rs");
+    let source = read("src/api/model/security/audit.rs");
     let names =
         |text: &str, mark: char| text.split(mark).skip(1).step_by(2).map(str::to_owned).collect::<BTreeSet<_>>();
     let table = page.split_once("| operations | of |").unwrap().1.split_once("\n\n").unwrap().0;

@@ -7,48 +7,29 @@
 //!   between the log and the memtable. Whatever outlives its log entry must copy the keys that it keeps (`detached`), since
 //!   they would keep the whole entry in memory.
 //! * Numbers keep all their digits: documents are never parsed into values, and schemas and migrations use `digits.rs`.
+//!
+//! The folders group the files by subject. Paths leave the folder out: `state_machine/key.rs` is `model::key`.
 
-pub mod audit;
-pub mod consensus_log;
-pub mod declaration;
-pub mod digits;
-pub mod document;
-pub mod features;
-pub mod file_kind;
-pub mod filter;
-pub mod finite;
-pub mod glob;
-pub mod insight;
-pub mod isolation;
-pub mod json;
-pub mod key;
-pub mod keyspace;
-pub mod kind;
-pub mod kv;
-pub mod lease;
-pub mod lookalike;
-pub mod mesh;
-pub mod migration;
-pub mod outcome;
-pub mod pem;
-pub mod policy;
-pub mod position;
-pub mod principal;
-pub mod proposal;
-pub mod query;
-pub mod read;
-pub mod record;
+mod call;
+mod coordination;
+mod documents;
+mod formats;
+mod meshes;
+mod numbers;
 pub mod registry;
-pub mod schema;
-pub mod session;
-pub mod stored_json;
-pub mod text;
-pub mod text_file;
-pub mod topology;
-pub mod trace;
-pub mod transaction;
-pub mod watch;
-pub mod zero_copy;
+mod security;
+mod state_machine;
+mod storage;
+
+pub use call::{isolation, kind, read, session, trace};
+pub use coordination::{lease, watch};
+pub use documents::{declaration, document, insight, migration, schema};
+pub use formats::{file_kind, json, lookalike, stored_json, text, text_file};
+pub use meshes::{consensus_log, mesh, topology};
+pub use numbers::{digits, finite};
+pub use security::{audit, pem, policy, principal};
+pub use state_machine::{features, key, keyspace, outcome, position, proposal, record, transaction, zero_copy};
+pub use storage::{filter, glob, kv, query};
 
 pub use key::{Key, ScopeId};
 pub use outcome::{OperationResult, Outcome, Refusal};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{document::Collection, query::SortField};
+use crate::model::{document::Collection, query::SortField};
 
 /// The form of a query without its values. Queries that differ only in these have the same shape.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

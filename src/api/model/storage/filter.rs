@@ -14,8 +14,10 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{json::told_in, stored_json};
-use crate::{Error, Result, limits};
+use crate::{
+    Error, Result, limits,
+    model::{json::told_in, stored_json},
+};
 
 /// Selects values.
 #[derive(Clone, Debug, PartialEq, Eq)]

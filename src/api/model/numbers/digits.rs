@@ -9,8 +9,7 @@ use std::{borrow::Cow, collections::HashMap};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Number;
 
-use super::json;
-use crate::Result;
+use crate::{Result, model::json};
 
 /// The suffix of all placeholders. A number in the text that has this suffix is replaced by a placeholder, too.
 const HELD: &str = "e-290";

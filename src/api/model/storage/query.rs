@@ -1,6 +1,6 @@
 //! Queries for the values of a namespace, and indexes.
 
-use super::{filter::Filter, kv::Entry};
+use crate::model::{filter::Filter, kv::Entry};
 
 /// A field to sort by.
 #[derive(Clone, Debug, PartialEq, Eq)]

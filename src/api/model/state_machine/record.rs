@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Key, zero_copy};
+use crate::model::{Key, zero_copy};
 
 /// A value with its versions, times, index entries and references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

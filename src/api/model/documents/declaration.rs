@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{
+use crate::model::{
     document::{CollectionSettings, Declaration, IndexSpec, TextIndex},
     query::SortField,
 };

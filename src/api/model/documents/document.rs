@@ -2,11 +2,13 @@
 
 use serde::de::DeserializeOwned;
 
-use super::{
-    query::{Explanation, SortField},
-    stored_json,
+use crate::{
+    Error, Result,
+    model::{
+        query::{Explanation, SortField},
+        stored_json,
+    },
 };
-use crate::{Error, Result};
 
 /// The declaration of a collection by its owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    mesh::{Condition, Stored},
-    query::Index,
-    stored_json,
+use crate::{
+    Error, Result,
+    model::{
+        mesh::{Condition, Stored},
+        query::Index,
+        stored_json,
+    },
 };
-use crate::{Error, Result};
 
 /// The namespace that always exists, and is used if none is named.
 pub const DEFAULT_NAMESPACE: &str = "default";

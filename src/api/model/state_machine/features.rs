@@ -3,8 +3,10 @@
 
 use bytes::Bytes;
 
-use super::{Key, ScopeId, key::prefix_end, keyspace};
-use crate::error::Fault;
+use crate::{
+    error::Fault,
+    model::{Key, ScopeId, key::prefix_end, keyspace},
+};
 
 /// The scope with one record for each level that the cluster has reached.
 pub const SCOPE: ScopeId = ScopeId::new(keyspace::FEATURES, keyspace::NO_SCOPE);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{
+use crate::model::{
     document::Document,
     kv::Entry,
     mesh::{Message, Stored},
@@ -244,7 +244,7 @@ pub struct WatchRequest {
     /// Where to start.
     pub start: Start,
     /// How fresh the state must be from which the watch starts, if `start` names no revision.
-    pub mode: super::ReadMode,
+    pub mode: crate::model::ReadMode,
     /// How often to report progress, in milliseconds.
     pub progress_ms: u64,
     /// Whether to include previous values.

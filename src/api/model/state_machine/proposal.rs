@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::model::{
     ScopeId,
     session::Attempt,
     transaction::{Compare, Transaction},

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use super::{
+use crate::model::{
     digits::Digits,
     json::{parsed, written},
     schema::{CollectionSchema, FieldRules, FieldType},

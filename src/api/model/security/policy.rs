@@ -12,7 +12,7 @@
 
 use std::{fmt, str::FromStr};
 
-use super::{Principal, document::Permission, text::shortened};
+use crate::model::{Principal, document::Permission, text::shortened};
 
 /// The maximum length of a name in a rule, in bytes.
 const NAME_BYTES: usize = 1_024;

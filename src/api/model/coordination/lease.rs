@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::mesh::RecordId;
+use crate::model::mesh::RecordId;
 
 /// A lease.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::ops::{RangeFrom, RangeFull, RangeInclusive};
 
-use super::{Position, mesh::Stored, proposal::Batch};
+use crate::model::{Position, mesh::Stored, proposal::Batch};
 
 /// An entry of a group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]

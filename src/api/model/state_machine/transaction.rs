@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Key, Reference, ScopeId, keyspace, zero_copy};
+use crate::model::{Entry, Key, Reference, ScopeId, keyspace, zero_copy};
 
 /// Executes the operations in `then` if all `compares` hold, and those in `otherwise` if not. It is atomic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Record, ScopeId};
+use crate::model::{Key, Record, ScopeId};
 
 /// The result of applying one proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

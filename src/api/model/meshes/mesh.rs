@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::consensus_log::{EntryId, Indexes, LogEntry};
+use crate::model::consensus_log::{EntryId, Indexes, LogEntry};
 
 /// A message between two mesh nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,8 +5,7 @@ use serde::{
     de::{DeserializeOwned, IgnoredAny},
 };
 
-use super::lookalike;
-use crate::{Error, Result};
+use crate::{Error, Result, model::lookalike};
 
 /// Parses JSON. An empty text counts as an empty object. Errors: `InvalidArgument` with `field`, which names the place in the
 /// JSON.

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::model::{
     keyspace::{self, Keyspace},
     zero_copy,
 };

@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::finite;
-use crate::{Error, Result};
+use crate::{Error, Result, model::finite};
 
 /// A JSON text, byte for byte as it was stored.
 #[derive(Clone, Debug, PartialEq, Eq)]

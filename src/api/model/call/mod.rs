@@ -1,0 +1,7 @@
+//! What accompanies a call of any service: its session, read mode, transaction and trace, and the kinds of items in its errors.
+
+pub mod isolation;
+pub mod kind;
+pub mod read;
+pub mod session;
+pub mod trace;

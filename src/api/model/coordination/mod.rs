@@ -1,0 +1,4 @@
+//! Leases, locks and watches.
+
+pub mod lease;
+pub mod watch;

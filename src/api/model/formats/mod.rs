@@ -1,0 +1,8 @@
+//! Reading and writing JSON and text files, with error messages for their authors.
+
+pub mod file_kind;
+pub mod json;
+pub mod lookalike;
+pub mod stored_json;
+pub mod text;
+pub mod text_file;

@@ -1,0 +1,4 @@
+//! Exact numbers in JSON.
+
+pub mod digits;
+pub mod finite;

@@ -1,0 +1,6 @@
+//! Principals, role-based access control, the audit trail, and private keys.
+
+pub mod audit;
+pub mod pem;
+pub mod policy;
+pub mod principal;

@@ -12,27 +12,15 @@
 //! Conversions check the shape of messages: required fields, and numbers that stand for something. The rules of the domain, such
 //! as lengths and valid JSON, are checked by the layers.
 
-pub mod audit;
-pub mod consensus_log;
 pub mod convert;
-pub mod documents;
-pub mod insight;
 #[cfg(feature = "json")]
 pub mod json;
-pub mod kv;
-pub mod large;
-pub mod lease;
-pub mod migrations;
-pub mod policy;
-pub mod query;
-pub mod registry;
-mod retention;
 pub mod status;
 pub mod storage_service;
-pub mod topology;
-mod transaction;
-pub mod watch;
 
+pub use convert::{
+    audit, consensus_log, documents, insight, kv, large, lease, migrations, policy, query, registry, topology, watch,
+};
 pub use status::{error_from_status, status_from_error};
 
 /// The proto files for gRPC's reflection service, as an encoded `FileDescriptorSet`.

@@ -4,8 +4,9 @@ use prost::Message;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap, MetadataValue};
 
 use super::{
-    convert::{expected, stored, version_of},
+    expected, stored,
     v1::{self, attached_key},
+    version_of,
 };
 use crate::{
     Error, Result, limits,

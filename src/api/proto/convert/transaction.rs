@@ -1,6 +1,6 @@
 //! Conversions of transactions that are sent as one call.
 
-use super::{convert::required, v1};
+use super::{required, v1};
 use crate::{
     Error, Result,
     model::{

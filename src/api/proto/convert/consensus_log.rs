@@ -1,9 +1,6 @@
 //! Conversions of the consensus log.
 
-use super::{
-    convert::{expected, stored, version_of},
-    v1,
-};
+use super::{expected, stored, v1, version_of};
 use crate::{
     Error, Result,
     model::{

@@ -1,7 +1,7 @@
 //! Conversions of queries and indexes.
 
 use super::{
-    convert::expected,
+    expected,
     v1::{self, FilterOperator, filter, query_explanation},
 };
 use crate::{

@@ -1,9 +1,6 @@
 //! Conversions of retention rules.
 
-use super::{
-    convert::{expected, stored, version_of},
-    v1,
-};
+use super::{expected, stored, v1, version_of};
 use crate::{
     Error, Result,
     model::mesh::{Retention, Stored},

@@ -1,6 +1,6 @@
 //! Conversions of collections, documents and grants.
 
-use super::{convert::expected, query::fields, v1};
+use super::{expected, query::fields, v1};
 use crate::{
     Error, Result,
     model::{

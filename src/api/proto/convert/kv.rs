@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::{
-    convert::{expected, required, stored, version_of},
+    expected,
     query::fields,
+    required, stored,
     v1::{self, storage_value, storage_version, write_condition},
+    version_of,
 };
 use crate::{
     Error, Result,

@@ -1,15 +1,12 @@
-//! Conversions of the topology: its items, its history, and the progress of nodes. Desired changes are in [`fields`].
+//! Conversions of the topology: its items, its history, and the progress of nodes. Desired changes are in `changes.rs`.
 
-mod answer;
-mod fields;
+mod changes;
+mod responses;
 
-pub use answer::for_wire;
-pub use fields::{mesh_fields, spec, spec_message};
+pub use changes::{mesh_fields, spec, spec_message};
+pub use responses::for_wire;
 
-use super::{
-    convert::{expected, stored, version_of},
-    v1,
-};
+use super::{expected, stored, v1, version_of};
 use crate::{
     Error, Result,
     model::{

@@ -1,9 +1,6 @@
 //! Conversions of large messages, which are sent as streams of frames.
 
-use super::{
-    convert::{expected, required},
-    v1,
-};
+use super::{expected, required, v1};
 use crate::{
     Error, Result,
     model::mesh::{Announced, Chunk, Message, Stored},

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use super::{convert::expected, query::fields, v1};
+use super::{expected, query::fields, v1};
 use crate::{
     Error, Result,
     model::{

@@ -1,7 +1,7 @@
 //! Conversions of watches and their messages.
 
 use super::{
-    convert::{expected, required},
+    expected, required,
     v1::{self, namespace_change::Kind, watch_change, watch_keys, watch_request, watch_response},
 };
 use crate::{

@@ -1,10 +1,6 @@
 //! Conversions for the use, growth and retention of collections.
 
-use super::{
-    convert::{expected, required},
-    query::fields,
-    v1,
-};
+use super::{expected, query::fields, required, v1};
 use crate::{
     Error, Result,
     model::{

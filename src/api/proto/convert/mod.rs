@@ -6,6 +6,22 @@
 //! The four keyed surfaces (state, node state, routes, configuration) have messages of the same shape with different names, so a
 //! macro generates their conversions. An item is `(key, Stored<value>)`.
 
+pub mod audit;
+pub mod consensus_log;
+pub mod documents;
+pub mod insight;
+pub mod kv;
+pub mod large;
+pub mod lease;
+pub mod migrations;
+pub mod policy;
+pub mod query;
+pub mod registry;
+mod retention;
+pub mod topology;
+mod transaction;
+pub mod watch;
+
 use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;

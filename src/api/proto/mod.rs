@@ -3,7 +3,7 @@
 //!
 //! * [`v1`] is generated from `proto/meshstore/v1`. Only code that speaks gRPC uses its types: the server, the client, and the
 //!   calls between nodes in `raft` and `node`.
-//! * [`convert`] and the other modules convert between model values and wire messages. Server and client use the same functions,
+//! * [`convert`] converts between model values and wire messages. Server and client use the same functions,
 //!   so a field cannot be written by one and ignored by the other.
 //! * `json` (a feature) converts encoded messages to JSON and back.
 //! * [`status`] converts an [`Error`](crate::Error) to a gRPC status with rich details, and back. The round trip is the identity,
@@ -19,7 +19,8 @@ pub mod status;
 pub mod storage_service;
 
 pub use convert::{
-    audit, consensus_log, documents, insight, kv, large, lease, migrations, policy, query, registry, topology, watch,
+    ReadResponse, audit, consensus_log, documents, insight, kv, large, lease, migrations, policy, query, registry,
+    topology, watch,
 };
 pub use status::{error_from_status, status_from_error};
 

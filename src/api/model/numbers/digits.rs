@@ -25,7 +25,7 @@ pub struct Digits {
 impl Digits {
     /// Parses a text that is known to fit this type, and keeps its digits. Errors: as for [`json::parsed`].
     pub fn read<T: DeserializeOwned>(&mut self, field: &str, text: &str) -> Result<T> {
-        json::parsed(field, &self.held(text))
+        json::parsed(field, &self.insert_placeholders(text))
     }
 
     /// Serializes an item with the original digits. Errors: as for [`json::written`].
@@ -45,7 +45,7 @@ impl Digits {
     }
 
     /// Replaces the numbers that parsing would change by placeholders.
-    pub fn held(&mut self, text: &str) -> String {
+    pub fn insert_placeholders(&mut self, text: &str) -> String {
         let held = replaced(text, |number| {
             if !number.ends_with(HELD) && !is_changed(number) {
                 return None;

@@ -271,7 +271,7 @@ impl AuditFilter {
     }
 
     /// Whether entries from this period may match.
-    pub fn meets(&self, (from_ms, until_ms): (u64, u64)) -> bool {
+    pub fn overlaps(&self, from_ms: u64, until_ms: u64) -> bool {
         self.since_ms.is_none_or(|since| until_ms >= since) && self.until_ms.is_none_or(|until| from_ms < until)
     }
 }

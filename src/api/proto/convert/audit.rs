@@ -1,33 +1,21 @@
 //! Conversions of the audit trail.
 
-use super::{expected, query::fields, v1};
+use super::{ReadResponse, expected, list, v1};
 use crate::{
     Error, Result,
     model::{
         audit::{AuditFilter, Audited, Entry, Flaw, Outcome, Verified},
-        mesh::{Page, PageRequest},
+        mesh::PageRequest,
     },
 };
 
-impl From<Outcome> for v1::AuditOutcome {
-    fn from(outcome: Outcome) -> Self {
-        match outcome {
-            Outcome::Done => Self::Done,
-            Outcome::Denied => Self::Denied,
-            Outcome::Failed => Self::Failed,
-        }
-    }
-}
+convert_struct!(Flaw <=> AuditFlaw { record, what });
+convert_enum!(Outcome <=> v1::AuditOutcome { Done, Denied, Failed });
 
 /// The outcome by which a client filters; `None` for any.
-fn outcome(sent: i32) -> Result<Option<Outcome>> {
-    match v1::AuditOutcome::try_from(sent) {
-        Ok(v1::AuditOutcome::Unspecified) => Ok(None),
-        Ok(v1::AuditOutcome::Done) => Ok(Some(Outcome::Done)),
-        Ok(v1::AuditOutcome::Denied) => Ok(Some(Outcome::Denied)),
-        Ok(v1::AuditOutcome::Failed) => Ok(Some(Outcome::Failed)),
-        Err(_) => Err(Error::invalid("outcome", sent.to_string(), "must be DONE, DENIED or FAILED, or left out")),
-    }
+fn outcome(wire: i32) -> Result<Option<Outcome>> {
+    let unknown = || Error::invalid("outcome", wire.to_string(), "must be DONE, DENIED or FAILED, or left out");
+    (wire != 0).then(|| Outcome::from_wire(wire).ok_or_else(unknown)).transpose()
 }
 
 impl From<Audited> for v1::AuditedOperation {
@@ -58,11 +46,11 @@ impl From<Audited> for v1::AuditedOperation {
 impl TryFrom<v1::AuditedOperation> for Audited {
     type Error = Error;
 
-    fn try_from(sent: v1::AuditedOperation) -> Result<Self> {
-        let v1::AuditedOperation { recorded, ordinal, part, at_ms, service, principal, operation, .. } = sent;
-        let v1::AuditedOperation { collection, filter, count, allowed_by, request, revision, .. } = sent;
+    fn try_from(wire: v1::AuditedOperation) -> Result<Self> {
+        let v1::AuditedOperation { recorded, ordinal, part, at_ms, service, principal, operation, .. } = wire;
+        let v1::AuditedOperation { collection, filter, count, allowed_by, request, revision, .. } = wire;
         let request = u128::from_str_radix(&request, 16).unwrap_or_default();
-        let outcome = expected("outcome", outcome(sent.outcome).ok().flatten())?;
+        let outcome = expected("outcome", Outcome::from_wire(wire.outcome))?;
         let entry = Entry {
             at_ms,
             service,
@@ -82,7 +70,7 @@ impl TryFrom<v1::AuditedOperation> for Audited {
 
 impl v1::ListAuditRequest {
     /// Creates the request from a filter.
-    pub fn of(filter: AuditFilter, (page, last_first): (PageRequest, bool)) -> Self {
+    pub fn new(filter: AuditFilter, page: PageRequest, last_first: bool) -> Self {
         let AuditFilter { since_ms, until_ms, service, principal, collection, operation, outcome } = filter;
         let outcome = outcome.map_or(0, |outcome| v1::AuditOutcome::from(outcome).into());
         let page = Some(page.into());
@@ -92,32 +80,19 @@ impl v1::ListAuditRequest {
 
     /// The filter of the request. Errors: `InvalidArgument`.
     pub fn filter(self) -> Result<AuditFilter> {
-        let Self { since_ms, until_ms, service, principal, collection, operation, outcome: sent, .. } = self;
-        Ok(AuditFilter { since_ms, until_ms, service, principal, collection, operation, outcome: outcome(sent)? })
+        let Self { since_ms, until_ms, service, principal, collection, operation, outcome: wire, .. } = self;
+        Ok(AuditFilter { since_ms, until_ms, service, principal, collection, operation, outcome: outcome(wire)? })
     }
 }
 
-impl From<(v1::ReadHeader, Page<Audited>)> for v1::ListAuditResponse {
-    fn from((header, page): (v1::ReadHeader, Page<Audited>)) -> Self {
-        let Page { items, next_cursor, .. } = page;
-        Self { header: Some(header), operations: fields(items), next_cursor }
-    }
-}
+convert_page!(ListAuditResponse, operations, Audited, decode_page_items_first);
 
-impl TryFrom<v1::ListAuditResponse> for Page<Audited> {
-    type Error = Error;
+impl ReadResponse for v1::VerifyAuditResponse {
+    type Body = Verified;
 
-    fn try_from(answer: v1::ListAuditResponse) -> Result<Self> {
-        let v1::ListAuditResponse { header, operations, next_cursor } = answer;
-        let items = operations.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { items, next_cursor, revision: expected("header", header)?.revision })
-    }
-}
-
-impl From<(v1::ReadHeader, Verified)> for v1::VerifyAuditResponse {
-    fn from((header, verified): (v1::ReadHeader, Verified)) -> Self {
+    fn with_header(header: v1::ReadHeader, verified: Verified) -> Self {
         let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, next_cursor, .. } = verified;
-        let flaws = flaws.into_iter().map(|Flaw { record, what }| v1::AuditFlaw { record, what }).collect();
+        let flaws = list::convert(flaws);
         let header = Some(header);
         Self { header, seals, operations, dropped, flaws, unsealed, last_seal, known, next_cursor }
     }
@@ -126,10 +101,10 @@ impl From<(v1::ReadHeader, Verified)> for v1::VerifyAuditResponse {
 impl TryFrom<v1::VerifyAuditResponse> for Verified {
     type Error = Error;
 
-    fn try_from(answer: v1::VerifyAuditResponse) -> Result<Self> {
-        let v1::VerifyAuditResponse { header, seals, operations, dropped, flaws, .. } = answer;
-        let v1::VerifyAuditResponse { unsealed, last_seal, known, next_cursor, .. } = answer;
-        let flaws = flaws.into_iter().map(|v1::AuditFlaw { record, what }| Flaw { record, what }).collect();
+    fn try_from(response: v1::VerifyAuditResponse) -> Result<Self> {
+        let v1::VerifyAuditResponse { header, seals, operations, dropped, flaws, .. } = response;
+        let v1::VerifyAuditResponse { unsealed, last_seal, known, next_cursor, .. } = response;
+        let flaws = list::convert(flaws);
         let revision = expected("header", header)?.revision;
         Ok(Self { seals, operations, dropped, flaws, unsealed, last_seal, known, next_cursor, revision })
     }

@@ -7,7 +7,6 @@ use crate::{
         Key, Position,
         consensus_log::{LogEntry, Placed, RaftEntry, RaftPart, RaftPayload, StoredEntry},
         keyspace,
-        mesh::Page,
         proposal::{Action, Batch, Proposal},
         transaction::Operation,
     },
@@ -30,41 +29,22 @@ impl TryFrom<v1::LogEntry> for StoredEntry {
     }
 }
 
-impl From<(v1::ReadHeader, StoredEntry)> for v1::GetEntryResponse {
-    fn from((header, entry): (v1::ReadHeader, StoredEntry)) -> Self {
-        Self { header: Some(header), entry: Some(entry.into()) }
-    }
-}
+read_response!(GetEntryResponse, StoredEntry, |entry| Self { entry: Some(entry.into()) });
 
 impl TryFrom<v1::GetEntryResponse> for StoredEntry {
     type Error = Error;
 
-    fn try_from(answer: v1::GetEntryResponse) -> Result<Self> {
-        expected("entry", answer.entry)?.try_into()
+    fn try_from(response: v1::GetEntryResponse) -> Result<Self> {
+        expected("entry", response.entry)?.try_into()
     }
 }
 
-impl From<(v1::ReadHeader, Page<StoredEntry>)> for v1::ListEntriesResponse {
-    fn from((header, page): (v1::ReadHeader, Page<StoredEntry>)) -> Self {
-        let entries = page.items.into_iter().map(Into::into).collect();
-        Self { header: Some(header), entries, next_cursor: page.next_cursor }
-    }
-}
-
-impl TryFrom<v1::ListEntriesResponse> for Page<StoredEntry> {
-    type Error = Error;
-
-    fn try_from(answer: v1::ListEntriesResponse) -> Result<Self> {
-        let revision = expected("header", answer.header)?.revision;
-        let items = answer.entries.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Page { items, next_cursor: answer.next_cursor, revision })
-    }
-}
+convert_page!(ListEntriesResponse, entries, StoredEntry);
 
 impl From<&v1::AppendToRaftResponse> for Placed {
-    fn from(answer: &v1::AppendToRaftResponse) -> Self {
-        let position = Position { term: answer.term, index: answer.index };
-        Self { position, ordinal: answer.ordinal }
+    fn from(response: &v1::AppendToRaftResponse) -> Self {
+        let position = Position { term: response.term, index: response.index };
+        Self { position, ordinal: response.ordinal }
     }
 }
 
@@ -94,7 +74,7 @@ fn raft_entry(entry: RaftEntry, entry_json: fn(&Proposal) -> Option<&str>) -> v1
 
 fn proposal(ordinal: u32, proposal: &Proposal, entry_json: fn(&Proposal) -> Option<&str>) -> v1::RaftProposal {
     let (session, sequence) = proposal.call.map_or((0, 0), |call| (call.session, call.sequence));
-    let mut answer = v1::RaftProposal {
+    let mut response = v1::RaftProposal {
         ordinal,
         principal: proposal.principal.clone(),
         session,
@@ -104,11 +84,11 @@ fn proposal(ordinal: u32, proposal: &Proposal, entry_json: fn(&Proposal) -> Opti
         ..v1::RaftProposal::default()
     };
     if let Action::Transact(transaction) = &proposal.action {
-        answer.compares = u32::try_from(transaction.compares.len()).unwrap_or(u32::MAX);
-        answer.operations = transaction.then.iter().map(operation).collect();
-        answer.otherwise = transaction.otherwise.iter().map(operation).collect();
+        response.compares = u32::try_from(transaction.compares.len()).unwrap_or(u32::MAX);
+        response.operations = transaction.then.iter().map(operation).collect();
+        response.otherwise = transaction.otherwise.iter().map(operation).collect();
     }
-    answer
+    response
 }
 
 fn action(action: &Action) -> &'static str {
@@ -124,24 +104,24 @@ fn action(action: &Action) -> &'static str {
 }
 
 fn operation(operation: &Operation) -> v1::RaftOperation {
-    let of = |kind: &str, key: &Key, value_bytes: usize| v1::RaftOperation {
+    let on_key = |kind: &str, key: &Key, value_bytes: usize| v1::RaftOperation {
         kind: kind.into(),
         keyspace: keyspace::label(key.scope().keyspace),
         key: key.user_bytes(),
         value_bytes: value_bytes as u64,
     };
-    let of_scope = |kind: &str, scope: crate::model::ScopeId| of(kind, &scope.key(b""), 0);
+    let on_scope = |kind: &str, scope: crate::model::ScopeId| on_key(kind, &scope.key(b""), 0);
     match operation {
-        Operation::Put { key, put } => of("put", key, put.value.len()),
-        Operation::PutStamped { prefix, put } => of("put_stamped", prefix, put.value.len()),
-        Operation::Add { key, .. } => of("add", key, 0),
-        Operation::Delete { key } => of("delete", key, 0),
-        Operation::DeleteRange { start, .. } => of("delete_range", start, 0),
-        Operation::Reindex { key, .. } => of("reindex", key, 0),
-        Operation::SetScope { scope, .. } => of_scope("set_scope", *scope),
-        Operation::DropScope { scope } => of_scope("drop_scope", *scope),
-        Operation::Get { key } => of("get", key, 0),
-        Operation::Range { start, .. } => of("range", start, 0),
-        Operation::Referrers { key, .. } => of("referrers", key, 0),
+        Operation::Put { key, put } => on_key("put", key, put.value.len()),
+        Operation::PutStamped { prefix, put } => on_key("put_stamped", prefix, put.value.len()),
+        Operation::Add { key, .. } => on_key("add", key, 0),
+        Operation::Delete { key } => on_key("delete", key, 0),
+        Operation::DeleteRange { start, .. } => on_key("delete_range", start, 0),
+        Operation::Reindex { key, .. } => on_key("reindex", key, 0),
+        Operation::SetScope { scope, .. } => on_scope("set_scope", *scope),
+        Operation::DropScope { scope } => on_scope("drop_scope", *scope),
+        Operation::Get { key } => on_key("get", key, 0),
+        Operation::Range { start, .. } => on_key("range", start, 0),
+        Operation::Referrers { key, .. } => on_key("referrers", key, 0),
     }
 }

@@ -1,6 +1,6 @@
 //! Conversions of collections, documents and grants.
 
-use super::{expected, query::fields, v1};
+use super::{expected, list, optional, v1};
 use crate::{
     Error, Result,
     model::{
@@ -15,35 +15,9 @@ use crate::{
     },
 };
 
-impl From<CollectionSettings> for v1::CollectionSettings {
-    fn from(settings: CollectionSettings) -> Self {
-        let CollectionSettings { ttl_ms, max_documents, max_bytes } = settings;
-        Self { ttl_ms, max_documents, max_bytes }
-    }
-}
-
-impl From<v1::CollectionSettings> for CollectionSettings {
-    fn from(settings: v1::CollectionSettings) -> Self {
-        let v1::CollectionSettings { ttl_ms, max_documents, max_bytes } = settings;
-        Self { ttl_ms, max_documents, max_bytes }
-    }
-}
-
-impl From<IndexSpec> for v1::DocumentIndex {
-    fn from(spec: IndexSpec) -> Self {
-        let IndexSpec { name, fields: of, unique, filter: filter_json, text } = spec;
-        let text = text.map(|TextIndex { language, weights }| v1::TextIndex { language, weights });
-        Self { name, fields: fields(of), unique, filter_json, text }
-    }
-}
-
-impl From<v1::DocumentIndex> for IndexSpec {
-    fn from(index: v1::DocumentIndex) -> Self {
-        let v1::DocumentIndex { name, fields: of, unique, filter_json: filter, text } = index;
-        let text = text.map(|v1::TextIndex { language, weights }| TextIndex { language, weights });
-        Self { name, fields: fields(of), unique, filter, text }
-    }
-}
+convert_struct!(CollectionSettings <=> CollectionSettings { ttl_ms, max_documents, max_bytes });
+convert_struct!(TextIndex <=> TextIndex { language, weights });
+convert_struct!(IndexSpec <=> DocumentIndex { name, fields via list, unique, filter = filter_json, text via optional });
 
 impl From<CollectionIndex> for v1::DocumentIndexStatus {
     fn from(index: CollectionIndex) -> Self {
@@ -57,8 +31,8 @@ impl From<CollectionIndex> for v1::DocumentIndexStatus {
 impl TryFrom<v1::DocumentIndexStatus> for CollectionIndex {
     type Error = Error;
 
-    fn try_from(sent: v1::DocumentIndexStatus) -> Result<Self> {
-        let v1::DocumentIndexStatus { index, ready, failed, built } = sent;
+    fn try_from(wire: v1::DocumentIndexStatus) -> Result<Self> {
+        let v1::DocumentIndexStatus { index, ready, failed, built } = wire;
         let state = match (ready, failed.is_empty()) {
             (true, _) => IndexState::Ready,
             (false, true) => IndexState::Building,
@@ -68,65 +42,14 @@ impl TryFrom<v1::DocumentIndexStatus> for CollectionIndex {
     }
 }
 
-impl From<Collection> for v1::Collection {
-    fn from(collection: Collection) -> Self {
-        let Collection {
-            name, owner, description, schema_hint: schema_hint_json, schema: schema_json, settings, ..
-        } = collection;
-        let Collection { indexes, created_at_ms, create_revision, documents, bytes, .. } = collection;
-        let settings = Some(settings.into());
-        let indexes = fields(indexes);
-        Self {
-            name,
-            owner,
-            description,
-            schema_hint_json,
-            schema_json,
-            settings,
-            indexes,
-            created_at_ms,
-            create_revision,
-            documents,
-            bytes,
-        }
-    }
-}
-
-impl TryFrom<v1::Collection> for Collection {
-    type Error = Error;
-
-    fn try_from(sent: v1::Collection) -> Result<Self> {
-        let v1::Collection {
-            name,
-            owner,
-            description,
-            schema_hint_json: schema_hint,
-            schema_json: schema,
-            settings,
-            ..
-        } = sent;
-        let v1::Collection { indexes, created_at_ms, create_revision, documents, bytes, .. } = sent;
-        let indexes = indexes.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        let settings = settings.unwrap_or_default().into();
-        Ok(Self {
-            name,
-            owner,
-            description,
-            schema_hint,
-            schema,
-            settings,
-            indexes,
-            created_at_ms,
-            create_revision,
-            documents,
-            bytes,
-        })
-    }
-}
+try_convert_struct!(Collection <=> Collection {
+    name, owner, description, schema_hint = schema_hint_json, schema = schema_json, settings via default_settings,
+    indexes via list, created_at_ms, create_revision, documents, bytes,
+});
 
 impl v1::RequestCollectionRequest {
     /// Creates the request from a declaration.
-    pub fn of((service, collection): (&str, &str), declaration: Declaration, exactly: bool) -> Self {
+    pub fn new(service: &str, collection: &str, declaration: Declaration, exactly: bool) -> Self {
         let Declaration { description, schema_hint: schema_hint_json, schema: schema_json, settings, indexes } =
             declaration;
         Self {
@@ -137,7 +60,7 @@ impl v1::RequestCollectionRequest {
             schema_hint_json,
             schema_json,
             settings: settings.map(|settings| settings.or(CollectionSettings::default()).into()),
-            indexes: indexes.map(|indexes| v1::DocumentIndexes { indexes: fields(indexes) }),
+            indexes: indexes.map(|indexes| v1::DocumentIndexes { indexes: list::convert(indexes) }),
             exactly,
         }
     }
@@ -145,46 +68,25 @@ impl v1::RequestCollectionRequest {
     /// The declaration in the request.
     pub fn declaration(self) -> Declaration {
         let Self { description, schema_hint_json: schema_hint, schema_json: schema, settings, indexes, .. } = self;
-        let indexes = indexes.map(|declared| fields(declared.indexes));
+        let indexes = indexes.map(|declared| list::convert(declared.indexes));
         Declaration { description, schema_hint, schema, settings: settings.map(Into::into), indexes }
     }
 }
 
-impl From<Document> for v1::Document {
-    fn from(document: Document) -> Self {
-        let Document { id, json, created_at_ms, updated_at_ms, revision, version, owner, score_millionths } = document;
-        Self { id, json, created_at_ms, updated_at_ms, revision, version, owner, score_millionths }
-    }
-}
+convert_struct!(Document <=> Document {
+    id, json, created_at_ms, updated_at_ms, revision, version, owner, score_millionths,
+});
 
-impl From<v1::Document> for Document {
-    fn from(document: v1::Document) -> Self {
-        let v1::Document { id, json, created_at_ms, updated_at_ms, revision, version, owner, score_millionths } =
-            document;
-        Self { id, json, created_at_ms, updated_at_ms, revision, version, owner, score_millionths }
-    }
-}
-
-impl From<Inserted> for v1::InsertResult {
-    fn from(Inserted { id, error }: Inserted) -> Self {
-        Self { id, error }
-    }
-}
-
-impl From<v1::InsertResult> for Inserted {
-    fn from(v1::InsertResult { id, error }: v1::InsertResult) -> Self {
-        Self { id, error }
-    }
-}
+convert_struct!(Inserted <=> InsertResult { id, error });
 
 impl v1::FindRequest {
     /// Creates the request from a query.
-    pub fn of((service, collection): (&str, &str), query: DocumentQuery, explain: bool) -> Self {
+    pub fn new(service: &str, collection: &str, query: DocumentQuery, explain: bool) -> Self {
         let DocumentQuery { filter: filter_json, include, exclude, related, sort, limit, skip, cursor } = query;
         let projection = projection(include, exclude);
         let service = service.to_owned();
         let collection = collection.to_owned();
-        let sort = fields(sort);
+        let sort = list::convert(sort);
         Self { read: None, service, collection, filter_json, projection, related, sort, limit, skip, cursor, explain }
     }
 
@@ -192,7 +94,7 @@ impl v1::FindRequest {
     pub fn query(self) -> DocumentQuery {
         let Self { filter_json: filter, projection, related, sort, limit, skip, cursor, .. } = self;
         let v1::Projection { include, exclude } = projection.unwrap_or_default();
-        DocumentQuery { filter, include, exclude, related, sort: fields(sort), limit, skip, cursor }
+        DocumentQuery { filter, include, exclude, related, sort: list::convert(sort), limit, skip, cursor }
     }
 }
 
@@ -201,115 +103,52 @@ pub fn projection(include: Vec<String>, exclude: Vec<String>) -> Option<v1::Proj
     (!include.is_empty() || !exclude.is_empty()).then_some(v1::Projection { include, exclude })
 }
 
-impl From<(v1::ReadHeader, FoundDocuments, bool)> for v1::FindResponse {
-    fn from((header, found, explain): (v1::ReadHeader, FoundDocuments, bool)) -> Self {
+impl v1::FindResponse {
+    /// Builds the response. It has the query plan only with `explain`.
+    pub fn new(header: v1::ReadHeader, found: FoundDocuments, explain: bool) -> Self {
         let FoundDocuments { documents, next_cursor, explanation } = found;
         let explanation = explain.then(|| explanation.into());
-        Self { header: Some(header), documents: fields(documents), next_cursor, explanation }
+        Self { header: Some(header), documents: list::convert(documents), next_cursor, explanation }
     }
 }
 
 impl TryFrom<v1::FindResponse> for Page<Document> {
     type Error = Error;
 
-    fn try_from(answer: v1::FindResponse) -> Result<Self> {
-        let v1::FindResponse { header, documents, next_cursor, explanation: _ } = answer;
-        Ok(Self { items: fields(documents), next_cursor, revision: expected("header", header)?.revision })
+    fn try_from(response: v1::FindResponse) -> Result<Self> {
+        let v1::FindResponse { header, documents, next_cursor, explanation: _ } = response;
+        Ok(Self { items: list::convert(documents), next_cursor, revision: expected("header", header)?.revision })
     }
 }
 
 impl TryFrom<v1::FindResponse> for FoundDocuments {
     type Error = Error;
 
-    fn try_from(answer: v1::FindResponse) -> Result<Self> {
-        let v1::FindResponse { documents, next_cursor, explanation, .. } = answer;
+    fn try_from(response: v1::FindResponse) -> Result<Self> {
+        let v1::FindResponse { documents, next_cursor, explanation, .. } = response;
         let explanation: Explanation = expected("explanation", explanation)?.try_into()?;
-        Ok(Self { documents: fields(documents), next_cursor, explanation })
+        Ok(Self { documents: list::convert(documents), next_cursor, explanation })
     }
 }
 
-impl From<(v1::ReadHeader, Document)> for v1::GetDocumentResponse {
-    fn from((header, document): (v1::ReadHeader, Document)) -> Self {
-        Self { header: Some(header), document: Some(document.into()) }
-    }
-}
-
-impl From<(v1::ReadHeader, Page<Grant>)> for v1::ListGrantsResponse {
-    fn from((header, page): (v1::ReadHeader, Page<Grant>)) -> Self {
-        let Page { items, next_cursor, .. } = page;
-        Self { header: Some(header), grants: fields(items), next_cursor }
-    }
-}
-
-impl TryFrom<v1::ListGrantsResponse> for Page<Grant> {
-    type Error = Error;
-
-    fn try_from(answer: v1::ListGrantsResponse) -> Result<Self> {
-        let v1::ListGrantsResponse { header, grants, next_cursor } = answer;
-        let items = grants.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { items, next_cursor, revision: expected("header", header)?.revision })
-    }
-}
-
-impl From<(v1::ReadHeader, Page<Collection>)> for v1::ListCollectionsResponse {
-    fn from((header, page): (v1::ReadHeader, Page<Collection>)) -> Self {
-        let Page { items, next_cursor, .. } = page;
-        Self { header: Some(header), collections: fields(items), next_cursor }
-    }
-}
-
-impl TryFrom<v1::ListCollectionsResponse> for Page<Collection> {
-    type Error = Error;
-
-    fn try_from(answer: v1::ListCollectionsResponse) -> Result<Self> {
-        let v1::ListCollectionsResponse { header, collections, next_cursor } = answer;
-        let items = collections.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { items, next_cursor, revision: expected("header", header)?.revision })
-    }
-}
-
-impl From<Permission> for v1::Permission {
-    fn from(permission: Permission) -> Self {
-        match permission {
-            Permission::Read => Self::Read,
-            Permission::Write => Self::Write,
-            Permission::Admin => Self::Admin,
-        }
-    }
-}
+read_response!(GetDocumentResponse, Document, |document| Self { document: Some(document.into()) });
+convert_page!(ListGrantsResponse, grants, Grant, decode_page_items_first);
+convert_page!(ListCollectionsResponse, collections, Collection, decode_page_items_first);
+convert_enum!(Permission <=> v1::Permission { Read, Write, Admin });
 
 /// Converts a permission from a request. Errors: `InvalidArgument`.
-pub fn permission(sent: i32) -> Result<Permission> {
-    match v1::Permission::try_from(sent) {
-        Ok(v1::Permission::Read) => Ok(Permission::Read),
-        Ok(v1::Permission::Write) => Ok(Permission::Write),
-        Ok(v1::Permission::Admin) => Ok(Permission::Admin),
-        _ => Err(Error::invalid("permission", sent.to_string(), "must be READ, WRITE or ADMIN")),
-    }
+pub fn permission(wire: i32) -> Result<Permission> {
+    Permission::from_wire(wire)
+        .ok_or_else(|| Error::invalid("permission", wire.to_string(), "must be READ, WRITE or ADMIN"))
 }
 
-impl From<Grant> for v1::AccessGrant {
-    fn from(grant: Grant) -> Self {
-        let Grant { collection, service, permission, reason, granted_by, granted_at_ms, ttl_ms } = grant;
-        let permission = v1::Permission::from(permission).into();
-        Self { collection, service, permission, reason, granted_by, granted_at_ms, ttl_ms }
-    }
-}
-
-impl TryFrom<v1::AccessGrant> for Grant {
-    type Error = Error;
-
-    fn try_from(sent: v1::AccessGrant) -> Result<Self> {
-        let v1::AccessGrant { collection, service, permission: granted, .. } = sent;
-        let v1::AccessGrant { reason, granted_by, granted_at_ms, ttl_ms, .. } = sent;
-        let permission = permission(granted).map_err(|error| Error::Unexpected(error.to_string()))?;
-        Ok(Self { collection, service, permission, reason, granted_by, granted_at_ms, ttl_ms })
-    }
-}
+try_convert_struct!(Grant <=> AccessGrant {
+    collection, service, permission via permission_number, reason, granted_by, granted_at_ms, ttl_ms,
+});
 
 impl v1::UpdateRequest {
     /// Creates the request from a modification.
-    pub fn of((service, collection): (&str, &str), modification: Modification) -> Self {
+    pub fn new(service: &str, collection: &str, modification: Modification) -> Self {
         let Modification { filter: filter_json, update: update_json, upsert, limit, if_revision, .. } = modification;
         let service = service.to_owned();
         let collection = collection.to_owned();
@@ -325,12 +164,12 @@ impl v1::UpdateRequest {
 
 impl v1::FindAndUpdateRequest {
     /// Creates the request from a modification.
-    pub fn of((service, collection): (&str, &str), wanted: FindAndUpdate) -> Self {
-        let FindAndUpdate { modification, sort, before } = wanted;
+    pub fn new(service: &str, collection: &str, update: FindAndUpdate) -> Self {
+        let FindAndUpdate { modification, sort, before } = update;
         let Modification { filter: filter_json, update: update_json, upsert, if_revision, .. } = modification;
         let service = service.to_owned();
         let collection = collection.to_owned();
-        let sort = fields(sort);
+        let sort = list::convert(sort);
         Self {
             attempt: None,
             service,
@@ -346,58 +185,29 @@ impl v1::FindAndUpdateRequest {
     }
 
     /// The modification in the request. If it inserts a document, that gets `new_id`.
-    pub fn wanted(self, new_id: String) -> FindAndUpdate {
+    pub fn into_update(self, new_id: String) -> FindAndUpdate {
         let Self { filter_json: filter, update_json: update, upsert, sort, before, if_revision, .. } = self;
         let modification = Modification { filter, update, upsert, new_id, limit: 1, if_revision };
-        FindAndUpdate { modification, sort: fields(sort), before }
+        FindAndUpdate { modification, sort: list::convert(sort), before }
     }
 }
 
-const STATES: [(RequestState, v1::RequestState); 3] = [
-    (RequestState::Granted, v1::RequestState::Granted),
-    (RequestState::Pending, v1::RequestState::Pending),
-    (RequestState::Denied, v1::RequestState::Denied),
-];
+convert_enum!(RequestState <=> v1::RequestState { Granted, Pending, Denied });
 
-impl From<RequestedAccess> for v1::RequestedAccess {
-    fn from(requested: RequestedAccess) -> Self {
-        let RequestedAccess { collection, permission, state, error } = requested;
-        let state = STATES.iter().find(|(known, _)| *known == state).map_or(0, |(_, wire)| i32::from(*wire));
-        Self { collection, permission: v1::Permission::from(permission).into(), state, error }
-    }
-}
+try_convert_struct!(RequestedAccess <=> RequestedAccess {
+    collection, permission via permission_number, state via state_number, error,
+});
 
-impl TryFrom<v1::RequestedAccess> for RequestedAccess {
-    type Error = Error;
+convert_struct!(DeclaredCollection <=> DeclaredCollection {
+    name, created, changed, added_indexes, dropped_indexes, error,
+});
 
-    fn try_from(sent: v1::RequestedAccess) -> Result<Self> {
-        let v1::RequestedAccess { collection, permission: asked, state, error } = sent;
-        let unknown = || Error::Unexpected(format!("the node answered an unknown state of a request: {state}"));
-        let found = STATES.iter().find(|(_, wire)| i32::from(*wire) == state).map(|(known, _)| *known);
-        let permission = permission(asked).map_err(|error| Error::Unexpected(error.to_string()))?;
-        Ok(Self { collection, permission, state: found.ok_or_else(unknown)?, error })
-    }
-}
-
-impl From<DeclaredCollection> for v1::DeclaredCollection {
-    fn from(declared: DeclaredCollection) -> Self {
-        let DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error } = declared;
-        Self { name, created, changed, added_indexes, dropped_indexes, error }
-    }
-}
-
-impl From<v1::DeclaredCollection> for DeclaredCollection {
-    fn from(declared: v1::DeclaredCollection) -> Self {
-        let v1::DeclaredCollection { name, created, changed, added_indexes, dropped_indexes, error } = declared;
-        Self { name, created, changed, added_indexes, dropped_indexes, error }
-    }
-}
-
-impl From<(u64, u64, AppliedManifest)> for v1::ApplyManifestResponse {
-    fn from((revision, leader_id, applied): (u64, u64, AppliedManifest)) -> Self {
+impl v1::ApplyManifestResponse {
+    /// Builds the response for a manifest that was applied at `revision`.
+    pub fn new(revision: u64, leader_id: u64, applied: AppliedManifest) -> Self {
         let AppliedManifest { service, collections, requests, warnings } = applied;
-        let collections = fields(collections);
-        let requests = fields(requests);
+        let collections = list::convert(collections);
+        let requests = list::convert(requests);
         Self { revision, leader_id, service, collections, requests, warnings }
     }
 }
@@ -405,61 +215,71 @@ impl From<(u64, u64, AppliedManifest)> for v1::ApplyManifestResponse {
 impl TryFrom<v1::ApplyManifestResponse> for AppliedManifest {
     type Error = Error;
 
-    fn try_from(answer: v1::ApplyManifestResponse) -> Result<Self> {
-        let v1::ApplyManifestResponse { service, collections, requests, warnings, .. } = answer;
+    fn try_from(response: v1::ApplyManifestResponse) -> Result<Self> {
+        let v1::ApplyManifestResponse { service, collections, requests, warnings, .. } = response;
         let requests = requests.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { service, collections: fields(collections), requests, warnings })
+        Ok(Self { service, collections: list::convert(collections), requests, warnings })
     }
 }
 
-impl From<AccessRequest> for v1::AccessRequest {
-    fn from(request: AccessRequest) -> Self {
-        let AccessRequest { collection, service, permission, reason, at_ms, denied_by } = request;
-        let permission = v1::Permission::from(permission).into();
-        Self { collection, service, permission, reason, at_ms, denied_by }
-    }
-}
+try_convert_struct!(AccessRequest <=> AccessRequest {
+    collection, service, permission via permission_number, reason, at_ms, denied_by,
+});
 
-impl TryFrom<v1::AccessRequest> for AccessRequest {
-    type Error = Error;
-
-    fn try_from(sent: v1::AccessRequest) -> Result<Self> {
-        let v1::AccessRequest { collection, service, permission: asked, reason, at_ms, denied_by } = sent;
-        let permission = permission(asked).map_err(|error| Error::Unexpected(error.to_string()))?;
-        Ok(Self { collection, service, permission, reason, at_ms, denied_by })
-    }
-}
-
-impl From<(v1::ReadHeader, Page<AccessRequest>)> for v1::ListAccessRequestsResponse {
-    fn from((header, page): (v1::ReadHeader, Page<AccessRequest>)) -> Self {
-        let Page { items, next_cursor, .. } = page;
-        Self { header: Some(header), requests: fields(items), next_cursor }
-    }
-}
-
-impl TryFrom<v1::ListAccessRequestsResponse> for Page<AccessRequest> {
-    type Error = Error;
-
-    fn try_from(answer: v1::ListAccessRequestsResponse) -> Result<Self> {
-        let v1::ListAccessRequestsResponse { header, requests, next_cursor } = answer;
-        let items = requests.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { items, next_cursor, revision: expected("header", header)?.revision })
-    }
-}
+convert_page!(ListAccessRequestsResponse, requests, AccessRequest, decode_page_items_first);
+convert_struct!(Misfit <=> Misfit { id, field, rule });
 
 /// The number of checked documents, those that do not conform to the schema, and the position of the next part.
 type Misfits = (u64, Vec<Misfit>, String);
 
-impl From<(v1::ReadHeader, Misfits)> for v1::ValidateCollectionResponse {
-    fn from((header, (checked, misfits, next)): (v1::ReadHeader, Misfits)) -> Self {
-        let sent = |Misfit { id, field, rule }: Misfit| v1::Misfit { id, field, rule };
-        Self { header: Some(header), checked, misfits: misfits.into_iter().map(sent).collect(), next }
+read_response!(ValidateCollectionResponse, Misfits, |(checked, misfits, next)| Self {
+    checked,
+    misfits: list::convert(misfits),
+    next
+});
+
+impl From<v1::ValidateCollectionResponse> for Misfits {
+    fn from(wire: v1::ValidateCollectionResponse) -> Self {
+        (wire.checked, list::convert(wire.misfits), wire.next)
     }
 }
 
-impl From<v1::ValidateCollectionResponse> for Misfits {
-    fn from(sent: v1::ValidateCollectionResponse) -> Self {
-        let misfit = |v1::Misfit { id, field, rule }: v1::Misfit| Misfit { id, field, rule };
-        (sent.checked, sent.misfits.into_iter().map(misfit).collect(), sent.next)
+/// A collection's settings, which are the defaults if they are missing.
+mod default_settings {
+    use super::{CollectionSettings, Result, v1};
+
+    pub(super) fn convert(value: CollectionSettings) -> Option<v1::CollectionSettings> {
+        Some(value.into())
+    }
+
+    pub(super) fn try_convert(_field: &str, value: Option<v1::CollectionSettings>) -> Result<CollectionSettings> {
+        Ok(value.unwrap_or_default().into())
+    }
+}
+
+/// A permission in a response.
+mod permission_number {
+    use super::{Error, Permission, Result, permission, v1};
+
+    pub(super) fn convert(value: Permission) -> i32 {
+        v1::Permission::from(value).into()
+    }
+
+    pub(super) fn try_convert(_field: &str, value: i32) -> Result<Permission> {
+        permission(value).map_err(|error| Error::Unexpected(error.to_string()))
+    }
+}
+
+/// The state of an access request in a response.
+mod state_number {
+    use super::{Error, RequestState, Result, v1};
+
+    pub(super) fn convert(value: RequestState) -> i32 {
+        v1::RequestState::from(value).into()
+    }
+
+    pub(super) fn try_convert(_field: &str, value: i32) -> Result<RequestState> {
+        RequestState::from_wire(value)
+            .ok_or_else(|| Error::Unexpected(format!("the node answered an unknown state of a request: {value}")))
     }
 }

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    expected,
-    query::fields,
-    required, stored,
+    ReadResponse, expected, list, required, stored,
     v1::{self, storage_value, storage_version, write_condition},
     version_of,
 };
@@ -39,39 +37,10 @@ fn value(value: Option<v1::StorageValue>) -> Option<Value> {
     }
 }
 
-impl From<Metadata> for v1::StorageMetadata {
-    fn from(metadata: Metadata) -> Self {
-        let Metadata { created_at_ms, updated_at_ms, create_revision, mod_revision, version, .. } = metadata;
-        Self {
-            created_at_ms,
-            updated_at_ms,
-            create_revision,
-            mod_revision,
-            version,
-            principal: metadata.principal,
-            attributes_json: metadata.attributes,
-            attributes_revision: metadata.attributes_revision,
-            lease: metadata.lease,
-        }
-    }
-}
-
-impl From<v1::StorageMetadata> for Metadata {
-    fn from(metadata: v1::StorageMetadata) -> Self {
-        let v1::StorageMetadata { created_at_ms, updated_at_ms, create_revision, mod_revision, version, .. } = metadata;
-        Self {
-            created_at_ms,
-            updated_at_ms,
-            create_revision,
-            mod_revision,
-            version,
-            principal: metadata.principal,
-            attributes: metadata.attributes_json,
-            attributes_revision: metadata.attributes_revision,
-            lease: metadata.lease,
-        }
-    }
-}
+convert_struct!(Metadata <=> StorageMetadata {
+    created_at_ms, updated_at_ms, create_revision, mod_revision, version, principal, attributes = attributes_json,
+    attributes_revision, lease,
+});
 
 impl From<Entry> for v1::StorageEntry {
     fn from(entry: Entry) -> Self {
@@ -84,8 +53,8 @@ impl TryFrom<v1::StorageEntry> for Entry {
     type Error = Error;
 
     fn try_from(entry: v1::StorageEntry) -> Result<Self> {
-        let v1::StorageEntry { key, value: sent, metadata } = entry;
-        Ok(Self { key, value: expected("value", value(sent))?, metadata: expected("metadata", metadata)?.into() })
+        let v1::StorageEntry { key, value: wire, metadata } = entry;
+        Ok(Self { key, value: expected("value", value(wire))?, metadata: expected("metadata", metadata)?.into() })
     }
 }
 
@@ -127,10 +96,10 @@ impl TryFrom<v1::SetValue> for Set {
     type Error = Error;
 
     fn try_from(set: v1::SetValue) -> Result<Self> {
-        let v1::SetValue { key, value: sent, metadata_json: attributes, overwrite, condition: only_if, lease } = set;
+        let v1::SetValue { key, value: wire, metadata_json: attributes, overwrite, condition: only_if, lease } = set;
         Ok(Self {
             key,
-            value: required("value", value(sent))?,
+            value: required("value", value(wire))?,
             attributes,
             overwrite: overwrite.unwrap_or(true),
             condition: condition(only_if)?,
@@ -139,12 +108,7 @@ impl TryFrom<v1::SetValue> for Set {
     }
 }
 
-impl From<SetResult> for v1::SetResult {
-    fn from(result: SetResult) -> Self {
-        let SetResult { key, version, error } = result;
-        Self { key, version, error }
-    }
-}
+convert_struct!(SetResult <=> SetResult { key, version, error });
 
 impl v1::StorageDeleteManyRequest {
     /// The deletions in the request. Errors: `InvalidArgument` if there are conditions, but not one for each key.
@@ -163,67 +127,36 @@ impl v1::StorageDeleteManyRequest {
     }
 }
 
-impl From<DeleteResult> for v1::DeleteResult {
-    fn from(DeleteResult { key, deleted, error }: DeleteResult) -> Self {
-        Self { key, deleted, error }
-    }
-}
+convert_struct!(DeleteResult <=> DeleteResult { key, deleted, error });
+read_response!(StorageGetResponse, Entry, |entry| Self { entry: Some(entry.into()) });
+read_response!(StorageHasResponse, bool, |exists| Self { exists });
+read_response!(StorageGetManyResponse, (Vec<Entry>, Vec<String>), |(entries, missing)| Self {
+    entries: list::convert(entries),
+    missing
+});
+read_response!(GetMetadataResponse, Metadata, |metadata| Self { metadata: Some(metadata.into()) });
+read_response!(StorageHistoryResponse, (Vec<Version>, Option<u64>), |(versions, more_before)| Self {
+    versions: list::convert(versions),
+    more_before
+});
 
-impl From<v1::DeleteResult> for DeleteResult {
-    fn from(v1::DeleteResult { key, deleted, error }: v1::DeleteResult) -> Self {
-        Self { key, deleted, error }
-    }
-}
-
-impl From<v1::SetResult> for SetResult {
-    fn from(result: v1::SetResult) -> Self {
-        let v1::SetResult { key, version, error } = result;
-        Self { key, version, error }
-    }
-}
-
-impl From<(v1::ReadHeader, Entry)> for v1::StorageGetResponse {
-    fn from((header, entry): (v1::ReadHeader, Entry)) -> Self {
-        Self { header: Some(header), entry: Some(entry.into()) }
-    }
-}
-
-impl From<(v1::ReadHeader, bool)> for v1::StorageHasResponse {
-    fn from((header, exists): (v1::ReadHeader, bool)) -> Self {
-        Self { header: Some(header), exists }
-    }
-}
-
-impl From<(v1::ReadHeader, (Vec<Entry>, Vec<String>))> for v1::StorageGetManyResponse {
-    fn from((header, (entries, missing)): (v1::ReadHeader, (Vec<Entry>, Vec<String>))) -> Self {
-        Self { header: Some(header), entries: entries.into_iter().map(Into::into).collect(), missing }
-    }
-}
-
-impl From<(v1::ReadHeader, Metadata)> for v1::GetMetadataResponse {
-    fn from((header, metadata): (v1::ReadHeader, Metadata)) -> Self {
-        Self { header: Some(header), metadata: Some(metadata.into()) }
-    }
-}
-
-impl From<(v1::ReadHeader, (Vec<Version>, Option<u64>))> for v1::StorageHistoryResponse {
-    fn from((header, (versions, more_before)): (v1::ReadHeader, (Vec<Version>, Option<u64>))) -> Self {
-        let version = |version| match version {
+impl From<Version> for v1::StorageVersion {
+    fn from(version: Version) -> Self {
+        let version = match version {
             Version::Value(entry) => storage_version::Version::Entry(entry.into()),
             Version::Deleted { revision, at_ms } => {
                 storage_version::Version::Deletion(v1::StorageDeletion { revision, deleted_at_ms: at_ms })
             }
         };
-        let versions = versions.into_iter().map(|sent| v1::StorageVersion { version: Some(version(sent)) });
-        Self { header: Some(header), versions: versions.collect(), more_before }
+        Self { version: Some(version) }
     }
 }
 
 impl TryFrom<v1::StorageVersion> for Version {
     type Error = Error;
 
-    fn try_from(sent: v1::StorageVersion) -> Result<Self> {
-        Ok(match expected("version", sent.version)? {
+    fn try_from(wire: v1::StorageVersion) -> Result<Self> {
+        Ok(match expected("version", wire.version)? {
             storage_version::Version::Entry(entry) => Self::Value(entry.try_into()?),
             storage_version::Version::Deletion(v1::StorageDeletion { revision, deleted_at_ms }) => {
                 Self::Deleted { revision, at_ms: deleted_at_ms }
@@ -232,19 +165,7 @@ impl TryFrom<v1::StorageVersion> for Version {
     }
 }
 
-impl From<NamespaceSettings> for v1::NamespaceSettings {
-    fn from(settings: NamespaceSettings) -> Self {
-        let NamespaceSettings { history, max_entries, max_bytes } = settings;
-        Self { history, max_entries, max_bytes }
-    }
-}
-
-impl From<v1::NamespaceSettings> for NamespaceSettings {
-    fn from(settings: v1::NamespaceSettings) -> Self {
-        let v1::NamespaceSettings { history, max_entries, max_bytes } = settings;
-        Self { history, max_entries, max_bytes }
-    }
-}
+convert_struct!(NamespaceSettings <=> NamespaceSettings { history, max_entries, max_bytes });
 
 impl v1::ModifyNamespaceRequest {
     /// Creates the request from a change.
@@ -265,7 +186,7 @@ impl From<Namespace> for v1::NamespaceInfo {
         let Namespace { name, settings, metadata, entries, bytes, indexes } = namespace;
         let version = Some(version_of(&metadata));
         let settings = Some(settings.into());
-        let indexes = fields(indexes);
+        let indexes = list::convert(indexes);
         Self { name, settings, metadata_json: metadata.value, version, entries, bytes, indexes }
     }
 }
@@ -273,11 +194,11 @@ impl From<Namespace> for v1::NamespaceInfo {
 impl TryFrom<v1::NamespaceInfo> for Namespace {
     type Error = Error;
 
-    fn try_from(sent: v1::NamespaceInfo) -> Result<Self> {
-        let v1::NamespaceInfo { name, settings, metadata_json, version, entries, bytes, indexes } = sent;
+    fn try_from(wire: v1::NamespaceInfo) -> Result<Self> {
+        let v1::NamespaceInfo { name, settings, metadata_json, version, entries, bytes, indexes } = wire;
         let settings = expected("settings", settings)?.into();
         let metadata = stored(metadata_json, version)?;
-        Ok(Self { name, settings, metadata, entries, bytes, indexes: fields(indexes) })
+        Ok(Self { name, settings, metadata, entries, bytes, indexes: list::convert(indexes) })
     }
 }
 
@@ -288,16 +209,18 @@ impl From<v1::StorageListRequest> for KeyFilter {
     }
 }
 
-impl From<(v1::ReadHeader, StorageStatus)> for v1::StorageStatusResponse {
-    fn from((header, status): (v1::ReadHeader, StorageStatus)) -> Self {
+impl ReadResponse for v1::StorageStatusResponse {
+    type Body = StorageStatus;
+
+    fn with_header(header: v1::ReadHeader, status: StorageStatus) -> Self {
         let StorageStatus { healthy, entries, bytes, namespaces, capacity } = status;
         Self { header: Some(header), healthy, entries, bytes, namespaces, capacity: capacity.unwrap_or_default() }
     }
 }
 
 impl From<v1::StorageStatusResponse> for StorageStatus {
-    fn from(answer: v1::StorageStatusResponse) -> Self {
-        let v1::StorageStatusResponse { header: _, healthy, entries, bytes, namespaces, capacity } = answer;
+    fn from(response: v1::StorageStatusResponse) -> Self {
+        let v1::StorageStatusResponse { header: _, healthy, entries, bytes, namespaces, capacity } = response;
         Self { healthy, entries, bytes, namespaces, capacity: (capacity > 0).then_some(capacity) }
     }
 }
@@ -308,40 +231,29 @@ impl From<v1::StorageSetResponse> for Saved {
     }
 }
 
-impl From<Isolation> for v1::Isolation {
-    fn from(isolation: Isolation) -> Self {
-        match isolation {
-            Isolation::Serializable => Self::Serializable,
-            Isolation::ReadCommitted => Self::ReadCommitted,
-            Isolation::ReadUncommitted => Self::ReadUncommitted,
-        }
-    }
-}
+convert_enum!(Isolation <=> v1::Isolation { Serializable, ReadCommitted, ReadUncommitted });
 
 /// Converts an isolation level. Errors: `InvalidArgument` for an unknown number.
 pub fn isolation(number: i32) -> Result<Isolation> {
-    match v1::Isolation::try_from(number) {
-        Ok(v1::Isolation::Unspecified | v1::Isolation::Serializable) => Ok(Isolation::Serializable),
-        Ok(v1::Isolation::ReadCommitted) => Ok(Isolation::ReadCommitted),
-        Ok(v1::Isolation::ReadUncommitted) => Ok(Isolation::ReadUncommitted),
-        Err(_) => {
-            let rule = "must be serializable (1), read-committed (2) or read-uncommitted (3)";
-            Err(Error::invalid("isolation", number.to_string(), rule))
-        }
+    if number == i32::from(v1::Isolation::Unspecified) {
+        return Ok(Isolation::Serializable);
     }
+    let rule = "must be serializable (1), read-committed (2) or read-uncommitted (3)";
+    Isolation::from_wire(number).ok_or_else(|| Error::invalid("isolation", number.to_string(), rule))
 }
 
-impl From<(u64, Begun)> for v1::BeginTransactionResponse {
-    fn from((leader_id, begun): (u64, Begun)) -> Self {
-        let Begun { id: transaction, revision, expires_in } = begun;
+impl v1::BeginTransactionResponse {
+    /// Builds the response for a transaction that this leader has started.
+    pub fn new(leader_id: u64, started: Begun) -> Self {
+        let Begun { id: transaction, revision, expires_in } = started;
         let expires_in_ms = u64::try_from(expires_in.as_millis()).unwrap_or(u64::MAX);
         Self { transaction, revision, expires_in_ms, leader_id }
     }
 }
 
 impl From<v1::BeginTransactionResponse> for Begun {
-    fn from(answer: v1::BeginTransactionResponse) -> Self {
-        let v1::BeginTransactionResponse { transaction: id, revision, expires_in_ms, leader_id: _ } = answer;
+    fn from(response: v1::BeginTransactionResponse) -> Self {
+        let v1::BeginTransactionResponse { transaction: id, revision, expires_in_ms, leader_id: _ } = response;
         Self { id, revision, expires_in: Duration::from_millis(expires_in_ms) }
     }
 }

@@ -1,6 +1,6 @@
 //! Conversions of large messages, which are sent as streams of frames.
 
-use super::{expected, required, v1};
+use super::{ReadResponse, expected, required, v1};
 use crate::{
     Error, Result,
     model::mesh::{Announced, Chunk, Message, Stored},
@@ -22,17 +22,7 @@ impl TryFrom<v1::LargeMessageHeader> for Announced {
     }
 }
 
-impl From<Chunk> for v1::MessageChunk {
-    fn from(Chunk { number, data, crc32c }: Chunk) -> Self {
-        Self { number, data, crc32c }
-    }
-}
-
-impl From<v1::MessageChunk> for Chunk {
-    fn from(v1::MessageChunk { number, data, crc32c }: v1::MessageChunk) -> Self {
-        Self { number, data, crc32c }
-    }
-}
+convert_struct!(Chunk <=> MessageChunk { number, data, crc32c });
 
 impl From<v1::LargeMessageHeader> for v1::StoreLargeMessageRequest {
     fn from(header: v1::LargeMessageHeader) -> Self {
@@ -46,9 +36,12 @@ impl From<Chunk> for v1::StoreLargeMessageRequest {
     }
 }
 
-impl From<(v1::ReadHeader, Stored<Message>)> for v1::ReadLargeMessageResponse {
-    fn from(message: (v1::ReadHeader, Stored<Message>)) -> Self {
-        Self { frame: Some(v1::read_large_message_response::Frame::Message(message.into())) }
+impl ReadResponse for v1::ReadLargeMessageResponse {
+    type Body = Stored<Message>;
+
+    fn with_header(header: v1::ReadHeader, message: Stored<Message>) -> Self {
+        let message = v1::GetMessageResponse::with_header(header, message);
+        Self { frame: Some(v1::read_large_message_response::Frame::Message(message)) }
     }
 }
 
@@ -61,8 +54,8 @@ impl From<Chunk> for v1::ReadLargeMessageResponse {
 /// The first frame of an answer, which holds the message. Errors: `Unexpected` for any other frame.
 pub fn first_frame(frame: v1::ReadLargeMessageResponse) -> Result<(v1::ReadHeader, Stored<Message>)> {
     match frame.frame {
-        Some(v1::read_large_message_response::Frame::Message(answer)) => {
-            Ok((expected("header", answer.header)?, answer.try_into()?))
+        Some(v1::read_large_message_response::Frame::Message(response)) => {
+            Ok((expected("header", response.header)?, response.try_into()?))
         }
         other => Err(Error::Unexpected(format!("the stream does not begin with the message: {other:?}"))),
     }

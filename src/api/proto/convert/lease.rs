@@ -4,7 +4,7 @@ use prost::Message;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap, MetadataValue};
 
 use super::{
-    expected, stored,
+    expected, list, stored,
     v1::{self, attached_key},
     version_of,
 };
@@ -12,7 +12,7 @@ use crate::{
     Error, Result, limits,
     model::{
         lease::{AttachedKey, Fence, Holder, Kept, Lease},
-        mesh::{Page, Stored},
+        mesh::Stored,
     },
 };
 
@@ -59,8 +59,8 @@ impl From<Lease> for v1::LeaseInfo {
 impl TryFrom<v1::LeaseInfo> for Lease {
     type Error = Error;
 
-    fn try_from(sent: v1::LeaseInfo) -> Result<Self> {
-        let v1::LeaseInfo { id, ttl_ms, remaining_ms, principal, version } = sent;
+    fn try_from(wire: v1::LeaseInfo) -> Result<Self> {
+        let v1::LeaseInfo { id, ttl_ms, remaining_ms, principal, version } = wire;
         let Stored { created_at_ms, updated_at_ms, create_revision, mod_revision, version, .. } = stored((), version)?;
         Ok(Self {
             id,
@@ -92,9 +92,9 @@ impl From<AttachedKey> for v1::AttachedKey {
 impl TryFrom<v1::AttachedKey> for AttachedKey {
     type Error = Error;
 
-    fn try_from(sent: v1::AttachedKey) -> Result<Self> {
+    fn try_from(wire: v1::AttachedKey) -> Result<Self> {
         use attached_key::Key as Wire;
-        Ok(match expected("key", sent.key)? {
+        Ok(match expected("key", wire.key)? {
             Wire::Record(record) => {
                 let unknown = |_| Error::Unexpected("a record has a kind that this client does not know".into());
                 Self::Record(super::transaction::record("record".into(), Some(record)).map_err(unknown)?)
@@ -106,37 +106,21 @@ impl TryFrom<v1::AttachedKey> for AttachedKey {
     }
 }
 
-impl From<(v1::ReadHeader, (Lease, Vec<AttachedKey>))> for v1::ShowLeaseResponse {
-    fn from((header, (lease, keys)): (v1::ReadHeader, (Lease, Vec<AttachedKey>))) -> Self {
-        Self { header: Some(header), lease: Some(lease.into()), keys: keys.into_iter().map(Into::into).collect() }
-    }
-}
+read_response!(ShowLeaseResponse, (Lease, Vec<AttachedKey>), |(lease, keys)| Self {
+    lease: Some(lease.into()),
+    keys: list::convert(keys)
+});
 
 impl TryFrom<v1::ShowLeaseResponse> for (Lease, Vec<AttachedKey>) {
     type Error = Error;
 
-    fn try_from(answer: v1::ShowLeaseResponse) -> Result<Self> {
-        let keys = answer.keys.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok((expected("lease", answer.lease)?.try_into()?, keys))
+    fn try_from(response: v1::ShowLeaseResponse) -> Result<Self> {
+        let keys = response.keys.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
+        Ok((expected("lease", response.lease)?.try_into()?, keys))
     }
 }
 
-impl From<(v1::ReadHeader, Page<Lease>)> for v1::ListLeasesResponse {
-    fn from((header, page): (v1::ReadHeader, Page<Lease>)) -> Self {
-        let Page { items, next_cursor, .. } = page;
-        Self { header: Some(header), leases: items.into_iter().map(Into::into).collect(), next_cursor }
-    }
-}
-
-impl TryFrom<v1::ListLeasesResponse> for Page<Lease> {
-    type Error = Error;
-
-    fn try_from(answer: v1::ListLeasesResponse) -> Result<Self> {
-        let revision = expected("header", answer.header)?.revision;
-        let items = answer.leases.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { items, next_cursor: answer.next_cursor, revision })
-    }
-}
+convert_page!(ListLeasesResponse, leases, Lease);
 
 impl From<Kept> for v1::KeepAliveResponse {
     fn from(Kept { kept, missing }: Kept) -> Self {
@@ -146,36 +130,22 @@ impl From<Kept> for v1::KeepAliveResponse {
 }
 
 impl From<v1::KeepAliveResponse> for Kept {
-    fn from(answer: v1::KeepAliveResponse) -> Self {
-        let v1::KeepAliveResponse { kept, missing, .. } = answer;
+    fn from(response: v1::KeepAliveResponse) -> Self {
+        let v1::KeepAliveResponse { kept, missing, .. } = response;
         Self { kept: kept.into_iter().map(|v1::KeptLease { id, ttl_ms }| (id, ttl_ms)).collect(), missing }
     }
 }
 
-impl From<(v1::ReadHeader, (Option<Holder>, u64))> for v1::ShowLockResponse {
-    fn from((header, (holder, waiting)): (v1::ReadHeader, (Option<Holder>, u64))) -> Self {
-        let holder = holder.map(|Holder { token, lease, principal, value, since_ms }| v1::LockHolder {
-            token,
-            lease,
-            principal,
-            value,
-            since_ms,
-        });
-        Self { header: Some(header), holder, waiting }
-    }
-}
+convert_struct!(Holder <=> LockHolder { token, lease, principal, value, since_ms });
+read_response!(ShowLockResponse, (Option<Holder>, u64), |(holder, waiting)| Self {
+    holder: holder.map(Into::into),
+    waiting
+});
 
 impl From<v1::ShowLockResponse> for (Option<Holder>, u64) {
-    fn from(answer: v1::ShowLockResponse) -> Self {
-        let v1::ShowLockResponse { header: _, holder, waiting } = answer;
-        let holder = holder.map(|v1::LockHolder { token, lease, principal, value, since_ms }| Holder {
-            token,
-            lease,
-            principal,
-            value,
-            since_ms,
-        });
-        (holder, waiting)
+    fn from(response: v1::ShowLockResponse) -> Self {
+        let v1::ShowLockResponse { header: _, holder, waiting } = response;
+        (holder.map(Into::into), waiting)
     }
 }
 

@@ -1,32 +1,18 @@
 //! Conversions of migrations.
 
-use super::v1;
+use super::{list, v1};
 use crate::{
     Error, Result,
     model::migration::{Migration, MigrationState, NewMigration, Planned, Progress, Steer},
 };
 
-impl From<Steer> for v1::MigrationSteer {
-    fn from(steer: Steer) -> Self {
-        match steer {
-            Steer::Pause => Self::Pause,
-            Steer::Resume => Self::Resume,
-            Steer::Cancel => Self::Cancel,
-        }
-    }
-}
+convert_enum!(Steer <=> v1::MigrationSteer { Pause, Resume, Cancel });
 
 impl v1::SteerMigrationRequest {
     /// The action in the request. Errors: `InvalidArgument` if it is missing.
-    pub fn wanted(&self) -> Result<Steer> {
-        match self.steer() {
-            v1::MigrationSteer::Pause => Ok(Steer::Pause),
-            v1::MigrationSteer::Resume => Ok(Steer::Resume),
-            v1::MigrationSteer::Cancel => Ok(Steer::Cancel),
-            v1::MigrationSteer::Unspecified => {
-                Err(Error::invalid("steer", self.steer.to_string(), "must be pause, resume or cancel"))
-            }
-        }
+    pub fn action(&self) -> Result<Steer> {
+        Steer::from_wire(self.steer)
+            .ok_or_else(|| Error::invalid("steer", self.steer.to_string(), "must be pause, resume or cancel"))
     }
 }
 
@@ -37,70 +23,30 @@ impl From<v1::BeginMigrationRequest> for NewMigration {
     }
 }
 
-impl From<Planned> for v1::PlannedChange {
-    fn from(Planned { change, breaking }: Planned) -> Self {
-        Self { change, breaking }
+convert_struct!(Planned <=> PlannedChange { change, breaking });
+convert_enum!(MigrationState <=> v1::MigrationState { Running, Paused, Applied, Withdrawn });
+convert_struct!(Progress <=> MigrationProgress { collection, done, documents });
+
+try_convert_struct!(Migration <=> Migration {
+    version, name, text = migration_json, author, state via state_number, back, failed, begun_at_ms, changed_at_ms,
+    work via list,
+});
+
+read_response!(ListMigrationsResponse, (Vec<Migration>, bool), |(migrations, more)| Self {
+    migrations: list::convert(migrations),
+    more
+});
+
+/// The state of a migration in a response.
+mod state_number {
+    use super::{Error, MigrationState, Result, v1};
+
+    pub(super) fn convert(value: MigrationState) -> i32 {
+        v1::MigrationState::from(value).into()
     }
-}
 
-impl From<v1::PlannedChange> for Planned {
-    fn from(v1::PlannedChange { change, breaking }: v1::PlannedChange) -> Self {
-        Self { change, breaking }
-    }
-}
-
-impl From<Progress> for v1::MigrationProgress {
-    fn from(Progress { collection, done, documents }: Progress) -> Self {
-        Self { collection, done, documents }
-    }
-}
-
-impl From<v1::MigrationProgress> for Progress {
-    fn from(v1::MigrationProgress { collection, done, documents }: v1::MigrationProgress) -> Self {
-        Self { collection, done, documents }
-    }
-}
-
-impl From<Migration> for v1::Migration {
-    fn from(migration: Migration) -> Self {
-        let Migration { version, name, text, author, state, back, failed, begun_at_ms, changed_at_ms, work } =
-            migration;
-        let state = match state {
-            MigrationState::Running => v1::MigrationState::Running,
-            MigrationState::Paused => v1::MigrationState::Paused,
-            MigrationState::Applied => v1::MigrationState::Applied,
-            MigrationState::Withdrawn => v1::MigrationState::Withdrawn,
-        };
-        let work = work.into_iter().map(Into::into).collect();
-        let migration_json = text;
-        let state = state.into();
-        Self { version, name, migration_json, author, state, back, failed, begun_at_ms, changed_at_ms, work }
-    }
-}
-
-impl TryFrom<v1::Migration> for Migration {
-    type Error = Error;
-
-    fn try_from(sent: v1::Migration) -> Result<Self> {
-        let state = match sent.state() {
-            v1::MigrationState::Running => MigrationState::Running,
-            v1::MigrationState::Paused => MigrationState::Paused,
-            v1::MigrationState::Applied => MigrationState::Applied,
-            v1::MigrationState::Withdrawn => MigrationState::Withdrawn,
-            v1::MigrationState::Unspecified => {
-                return Err(Error::Unexpected(format!("a migration has the unknown state {}", sent.state)));
-            }
-        };
-        let v1::Migration { version, name, migration_json: text, author, back, failed, .. } = sent;
-        let begun_at_ms = sent.begun_at_ms;
-        let changed_at_ms = sent.changed_at_ms;
-        let work = sent.work.into_iter().map(Into::into).collect();
-        Ok(Self { version, name, text, author, state, back, failed, begun_at_ms, changed_at_ms, work })
-    }
-}
-
-impl From<(v1::ReadHeader, (Vec<Migration>, bool))> for v1::ListMigrationsResponse {
-    fn from((header, (migrations, more)): (v1::ReadHeader, (Vec<Migration>, bool))) -> Self {
-        Self { header: Some(header), migrations: migrations.into_iter().map(Into::into).collect(), more }
+    pub(super) fn try_convert(_field: &str, value: i32) -> Result<MigrationState> {
+        MigrationState::from_wire(value)
+            .ok_or_else(|| Error::Unexpected(format!("a migration has the unknown state {value}")))
     }
 }

@@ -1,10 +1,14 @@
-//! Conversions between model values and wire messages, for the basic types and for mesh storage.
+//! Conversions between model values and wire messages: a file for each service, and here the basic types and mesh
+//! storage. Plain conversions are lists of fields (`macros.rs`); those with logic are written out.
 //!
 //! Conversions to the wire cannot fail (`From`). Conversions from the wire can (`TryFrom`): invalid data of a client is
 //! `InvalidArgument` and names the field; missing data of a server is `Unexpected`.
 //!
 //! The four keyed surfaces (state, node state, routes, configuration) have messages of the same shape with different names, so a
 //! macro generates their conversions. An item is `(key, Stored<value>)`.
+
+#[macro_use]
+mod macros;
 
 pub mod audit;
 pub mod consensus_log;
@@ -17,7 +21,6 @@ pub mod migrations;
 pub mod policy;
 pub mod query;
 pub mod registry;
-mod retention;
 pub mod topology;
 mod transaction;
 pub mod watch;
@@ -26,6 +29,7 @@ use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 
+use self::macros::{list, optional, present};
 use super::v1;
 use crate::{
     Error, Result,
@@ -37,21 +41,17 @@ use crate::{
     },
 };
 
-impl From<Message> for v1::Message {
-    fn from(message: Message) -> Self {
-        let Message { id, from, to, content, timestamp, large } = message;
-        let large = large.map(|LargeContent { size, chunks, crc32c }| v1::LargeContent { size, chunks, crc32c });
-        Self { id, from, to, content, timestamp, large }
-    }
+/// The response to a read: a header with the revision that was read, and the result.
+pub trait ReadResponse {
+    /// The result of the read.
+    type Body;
+
+    /// Builds the response.
+    fn with_header(header: v1::ReadHeader, body: Self::Body) -> Self;
 }
 
-impl From<v1::Message> for Message {
-    fn from(message: v1::Message) -> Self {
-        let v1::Message { id, from, to, content, timestamp, large } = message;
-        let large = large.map(|v1::LargeContent { size, chunks, crc32c }| LargeContent { size, chunks, crc32c });
-        Self { id, from, to, content, timestamp, large }
-    }
-}
+convert_struct!(LargeContent <=> LargeContent { size, chunks, crc32c });
+convert_struct!(Message <=> Message { id, from, to, content, timestamp, large via optional });
 
 impl From<Attempt> for v1::Attempt {
     fn from(attempt: Attempt) -> Self {
@@ -182,55 +182,45 @@ impl From<Stored<Message>> for v1::GetMessageResponse {
     }
 }
 
-impl From<(v1::ReadHeader, Stored<Message>)> for v1::GetMessageResponse {
-    fn from((header, stored): (v1::ReadHeader, Stored<Message>)) -> Self {
-        Self { header: Some(header), ..stored.into() }
-    }
-}
+read_response!(GetMessageResponse, Stored<Message>, |stored| Self { ..stored.into() });
 
 impl TryFrom<v1::GetMessageResponse> for Stored<Message> {
     type Error = Error;
 
-    fn try_from(answer: v1::GetMessageResponse) -> Result<Self> {
-        stored(expected("message", answer.message)?.into(), answer.version)
+    fn try_from(response: v1::GetMessageResponse) -> Result<Self> {
+        stored(expected("message", response.message)?.into(), response.version)
     }
 }
 
-/// Allows lists of plain keys, whose conversion cannot fail, to use the macro of the other lists.
+/// Lets generic code treat a conversion that cannot fail like one that can.
 impl From<Infallible> for Error {
     fn from(never: Infallible) -> Self {
         match never {}
     }
 }
 
-/// Conversions between a list answer and a page of `$item`. The field `$items` holds the wire form.
-macro_rules! page {
-    ($response:ident, $items:ident, $item:ty) => {
-        impl From<(v1::ReadHeader, Page<$item>)> for v1::$response {
-            fn from((header, page): (v1::ReadHeader, Page<$item>)) -> Self {
-                let $items = page.items.into_iter().map(Into::into).collect();
-                Self { header: Some(header), $items, next_cursor: page.next_cursor }
-            }
-        }
+/// Converts the parts of a list response. A missing header is reported before a malformed item.
+fn decode_page<W, T: TryFrom<W, Error: Into<Error>>>(
+    header: Option<v1::ReadHeader>,
+    items: Vec<W>,
+    next_cursor: String,
+) -> Result<Page<T>> {
+    let revision = expected("header", header)?.revision;
+    Ok(Page { items: list::try_convert("items", items)?, next_cursor, revision })
+}
 
-        impl TryFrom<v1::$response> for Page<$item> {
-            type Error = Error;
-
-            fn try_from(answer: v1::$response) -> Result<Self> {
-                let revision = expected("header", answer.header)?.revision;
-                let items = answer
-                    .$items
-                    .into_iter()
-                    .map(|item| item.try_into().map_err(Error::from))
-                    .collect::<Result<_>>()?;
-                Ok(Page { items, next_cursor: answer.next_cursor, revision })
-            }
-        }
-    };
+/// Converts the parts of a list response. A malformed item is reported before a missing header.
+fn decode_page_items_first<W, T: TryFrom<W, Error: Into<Error>>>(
+    header: Option<v1::ReadHeader>,
+    items: Vec<W>,
+    next_cursor: String,
+) -> Result<Page<T>> {
+    let items = list::try_convert("items", items)?;
+    Ok(Page { items, next_cursor, revision: expected("header", header)?.revision })
 }
 
 /// Conversions between a get answer and `(key, Stored<$type>)`.
-macro_rules! keyed {
+macro_rules! convert_keyed {
     ($response:ident, $key:ident, $value:ident, $type:ty) => {
         /// For an item of a list, which has no header of its own.
         impl From<(String, Stored<$type>)> for v1::$response {
@@ -240,35 +230,53 @@ macro_rules! keyed {
             }
         }
 
-        impl From<(v1::ReadHeader, (String, Stored<$type>))> for v1::$response {
-            fn from((header, item): (v1::ReadHeader, (String, Stored<$type>))) -> Self {
-                Self { header: Some(header), ..item.into() }
-            }
-        }
+        read_response!($response, (String, Stored<$type>), |item| Self { ..item.into() });
 
         impl TryFrom<v1::$response> for (String, Stored<$type>) {
             type Error = Error;
 
-            fn try_from(answer: v1::$response) -> Result<Self> {
-                Ok((answer.$key, stored(answer.$value, answer.version)?))
+            fn try_from(response: v1::$response) -> Result<Self> {
+                Ok((response.$key, stored(response.$value, response.version)?))
             }
         }
     };
 }
 
-keyed!(GetStateResponse, key, value, Bytes);
-keyed!(GetNodeStateResponse, node_id, state_json, String);
-keyed!(GetRouteResponse, destination, route_json, String);
-keyed!(GetConfigResponse, key, value_json, String);
+convert_keyed!(GetStateResponse, key, value, Bytes);
+convert_keyed!(GetNodeStateResponse, node_id, state_json, String);
+convert_keyed!(GetRouteResponse, destination, route_json, String);
+convert_keyed!(GetConfigResponse, key, value_json, String);
+convert_page!(ListMessagesResponse, messages, Stored<Message>);
+convert_page!(ListStateResponse, values, (String, Stored<Bytes>));
+convert_page!(ListNodeStatesResponse, node_states, (String, Stored<String>));
+convert_page!(ListRoutesResponse, routes, (String, Stored<String>));
+convert_page!(ListConfigKeysResponse, keys, String);
+convert_page!(ListRetentionResponse, rules, (String, Stored<Retention>));
+convert_page!(StorageListResponse, keys, String);
+convert_page!(ListNamespacesResponse, namespaces, Namespace);
 
-page!(ListMessagesResponse, messages, Stored<Message>);
-page!(ListStateResponse, values, (String, Stored<Bytes>));
-page!(ListNodeStatesResponse, node_states, (String, Stored<String>));
-page!(ListRoutesResponse, routes, (String, Stored<String>));
-page!(ListConfigKeysResponse, keys, String);
-page!(ListRetentionResponse, rules, (String, Stored<Retention>));
-page!(StorageListResponse, keys, String);
-page!(ListNamespacesResponse, namespaces, Namespace);
+/// The name of a mailbox and its rule.
+type MailboxRetention = (String, Stored<Retention>);
+
+convert_struct!(Retention <=> Retention { max_age_ms, max_count });
+
+/// For an item of a list, which has no header of its own.
+impl From<MailboxRetention> for v1::GetRetentionResponse {
+    fn from((mailbox, stored): MailboxRetention) -> Self {
+        let version = Some(version_of(&stored));
+        Self { header: None, mailbox, retention: Some(stored.value.into()), version }
+    }
+}
+
+read_response!(GetRetentionResponse, MailboxRetention, |item| Self { ..item.into() });
+
+impl TryFrom<v1::GetRetentionResponse> for MailboxRetention {
+    type Error = Error;
+
+    fn try_from(response: v1::GetRetentionResponse) -> Result<Self> {
+        Ok((response.mailbox, stored(expected("retention", response.retention)?.into(), response.version)?))
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -291,22 +299,22 @@ mod tests {
             large: None,
         };
         let page = Page { items: vec![some(message.clone())], next_cursor: "next".into(), revision: 9 };
-        let wire = v1::ListMessagesResponse::from((HEADER, page.clone()));
+        let wire = v1::ListMessagesResponse::with_header(HEADER, page.clone());
         assert_eq!(Page::try_from(wire), Ok(page));
-        let wire = v1::GetMessageResponse::from((HEADER, some(message.clone())));
+        let wire = v1::GetMessageResponse::with_header(HEADER, some(message.clone()));
         assert_eq!(wire.header, Some(HEADER));
         assert_eq!(Stored::try_from(wire), Ok(some(message)));
 
         let route = ("here".to_owned(), some("{}".to_owned()));
         let page = Page { items: vec![route.clone()], next_cursor: String::new(), revision: 9 };
-        assert_eq!(Page::try_from(v1::ListRoutesResponse::from((HEADER, page.clone()))), Ok(page));
+        assert_eq!(Page::try_from(v1::ListRoutesResponse::with_header(HEADER, page.clone())), Ok(page));
         assert_eq!(
-            <(String, Stored<String>)>::try_from(v1::GetRouteResponse::from((HEADER, route.clone()))),
+            <(String, Stored<String>)>::try_from(v1::GetRouteResponse::with_header(HEADER, route.clone())),
             Ok(route)
         );
 
         let page = Page { items: vec!["a".to_owned()], next_cursor: String::new(), revision: 9 };
-        assert_eq!(Page::try_from(v1::ListConfigKeysResponse::from((HEADER, page.clone()))), Ok(page));
+        assert_eq!(Page::try_from(v1::ListConfigKeysResponse::with_header(HEADER, page.clone())), Ok(page));
     }
 
     #[test]
@@ -343,11 +351,11 @@ mod tests {
 
     #[test]
     fn an_answer_without_its_parts_is_unexpected() {
-        let answer = Stored::<Message>::try_from(v1::GetMessageResponse::default());
-        assert!(matches!(answer, Err(Error::Unexpected(_))));
-        let answer = <(String, Stored<Bytes>)>::try_from(v1::GetStateResponse::default());
-        assert!(matches!(answer, Err(Error::Unexpected(_))));
-        let answer = Page::<String>::try_from(v1::ListConfigKeysResponse::default());
-        assert!(matches!(answer, Err(Error::Unexpected(_))));
+        let response = Stored::<Message>::try_from(v1::GetMessageResponse::default());
+        assert!(matches!(response, Err(Error::Unexpected(_))));
+        let response = <(String, Stored<Bytes>)>::try_from(v1::GetStateResponse::default());
+        assert!(matches!(response, Err(Error::Unexpected(_))));
+        let response = Page::<String>::try_from(v1::ListConfigKeysResponse::default());
+        assert!(matches!(response, Err(Error::Unexpected(_))));
     }
 }

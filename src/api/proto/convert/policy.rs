@@ -2,11 +2,11 @@
 
 use std::str::FromStr;
 
-use super::{expected, query::fields, v1};
+use super::{ReadResponse, list, v1};
 use crate::{
     Error, Result,
     model::{
-        mesh::{Page, PageRequest},
+        mesh::PageRequest,
         policy::{Explained, Granted, Held, PolicyGrant, Quota, Role, Rule},
     },
 };
@@ -17,7 +17,7 @@ pub fn parsed<T: FromStr<Err = String>>(field: &str, text: &str) -> Result<T> {
 }
 
 /// Parses a rule or grant in an answer.
-fn told<T: FromStr<Err = String>>(text: &str) -> Result<T> {
+fn parse_in_response<T: FromStr<Err = String>>(text: &str) -> Result<T> {
     text.parse().map_err(|rule: String| Error::Unexpected(format!("the node answered {text:?}, which {rule}")))
 }
 
@@ -36,21 +36,17 @@ impl v1::PutRoleRequest {
     }
 }
 
-impl From<(v1::ReadHeader, Vec<Role>)> for v1::ListRolesResponse {
-    fn from((header, roles): (v1::ReadHeader, Vec<Role>)) -> Self {
-        Self { header: Some(header), roles: fields(roles) }
-    }
-}
+read_response!(ListRolesResponse, Vec<Role>, |roles| Self { roles: list::convert(roles) });
 
 impl TryFrom<v1::ListRolesResponse> for Vec<Role> {
     type Error = Error;
 
-    fn try_from(answer: v1::ListRolesResponse) -> Result<Self> {
+    fn try_from(response: v1::ListRolesResponse) -> Result<Self> {
         let role = |v1::Role { name, description, rules, is_system }| {
-            let rules = rules.iter().map(|rule| told(rule)).collect::<Result<_>>()?;
+            let rules = rules.iter().map(|rule| parse_in_response(rule)).collect::<Result<_>>()?;
             Ok(Role { name, description, rules, is_system })
         };
-        answer.roles.into_iter().map(role).collect()
+        response.roles.into_iter().map(role).collect()
     }
 }
 
@@ -64,9 +60,9 @@ impl From<PolicyGrant> for v1::PolicyGrant {
 impl TryFrom<v1::PolicyGrant> for PolicyGrant {
     type Error = Error;
 
-    fn try_from(sent: v1::PolicyGrant) -> Result<Self> {
-        let v1::PolicyGrant { to, granted, reason, granted_by, granted_at_ms, ttl_ms } = sent;
-        let granted: Granted = told(&granted)?;
+    fn try_from(wire: v1::PolicyGrant) -> Result<Self> {
+        let v1::PolicyGrant { to, granted, reason, granted_by, granted_at_ms, ttl_ms } = wire;
+        let granted: Granted = parse_in_response(&granted)?;
         Ok(Self { to, granted, reason, granted_by, granted_at_ms, ttl_ms })
     }
 }
@@ -78,43 +74,14 @@ impl v1::ListPolicyGrantsRequest {
     }
 }
 
-impl From<(v1::ReadHeader, Page<PolicyGrant>)> for v1::ListPolicyGrantsResponse {
-    fn from((header, page): (v1::ReadHeader, Page<PolicyGrant>)) -> Self {
-        let Page { items, next_cursor, .. } = page;
-        Self { header: Some(header), grants: fields(items), next_cursor }
-    }
-}
+convert_page!(ListPolicyGrantsResponse, grants, PolicyGrant, decode_page_items_first);
+convert_struct!(Quota <=> Quota { of, calls_per_second, max_documents, max_bytes });
+read_response!(ListQuotasResponse, Vec<Quota>, |quotas| Self { quotas: list::convert(quotas) });
 
-impl TryFrom<v1::ListPolicyGrantsResponse> for Page<PolicyGrant> {
-    type Error = Error;
+impl ReadResponse for v1::ExplainPolicyResponse {
+    type Body = Explained;
 
-    fn try_from(answer: v1::ListPolicyGrantsResponse) -> Result<Self> {
-        let v1::ListPolicyGrantsResponse { header, grants, next_cursor } = answer;
-        let items = grants.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { items, next_cursor, revision: expected("header", header)?.revision })
-    }
-}
-
-impl From<Quota> for v1::Quota {
-    fn from(Quota { of, calls_per_second, max_documents, max_bytes }: Quota) -> Self {
-        Self { of, calls_per_second, max_documents, max_bytes }
-    }
-}
-
-impl From<v1::Quota> for Quota {
-    fn from(v1::Quota { of, calls_per_second, max_documents, max_bytes }: v1::Quota) -> Self {
-        Self { of, calls_per_second, max_documents, max_bytes }
-    }
-}
-
-impl From<(v1::ReadHeader, Vec<Quota>)> for v1::ListQuotasResponse {
-    fn from((header, quotas): (v1::ReadHeader, Vec<Quota>)) -> Self {
-        Self { header: Some(header), quotas: fields(quotas) }
-    }
-}
-
-impl From<(v1::ReadHeader, Explained)> for v1::ExplainPolicyResponse {
-    fn from((header, Explained { allowed, held }): (v1::ReadHeader, Explained)) -> Self {
+    fn with_header(header: v1::ReadHeader, Explained { allowed, held }: Explained) -> Self {
         let held =
             held.into_iter().map(|Held { rule, through, to }| v1::HeldRule { rule: rule.to_string(), through, to });
         Self { header: Some(header), allowed, held: held.collect() }
@@ -124,8 +91,8 @@ impl From<(v1::ReadHeader, Explained)> for v1::ExplainPolicyResponse {
 impl TryFrom<v1::ExplainPolicyResponse> for Explained {
     type Error = Error;
 
-    fn try_from(answer: v1::ExplainPolicyResponse) -> Result<Self> {
-        let held = |v1::HeldRule { rule, through, to }| Ok(Held { rule: told(&rule)?, through, to });
-        Ok(Self { allowed: answer.allowed, held: answer.held.into_iter().map(held).collect::<Result<_>>()? })
+    fn try_from(response: v1::ExplainPolicyResponse) -> Result<Self> {
+        let held = |v1::HeldRule { rule, through, to }| Ok(Held { rule: parse_in_response(&rule)?, through, to });
+        Ok(Self { allowed: response.allowed, held: response.held.into_iter().map(held).collect::<Result<_>>()? })
     }
 }

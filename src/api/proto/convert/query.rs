@@ -1,7 +1,7 @@
 //! Conversions of queries and indexes.
 
 use super::{
-    expected,
+    expected, list,
     v1::{self, FilterOperator, filter, query_explanation},
 };
 use crate::{
@@ -14,29 +14,11 @@ use crate::{
     },
 };
 
-const OPERATORS: [(Operator, FilterOperator); 11] = [
-    (Operator::Eq, FilterOperator::Eq),
-    (Operator::Ne, FilterOperator::Ne),
-    (Operator::Gt, FilterOperator::Gt),
-    (Operator::Gte, FilterOperator::Gte),
-    (Operator::Lt, FilterOperator::Lt),
-    (Operator::Lte, FilterOperator::Lte),
-    (Operator::Contains, FilterOperator::Contains),
-    (Operator::StartsWith, FilterOperator::StartsWith),
-    (Operator::EndsWith, FilterOperator::EndsWith),
-    (Operator::In, FilterOperator::In),
-    (Operator::Nin, FilterOperator::Nin),
-];
-
-impl From<Operator> for FilterOperator {
-    fn from(operator: Operator) -> Self {
-        OPERATORS.iter().find(|(known, _)| *known == operator).map_or(Self::Unspecified, |(_, wire)| *wire)
-    }
-}
+convert_enum!(Operator <=> FilterOperator { Eq, Ne, Gt, Gte, Lt, Lte, Contains, StartsWith, EndsWith, In, Nin });
 
 impl From<Filter> for v1::Filter {
     fn from(filter: Filter) -> Self {
-        let list = |filters: Vec<Filter>| v1::FilterList { filters: filters.into_iter().map(Into::into).collect() };
+        let list = |filters: Vec<Filter>| v1::FilterList { filters: list::convert(filters) };
         let filter = match filter {
             Filter::All(filters) => filter::Filter::All(list(filters)),
             Filter::Any(filters) => filter::Filter::Any(list(filters)),
@@ -52,50 +34,36 @@ impl From<Filter> for v1::Filter {
 
 /// Converts a filter from a request; without one, everything matches. Errors: `InvalidArgument`, which names the place. The
 /// decoder has limited the depth of nesting already.
-pub fn filter(sent: Option<v1::Filter>) -> Result<Filter> {
-    sent.map_or_else(|| Ok(Filter::default()), |sent| read(sent, "filter"))
+pub fn filter(wire: Option<v1::Filter>) -> Result<Filter> {
+    wire.map_or_else(|| Ok(Filter::default()), |wire| decode_filter(wire, "filter"))
 }
 
-fn read(sent: v1::Filter, place: &str) -> Result<Filter> {
+fn decode_filter(wire: v1::Filter, path: &str) -> Result<Filter> {
     let list = |name: &str, list: v1::FilterList| {
         let filters = list.filters.into_iter().enumerate();
-        filters.map(|(at, filter)| read(filter, &format!("{place}.{name}[{at}]"))).collect::<Result<_>>()
+        filters.map(|(at, filter)| decode_filter(filter, &format!("{path}.{name}[{at}]"))).collect::<Result<_>>()
     };
-    let nothing = || Error::invalid(place, "", "must be one of all, any, not, field");
-    Ok(match sent.filter.ok_or_else(nothing)? {
+    let empty = || Error::invalid(path, "", "must be one of all, any, not, field");
+    Ok(match wire.filter.ok_or_else(empty)? {
         filter::Filter::All(filters) => Filter::All(list("and", filters)?),
         filter::Filter::Any(filters) => Filter::Any(list("or", filters)?),
-        filter::Filter::Not(filter) => Filter::Not(Box::new(read(*filter, &format!("{place}.not"))?)),
-        filter::Filter::Field(v1::FieldCondition { field, operator: sent, value_json: operand }) => {
-            let known = OPERATORS.iter().find(|(_, wire)| i32::from(*wire) == sent);
+        filter::Filter::Not(filter) => Filter::Not(Box::new(decode_filter(*filter, &format!("{path}.not"))?)),
+        filter::Filter::Field(v1::FieldCondition { field, operator: wire, value_json: operand }) => {
             let unknown = || {
                 Error::invalid(
-                    format!("{place}.operator"),
-                    sent.to_string(),
+                    format!("{path}.operator"),
+                    wire.to_string(),
                     "must be an operator that this node supports",
                 )
             };
-            Filter::Field(Comparison { field, operator: known.ok_or_else(unknown)?.0, operand })
+            Filter::Field(Comparison { field, operator: Operator::from_wire(wire).ok_or_else(unknown)?, operand })
         }
     })
 }
 
-impl From<SortField> for v1::SortField {
-    fn from(SortField { field, descending }: SortField) -> Self {
-        Self { field, descending }
-    }
-}
+convert_struct!(SortField <=> SortField { field, descending });
 
-impl From<v1::SortField> for SortField {
-    fn from(v1::SortField { field, descending }: v1::SortField) -> Self {
-        Self { field, descending }
-    }
-}
-
-/// Converts a list, for example the fields of a sort or an index.
-pub fn fields<A, B: From<A>>(fields: Vec<A>) -> Vec<B> {
-    fields.into_iter().map(Into::into).collect()
-}
+pub use super::macros::list::convert as fields;
 
 impl v1::StorageQueryRequest {
     /// Creates the request from a query.
@@ -103,25 +71,26 @@ impl v1::StorageQueryRequest {
         let Query { filter, sort, limit, offset, cursor, attributes } = query;
         let filter = (!filter.is_empty()).then(|| filter.into());
         let namespace = namespace.to_owned();
-        let sort = fields(sort);
+        let sort = list::convert(sort);
         Self { read: None, namespace, filter, sort, limit, offset, cursor, include_metadata: attributes, explain }
     }
 
     /// The query in the request. Errors: `InvalidArgument`.
     pub fn open(self) -> Result<Query> {
-        let Self { read: _, namespace: _, filter: sent, sort, limit, offset, cursor, include_metadata, explain: _ } =
+        let Self { read: _, namespace: _, filter: wire, sort, limit, offset, cursor, include_metadata, explain: _ } =
             self;
         let attributes = include_metadata;
-        Ok(Query { filter: filter(sent)?, sort: fields(sort), limit, offset, cursor, attributes })
+        Ok(Query { filter: filter(wire)?, sort: list::convert(sort), limit, offset, cursor, attributes })
     }
 }
 
-impl From<(v1::ReadHeader, Found, bool)> for v1::StorageQueryResponse {
-    fn from((header, found, explain): (v1::ReadHeader, Found, bool)) -> Self {
+impl v1::StorageQueryResponse {
+    /// Builds the response. It has the query plan only with `explain`.
+    pub fn new(header: v1::ReadHeader, found: Found, explain: bool) -> Self {
         let Found { entries, next_cursor, explanation } = found;
         Self {
             header: Some(header),
-            entries: entries.into_iter().map(Into::into).collect(),
+            entries: list::convert(entries),
             next_cursor,
             explanation: explain.then(|| explanation.into()),
         }
@@ -131,10 +100,9 @@ impl From<(v1::ReadHeader, Found, bool)> for v1::StorageQueryResponse {
 impl TryFrom<v1::StorageQueryResponse> for Page<Entry> {
     type Error = Error;
 
-    fn try_from(answer: v1::StorageQueryResponse) -> Result<Self> {
-        let v1::StorageQueryResponse { header, entries, next_cursor, explanation: _ } = answer;
-        let items = entries.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
-        Ok(Self { items, next_cursor, revision: expected("header", header)?.revision })
+    fn try_from(response: v1::StorageQueryResponse) -> Result<Self> {
+        let v1::StorageQueryResponse { header, entries, next_cursor, explanation: _ } = response;
+        super::decode_page_items_first(header, entries, next_cursor)
     }
 }
 
@@ -155,8 +123,8 @@ impl From<Explanation> for v1::QueryExplanation {
 impl TryFrom<v1::QueryExplanation> for Explanation {
     type Error = Error;
 
-    fn try_from(sent: v1::QueryExplanation) -> Result<Self> {
-        let v1::QueryExplanation { access, sorted, keys_examined, values_examined, returned, building } = sent;
+    fn try_from(wire: v1::QueryExplanation) -> Result<Self> {
+        let v1::QueryExplanation { access, sorted, keys_examined, values_examined, returned, building } = wire;
         let access = match expected("access", access)? {
             query_explanation::Access::Scan(_) => Access::Scan,
             query_explanation::Access::KeyRange(_) => Access::Keys,
@@ -168,23 +136,8 @@ impl TryFrom<v1::QueryExplanation> for Explanation {
     }
 }
 
-impl From<Index> for v1::IndexInfo {
-    fn from(Index { name, fields: of, ready, built }: Index) -> Self {
-        Self { name, fields: fields(of), ready, built }
-    }
-}
-
-impl From<v1::IndexInfo> for Index {
-    fn from(v1::IndexInfo { name, fields: of, ready, built }: v1::IndexInfo) -> Self {
-        Self { name, fields: fields(of), ready, built }
-    }
-}
-
-impl From<(v1::ReadHeader, Vec<Index>)> for v1::ListIndexesResponse {
-    fn from((header, indexes): (v1::ReadHeader, Vec<Index>)) -> Self {
-        Self { header: Some(header), indexes: fields(indexes) }
-    }
-}
+convert_struct!(Index <=> IndexInfo { name, fields via list, ready, built });
+read_response!(ListIndexesResponse, Vec<Index>, |indexes| Self { indexes: list::convert(indexes) });
 
 #[cfg(test)]
 mod tests {
@@ -202,13 +155,10 @@ mod tests {
     fn what_says_nothing_is_refused_with_its_place() {
         let unknown = v1::FieldCondition { field: "a".into(), operator: 99, value_json: "1".into() };
         let unknown = v1::Filter { filter: Some(filter::Filter::Field(unknown)) };
-        for (inner, place) in [(v1::Filter { filter: None }, "filter.or[0]"), (unknown, "filter.or[0].operator")] {
+        for (inner, path) in [(v1::Filter { filter: None }, "filter.or[0]"), (unknown, "filter.or[0].operator")] {
             let list = v1::FilterList { filters: vec![inner] };
-            let sent = v1::Filter { filter: Some(filter::Filter::Any(list)) };
-            assert!(
-                matches!(filter(Some(sent)), Err(Error::InvalidArgument { field, .. }) if field == place),
-                "{place}"
-            );
+            let wire = v1::Filter { filter: Some(filter::Filter::Any(list)) };
+            assert!(matches!(filter(Some(wire)), Err(Error::InvalidArgument { field, .. }) if field == path), "{path}");
         }
     }
 }

@@ -15,8 +15,8 @@ use crate::{
 };
 
 /// Replaces a missing number by its default.
-fn or<T: Default + PartialEq>(sent: T, default: T) -> T {
-    if sent == T::default() { default } else { sent }
+fn or_default<T: Default + PartialEq>(wire: T, default: T) -> T {
+    if wire == T::default() { default } else { wire }
 }
 
 fn repository(name: &str) -> Result<Repository> {
@@ -85,23 +85,19 @@ commands! {
 questions! {
     GetRegistryItemRequest { repository, id } => Question::Get { repository: self::repository(&repository)?, id };
     ListRegistryItemsRequest { repository, filter_json, limit, offset } => {
-        let part = Part { limit: or(limit, Part::default().limit), offset };
+        let part = Part { limit: or_default(limit, Part::default().limit), offset };
         Question::List { repository: self::repository(&repository)?, filter: filter_json, part }
     };
     SearchContractsRequest { words, filter_json, limit } => {
         let filter = parsed("filter_json", &filter_json)?;
-        Question::Search { words, filter, limit: or(limit, Part::default().limit) }
+        Question::Search { words, filter, limit: or_default(limit, Part::default().limit) }
     };
     DiffContractRequest { id, from, to } => Question::Diff { id, from, to };
-    GetValidationStatisticsRequest { contract_id, days } => Question::Statistics { contract_id, days: or(days, 30) };
+    GetValidationStatisticsRequest { contract_id, days } => Question::Statistics { contract_id, days: or_default(days, 30) };
     GetRegistrySettingsRequest {} => Question::Settings;
 }
 
-impl From<(v1::ReadHeader, Items)> for v1::RegistryItems {
-    fn from((header, Items { items, total }): (v1::ReadHeader, Items)) -> Self {
-        Self { header: Some(header), items_json: items, total }
-    }
-}
+read_response!(RegistryItems, Items, |Items { items, total }| Self { items_json: items, total });
 
 impl From<v1::RegistryItems> for Items {
     fn from(v1::RegistryItems { items_json: items, total, .. }: v1::RegistryItems) -> Self {

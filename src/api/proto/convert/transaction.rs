@@ -1,6 +1,6 @@
 //! Conversions of transactions that are sent as one call.
 
-use super::{required, v1};
+use super::{list, required, v1};
 use crate::{
     Error, Result,
     model::{
@@ -14,9 +14,12 @@ impl From<Transaction> for v1::TransactRequest {
         let Transaction { preconditions, unchanged, changes } = transaction;
         Self {
             attempt: None,
-            unchanged: unchanged.into_iter().map(Into::into).collect(),
-            preconditions: preconditions.into_iter().map(Into::into).collect(),
-            changes: changes.into_iter().map(Into::into).collect(),
+            unchanged: unchanged.into_iter().map(|(extent, listed)| v1::Unchanged::new(extent, listed)).collect(),
+            preconditions: preconditions
+                .into_iter()
+                .map(|(record, condition)| v1::Precondition::new(record, condition))
+                .collect(),
+            changes: list::convert(changes),
         }
     }
 }
@@ -27,9 +30,9 @@ impl TryFrom<v1::TransactRequest> for Transaction {
     fn try_from(request: v1::TransactRequest) -> Result<Self> {
         let v1::TransactRequest { attempt: _, preconditions, changes, unchanged } = request;
         let preconditions = preconditions.into_iter().enumerate().map(|(index, precondition)| {
-            let at = |part: &str| format!("preconditions[{index}].{part}");
-            let record = record(at("record"), precondition.record)?;
-            Ok((record, required(&at("condition"), precondition.condition)?.into()))
+            let path = |part: &str| format!("preconditions[{index}].{part}");
+            let record = record(path("record"), precondition.record)?;
+            Ok((record, required(&path("condition"), precondition.condition)?.into()))
         });
         let unchanged = unchanged.into_iter().enumerate().map(|(index, unchanged)| {
             let v1::Unchanged { extent, count, since_revision } = unchanged;
@@ -37,9 +40,9 @@ impl TryFrom<v1::TransactRequest> for Transaction {
             Ok((extent.into(), Listed { count, since_revision }))
         });
         let changes = changes.into_iter().enumerate().map(|(index, change)| {
-            let at = format!("changes[{index}]");
+            let path = format!("changes[{index}]");
             let lease = change.lease;
-            let change = change_of(&at, required(&at, change.change)?)?;
+            let change = decode_change(&path, required(&path, change.change)?)?;
             Ok(if lease == 0 { change } else { change.attached_to(lease) })
         });
         Ok(Self {
@@ -80,8 +83,9 @@ pub(super) fn record(field: String, record: Option<v1::RecordId>) -> Result<Reco
     })
 }
 
-impl From<(RecordId, Condition)> for v1::Precondition {
-    fn from((record, condition): (RecordId, Condition)) -> Self {
+impl v1::Precondition {
+    /// A condition on one record.
+    pub fn new(record: RecordId, condition: Condition) -> Self {
         use v1::precondition::Condition as Wire;
         let condition = match condition {
             Condition::Exists => Wire::Exists(true),
@@ -105,8 +109,9 @@ impl From<v1::precondition::Condition> for Condition {
     }
 }
 
-impl From<(Extent, Listed)> for v1::Unchanged {
-    fn from((extent, Listed { count, since_revision }): (Extent, Listed)) -> Self {
+impl v1::Unchanged {
+    /// The condition that a range has not changed since it was listed.
+    pub fn new(extent: Extent, listed: Listed) -> Self {
         use v1::extent::Extent as Wire;
         let extent = match extent {
             Extent::State(prefix) => Wire::StatePrefix(prefix),
@@ -118,7 +123,11 @@ impl From<(Extent, Listed)> for v1::Unchanged {
                 Wire::LogEntries(v1::LogEntryRange { group, first_index, last_index })
             }
         };
-        Self { extent: Some(v1::Extent { extent: Some(extent) }), count, since_revision }
+        Self {
+            extent: Some(v1::Extent { extent: Some(extent) }),
+            count: listed.count,
+            since_revision: listed.since_revision,
+        }
     }
 }
 
@@ -158,7 +167,7 @@ impl From<Change> for v1::Change {
     }
 }
 
-fn change_of(at: &str, change: v1::change::Change) -> Result<Change> {
+fn decode_change(path: &str, change: v1::change::Change) -> Result<Change> {
     use v1::change::Change as Wire;
     Ok(match change {
         Wire::StoreMessage(message) => Change::StoreMessage(message.into()),
@@ -169,7 +178,7 @@ fn change_of(at: &str, change: v1::change::Change) -> Result<Change> {
         Wire::AppendEntry(v1::AppendedEntry { group, term, index, entry_json }) => {
             Change::AppendEntry { group, entry: LogEntry { term, index, entry_json } }
         }
-        Wire::Delete(deleted) => Change::Delete(record(format!("{at}.delete"), Some(deleted))?),
+        Wire::Delete(deleted) => Change::Delete(record(format!("{path}.delete"), Some(deleted))?),
     })
 }
 

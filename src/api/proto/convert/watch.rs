@@ -1,7 +1,7 @@
 //! Conversions of watches and their messages.
 
 use super::{
-    expected, required,
+    expected, list, required,
     v1::{self, namespace_change::Kind, watch_change, watch_keys, watch_request, watch_response},
 };
 use crate::{
@@ -158,6 +158,8 @@ impl TryFrom<v1::MessageChange> for Changed<Message> {
     }
 }
 
+convert_enum!(NamespaceEvent <=> Kind { Created, Cleared, Deleted });
+
 impl From<Change> for v1::WatchChange {
     fn from(change: Change) -> Self {
         use watch_change::Change as Wire;
@@ -168,14 +170,7 @@ impl From<Change> for v1::WatchChange {
             Change::Attributes { key, now: now_json, before: before_json, revision } => {
                 Wire::Attributes(v1::AttributesChange { key, now_json, before_json, revision })
             }
-            Change::Namespace(event) => {
-                let kind = match event {
-                    NamespaceEvent::Created => Kind::Created,
-                    NamespaceEvent::Cleared => Kind::Cleared,
-                    NamespaceEvent::Deleted => Kind::Deleted,
-                };
-                Wire::Namespace(v1::NamespaceChange { kind: kind.into() })
-            }
+            Change::Namespace(event) => Wire::Namespace(v1::NamespaceChange { kind: Kind::from(event).into() }),
             Change::Message(changed) => Wire::Message(changed.into()),
             Change::State(changed) => Wire::State(changed.into()),
             Change::NodeState(changed) => Wire::NodeState(changed.into()),
@@ -203,14 +198,10 @@ impl TryFrom<v1::WatchChange> for Change {
             Wire::Attributes(v1::AttributesChange { key, now_json: now, before_json: before, revision }) => {
                 Self::Attributes { key, now, before, revision }
             }
-            Wire::Namespace(change) => Self::Namespace(match change.kind() {
-                Kind::Created => NamespaceEvent::Created,
-                Kind::Cleared => NamespaceEvent::Cleared,
-                Kind::Deleted => NamespaceEvent::Deleted,
-                Kind::Unspecified => {
-                    return Err(Error::Unexpected(format!("the answer has a change of kind {}", change.kind)));
-                }
-            }),
+            Wire::Namespace(change) => {
+                let unknown = || Error::Unexpected(format!("the answer has a change of kind {}", change.kind));
+                Self::Namespace(NamespaceEvent::from_wire(change.kind).ok_or_else(unknown)?)
+            }
             Wire::Message(changed) => Self::Message(changed.try_into()?),
             Wire::State(changed) => Self::State(changed.try_into()?),
             Wire::NodeState(changed) => Self::NodeState(changed.try_into()?),
@@ -224,40 +215,39 @@ impl TryFrom<v1::WatchChange> for Change {
     }
 }
 
-fn opened(changes: Vec<v1::WatchChange>) -> Result<Vec<Change>> {
+fn decode_changes(changes: Vec<v1::WatchChange>) -> Result<Vec<Change>> {
     changes.into_iter().map(TryInto::try_into).collect()
 }
 
 impl From<Told> for v1::WatchResponse {
-    fn from(told: Told) -> Self {
+    fn from(message: Told) -> Self {
         use watch_response::Told as Wire;
-        let sealed = |changes: Vec<Change>| changes.into_iter().map(Into::into).collect();
-        let told = match told {
+        let message = match message {
             Told::Started { node_id, revision } => Wire::Started(v1::WatchStarted { node_id, revision }),
             Told::Content { revision, records, last } => {
-                Wire::Content(v1::WatchContent { revision, records: sealed(records), last })
+                Wire::Content(v1::WatchContent { revision, records: list::convert(records), last })
             }
             Told::Changes { revision, changes, more } => {
-                Wire::Changes(v1::WatchChanges { revision, changes: sealed(changes), more })
+                Wire::Changes(v1::WatchChanges { revision, changes: list::convert(changes), more })
             }
             Told::Progress { revision, age_ms } => Wire::Progress(v1::WatchProgress { revision, age_ms }),
         };
-        Self { told: Some(told) }
+        Self { told: Some(message) }
     }
 }
 
 impl TryFrom<v1::WatchResponse> for Told {
     type Error = Error;
 
-    fn try_from(answer: v1::WatchResponse) -> Result<Self> {
+    fn try_from(response: v1::WatchResponse) -> Result<Self> {
         use watch_response::Told as Wire;
-        Ok(match expected("told", answer.told)? {
+        Ok(match expected("told", response.told)? {
             Wire::Started(v1::WatchStarted { node_id, revision }) => Self::Started { node_id, revision },
             Wire::Content(v1::WatchContent { revision, records, last }) => {
-                Self::Content { revision, records: opened(records)?, last }
+                Self::Content { revision, records: decode_changes(records)?, last }
             }
             Wire::Changes(v1::WatchChanges { revision, changes, more }) => {
-                Self::Changes { revision, changes: opened(changes)?, more }
+                Self::Changes { revision, changes: decode_changes(changes)?, more }
             }
             Wire::Progress(v1::WatchProgress { revision, age_ms }) => Self::Progress { revision, age_ms },
         })
@@ -320,13 +310,13 @@ mod tests {
             Change::Topology(history),
             Change::Document { id: "d".into(), now: None, before: Some(document) },
         ];
-        for told in [
+        for message in [
             Told::Started { node_id: 1, revision: 2 },
             Told::Content { revision: 3, records: changes.clone(), last: true },
             Told::Changes { revision: 3, changes, more: true },
             Told::Progress { revision: 4, age_ms: 5 },
         ] {
-            assert_eq!(Told::try_from(v1::WatchResponse::from(told.clone())), Ok(told));
+            assert_eq!(Told::try_from(v1::WatchResponse::from(message.clone())), Ok(message));
         }
         let unknown = v1::NamespaceChange { kind: 99 };
         let unknown = v1::WatchChange { change: Some(watch_change::Change::Namespace(unknown)) };
@@ -356,8 +346,8 @@ mod tests {
             }
         }
         let whole = v1::WatchRequest { what: Some(Target::Topology.into()), ..v1::WatchRequest::default() };
-        let told = WatchRequest::try_from(whole.clone()).unwrap();
-        assert_eq!((told.start, told.progress_ms, told.previous), (Start::Now, 5_000, true));
+        let message = WatchRequest::try_from(whole.clone()).unwrap();
+        assert_eq!((message.start, message.progress_ms, message.previous), (Start::Now, 5_000, true));
         let kept = v1::ReadOptions { keep: true, ..v1::ReadOptions::default() };
         for (wrong, named) in [
             (v1::WatchRequest::default(), "what"),

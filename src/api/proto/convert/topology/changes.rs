@@ -3,7 +3,7 @@
 use super::{join_policy, status};
 use crate::{
     Error, Result,
-    model::topology::{MeshChange, NewNode, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Spec},
+    model::topology::{MeshChange, NewNode, NodeChange, NodeSpec, RegionChange, RouteChange, RouteSpec, Spec, Status},
     proto::{convert::required, v1},
 };
 
@@ -36,24 +36,6 @@ pub fn mesh_fields(change: MeshChange, join_key: Option<String>) -> v1::MeshFiel
     }
 }
 
-impl TryFrom<v1::NodeFields> for NodeChange {
-    type Error = Error;
-
-    fn try_from(fields: v1::NodeFields) -> Result<Self> {
-        Ok(Self {
-            name: fields.node_name,
-            description: fields.node_description,
-            platform: fields.node_platform,
-            version: fields.node_version,
-            region_id: fields.region_id,
-            public_key: fields.public_key,
-            ip_address: fields.ip_address,
-            port: fields.port,
-            status: fields.status.map(|name| status("status", &name)).transpose()?,
-        })
-    }
-}
-
 /// A new node needs certain fields, and cannot have a status yet. Errors: `InvalidArgument`.
 impl TryFrom<v1::NodeFields> for NewNode {
     type Error = Error;
@@ -81,90 +63,39 @@ impl TryFrom<v1::NodeFields> for NewNode {
     }
 }
 
-impl From<NodeChange> for v1::NodeFields {
-    fn from(change: NodeChange) -> Self {
-        Self {
-            node_name: change.name,
-            node_description: change.description,
-            node_platform: change.platform,
-            node_version: change.version,
-            region_id: change.region_id,
-            public_key: change.public_key,
-            ip_address: change.ip_address,
-            port: change.port,
-            status: change.status.map(|status| status.name().into()),
-        }
-    }
-}
+try_convert_struct!(NodeChange <=> NodeFields {
+    name = node_name, description = node_description, platform = node_platform, version = node_version, region_id,
+    public_key, ip_address, port, status via optional_status,
+});
 
-impl TryFrom<v1::RouteFields> for RouteChange {
-    type Error = Error;
+try_convert_struct!(RouteChange <=> RouteFields {
+    bidirectional, latency, bandwidth, cost, status via optional_status,
+});
 
-    fn try_from(fields: v1::RouteFields) -> Result<Self> {
-        let v1::RouteFields { bidirectional, latency, bandwidth, cost, status: name } = fields;
-        let status = name.map(|name| status("status", &name)).transpose()?;
-        Ok(Self { bidirectional, latency, bandwidth, cost, status })
-    }
-}
-
-impl From<RouteChange> for v1::RouteFields {
-    fn from(change: RouteChange) -> Self {
-        let RouteChange { bidirectional, latency, bandwidth, cost, status } = change;
-        Self { bidirectional, latency, bandwidth, cost, status: status.map(|status| status.name().into()) }
-    }
-}
-
-impl TryFrom<v1::RegionFields> for RegionChange {
-    type Error = Error;
-
-    fn try_from(fields: v1::RegionFields) -> Result<Self> {
-        Ok(Self {
-            name: fields.region_name,
-            description: fields.region_description,
-            kind: fields.region_type,
-            location: fields.region_location,
-            latitude: fields.latitude,
-            longitude: fields.longitude,
-            global: fields.global_region,
-            status: fields.status.map(|name| status("status", &name)).transpose()?,
-        })
-    }
-}
-
-impl From<RegionChange> for v1::RegionFields {
-    fn from(change: RegionChange) -> Self {
-        Self {
-            region_name: change.name,
-            region_description: change.description,
-            region_type: change.kind,
-            region_location: change.location,
-            latitude: change.latitude,
-            longitude: change.longitude,
-            global_region: change.global,
-            status: change.status.map(|status| status.name().into()),
-        }
-    }
-}
+try_convert_struct!(RegionChange <=> RegionFields {
+    name = region_name, description = region_description, kind = region_type, location = region_location, latitude,
+    longitude, global = global_region, status via optional_status,
+});
 
 /// Converts the specification of a mesh. Also returns the join key. Errors: `InvalidArgument`, which names the place in the
 /// specification.
 pub fn spec(spec: v1::TopologySpec) -> Result<(Spec, Option<String>)> {
     let v1::TopologySpec { mesh, regions, nodes, routes } = spec;
     let (mut mesh_change, join_key) =
-        required("mesh", mesh).and_then(v1::MeshFields::open).map_err(|error| at("mesh", error))?;
+        required("mesh", mesh).and_then(v1::MeshFields::open).map_err(|error| prefix_field("mesh", error))?;
     let mesh = required("mesh.name", mesh_change.name.take())?;
     let spec = Spec {
         mesh,
         mesh_change,
-        regions: each("regions", regions, |fields| {
+        regions: convert_each("regions", regions, |fields| {
             let mut change = RegionChange::try_from(fields)?;
             Ok((required("name", change.name.take())?, change))
         })?,
-        nodes: each("nodes", nodes, |node| {
+        nodes: convert_each("nodes", nodes, |node| {
             let mut change: NodeChange = node.fields.unwrap_or_default().try_into()?;
             Ok(NodeSpec { name: required("name", change.name.take())?, region: node.region, change })
         })?,
-        routes: each("routes", routes, |route| {
+        routes: convert_each("routes", routes, |route| {
             let change = route.fields.unwrap_or_default().try_into()?;
             Ok(RouteSpec { source: route.source, target: route.target, change })
         })?,
@@ -172,15 +103,15 @@ pub fn spec(spec: v1::TopologySpec) -> Result<(Spec, Option<String>)> {
     Ok((spec, join_key))
 }
 
-fn each<T, U>(list: &str, items: Vec<T>, one: impl Fn(T) -> Result<U>) -> Result<Vec<U>> {
-    let placed = |(index, item)| one(item).map_err(|error| at(&format!("{list}[{index}]"), error));
-    items.into_iter().enumerate().map(placed).collect()
+fn convert_each<T, U>(list: &str, items: Vec<T>, convert: impl Fn(T) -> Result<U>) -> Result<Vec<U>> {
+    let convert_at = |(index, item)| convert(item).map_err(|error| prefix_field(&format!("{list}[{index}]"), error));
+    items.into_iter().enumerate().map(convert_at).collect()
 }
 
-fn at(place: &str, error: Error) -> Error {
+fn prefix_field(path: &str, error: Error) -> Error {
     match error {
-        Error::InvalidArgument { field, value, rule } if field != place => {
-            Error::InvalidArgument { field: format!("{place}.{field}"), value, rule }
+        Error::InvalidArgument { field, value, rule } if field != path => {
+            Error::InvalidArgument { field: format!("{path}.{field}"), value, rule }
         }
         other => other,
     }
@@ -200,5 +131,18 @@ pub fn spec_message(spec: Spec, join_key: Option<String>) -> v1::TopologySpec {
         regions: regions.into_iter().map(region).collect(),
         nodes: nodes.into_iter().map(node).collect(),
         routes: routes.into_iter().map(route).collect(),
+    }
+}
+
+/// A status that a request may leave out.
+mod optional_status {
+    use super::{Result, Status, status};
+
+    pub(super) fn convert(value: Option<Status>) -> Option<String> {
+        value.map(|status| status.name().into())
+    }
+
+    pub(super) fn try_convert(field: &str, value: Option<String>) -> Result<Option<Status>> {
+        value.map(|name| status(field, &name)).transpose()
     }
 }

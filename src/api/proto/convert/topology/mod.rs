@@ -6,7 +6,7 @@ mod responses;
 pub use changes::{mesh_fields, spec, spec_message};
 pub use responses::for_wire;
 
-use super::{expected, stored, v1, version_of};
+use super::{expected, list, optional, stored, v1, version_of};
 use crate::{
     Error, Result,
     model::{
@@ -27,22 +27,12 @@ fn join_policy(name: &str) -> Result<JoinPolicy> {
     JoinPolicy::named(name).ok_or_else(|| Error::invalid("allow_join", name, "must be OPEN, KEY_REQUIRED or CLOSED"))
 }
 
-/// Changes an error in a request to the corresponding error in an answer.
-fn told<T>(read: Result<T>) -> Result<T> {
-    read.map_err(|error| Error::Unexpected(format!("the answer is malformed: {error}")))
+/// Turns a parser's `InvalidArgument` into `Unexpected`: a malformed response is not the caller's mistake.
+fn in_response<T>(result: Result<T>) -> Result<T> {
+    result.map_err(|error| Error::Unexpected(format!("the answer is malformed: {error}")))
 }
 
-impl From<Note> for v1::Note {
-    fn from(Note { author, reason }: Note) -> Self {
-        Self { author, reason }
-    }
-}
-
-impl From<v1::Note> for Note {
-    fn from(v1::Note { author, reason }: v1::Note) -> Self {
-        Self { author, reason }
-    }
-}
+convert_struct!(Note <=> Note { author, reason });
 
 impl From<Mesh> for v1::MeshInfo {
     fn from(mesh: Mesh) -> Self {
@@ -66,9 +56,9 @@ impl TryFrom<v1::MeshInfo> for Mesh {
             id: mesh.mesh_id,
             name: mesh.mesh_name,
             description: mesh.mesh_description,
-            join: told(join_policy(&mesh.allow_join))?,
+            join: in_response(join_policy(&mesh.allow_join))?,
             join_key_hash: None,
-            status: told(status("status", &mesh.status))?,
+            status: in_response(status("status", &mesh.status))?,
         })
     }
 }
@@ -108,78 +98,19 @@ impl TryFrom<v1::NodeInfo> for Node {
             public_key: node.public_key,
             ip_address: node.ip_address,
             port: port.map_err(|_| Error::Unexpected(format!("the answer has the port {}", node.port)))?,
-            status: told(status("status", &node.status))?,
+            status: in_response(status("status", &node.status))?,
         })
     }
 }
 
-impl From<Route> for v1::RouteInfo {
-    fn from(route: Route) -> Self {
-        Self {
-            route_id: route.id,
-            source_node_id: route.source_node_id,
-            target_node_id: route.target_node_id,
-            bidirectional: route.bidirectional,
-            latency: route.latency,
-            bandwidth: route.bandwidth,
-            cost: route.cost,
-            status: route.status.name().into(),
-            version: None,
-        }
-    }
-}
+try_convert_struct!(Route <=> RouteInfo {
+    id = route_id, source_node_id, target_node_id, bidirectional, latency, bandwidth, cost, status via status_name,
+} without version);
 
-impl TryFrom<v1::RouteInfo> for Route {
-    type Error = Error;
-
-    fn try_from(route: v1::RouteInfo) -> Result<Self> {
-        Ok(Self {
-            id: route.route_id,
-            source_node_id: route.source_node_id,
-            target_node_id: route.target_node_id,
-            bidirectional: route.bidirectional,
-            latency: route.latency,
-            bandwidth: route.bandwidth,
-            cost: route.cost,
-            status: told(status("status", &route.status))?,
-        })
-    }
-}
-
-impl From<Region> for v1::RegionInfo {
-    fn from(region: Region) -> Self {
-        Self {
-            region_id: region.id,
-            region_name: region.name,
-            region_description: region.description,
-            region_type: region.kind,
-            region_location: region.location,
-            latitude: region.latitude,
-            longitude: region.longitude,
-            global_region: region.global,
-            status: region.status.name().into(),
-            version: None,
-        }
-    }
-}
-
-impl TryFrom<v1::RegionInfo> for Region {
-    type Error = Error;
-
-    fn try_from(region: v1::RegionInfo) -> Result<Self> {
-        Ok(Self {
-            id: region.region_id,
-            name: region.region_name,
-            description: region.region_description,
-            kind: region.region_type,
-            location: region.region_location,
-            latitude: region.latitude,
-            longitude: region.longitude,
-            global: region.global_region,
-            status: told(status("status", &region.status))?,
-        })
-    }
-}
+try_convert_struct!(Region <=> RegionInfo {
+    id = region_id, name = region_name, description = region_description, kind = region_type,
+    location = region_location, latitude, longitude, global = global_region, status via status_name,
+} without version);
 
 impl From<Item> for v1::TopologyItem {
     fn from(item: Item) -> Self {
@@ -208,22 +139,7 @@ impl TryFrom<v1::TopologyItem> for Item {
     }
 }
 
-impl From<Edit> for v1::Edit {
-    fn from(edit: Edit) -> Self {
-        Self { before: edit.before.map(Into::into), after: edit.after.map(Into::into) }
-    }
-}
-
-impl TryFrom<v1::Edit> for Edit {
-    type Error = Error;
-
-    fn try_from(edit: v1::Edit) -> Result<Self> {
-        Ok(Self {
-            before: edit.before.map(TryInto::try_into).transpose()?,
-            after: edit.after.map(TryInto::try_into).transpose()?,
-        })
-    }
-}
+try_convert_struct!(Edit <=> Edit { before via optional, after via optional });
 
 /// Converts the edits in an answer.
 pub fn edits(edits: Vec<v1::Edit>) -> Result<Vec<Edit>> {
@@ -269,11 +185,11 @@ impl From<HistoryEntry> for v1::HistoryEntry {
             Cause::Edit => Wire::Edit(true),
             Cause::Apply => Wire::Apply(true),
             Cause::ApplyUnconfirmed(ms) => Wire::ApplyToConfirmMs(ms),
-            Cause::Confirm(of) => Wire::ConfirmOf(of),
-            Cause::Rollback(to) => Wire::RollbackTo(to),
-            Cause::Unconfirmed(to) => Wire::UnconfirmedTo(to),
+            Cause::Confirm(revision) => Wire::ConfirmOf(revision),
+            Cause::Rollback(revision) => Wire::RollbackTo(revision),
+            Cause::Unconfirmed(revision) => Wire::UnconfirmedTo(revision),
         };
-        let edits = edits.into_iter().map(Into::into).collect();
+        let edits = list::convert(edits);
         Self { revision, at_ms, author, reason, cause: Some(cause), edits }
     }
 }
@@ -288,16 +204,17 @@ impl TryFrom<v1::HistoryEntry> for HistoryEntry {
             Wire::Edit(_) => Cause::Edit,
             Wire::Apply(_) => Cause::Apply,
             Wire::ApplyToConfirmMs(ms) => Cause::ApplyUnconfirmed(ms),
-            Wire::ConfirmOf(of) => Cause::Confirm(of),
-            Wire::RollbackTo(to) => Cause::Rollback(to),
-            Wire::UnconfirmedTo(to) => Cause::Unconfirmed(to),
+            Wire::ConfirmOf(revision) => Cause::Confirm(revision),
+            Wire::RollbackTo(revision) => Cause::Rollback(revision),
+            Wire::UnconfirmedTo(revision) => Cause::Unconfirmed(revision),
         };
         Ok(Self { revision, at_ms, change: Change { author, reason, cause, edits: edits(edited)? } })
     }
 }
 
-impl From<(u64, Pending)> for v1::PendingChange {
-    fn from((revision, pending): (u64, Pending)) -> Self {
+impl v1::PendingChange {
+    /// Describes the unconfirmed change that was made at `revision`.
+    pub fn new(revision: u64, pending: Pending) -> Self {
         let Pending { before, author, confirm_ms } = pending;
         Self { revision, author, confirm_within_ms: confirm_ms, before }
     }
@@ -310,55 +227,27 @@ impl From<v1::PendingChange> for (u64, Pending) {
     }
 }
 
-impl From<Selector> for v1::NodeSelector {
-    fn from(Selector { mesh_id, node_ids, region_id }: Selector) -> Self {
-        Self { mesh_id, node_ids, region_id }
-    }
-}
+convert_struct!(Selector <=> NodeSelector { mesh_id, node_ids, region_id });
+convert_struct!(Applied <=> AppliedInfo { node_id, node_name, revision, reported_at_ms });
 
-impl From<v1::NodeSelector> for Selector {
-    fn from(v1::NodeSelector { mesh_id, node_ids, region_id }: v1::NodeSelector) -> Self {
-        Self { mesh_id, node_ids, region_id }
-    }
-}
-
-impl From<Applied> for v1::AppliedInfo {
-    fn from(applied: Applied) -> Self {
-        let Applied { node_id, node_name, revision, reported_at_ms } = applied;
-        Self { node_id, node_name, revision, reported_at_ms }
-    }
-}
-
-impl From<v1::AppliedInfo> for Applied {
-    fn from(info: v1::AppliedInfo) -> Self {
-        let v1::AppliedInfo { node_id, node_name, revision, reported_at_ms } = info;
-        Self { node_id, node_name, revision, reported_at_ms }
-    }
-}
-
-impl From<(v1::ReadHeader, MeshTopology)> for v1::ShowTopologyResponse {
-    fn from((header, topology): (v1::ReadHeader, MeshTopology)) -> Self {
-        Self {
-            header: Some(header),
-            mesh: Some(topology.mesh.into()),
-            nodes: topology.nodes.into_iter().map(Into::into).collect(),
-            routes: topology.routes.into_iter().map(Into::into).collect(),
-            regions: topology.regions.into_iter().map(Into::into).collect(),
-            changed_revision: topology.changed,
-        }
-    }
-}
+read_response!(ShowTopologyResponse, MeshTopology, |topology| Self {
+    mesh: Some(topology.mesh.into()),
+    nodes: list::convert(topology.nodes),
+    routes: list::convert(topology.routes),
+    regions: list::convert(topology.regions),
+    changed_revision: topology.changed,
+});
 
 impl TryFrom<v1::ShowTopologyResponse> for MeshTopology {
     type Error = Error;
 
-    fn try_from(shown: v1::ShowTopologyResponse) -> Result<Self> {
+    fn try_from(response: v1::ShowTopologyResponse) -> Result<Self> {
         Ok(Self {
-            mesh: expected("mesh", shown.mesh)?.try_into()?,
-            nodes: shown.nodes.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
-            routes: shown.routes.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
-            regions: shown.regions.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
-            changed: shown.changed_revision,
+            mesh: expected("mesh", response.mesh)?.try_into()?,
+            nodes: response.nodes.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
+            routes: response.routes.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
+            regions: response.regions.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
+            changed: response.changed_revision,
         })
     }
 }
@@ -366,4 +255,17 @@ impl TryFrom<v1::ShowTopologyResponse> for MeshTopology {
 /// Makes a page of the items in an answer.
 pub fn page<T>(items: Vec<T>, next_cursor: String, header: Option<v1::ReadHeader>) -> Result<Page<T>> {
     Ok(Page { items, next_cursor, revision: expected("header", header)?.revision })
+}
+
+/// A status in a response.
+mod status_name {
+    use super::{Result, Status, in_response, status};
+
+    pub(super) fn convert(value: Status) -> String {
+        value.name().into()
+    }
+
+    pub(super) fn try_convert(field: &str, value: String) -> Result<Status> {
+        in_response(status(field, &value))
+    }
 }

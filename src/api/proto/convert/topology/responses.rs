@@ -1,59 +1,36 @@
 //! Converts results about the topology to messages.
 
+use super::list;
 use crate::{
     Error, Result,
     model::{mesh::Page, topology::Edit},
     proto::v1,
 };
 
-macro_rules! pages {
-    ($($response:ident: $items:ident of $item:ident;)*) => {
-        $(
-            impl From<(v1::ReadHeader, Page<v1::$item>)> for v1::$response {
-                fn from((header, page): (v1::ReadHeader, Page<v1::$item>)) -> Self {
-                    Self { header: Some(header), $items: page.items, next_cursor: page.next_cursor }
-                }
-            }
-        )*
-    };
-}
-
-pages! {
-    ListMeshesResponse: meshes of MeshInfo;
-    ListNodesResponse: nodes of NodeInfo;
-    ListRegionsResponse: regions of RegionInfo;
-    HistoryResponse: entries of HistoryEntry;
-}
-
-impl From<(v1::ReadHeader, (v1::MeshInfo, Option<v1::PendingChange>))> for v1::ShowMeshResponse {
-    fn from((header, (mesh, pending)): (v1::ReadHeader, (v1::MeshInfo, Option<v1::PendingChange>))) -> Self {
-        Self { header: Some(header), mesh: Some(mesh), pending }
-    }
-}
-
-impl From<(v1::ReadHeader, v1::NodeInfo)> for v1::ShowNodeResponse {
-    fn from((header, node): (v1::ReadHeader, v1::NodeInfo)) -> Self {
-        Self { header: Some(header), node: Some(node) }
-    }
-}
-
-impl From<(v1::ReadHeader, Vec<v1::RouteInfo>)> for v1::GetRoutesForNodeResponse {
-    fn from((header, routes): (v1::ReadHeader, Vec<v1::RouteInfo>)) -> Self {
-        Self { header: Some(header), routes }
-    }
-}
-
-impl From<(v1::ReadHeader, Vec<Edit>)> for v1::DiffResponse {
-    fn from((header, edits): (v1::ReadHeader, Vec<Edit>)) -> Self {
-        Self { header: Some(header), edits: edits.into_iter().map(Into::into).collect() }
-    }
-}
-
-impl From<(v1::ReadHeader, (u64, Option<String>))> for v1::GetLocalIdentityResponse {
-    fn from((header, (storage_node_id, identity)): (v1::ReadHeader, (u64, Option<String>))) -> Self {
-        Self { header: Some(header), storage_node_id, identity_id: identity.unwrap_or_default() }
-    }
-}
+read_response!(ListMeshesResponse, Page<v1::MeshInfo>, |page| Self {
+    meshes: page.items,
+    next_cursor: page.next_cursor
+});
+read_response!(ListNodesResponse, Page<v1::NodeInfo>, |page| Self { nodes: page.items, next_cursor: page.next_cursor });
+read_response!(ListRegionsResponse, Page<v1::RegionInfo>, |page| Self {
+    regions: page.items,
+    next_cursor: page.next_cursor
+});
+read_response!(HistoryResponse, Page<v1::HistoryEntry>, |page| Self {
+    entries: page.items,
+    next_cursor: page.next_cursor
+});
+read_response!(ShowMeshResponse, (v1::MeshInfo, Option<v1::PendingChange>), |(mesh, pending)| Self {
+    mesh: Some(mesh),
+    pending
+});
+read_response!(ShowNodeResponse, v1::NodeInfo, |node| Self { node: Some(node) });
+read_response!(GetRoutesForNodeResponse, Vec<v1::RouteInfo>, |routes| Self { routes });
+read_response!(DiffResponse, Vec<Edit>, |edits| Self { edits: list::convert(edits) });
+read_response!(GetLocalIdentityResponse, (u64, Option<String>), |(storage_node_id, identity)| Self {
+    storage_node_id,
+    identity_id: identity.unwrap_or_default()
+});
 
 /// Converts the items of a page to messages.
 pub fn for_wire<T, U: TryFrom<T, Error = impl Into<Error>>>(page: Page<T>) -> Result<Page<U>> {

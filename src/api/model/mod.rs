@@ -6,16 +6,16 @@
 //! * Byte strings of a log entry or a stored record are decoded without copying (`zero_copy.rs`). So a value is copied only once
 //!   between the log and the memtable. Whatever outlives its log entry must copy the keys that it keeps (`detached`), since
 //!   they would keep the whole entry in memory.
-//! * Numbers keep all their digits: documents are never parsed into values, and schemas and migrations use `digits.rs`.
+//! * Numbers keep all their digits: see [`numbers`].
 //!
-//! The folders group the files by subject. Paths leave the folder out: `state_machine/key.rs` is `model::key`.
+//! The folders group the files by subject. Paths leave the private folders out: `state_machine/key.rs` is `model::key`.
 
 mod call;
 mod coordination;
 mod documents;
 mod formats;
 mod meshes;
-mod numbers;
+pub mod numbers;
 pub mod registry;
 mod security;
 mod state_machine;

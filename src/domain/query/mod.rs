@@ -15,7 +15,6 @@
 //!
 //! [`filter`] evaluates filters, [`value`] reads JSON, and [`order`] encodes fields as bytes in the order of the fields.
 
-pub mod decimal;
 pub mod filter;
 pub mod order;
 mod scan;
@@ -23,6 +22,7 @@ pub mod value;
 
 use std::{borrow::Cow, fmt};
 
+pub use meshstore_api::model::numbers::decimal;
 use meshstore_api::{Error, Result, limits};
 use value::{Segment, Value};
 

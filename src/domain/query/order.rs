@@ -114,7 +114,7 @@ impl Decoder<'_> {
             TRUE => (Value::Bool(true), 0),
             NUMBER => {
                 let number = self.number()?;
-                let length = number.digits.len();
+                let length = number.significand().len();
                 (Value::Number(number), length)
             }
             TEXT => {
@@ -146,7 +146,7 @@ impl Decoder<'_> {
 
     fn number(&mut self) -> Option<Decimal> {
         let negative = match self.byte()? {
-            ZERO => return Some(Decimal { negative: false, exponent: 0, digits: vec![] }),
+            ZERO => return Some(Decimal::ZERO),
             sign => sign == NEGATIVE,
         };
         self.inverted ^= negative;
@@ -158,7 +158,7 @@ impl Decoder<'_> {
         let mut digits = Vec::new();
         loop {
             match self.byte()? {
-                0 => return Some(Decimal { negative, exponent, digits }),
+                0 => return Some(Decimal::from_parts(negative, exponent, digits)),
                 digit => digits.push(digit - 1),
             }
         }
@@ -228,14 +228,14 @@ fn encode(value: &Value<'_>, max_length: Option<usize>, into: &mut Vec<u8>) -> b
 }
 
 fn encode_number(number: &Decimal, max_length: Option<usize>, into: &mut Vec<u8>) -> bool {
-    let Decimal { negative, exponent, digits } = number;
+    let digits = number.significand();
     if digits.is_empty() {
         into.push(ZERO);
         return false;
     }
-    into.push(if *negative { NEGATIVE } else { POSITIVE });
+    into.push(if number.is_negative() { NEGATIVE } else { POSITIVE });
     let begin = into.len();
-    match *exponent {
+    match number.exponent() {
         exponent if exponent < -MAX_SHORT_EXPONENT => {
             into.push(0);
             into.extend_from_slice(&exponent.wrapping_sub(i64::MIN).to_be_bytes());
@@ -250,7 +250,7 @@ fn encode_number(number: &Decimal, max_length: Option<usize>, into: &mut Vec<u8>
     let prefix = max_length.and_then(|max_length| digits.get(..max_length)).unwrap_or(digits);
     into.extend(prefix.iter().map(|digit| digit + 1));
     into.push(0);
-    if *negative {
+    if number.is_negative() {
         // Among negative numbers the one with greater digits is less.
         invert(into, begin);
     }

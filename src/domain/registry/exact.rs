@@ -8,30 +8,34 @@
 
 use std::borrow::Cow;
 
-use meshstore_api::{Result, model::json};
+use meshstore_api::{
+    Result,
+    model::{
+        json,
+        numbers::{decimal::Decimal, digits::parse_lossless, tokens::split_token},
+    },
+};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Number, Value};
-
-use super::super::query::decimal::Decimal;
 
 /// The name of the member that contains the digits.
 const DIGITS: &str = "\u{fdd0}";
 /// Members that may contain any JSON. In all others the type of a number is known.
-const ANY: [&str; 6] = ["document", "_written", "changes", "metadata", "set_metadata", "sample_errors"];
+const UNTYPED_MEMBERS: [&str; 6] = ["document", "_written", "changes", "metadata", "set_metadata", "sample_errors"];
 /// The member that may itself be a number.
 const RESULT: &str = "result";
 /// A depth that is never reached.
-const NOWHERE: usize = usize::MAX;
+const NEVER: usize = usize::MAX;
 
 /// Parses input from a caller. Errors: `InvalidArgument` naming `field`, with the place in it.
 pub fn parsed<T: DeserializeOwned>(field: &str, text: &str) -> Result<T> {
     // On an error the original text is parsed, so that the message fits it.
-    json::parsed(field, &marked(text, NOWHERE)).or_else(|_| json::parsed(field, text))
+    json::parsed(field, &marked(text, NEVER)).or_else(|_| json::parsed(field, text))
 }
 
 /// Parses what the registry has stored.
 pub(super) fn read<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
-    serde_json::from_str(&marked(text, NOWHERE))
+    serde_json::from_str(&marked(text, NEVER))
 }
 
 /// Parses JSON and keeps the digits of all numbers.
@@ -65,60 +69,60 @@ pub(super) fn number(value: &Value) -> Option<Decimal> {
 
 /// Normalises all numbers in a value, so that equal ones have the same form: `1.0` and `1e0` become `1`.
 pub(super) fn normal(value: &Value) -> Value {
-    with_numbers(value, &|digits| match Decimal::parse(digits).map(|number| number.to_json()) {
-        Some(text) => of(&text),
-        None => of(digits),
+    map_numbers(value, &|digits| match Decimal::parse(digits).map(|number| number.to_json()) {
+        Some(text) => number_value(&text),
+        None => number_value(digits),
     })
 }
 
 /// Rounds all numbers in a value to 64 bits, for code that knows no others.
 pub(super) fn rounded(value: &Value) -> Value {
-    with_numbers(value, &|digits| digits.parse().map_or(Value::Null, Value::Number))
+    map_numbers(value, &|digits| digits.parse().map_or(Value::Null, Value::Number))
 }
 
-fn with_numbers(value: &Value, make: &impl Fn(&str) -> Value) -> Value {
+fn map_numbers(value: &Value, convert: &impl Fn(&str) -> Value) -> Value {
     match (digits(value), value) {
-        (Some(digits), _) => make(&digits),
-        (None, Value::Array(elements)) => elements.iter().map(|element| with_numbers(element, make)).collect(),
+        (Some(digits), _) => convert(&digits),
+        (None, Value::Array(elements)) => elements.iter().map(|element| map_numbers(element, convert)).collect(),
         (None, Value::Object(members)) => {
-            members.iter().map(|(name, member)| (name.clone(), with_numbers(member, make))).collect()
+            members.iter().map(|(name, member)| (name.clone(), map_numbers(member, convert))).collect()
         }
         (None, other) => other.clone(),
     }
 }
 
 /// The representation of a number in a value.
-fn of(digits: &str) -> Value {
-    match digits.parse::<Number>() {
-        Ok(number) if number.to_string() == digits => number.into(),
+fn number_value(digits: &str) -> Value {
+    match parse_lossless(digits) {
+        Ok(Some(number)) => number.into(),
         _ => Map::from_iter([(DIGITS.to_owned(), digits.into())]).into(),
     }
 }
 
-/// Replaces numbers that would be rounded by objects: those inside `within` or more brackets, and those in members that may
+/// Replaces numbers that would be rounded by objects: those inside `min_depth` or more brackets, and those in members that may
 /// contain any JSON.
-fn marked(text: &str, within: usize) -> String {
+fn marked(text: &str, min_depth: usize) -> String {
     let mut marked = String::with_capacity(text.len());
     let mut rest = text;
-    // `open`: how many brackets are open. `from`: the depth from which on numbers keep their digits. `decided`: the depth of the
-    // member that set `from`.
-    let mut open = 0usize;
-    let mut decided = 0;
-    let mut from = within;
+    let mut depth = 0usize;
+    // Numbers keep their digits from this depth on.
+    let mut exact_depth = min_depth;
+    // The depth of the member that set `exact_depth`.
+    let mut member_depth = 0;
     while let Some(first) = rest.chars().next() {
-        let (token, behind) = rest.split_at(length(first, rest));
-        rest = behind;
+        let (token, after) = split_token(rest);
+        rest = after;
         match first {
-            '{' | '[' => open += 1,
-            '}' | ']' => open = open.saturating_sub(1),
-            '"' if behind.trim_start().starts_with(':') => {
+            '{' | '[' => depth += 1,
+            '}' | ']' => depth = depth.saturating_sub(1),
+            '"' if after.trim_start().starts_with(':') => {
                 let name = name(token);
-                if from == NOWHERE || open <= decided {
-                    decided = open;
-                    from = match &*name {
-                        RESULT => open,
-                        name if ANY.contains(&name) => open + 1,
-                        _ => NOWHERE,
+                if exact_depth == NEVER || depth <= member_depth {
+                    member_depth = depth;
+                    exact_depth = match &*name {
+                        RESULT => depth,
+                        name if UNTYPED_MEMBERS.contains(&name) => depth + 1,
+                        _ => NEVER,
                     };
                 }
                 if name.starts_with(DIGITS) {
@@ -127,8 +131,8 @@ fn marked(text: &str, within: usize) -> String {
                 }
             }
             // Malformed and excessively large numbers stay as they are, and the parser refuses them.
-            '-' | '0'..='9' if open >= from && token.parse::<Number>().is_ok() => {
-                marked.push_str(&of(token).to_string());
+            '-' | '0'..='9' if depth >= exact_depth && token.parse::<Number>().is_ok() => {
+                marked.push_str(&number_value(token).to_string());
                 continue;
             }
             _ => {}
@@ -147,38 +151,20 @@ fn unmarked(text: &str) -> Cow<'_, str> {
     let mut unmarked = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        if let Some((digits, behind)) = rest.strip_prefix(&number).and_then(|rest| rest.split_once("\"}")) {
+        if let Some((digits, after)) = rest.strip_prefix(&number).and_then(|rest| rest.split_once("\"}")) {
             unmarked.push_str(digits);
-            rest = behind;
+            rest = after;
             continue;
         }
-        let (token, behind) = rest.split_at(length(first, rest));
-        let is_name = first == '"' && behind.starts_with(':');
+        let (token, after) = split_token(rest);
+        let is_name = first == '"' && after.starts_with(':');
         match token.strip_prefix('"').and_then(|name| name.strip_prefix(DIGITS)).filter(|_| is_name) {
             Some(name) => unmarked.extend(["\"", name]),
             None => unmarked.push_str(token),
         }
-        rest = behind;
+        rest = after;
     }
     Cow::Owned(unmarked)
-}
-
-/// Length of the string or number at the beginning of `text`, or of its first character.
-fn length(first: char, text: &str) -> usize {
-    let is_part = |byte: &u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
-    match first {
-        '"' => {
-            let mut escaped = false;
-            let end = text.bytes().skip(1).position(|byte| {
-                let ends = byte == b'"' && !escaped;
-                escaped = byte == b'\\' && !escaped;
-                ends
-            });
-            end.map_or(text.len(), |end| end + 2)
-        }
-        '-' | '0'..='9' => text.bytes().take_while(is_part).count(),
-        other => other.len_utf8(),
-    }
 }
 
 /// The name of a member, without quotes.
@@ -235,8 +221,8 @@ mod tests {
             assert!(written(&run).unwrap().contains(&format!("\"result\":{result},")));
         }
         for wrong in [r#"{"metadata":1.10}"#, r#"{"detected_at_ms":1.10}"#, r#"{"metadata":{"a":1.10},"title":1.10}"#] {
-            let told = parsed::<Issue>("issues", wrong).unwrap_err().to_string();
-            assert!(told.contains("is the number 1.1"), "{wrong}: {told}");
+            let message = parsed::<Issue>("issues", wrong).unwrap_err().to_string();
+            assert!(message.contains("is the number 1.1"), "{wrong}: {message}");
         }
     }
 }

@@ -4,7 +4,10 @@ use std::fmt;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{Error, Result, model::finite};
+use crate::{
+    Error, Result,
+    model::numbers::{finite, tokens::split_token},
+};
 
 /// A JSON text, byte for byte as it was stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +34,7 @@ impl Json {
     ///
     /// Errors: `Unexpected` if it does not have the shape of a `T`.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
-        let parsed = serde_json::from_str(&self.0).or_else(|error| match mended(&self.0) {
+        let parsed = serde_json::from_str(&self.0).or_else(|error| match repaired(&self.0) {
             text if text == self.0 => Err(error),
             text => serde_json::from_str(&text),
         });
@@ -48,57 +51,56 @@ impl fmt::Display for Json {
 }
 
 /// Replaces what JSON allows but Rust types cannot represent; see [`Json::parse`].
-fn mended(text: &str) -> String {
-    let mut mended = String::with_capacity(text.len());
+fn repaired(text: &str) -> String {
+    let mut repaired = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let length = match first {
-            '"' => string(rest, &mut mended),
+            '"' => repair_string(rest, &mut repaired),
             '-' | '0'..='9' => {
-                let is_part = |char: char| matches!(char, '+' | '-' | '.' | 'e' | 'E' | '0'..='9');
-                let number = rest.split(|char| !is_part(char)).next().unwrap_or(rest);
+                let (number, _) = split_token(rest);
                 match number.parse() {
-                    Ok(f64::INFINITY) => mended.push_str(&format!("{:e}", f64::MAX)),
-                    Ok(f64::NEG_INFINITY) => mended.push_str(&format!("{:e}", f64::MIN)),
-                    _ => mended.push_str(number),
+                    Ok(f64::INFINITY) => repaired.push_str(&format!("{:e}", f64::MAX)),
+                    Ok(f64::NEG_INFINITY) => repaired.push_str(&format!("{:e}", f64::MIN)),
+                    _ => repaired.push_str(number),
                 }
                 number.len()
             }
             other => {
-                mended.push(other);
+                repaired.push(other);
                 other.len_utf8()
             }
         };
         rest = rest.get(length.max(1)..).unwrap_or_default();
     }
-    mended
+    repaired
 }
 
 /// Copies the string at the beginning of `text`, including its quotes, and returns its length in `text`.
-fn string(text: &str, mended: &mut String) -> usize {
+fn repair_string(text: &str, repaired: &mut String) -> usize {
     let unit = |at: usize| {
         let digits = text.get(at..)?.strip_prefix("\\u")?.get(..4)?;
         u16::from_str_radix(digits, 16).ok()
     };
     let mut at = 1;
     let mut chars = text.char_indices().skip(1);
-    mended.push('"');
+    repaired.push('"');
     while let Some((here, char)) = chars.next() {
         at = here + char.len_utf8();
         if char != '\\' {
-            mended.push(char);
+            repaired.push(char);
             if char == '"' {
                 break;
             }
             continue;
         }
-        let (length, kept) = match (unit(here), unit(here + 6)) {
+        let (length, is_valid) = match (unit(here), unit(here + 6)) {
             (Some(0xD800..0xDC00), Some(0xDC00..0xE000)) => (12, true),
             (Some(0xD800..0xE000), _) => (6, false),
             (Some(_), _) => (6, true),
             (None, _) => (2, true),
         };
-        mended.push_str(if kept { text.get(here..here + length).unwrap_or_default() } else { "\\ufffd" });
+        repaired.push_str(if is_valid { text.get(here..here + length).unwrap_or_default() } else { "\\ufffd" });
         // Skips the rest of the escape. The index is right because an escape is ASCII, except possibly for a single character
         // after the backslash.
         let _ = chars.nth(length - 2);
@@ -109,7 +111,7 @@ fn string(text: &str, mended: &mut String) -> usize {
 
 /// Serializes a value that is to be stored in `field`, which errors name.
 pub fn text(field: &str, value: &(impl Serialize + ?Sized)) -> Result<String> {
-    finite::check(value).map_err(|wrong| Error::invalid(field, "", format!("must be writable as JSON: {wrong}")))?;
+    finite::check(value).map_err(|error| Error::invalid(field, "", format!("must be writable as JSON: {error}")))?;
     serde_json::to_string(value)
         .map_err(|error| Error::invalid(field, "", format!("must be writable as JSON: {error}")))
 }
@@ -129,6 +131,6 @@ mod tests {
         });
         assert_eq!(read, expected);
         assert!(Json::of(r#"{"a":1}"#).parse::<Vec<u8>>().is_err());
-        assert_eq!(mended(r#" {"a\\":-0.5e+10, "b":["",{}]} "#), r#" {"a\\":-0.5e+10, "b":["",{}]} "#);
+        assert_eq!(repaired(r#" {"a\\":-0.5e+10, "b":["",{}]} "#), r#" {"a\\":-0.5e+10, "b":["",{}]} "#);
     }
 }

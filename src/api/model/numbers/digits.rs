@@ -9,17 +9,18 @@ use std::{borrow::Cow, collections::HashMap};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Number;
 
+use super::tokens::split_token;
 use crate::{Result, model::json};
 
 /// The suffix of all placeholders. A number in the text that has this suffix is replaced by a placeholder, too.
-const HELD: &str = "e-290";
+const PLACEHOLDER_SUFFIX: &str = "e-290";
 
 /// The original numbers behind the placeholders.
 #[derive(Clone, Debug, Default)]
 pub struct Digits {
     /// By the index that is part of the placeholder.
     numbers: Vec<String>,
-    places: HashMap<String, usize>,
+    indexes: HashMap<String, usize>,
 }
 
 impl Digits {
@@ -33,84 +34,74 @@ impl Digits {
         self.written_as(item, str::to_owned)
     }
 
-    /// Like [`written`](Self::written), with each original number converted by `way`.
-    pub fn written_as(&self, item: &impl Serialize, mut way: impl FnMut(&str) -> String) -> Result<String> {
+    /// Like [`written`](Self::written), with each original number converted by `rewrite`.
+    pub fn written_as(&self, item: &impl Serialize, mut rewrite: impl FnMut(&str) -> String) -> Result<String> {
         let text = json::written(item)?;
-        Ok(replaced(&text, |number| self.stood_for(number).map(&mut way)).into_owned())
+        Ok(replaced(&text, |number| self.original(number).map(&mut rewrite)).into_owned())
     }
 
     /// Replaces the placeholders in a JSON text by the original numbers.
     pub fn restored<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        replaced(text, |number| self.stood_for(number).map(str::to_owned))
+        replaced(text, |number| self.original(number).map(str::to_owned))
     }
 
     /// Replaces the numbers that parsing would change by placeholders.
     pub fn insert_placeholders(&mut self, text: &str) -> String {
-        let held = replaced(text, |number| {
-            if !number.ends_with(HELD) && !is_changed(number) {
+        let with_placeholders = replaced(text, |number| {
+            if !number.ends_with(PLACEHOLDER_SUFFIX) && !is_changed(number) {
                 return None;
             }
-            let at = *self.places.entry(number.into()).or_insert_with(|| {
+            let at = *self.indexes.entry(number.into()).or_insert_with(|| {
                 self.numbers.push(number.into());
                 self.numbers.len() - 1
             });
             // The final 1 preserves trailing zeros of the index.
-            Some(format!("1.{at:09}1{HELD}"))
+            Some(format!("1.{at:09}1{PLACEHOLDER_SUFFIX}"))
         });
-        held.into_owned()
+        with_placeholders.into_owned()
     }
 
-    fn stood_for(&self, number: &str) -> Option<&str> {
-        let at = number.strip_prefix("1.")?.strip_suffix(HELD)?.strip_suffix('1')?;
+    fn original(&self, number: &str) -> Option<&str> {
+        let at = number.strip_prefix("1.")?.strip_suffix(PLACEHOLDER_SUFFIX)?.strip_suffix('1')?;
         self.numbers.get(at.parse::<usize>().ok()?).map(String::as_str)
     }
 }
 
 /// Whether a number would change its value or its notation when it is parsed and written again.
 pub fn is_changed(number: &str) -> bool {
-    number.parse::<Number>().is_ok_and(|value| value.to_string() != number)
+    matches!(parse_lossless(number), Ok(None))
+}
+
+/// Parses a number; `None` if it would be written with another value or notation. Errors: it is no number, or out of range.
+pub fn parse_lossless(number: &str) -> serde_json::Result<Option<Number>> {
+    let value: Number = number.parse()?;
+    Ok((value.to_string() == number).then_some(value))
 }
 
 /// Replaces numbers in a JSON text, but not digits within strings.
-pub fn replaced(text: &str, mut by: impl FnMut(&str) -> Option<String>) -> Cow<'_, str> {
+pub fn replaced(text: &str, mut replacement: impl FnMut(&str) -> Option<String>) -> Cow<'_, str> {
     let mut replaced = String::new();
-    let mut kept = 0;
+    let mut copied = 0;
     let mut at = 0;
     while let Some(begin) =
-        text.get(at..).and_then(|rest| rest.find(|one: char| one == '"' || one == '-' || one.is_ascii_digit()))
+        text.get(at..).and_then(|rest| rest.find(|char: char| char == '"' || char == '-' || char.is_ascii_digit()))
     {
         let begin = at + begin;
-        let from = text.get(begin..).unwrap_or_default();
-        let is_text = from.starts_with('"');
-        let length = if is_text { text_length(from) } else { number_length(from) };
-        at = begin + length;
-        if let Some(number) = from.get(..length).filter(|_| !is_text).and_then(&mut by) {
-            replaced.push_str(text.get(kept..begin).unwrap_or_default());
+        let (token, _) = split_token(text.get(begin..).unwrap_or_default());
+        at = begin + token.len();
+        if !token.starts_with('"')
+            && let Some(number) = replacement(token)
+        {
+            replaced.push_str(text.get(copied..begin).unwrap_or_default());
             replaced.push_str(&number);
-            kept = at;
+            copied = at;
         }
     }
-    if kept == 0 {
+    if copied == 0 {
         return Cow::Borrowed(text);
     }
-    replaced.push_str(text.get(kept..).unwrap_or_default());
+    replaced.push_str(text.get(copied..).unwrap_or_default());
     Cow::Owned(replaced)
-}
-
-/// The length of the string at the beginning of `from`, including its quotes.
-fn text_length(from: &str) -> usize {
-    let mut escaped = false;
-    let end = from.bytes().enumerate().skip(1).find(|(_, byte)| {
-        let ends = *byte == b'"' && !escaped;
-        escaped = *byte == b'\\' && !escaped;
-        ends
-    });
-    end.map_or(from.len(), |(at, _)| at + 1)
-}
-
-fn number_length(from: &str) -> usize {
-    let end = from.find(|char: char| !(char.is_ascii_digit() || matches!(char, '-' | '+' | '.' | 'e' | 'E')));
-    end.unwrap_or(from.len())
 }
 
 #[cfg(test)]

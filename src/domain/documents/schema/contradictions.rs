@@ -10,7 +10,7 @@ use meshstore_api::{
 };
 use serde_json::value::RawValue;
 
-use super::{Schema, exact::Bound, rules::Field, value};
+use super::{Schema, number_rules::Bound, rules::Field, value};
 use crate::documents::json::path::{self, Path};
 
 /// The keyword of the offending rule, and the error message.

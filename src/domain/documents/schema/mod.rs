@@ -10,7 +10,7 @@
 pub(super) mod cache;
 mod checks;
 mod contradictions;
-mod exact;
+mod number_rules;
 mod relation;
 mod rules;
 mod value;

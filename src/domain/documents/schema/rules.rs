@@ -9,7 +9,7 @@ use meshstore_api::{
 };
 use serde_json::{Map, Value, json};
 
-use super::exact::{Bound, Exact, without_exclusive};
+use super::number_rules::{Bound, NumberRules, without_exclusive};
 use crate::{
     documents::json::{
         datetime,
@@ -37,7 +37,7 @@ pub(super) struct Field {
     /// Whether it holds datetimes.
     is_datetime: bool,
     validator: Validator,
-    exact: Exact,
+    number_rules: NumberRules,
 }
 
 /// The value of a field, which is reached through objects only; `None` if it is missing or null.
@@ -45,7 +45,7 @@ pub(super) fn find<'v>(document: &'v Value, name: &str) -> Option<&'v Value> {
     name.split('.').try_fold(document, |value, name| value.get(name)).filter(|value| !value.is_null())
 }
 
-/// The JSON Schema for the rules of a field, without those that [`Exact`] checks.
+/// The JSON Schema for the rules of a field, without those that [`NumberRules`] checks.
 fn json_schema(rules: &FieldRules) -> Value {
     let FieldRules { kind, values, pattern, items, .. } = rules;
     let mut schema = Map::new();
@@ -118,7 +118,7 @@ impl Field {
             unique: rules.unique,
             is_datetime: rules.kind == FieldType::Datetime,
             validator,
-            exact: Exact::read(text),
+            number_rules: NumberRules::read(text),
         };
         match rules.default.as_ref().and_then(|default| field.validator_error(default)) {
             Some(rule) => Err(Error::invalid(format!("{location}.default"), "", rule)),
@@ -133,13 +133,13 @@ impl Field {
 
     /// The bounds for its numbers.
     pub(super) fn bounds(&self) -> &[Bound] {
-        self.exact.bounds()
+        self.number_rules.bounds()
     }
 
     /// The rule that a value breaks, if any; `text` is the value as it was written.
     pub(super) fn violation(&self, value: &Value, text: &str) -> Option<String> {
         self.validator_error(value)
-            .or_else(|| self.exact.misfit(text).map(|(rule, location)| format_message(&rule, &location)))
+            .or_else(|| self.number_rules.misfit(text).map(|(rule, location)| format_message(&rule, &location)))
     }
 
     /// The rule that a value breaks according to the validator, if any.
@@ -156,7 +156,7 @@ impl Field {
 
     /// Whether some of its rules depend on all digits of a number.
     pub(super) fn has_exact_rules(&self) -> bool {
-        !self.exact.is_empty()
+        !self.number_rules.is_empty()
     }
 
     /// The rule that its value in a document breaks, if any. `members` are the texts of the document's members. A missing

@@ -33,7 +33,7 @@ enum Kind {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Spelling {
     /// Like the operands.
-    Kept,
+    LikeOperands,
     /// With as few characters as possible.
     Shortest,
 }
@@ -56,7 +56,7 @@ impl Number {
 
     /// Zero, spelled like this number. It stands in for a field that is missing.
     pub(super) fn zero(&self) -> Self {
-        Self { value: Decimal::from(0), ..*self }
+        Self { value: Decimal::ZERO, ..*self }
     }
 
     /// The exact sum; `None` if it has too many digits.
@@ -83,10 +83,10 @@ impl Number {
         let shortest = self.value.to_json();
         match (spelling, self.kind) {
             (Spelling::Shortest, _) => Some(shortest),
-            (Spelling::Kept, Kind::Float) if shortest.contains('e') => Some(shortest),
-            (Spelling::Kept, Kind::Float) => self.value.written_out(self.places.max(1)),
-            (Spelling::Kept, Kind::Integer) => self.value.written_out(0),
-            (Spelling::Kept, Kind::Decimal) => Some(self.value.written_out(self.places)? + DECIMAL_MARK),
+            (Spelling::LikeOperands, Kind::Float) if shortest.contains('e') => Some(shortest),
+            (Spelling::LikeOperands, Kind::Float) => self.value.to_fixed_point(self.places.max(1)),
+            (Spelling::LikeOperands, Kind::Integer) => self.value.to_fixed_point(0),
+            (Spelling::LikeOperands, Kind::Decimal) => Some(self.value.to_fixed_point(self.places)? + DECIMAL_MARK),
         }
     }
 }

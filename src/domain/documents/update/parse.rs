@@ -36,7 +36,7 @@ impl Update {
         json::check_readable("update", text)?;
         let plain = extended::to_plain_json("update", text)?;
         let all = members("update", &plain)?;
-        let mut update = Self { changes: Vec::new(), fields: Vec::new(), spelling: Spelling::Kept };
+        let mut update = Self { changes: Vec::new(), fields: Vec::new(), spelling: Spelling::LikeOperands };
         if all.keys().any(|name| name.starts_with('$')) {
             for (operator, raw) in all {
                 let location = format!("update.{operator}");

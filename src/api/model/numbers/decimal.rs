@@ -3,26 +3,51 @@
 use std::{cmp::Ordering, fmt};
 
 /// Larger exponents are refused, so that sums of exponents cannot overflow.
-const EXPONENT: i64 = 1 << 60;
+const MAX_EXPONENT: i64 = 1 << 60;
 
 /// Most digits of a sum.
-const PLACES: usize = 1_000;
+const MAX_DIGITS: usize = 1_000;
 /// Most digits of a divisor, so that ten times a remainder still fits into 128 bits.
-const DIVISOR: usize = 37;
+const MAX_DIVISOR_DIGITS: usize = 37;
 /// Whole numbers with more digits, and fractions with more zeros after the point, are written with an exponent.
-const WRITTEN_OUT: i64 = 40;
-const SMALLEST_WRITTEN_OUT: i64 = 6;
+const MAX_PLAIN_DIGITS: i64 = 40;
+const MAX_PLAIN_ZEROS: i64 = 6;
 
 /// `0.digits * 10^exponent`, negative or not. Equal numbers are equal field by field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decimal {
-    pub(super) negative: bool,
-    pub(super) exponent: i64,
+    negative: bool,
+    exponent: i64,
     /// Digits from 0 to 9. The first and the last are not 0; zero has none.
-    pub(super) digits: Vec<u8>,
+    digits: Vec<u8>,
 }
 
 impl Decimal {
+    /// Zero, which has no sign.
+    pub const ZERO: Self = Self { negative: false, exponent: 0, digits: Vec::new() };
+
+    /// The number `0.digits * 10^exponent`, for decoders of index keys. The parts are not checked: they must be those that
+    /// [`is_negative`](Self::is_negative), [`exponent`](Self::exponent) and [`significand`](Self::significand) returned.
+    pub fn from_parts(negative: bool, exponent: i64, digits: Vec<u8>) -> Self {
+        Self { negative, exponent, digits }
+    }
+
+    /// Whether it is less than zero.
+    pub fn is_negative(&self) -> bool {
+        self.negative
+    }
+
+    /// The power of ten by which `0.digits` is multiplied.
+    pub fn exponent(&self) -> i64 {
+        self.exponent
+    }
+
+    /// The digits, from 0 to 9, without leading and trailing zeros.
+    #[inline]
+    pub fn significand(&self) -> &[u8] {
+        &self.digits
+    }
+
     /// Parses a JSON number; `None` if the text is not one, or its exponent is beyond 2^60.
     pub fn parse(text: &str) -> Option<Self> {
         let (negative, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
@@ -38,64 +63,56 @@ impl Decimal {
         if whole.is_empty() {
             return None;
         }
-        let zeros = digits.iter().take_while(|digit| **digit == 0).count();
-        digits.drain(..zeros);
-        while digits.last() == Some(&0) {
-            digits.pop();
-        }
+        let zeros = trim_zeros(&mut digits);
         if digits.is_empty() {
-            return Some(Self { negative: false, exponent: 0, digits });
+            return Some(Self::ZERO);
         }
         let exponent: i64 = exponent.map_or(Some(0), |exponent| exponent.parse().ok())?;
         let point = i64::try_from(whole.len()).ok()? - i64::try_from(zeros).ok()?;
-        let exponent = exponent.checked_add(point).filter(|exponent| exponent.abs() < EXPONENT)?;
+        let exponent = exponent.checked_add(point).filter(|exponent| exponent.abs() < MAX_EXPONENT)?;
         Some(Self { negative, exponent, digits })
     }
 
-    /// The exact sum; `None` if it has more than [`PLACES`] digits.
+    /// The exact sum; `None` if it has more than [`MAX_DIGITS`] digits.
     pub fn plus(&self, other: &Self) -> Option<Self> {
-        let lowest = |number: &Self| number.exponent - number.digits.len() as i64;
         let (low, high) = match (self.digits.is_empty(), other.digits.is_empty()) {
             (true, _) => return Some(other.clone()),
             (_, true) => return Some(self.clone()),
-            _ => (lowest(self).min(lowest(other)), self.exponent.max(other.exponent)),
+            _ => (self.lowest_place().min(other.lowest_place()), self.exponent.max(other.exponent)),
         };
         // The lowest place comes first. One more place takes the carry.
-        let places = usize::try_from(high - low).ok().filter(|places| *places <= PLACES)? + 1;
+        let places = usize::try_from(high - low).ok().filter(|places| *places <= MAX_DIGITS)? + 1;
         let mut sum = vec![0i8; places];
         for number in [self, other] {
-            let from = usize::try_from(lowest(number) - low).ok()?;
+            let from = usize::try_from(number.lowest_place() - low).ok()?;
             for (place, digit) in sum.iter_mut().skip(from).zip(number.digits.iter().rev()) {
                 let digit = i8::try_from(*digit).ok()?;
                 *place += if number.negative { -digit } else { digit };
             }
         }
         let negative = sum.iter().rev().find(|place| **place != 0).is_some_and(|place| *place < 0);
-        let mut carried = 0;
+        let mut carry = 0;
         for place in &mut sum {
-            let digit = if negative { -*place } else { *place } + carried;
-            carried = digit.div_euclid(10);
+            let digit = if negative { -*place } else { *place } + carry;
+            carry = digit.div_euclid(10);
             *place = digit.rem_euclid(10);
         }
-        let zeros = sum.iter().rev().take_while(|digit| **digit == 0).count();
-        let mut digits: Vec<u8> = sum.iter().rev().skip(zeros).filter_map(|digit| u8::try_from(*digit).ok()).collect();
-        while digits.last() == Some(&0) {
-            digits.pop();
-        }
+        let mut digits: Vec<u8> = sum.iter().rev().filter_map(|digit| u8::try_from(*digit).ok()).collect();
+        let zeros = trim_zeros(&mut digits);
         if digits.is_empty() {
-            return Some(Self { negative: false, exponent: 0, digits });
+            return Some(Self::ZERO);
         }
         let exponent = low + i64::try_from(places - zeros).ok()?;
         Some(Self { negative, exponent, digits })
     }
 
-    /// The exact product; `None` if it may have more than [`PLACES`] digits.
+    /// The exact product; `None` if it may have more than [`MAX_DIGITS`] digits.
     pub fn times(&self, other: &Self) -> Option<Self> {
         if self.digits.is_empty() || other.digits.is_empty() {
-            return Some(Self { negative: false, exponent: 0, digits: vec![] });
+            return Some(Self::ZERO);
         }
         let places = self.digits.len() + other.digits.len();
-        if places > PLACES {
+        if places > MAX_DIGITS {
             return None;
         }
         // The lowest place comes first.
@@ -105,20 +122,17 @@ impl Decimal {
                 *place += u32::from(*digit) * u32::from(*other);
             }
         }
-        let mut carried = 0;
+        let mut carry = 0;
         let mut digits = Vec::with_capacity(places);
         for place in product {
-            let sum = place + carried;
-            carried = sum / 10;
+            let sum = place + carry;
+            carry = sum / 10;
             digits.push(u8::try_from(sum % 10).ok()?);
         }
-        let zeros = digits.iter().rev().take_while(|digit| **digit == 0).count();
-        let mut digits: Vec<u8> = digits.into_iter().rev().skip(zeros).collect();
-        while digits.last() == Some(&0) {
-            digits.pop();
-        }
+        digits.reverse();
+        let zeros = trim_zeros(&mut digits);
         let exponent = self.exponent.checked_add(other.exponent)?.checked_sub(i64::try_from(zeros).ok()?)?;
-        (exponent.abs() < EXPONENT).then_some(Self { negative: self.negative != other.negative, exponent, digits })
+        (exponent.abs() < MAX_EXPONENT).then_some(Self { negative: self.negative != other.negative, exponent, digits })
     }
 
     /// Whether it has no fraction.
@@ -131,19 +145,18 @@ impl Decimal {
         if self.digits.is_empty() || other.digits.is_empty() {
             return Some(self.digits.is_empty());
         }
-        let lowest = |number: &Self| number.exponent - number.digits.len() as i64;
-        let low = lowest(self).min(lowest(other));
+        let low = self.lowest_place().min(other.lowest_place());
         // Takes both numbers as whole multiples of their lowest place. Of this one only the remainder is computed.
-        let whole = |number: &Self, most: usize, unit: Option<u128>| {
-            let places = usize::try_from(number.exponent - low).ok().filter(|places| *places <= most)?;
+        let whole = |number: &Self, max_digits: usize, divisor: Option<u128>| {
+            let places = usize::try_from(number.exponent - low).ok().filter(|places| *places <= max_digits)?;
             let digits = number.digits.iter().copied().chain(std::iter::repeat(0)).take(places);
             Some(digits.fold(0u128, |whole, digit| {
                 let whole = whole * 10 + u128::from(digit);
-                unit.map_or(whole, |unit| whole % unit)
+                divisor.map_or(whole, |divisor| whole % divisor)
             }))
         };
-        let unit = whole(other, DIVISOR, None)?;
-        Some(whole(self, PLACES, Some(unit))? == 0)
+        let divisor = whole(other, MAX_DIVISOR_DIGITS, None)?;
+        Some(whole(self, MAX_DIGITS, Some(divisor))? == 0)
     }
 
     /// The number of digits, without leading and trailing zeros.
@@ -166,14 +179,14 @@ impl Decimal {
         let count = digits.len() as i64;
         match self.exponent {
             _ if digits.is_empty() => "0".into(),
-            exponent if (count..=WRITTEN_OUT).contains(&exponent) => {
+            exponent if (count..=MAX_PLAIN_DIGITS).contains(&exponent) => {
                 format!("{sign}{digits}{}", "0".repeat(usize::try_from(exponent - count).unwrap_or_default()))
             }
             exponent if (1..count).contains(&exponent) => {
                 let (whole, fraction) = digits.split_at(usize::try_from(exponent).unwrap_or_default());
                 format!("{sign}{whole}.{fraction}")
             }
-            exponent if (-SMALLEST_WRITTEN_OUT..=0).contains(&exponent) => {
+            exponent if (-MAX_PLAIN_ZEROS..=0).contains(&exponent) => {
                 format!("{sign}0.{}{digits}", "0".repeat(usize::try_from(-exponent).unwrap_or_default()))
             }
             exponent => {
@@ -185,11 +198,11 @@ impl Decimal {
     }
 
     /// The number without an exponent, with at least `places` digits after the point; `None` if that takes more than
-    /// [`PLACES`] digits on one side of the point.
-    pub(crate) fn written_out(&self, places: usize) -> Option<String> {
-        let bounded = |count: i64| usize::try_from(count.max(0)).ok().filter(|count| *count <= PLACES);
+    /// [`MAX_DIGITS`] digits on one side of the point.
+    pub fn to_fixed_point(&self, places: usize) -> Option<String> {
+        let bounded = |count: i64| usize::try_from(count.max(0)).ok().filter(|count| *count <= MAX_DIGITS);
         let whole_places = bounded(self.exponent)?;
-        let places = bounded(self.digits.len() as i64 - self.exponent)?.max(places.min(PLACES));
+        let places = bounded(self.digits.len() as i64 - self.exponent)?.max(places.min(MAX_DIGITS));
         let leading_zeros = std::iter::repeat_n(0, bounded(-self.exponent)?);
         let digits = leading_zeros.chain(self.digits.iter().copied()).chain(std::iter::repeat(0));
         let mut digits = digits.map(|digit| char::from(b'0' + digit));
@@ -205,6 +218,11 @@ impl Decimal {
         Some(text)
     }
 
+    /// The power of ten of the last digit.
+    fn lowest_place(&self) -> i64 {
+        self.exponent - self.digits.len() as i64
+    }
+
     fn sign(&self) -> i8 {
         match (self.digits.is_empty(), self.negative) {
             (true, _) => 0,
@@ -214,10 +232,19 @@ impl Decimal {
     }
 }
 
+/// Removes leading and trailing zeros, and returns the number of leading ones.
+fn trim_zeros(digits: &mut Vec<u8>) -> usize {
+    let leading = digits.iter().take_while(|digit| **digit == 0).count();
+    digits.drain(..leading);
+    while digits.last() == Some(&0) {
+        digits.pop();
+    }
+    leading
+}
+
 impl From<i64> for Decimal {
     fn from(number: i64) -> Self {
-        let zero = Self { negative: false, exponent: 0, digits: vec![] };
-        Self::parse(&number.to_string()).unwrap_or(zero)
+        Self::parse(&number.to_string()).unwrap_or(Self::ZERO)
     }
 }
 
@@ -228,6 +255,7 @@ impl PartialOrd for Decimal {
 }
 
 impl Ord for Decimal {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         // If one sequence of digits is the beginning of the other, the shorter one is less, since the last digit is never 0.
         let by_size = || self.exponent.cmp(&other.exponent).then_with(|| self.digits.cmp(&other.digits));

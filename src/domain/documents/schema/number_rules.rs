@@ -18,15 +18,15 @@ use super::super::{
 /// close.
 const EXCLUSIVE: [&str; 2] = ["exclusiveMinimum", "exclusiveMaximum"];
 
-/// See the module's text.
+/// The rules of a schema whose verdict depends on all digits of a number: `integer`, bounds, `enum` and `const`.
 #[derive(Debug, Default)]
-pub(super) struct Exact {
-    whole: bool,
+pub(super) struct NumberRules {
+    integer_only: bool,
     bounds: Vec<Bound>,
     /// The allowed values; empty: any.
     values: Vec<Value<'static>>,
-    items: Option<Box<Exact>>,
-    members: Vec<(Vec<Segment>, Exact)>,
+    items: Option<Box<NumberRules>>,
+    members: Vec<(Vec<Segment>, NumberRules)>,
 }
 
 /// A lower or an upper bound.
@@ -43,13 +43,9 @@ pub(super) struct Bound {
 
 impl Bound {
     fn read(name: &str, text: &str) -> Option<Self> {
-        let (name, is_upper, is_exclusive) = match name {
-            "minimum" => ("minimum", false, false),
-            "maximum" => ("maximum", true, false),
-            "exclusiveMinimum" => ("exclusiveMinimum", false, true),
-            "exclusiveMaximum" => ("exclusiveMaximum", true, true),
-            _ => return None,
-        };
+        let name = ["minimum", "maximum"].into_iter().chain(EXCLUSIVE).find(|keyword| *keyword == name)?;
+        let is_upper = matches!(name, "maximum" | "exclusiveMaximum");
+        let is_exclusive = EXCLUSIVE.contains(&name);
         Some(Self { name, number: Decimal::parse(text)?, is_upper, is_exclusive, text: text.into() })
     }
 
@@ -59,7 +55,7 @@ impl Bound {
     }
 
     /// The message for a number beyond the bound.
-    fn told(&self, number: &str) -> String {
+    fn message(&self, number: &str) -> String {
         let than = if self.is_upper { "greater than" } else { "less than" };
         let also = if self.is_exclusive { " or equal to" } else { "" };
         let bound = if self.is_upper { "maximum" } else { "minimum" };
@@ -67,7 +63,7 @@ impl Bound {
     }
 }
 
-impl Exact {
+impl NumberRules {
     /// Collects the rules about numbers from the JSON text of a field's rules, or of a schema.
     pub(super) fn read(rules: &str) -> Self {
         let mut exact = Self::default();
@@ -75,7 +71,7 @@ impl Exact {
         let has = |name: &str| members.iter().any(|(known, _)| known == name);
         for (name, text) in &members {
             match name.as_str() {
-                "type" => exact.whole = text.contains("\"integer\"") && !text.contains("\"number\""),
+                "type" => exact.integer_only = text.contains("\"integer\"") && !text.contains("\"number\""),
                 "enum" => {
                     exact.values =
                         Value::elements(text).into_iter().flatten().flatten().map(Value::into_owned).collect()
@@ -96,8 +92,8 @@ impl Exact {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        let Self { whole, bounds, values, items, members } = self;
-        !whole && bounds.is_empty() && values.is_empty() && items.is_none() && members.is_empty()
+        let Self { integer_only, bounds, values, items, members } = self;
+        !integer_only && bounds.is_empty() && values.is_empty() && items.is_none() && members.is_empty()
     }
 
     /// The bounds of the field itself.
@@ -110,20 +106,21 @@ impl Exact {
         if self.is_empty() {
             return None;
         }
-        let (text, value) = (text.trim(), Value::read(text)?);
+        let value = Value::read(text)?;
+        let text = text.trim();
         let own = |rule: String| Some((rule, String::new()));
         if let Value::Number(number) = &value {
-            if self.whole && !number.is_whole() {
+            if self.integer_only && !number.is_whole() {
                 return own(format!("{text} is not of type \"integer\""));
             }
             if let Some(bound) = self.bounds.iter().find(|bound| !bound.holds(number)) {
-                return own(bound.told(text));
+                return own(bound.message(text));
             }
         }
         if !self.values.is_empty() && !self.values.iter().any(|known| known.equals(&value)) {
             return own(format!("{text} is not one of the allowed values"));
         }
-        let within = |(rule, place): (String, String), name: &str| (rule, format!("/{name}{place}"));
+        let within = |(rule, location): (String, String), name: &str| (rule, format!("/{name}{location}"));
         match (&value, &self.items) {
             (Value::List(list), Some(items)) => {
                 let elements: Vec<&RawValue> = serde_json::from_str(list).ok()?;
@@ -131,8 +128,8 @@ impl Exact {
                 elements.find_map(|(at, element)| Some(within(items.misfit(element.get())?, &at.to_string())))
             }
             (Value::Object(object), _) => self.members.iter().find_map(|(path, exact)| {
-                let wrong = exact.misfit(value::find(object, path)?)?;
-                Some(within(wrong, path.first().map_or("", Segment::name)))
+                let violation = exact.misfit(value::find(object, path)?)?;
+                Some(within(violation, path.first().map_or("", Segment::name)))
             }),
             _ => None,
         }
@@ -161,7 +158,7 @@ mod tests {
     use super::super::{super::json::path::Document, Schema};
 
     /// The message for a value of the field `n`.
-    fn told(rules: &str, value: &str) -> Option<String> {
+    fn message(rules: &str, value: &str) -> Option<String> {
         let schema = Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap();
         schema.check_consistent(None).unwrap();
         let text = format!(r#"{{"n": {value} }}"#);
@@ -191,21 +188,24 @@ mod tests {
                 r#"[{"p.q":10000000000000000.01}]"#,
             ),
         ] {
-            assert_eq!(told(rules, good), None, "{rules}");
-            assert!(told(rules, bad).is_some(), "{rules}");
+            assert_eq!(message(rules, good), None, "{rules}");
+            assert!(message(rules, bad).is_some(), "{rules}");
         }
-        assert_eq!(told(r#"{"exclusiveMaximum":5}"#, "5").unwrap(), "5 is greater than or equal to the maximum of 5");
-        let third = told(r#"{"items":{"minimum":0.1}}"#, "[1,1,0.09999999999999999999]").unwrap();
+        assert_eq!(
+            message(r#"{"exclusiveMaximum":5}"#, "5").unwrap(),
+            "5 is greater than or equal to the maximum of 5"
+        );
+        let third = message(r#"{"items":{"minimum":0.1}}"#, "[1,1,0.09999999999999999999]").unwrap();
         assert_eq!(third, "0.09999999999999999999 is less than the minimum of 0.1 (at /2)");
     }
 
     #[test]
     fn bounds_are_held_against_each_other_with_all_digits() {
-        let sense =
+        let check =
             |rules: &str| Schema::read(&format!(r#"{{"fields":{{"n":{rules}}}}}"#)).unwrap().check_consistent(None);
-        assert!(sense(r#"{"minimum":10000000000000000.02,"maximum":10000000000000000.01}"#).is_err());
-        assert!(sense(r#"{"exclusiveMinimum":10000000000000000.01,"maximum":10000000000000000.02}"#).is_ok());
-        assert!(sense(r#"{"maximum":10000000000000000.01,"enum":[10000000000000000.02]}"#).is_err());
-        assert!(sense(r#"{"maximum":10000000000000000.01,"default":10000000000000000.02}"#).is_err());
+        assert!(check(r#"{"minimum":10000000000000000.02,"maximum":10000000000000000.01}"#).is_err());
+        assert!(check(r#"{"exclusiveMinimum":10000000000000000.01,"maximum":10000000000000000.02}"#).is_ok());
+        assert!(check(r#"{"maximum":10000000000000000.01,"enum":[10000000000000000.02]}"#).is_err());
+        assert!(check(r#"{"maximum":10000000000000000.01,"default":10000000000000000.02}"#).is_err());
     }
 }

@@ -8,7 +8,7 @@ use crate::{
         digits::Digits,
         document::{AppliedManifest, Declaration, DocumentQuery, FindAndUpdate, FoundDocuments, Modification},
         insight::{DocumentRetention, Queries},
-        isolation::Begun,
+        isolation::TransactionStart,
         mesh::{Condition, Extent, Listed, PageRequest, RecordId},
         migration::Steer,
         query::Found,
@@ -55,7 +55,7 @@ macro_rules! from_arguments {
 
 from_arguments! {
     ApplyManifestResponse(revision: u64, leader_id: u64, applied: AppliedManifest);
-    BeginTransactionResponse(leader_id: u64, started: Begun);
+    BeginTransactionResponse(leader_id: u64, started: TransactionStart);
     FindResponse(header: v1::ReadHeader, found: FoundDocuments, explain: bool);
     PendingChange(revision: u64, pending: Pending);
     Precondition(record: RecordId, condition: Condition);

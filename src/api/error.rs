@@ -15,7 +15,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request breaks a rule, and will do so again if repeated. Nothing changed.
-    #[error("invalid {field}: {rule}{}", shown(value))]
+    #[error("invalid {field}: {rule}{}", describe_value(value))]
     InvalidArgument {
         /// The field, as it is named in the API.
         field: String,
@@ -51,7 +51,7 @@ pub enum Error {
     ConditionFailed(String),
     /// The write had the fencing token of a lock that is not, or no longer, held with it. Nothing changed. The previous holder of
     /// the lock must stop.
-    #[error("the lock {lock} is not held with token {token}: {}", held(newest))]
+    #[error("the lock {lock} is not held with token {token}: {}", describe_holder(newest))]
     Fenced {
         /// The lock.
         lock: String,
@@ -117,7 +117,7 @@ pub enum Error {
         may_have_applied: bool,
     },
     /// A queue or a disk is full. Certainly not applied; try again after the given time.
-    #[error("no room: {reason}{}", again(*retry_after_ms))]
+    #[error("no room: {reason}{}", retry_advice(*retry_after_ms))]
     ResourceExhausted {
         /// What is full.
         reason: String,
@@ -139,14 +139,14 @@ pub enum Error {
     Unexpected(String),
 }
 
-fn held(newest: &u64) -> String {
+fn describe_holder(newest: &u64) -> String {
     match newest {
         0 => "nobody holds it".into(),
         newest => format!("it is held with token {newest}"),
     }
 }
 
-fn shown(value: &str) -> String {
+fn describe_value(value: &str) -> String {
     match lookalike::odd_space_in(value) {
         Some(space) => format!(" (given: {value}); it has {space}"),
         None if value.is_empty() => String::new(),
@@ -155,7 +155,7 @@ fn shown(value: &str) -> String {
 }
 
 /// Tells when to retry, unless that is later than any call can wait.
-fn again(retry_after_ms: u64) -> String {
+fn retry_advice(retry_after_ms: u64) -> String {
     if retry_after_ms >= limits::DEADLINE_MAX_MS {
         return String::new();
     }
@@ -203,12 +203,12 @@ impl Error {
 }
 
 /// Whether a read failed because the data is damaged. A disk never reports this, but readers of sealed (encrypted) files do.
-pub fn says_damage(error: &io::Error) -> bool {
+pub fn is_corruption(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
 /// Whether an operation failed because the disk is full.
-pub fn says_full(error: &io::Error) -> bool {
+pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -300,9 +300,9 @@ impl Fault {
     }
 
     /// An I/O failure on a file or directory.
-    pub fn io(doing: &str, path: &Path, error: &io::Error) -> Self {
-        let reason = format!("{doing} {}: {error}", path.display());
-        if says_full(error) { Self::full(reason) } else { Self::new(reason) }
+    pub fn io(action: &str, path: &Path, error: &io::Error) -> Self {
+        let reason = format!("{action} {}: {error}", path.display());
+        if is_disk_full(error) { Self::full(reason) } else { Self::new(reason) }
     }
 
     /// Damage at a place in a file.
@@ -323,3 +323,6 @@ impl fmt::Display for Fault {
 }
 
 impl std::error::Error for Fault {}
+
+#[doc(hidden)] // Released name.
+pub use self::{is_corruption as says_damage, is_disk_full as says_full};

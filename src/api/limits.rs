@@ -74,17 +74,17 @@ pub const APPEND_BYTES: usize = 2 << 20;
 /// Most bytes of entries in one AppendEntries call to a node so far behind that they must be read from disk. The smaller it is,
 /// the shorter other writes wait for each such call.
 pub const CATCH_UP_BYTES: usize = 256 << 10;
-/// Most records that an open transaction can write.
+/// Most records that an interactive transaction can write.
 pub const TRANSACTION_RECORDS: usize = 4 * CHANGES;
-/// Most open transactions on a node.
+/// Most interactive transactions on a node.
 pub const OPEN_TRANSACTIONS: usize = 1_024;
-/// Most open transactions of one principal on a node.
+/// Most interactive transactions of one principal on a node.
 pub const OPEN_TRANSACTIONS_PER_PRINCIPAL: usize = 256;
-/// Most bytes of uncommitted writes in all open transactions of a node.
+/// Most bytes of uncommitted writes in all interactive transactions of a node.
 pub const OPEN_TRANSACTIONS_BYTES: usize = 256 << 20;
-/// Time limit of an open transaction if none is requested, in milliseconds.
+/// Time limit of an interactive transaction if none is requested, in milliseconds.
 pub const TRANSACTION_TIMEOUT_DEFAULT_MS: u64 = 30_000;
-/// Longest time limit that can be requested for an open transaction, in milliseconds.
+/// Longest time limit that can be requested for an interactive transaction, in milliseconds.
 pub const TRANSACTION_TIMEOUT_MAX_MS: u64 = 300_000;
 /// Largest message accepted from a peer, in bytes.
 pub const PEER_DECODE_BYTES: usize = 16 << 20;
@@ -164,13 +164,13 @@ pub const LEASE_KEYS: usize = 400;
 pub const LEASED_VALUE_BYTES: usize = 56 << 10;
 /// Most bytes of a request to etcd's API, as in etcd.
 pub const ETCD_REQUEST_BYTES: usize = 1_536 << 10;
-/// Most operations or compares of one of its transactions, as in etcd.
+/// Most operations or compares of an etcd transaction, as in etcd.
 pub const ETCD_OPERATIONS: usize = 128;
-/// Most bytes of the keys and values that one of its ranges returns.
+/// Most bytes of the keys and values that an etcd range request returns.
 pub const ETCD_RANGE_BYTES: usize = 128 << 20;
-/// Most keys that it attaches to one lease.
+/// Most keys that etcd's API attaches to one lease.
 pub const ETCD_LEASE_KEYS: usize = 2_000;
-/// A key counts against that limit once for each so many bytes of it and its value.
+/// A key counts against [`ETCD_LEASE_KEYS`] once per this many bytes of key and value.
 pub const ETCD_LEASE_UNIT_BYTES: usize = 16 << 10;
 
 const _: () = assert!(VALUE_BYTES < TRANSACTION_BYTES);

@@ -23,11 +23,11 @@ pub fn uptime() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), u32::try_from(time.tv_nsec).unwrap_or_default())
 }
 
-/// For systems other than Unix; see above.
+/// The time since the first call. Never goes back.
 #[cfg(not(unix))]
 pub fn uptime() -> Duration {
-    static BEGUN: std::sync::OnceLock<tokio::time::Instant> = std::sync::OnceLock::new();
-    BEGUN.get_or_init(tokio::time::Instant::now).elapsed()
+    static START: std::sync::OnceLock<tokio::time::Instant> = std::sync::OnceLock::new();
+    START.get_or_init(tokio::time::Instant::now).elapsed()
 }
 
 #[cfg(target_os = "linux")]
@@ -36,16 +36,16 @@ mod tests {
     use super::*;
 
     /// The kernel's own count of seconds since the start, including time in which the machine was suspended.
-    fn told_by_the_kernel() -> f64 {
+    fn kernel_uptime() -> f64 {
         let text = std::fs::read_to_string("/proc/uptime").unwrap();
         text.split(' ').next().unwrap().parse().unwrap()
     }
 
     #[test]
     fn it_is_the_time_since_the_machine_started_with_its_sleep() {
-        let before = told_by_the_kernel();
+        let before = kernel_uptime();
         let now = uptime().as_secs_f64();
-        let after = told_by_the_kernel();
+        let after = kernel_uptime();
         // The kernel's value has a precision of a hundredth of a second.
         assert!(before - 0.01 <= now && now <= after + 0.01, "{before} {now} {after}");
     }

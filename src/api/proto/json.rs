@@ -31,26 +31,27 @@ pub fn method(path: &str) -> Option<MethodDescriptor> {
 /// Encodes a message that is given as JSON. No text at all is the empty message.
 ///
 /// Errors: `InvalidArgument` that names the field.
-pub fn to_protobuf(kind: MessageDescriptor, json: &[u8]) -> Result<Bytes> {
+pub fn to_protobuf(descriptor: MessageDescriptor, json: &[u8]) -> Result<Bytes> {
     if json.trim_ascii().is_empty() {
         return Ok(Bytes::new());
     }
     let mut text = serde_json::Deserializer::from_slice(json);
     let mut track = serde_path_to_error::Track::new();
-    let read = DynamicMessage::deserialize(kind.clone(), serde_path_to_error::Deserializer::new(&mut text, &mut track));
+    let read =
+        DynamicMessage::deserialize(descriptor.clone(), serde_path_to_error::Deserializer::new(&mut text, &mut track));
     match read.and_then(|message| text.end().map(|()| message)) {
         Ok(message) => Ok(message.encode_to_vec().into()),
         Err(error) => {
-            let place = track.path().to_string();
-            if !place.trim_matches(['.', '?']).is_empty() {
+            let path = track.path().to_string();
+            if !path.trim_matches(['.', '?']).is_empty() {
                 return Err(Error::invalid(
-                    place,
+                    path,
                     "",
-                    format!("must be JSON for its field of {}: {error}", kind.name()),
+                    format!("must be JSON for its field of {}: {error}", descriptor.name()),
                 ));
             }
-            let fields = kind.fields().map(|field| field.json_name().to_owned()).collect::<Vec<_>>().join(", ");
-            Err(Error::invalid("request", "", format!("must be JSON for {} {{{fields}}}: {error}", kind.name())))
+            let fields = descriptor.fields().map(|field| field.json_name().to_owned()).collect::<Vec<_>>().join(", ");
+            Err(Error::invalid("request", "", format!("must be JSON for {} {{{fields}}}: {error}", descriptor.name())))
         }
     }
 }
@@ -58,10 +59,10 @@ pub fn to_protobuf(kind: MessageDescriptor, json: &[u8]) -> Result<Bytes> {
 /// Writes an encoded message as JSON.
 ///
 /// Errors: `Unexpected` if the bytes are not such a message.
-pub fn from_protobuf(kind: MessageDescriptor, message: Bytes) -> Result<Vec<u8>> {
+pub fn from_protobuf(descriptor: MessageDescriptor, message: Bytes) -> Result<Vec<u8>> {
     let unreadable = |error: &dyn std::error::Error| Error::Unexpected(format!("the answer cannot be read: {error}"));
     let mut json = serde_json::Serializer::new(Vec::with_capacity(2 * message.len()));
-    let message = DynamicMessage::decode(kind, message).map_err(|error| unreadable(&error))?;
+    let message = DynamicMessage::decode(descriptor, message).map_err(|error| unreadable(&error))?;
     let options = SerializeOptions::new().skip_default_fields(false);
     message.serialize_with_options(&mut json, &options).map_err(|error| unreadable(&error))?;
     Ok(json.into_inner())
@@ -88,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_mistake_names_its_field() {
-        for (json, place) in [
+        for (json, path) in [
             (r#"{"attempt":{"session":-1}}"#, "attempt.session"),
             (r#"{"ttlMs":1.5}"#, "ttlMs"),
             (r#"{"ttl":1}"#, "request"),
@@ -96,7 +97,7 @@ mod tests {
             ("[", "request"),
         ] {
             let refused = to_protobuf(grant().input(), json.as_bytes());
-            assert!(matches!(&refused, Err(Error::InvalidArgument { field, .. }) if field == place), "{refused:?}");
+            assert!(matches!(&refused, Err(Error::InvalidArgument { field, .. }) if field == path), "{refused:?}");
         }
     }
 }

@@ -150,13 +150,13 @@ fn parts(error: &Error) -> (Code, &'static str, Vec<(&'static str, String)>) {
 pub fn error_from_status(status: &Status) -> Error {
     let details = status.get_error_details();
     let info = details.error_info().filter(|info| info.domain == DOMAIN);
-    let told = info.and_then(|info| from_details(info, &details));
-    told.unwrap_or_else(|| from_transport(status))
+    let from_node = info.and_then(|info| from_details(info, &details));
+    from_node.unwrap_or_else(|| from_transport(status))
 }
 
 /// Whether an error concerns the address that was called and not the call. Retrying there cannot help, but another address may
 /// work.
-pub fn is_of_address(error: &Error) -> bool {
+pub fn is_endpoint_error(error: &Error) -> bool {
     matches!(error, Error::InvalidArgument { field, .. } if [CA, ENDPOINT].contains(&field.as_str()))
 }
 
@@ -274,9 +274,9 @@ fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
                 "must be that of the cluster: the node's certificate is not signed by the given authority (--ca)";
             Some(Error::invalid(CA, "", rule))
         }
-        Some(Tls::InvalidCertificate(Certificate::NotValidForName)) => Some(of_others(&[])),
+        Some(Tls::InvalidCertificate(Certificate::NotValidForName)) => Some(host_mismatch(&[])),
         Some(Tls::InvalidCertificate(Certificate::NotValidForNameContext { presented, .. })) => {
-            Some(of_others(presented))
+            Some(host_mismatch(presented))
         }
         Some(Tls::InvalidCertificate(error)) => unavailable(format!("the node's certificate cannot be used: {error}")),
         Some(Tls::InvalidMessage(_)) => {
@@ -292,7 +292,7 @@ fn from_handshake(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
 }
 
 /// The error for a certificate that is valid only for other hosts: those in `presented`, as rustls formats them.
-fn of_others(presented: &[String]) -> Error {
+fn host_mismatch(presented: &[String]) -> Error {
     let host = |name: &String| {
         let host = name.strip_prefix("DnsName(\"").and_then(|rest| rest.strip_suffix("\")"));
         host.or_else(|| name.strip_prefix("IpAddress(")?.strip_suffix(')')).map(ToOwned::to_owned)
@@ -332,8 +332,8 @@ fn from_lost_connection(error: &(dyn std::error::Error + 'static)) -> Option<Err
         return Some(Error::invalid(ENDPOINT, "", rule));
     }
     // Only alerts of the handshake count. Others may occur during a call.
-    let of_certificates = ["AccessDenied", "UnknownCA", "UnsupportedCertificate"].contains(&alert);
-    let refused = of_certificates || alert.starts_with("Certificate") || alert == "BadCertificate";
+    let is_certificate_alert = ["AccessDenied", "UnknownCA", "UnsupportedCertificate"].contains(&alert);
+    let refused = is_certificate_alert || alert.starts_with("Certificate") || alert == "BadCertificate";
     refused.then(|| Error::Unauthenticated(format!("the node refuses the client's certificate: {alert}")))
 }
 
@@ -344,6 +344,9 @@ fn sources(status: &Status) -> impl Iterator<Item = &(dyn std::error::Error + 's
 fn never_connected(status: &Status) -> bool {
     sources(status).any(|error| error.is::<ConnectError>())
 }
+
+#[doc(hidden)] // Released name.
+pub use self::is_endpoint_error as is_of_address;
 
 #[cfg(test)]
 mod tests {
@@ -450,10 +453,10 @@ mod tests {
     #[test]
     fn a_certificate_for_other_hosts_names_them() {
         let names = ["DnsName(\"localhost\")", "IpAddress(::1)", "UniformResourceIdentifier(\"meshstore://node/1\")"];
-        let error = of_others(&names.map(ToOwned::to_owned));
+        let error = host_mismatch(&names.map(ToOwned::to_owned));
         assert!(error.to_string().contains("but for localhost, ::1: call"), "{error}");
-        assert!(is_of_address(&error) && !error.is_retryable());
-        assert!(of_others(&[]).to_string().contains("but for no host"));
+        assert!(is_endpoint_error(&error) && !error.is_retryable());
+        assert!(host_mismatch(&[]).to_string().contains("but for no host"));
     }
 
     #[test]

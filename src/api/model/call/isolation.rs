@@ -1,4 +1,4 @@
-//! The isolation of transactions that the leader keeps.
+//! The isolation levels of interactive transactions, which the leader keeps open between calls.
 
 use std::time::Duration;
 
@@ -21,13 +21,13 @@ pub enum Isolation {
     /// Each read sees the newest committed state, and others may change what was read. The commit checks only what a write
     /// depends on, such as its condition. Lost updates are possible.
     ReadCommitted,
-    /// The same as [`ReadCommitted`](Self::ReadCommitted): uncommitted writes of others are never visible.
+    /// Behaves like [`ReadCommitted`](Self::ReadCommitted): uncommitted writes of others are never visible.
     ReadUncommitted,
 }
 
-/// A new transaction.
+/// An interactive transaction that has just begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Begun {
+pub struct TransactionStart {
     /// The id.
     pub id: String,
     /// The revision at which it began.
@@ -35,3 +35,6 @@ pub struct Begun {
     /// The timeout.
     pub expires_in: Duration,
 }
+
+#[doc(hidden)] // Released name.
+pub use self::TransactionStart as Begun;

@@ -66,7 +66,7 @@ impl fmt::Display for AttachedKey {
 
 /// The result of renewing several leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct Renewals {
     /// The leases that were renewed, with their new time to live in milliseconds.
     pub kept: Vec<(u64, u64)>,
     /// The leases that do not exist, or have expired.
@@ -96,3 +96,6 @@ pub struct Holder {
     /// When the lock was taken, in milliseconds since 1970.
     pub since_ms: u64,
 }
+
+#[doc(hidden)] // Released name.
+pub use self::Renewals as Kept;

@@ -153,30 +153,32 @@ impl Change {
 
     /// The approximate size in memory, in bytes.
     pub fn bytes(&self) -> usize {
-        const AROUND: usize = 128;
-        const ENTRY: usize = 128 << 10;
-        fn of<T>(changed: &Changed<T>, length: impl Fn(&T) -> usize) -> usize {
+        const OVERHEAD_BYTES: usize = 128;
+        const HISTORY_ENTRY_BYTES: usize = 128 << 10;
+        fn changed_bytes<T>(changed: &Changed<T>, length: impl Fn(&T) -> usize) -> usize {
             let stored = [&changed.now, &changed.before].into_iter().flatten();
-            changed.key.len() + stored.map(|stored| length(&stored.value) + AROUND).sum::<usize>()
+            changed.key.len() + stored.map(|stored| length(&stored.value) + OVERHEAD_BYTES).sum::<usize>()
         }
         let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
-        let entry = |entry: &Entry| entry.value.len() + text(&entry.metadata.attributes) + AROUND;
-        AROUND
+        let entry = |entry: &Entry| entry.value.len() + text(&entry.metadata.attributes) + OVERHEAD_BYTES;
+        OVERHEAD_BYTES
             + match self {
                 Self::Value { key, now, before } => {
                     key.len() + [now, before].into_iter().flatten().map(entry).sum::<usize>()
                 }
                 Self::Attributes { key, now, before, .. } => key.len() + text(now) + text(before),
                 Self::Message(changed) => {
-                    of(changed, |message| message.content.len() + message.from.len() + message.to.len())
+                    changed_bytes(changed, |message| message.content.len() + message.from.len() + message.to.len())
                 }
-                Self::State(changed) => of(changed, Bytes::len),
-                Self::NodeState(changed) | Self::Route(changed) | Self::Config(changed) => of(changed, String::len),
+                Self::State(changed) => changed_bytes(changed, Bytes::len),
+                Self::NodeState(changed) | Self::Route(changed) | Self::Config(changed) => {
+                    changed_bytes(changed, String::len)
+                }
                 Self::Namespace(_) => 0,
-                Self::Topology(_) => ENTRY,
+                Self::Topology(_) => HISTORY_ENTRY_BYTES,
                 Self::Document { id, now, before } => {
                     let sides = [now, before].into_iter().flatten();
-                    id.len() + sides.map(|side| side.id.len() + side.json.len() + AROUND).sum::<usize>()
+                    id.len() + sides.map(|side| side.id.len() + side.json.len() + OVERHEAD_BYTES).sum::<usize>()
                 }
             }
     }
@@ -201,7 +203,7 @@ impl Change {
 
 /// A message from a node to a watcher.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Told {
+pub enum WatchMessage {
     /// The first message. Changes after this revision will follow.
     Started {
         /// The node that sends the messages.
@@ -250,3 +252,6 @@ pub struct WatchRequest {
     /// Whether to include previous values.
     pub previous: bool,
 }
+
+#[doc(hidden)] // Released name.
+pub use self::WatchMessage as Told;

@@ -11,7 +11,7 @@ use crate::model::{
 
 /// Stands for a limit that a declaration does not name. It is never sent: a request has all limits or none. It is not
 /// `u64::MAX`, which programs write for "as much as there is".
-const NOT_NAMED: u64 = u64::MAX - 1;
+const UNSET: u64 = u64::MAX - 1;
 
 impl Declaration {
     /// An empty declaration: it creates a collection without schema or indexes, or leaves an existing one as it is.
@@ -44,7 +44,7 @@ impl Declaration {
     /// Deletes each document after this time since its last write; zero keeps them. The other limits stay as they are.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
-        let ttl_ms = named(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let ttl_ms = explicit_limit(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let settings = self.settings.unwrap_or(CollectionSettings::UNCHANGED);
         Self { settings: Some(CollectionSettings { ttl_ms, ..settings }), ..self }
     }
@@ -52,8 +52,12 @@ impl Declaration {
     /// Limits the number of documents and their size in bytes; 0 for no limit. The time to live stays as it is.
     #[must_use]
     pub fn at_most(self, max_documents: u64, max_bytes: u64) -> Self {
-        let ttl_ms = self.settings.map_or(NOT_NAMED, |settings| settings.ttl_ms);
-        let settings = CollectionSettings { ttl_ms, max_documents: named(max_documents), max_bytes: named(max_bytes) };
+        let ttl_ms = self.settings.map_or(UNSET, |settings| settings.ttl_ms);
+        let settings = CollectionSettings {
+            ttl_ms,
+            max_documents: explicit_limit(max_documents),
+            max_bytes: explicit_limit(max_bytes),
+        };
         Self { settings: Some(settings), ..self }
     }
 }
@@ -61,28 +65,28 @@ impl Declaration {
 impl CollectionSettings {
     /// In a declaration, leaves each limit as it is. To change only one:
     /// `CollectionSettings { max_bytes: 1 << 30, ..CollectionSettings::UNCHANGED }`.
-    pub const UNCHANGED: Self = Self { ttl_ms: NOT_NAMED, max_documents: NOT_NAMED, max_bytes: NOT_NAMED };
+    pub const UNCHANGED: Self = Self { ttl_ms: UNSET, max_documents: UNSET, max_bytes: UNSET };
 
     /// Whether some limits are to stay as they are.
     pub fn is_partial(self) -> bool {
-        [self.ttl_ms, self.max_documents, self.max_bytes].contains(&NOT_NAMED)
+        [self.ttl_ms, self.max_documents, self.max_bytes].contains(&UNSET)
     }
 
-    /// These limits, with those of `present` for the ones that are to stay as they are.
+    /// These limits, with those of `current` for the ones that are to stay as they are.
     #[must_use]
-    pub fn or(self, present: Self) -> Self {
-        let either = |declared, present| if declared == NOT_NAMED { present } else { declared };
+    pub fn or(self, current: Self) -> Self {
+        let either = |declared, current| if declared == UNSET { current } else { declared };
         Self {
-            ttl_ms: either(self.ttl_ms, present.ttl_ms),
-            max_documents: either(self.max_documents, present.max_documents),
-            max_bytes: either(self.max_bytes, present.max_bytes),
+            ttl_ms: either(self.ttl_ms, current.ttl_ms),
+            max_documents: either(self.max_documents, current.max_documents),
+            max_bytes: either(self.max_bytes, current.max_bytes),
         }
     }
 }
 
-/// A limit that the caller has given, which must not be taken for [`NOT_NAMED`].
-fn named(limit: u64) -> u64 {
-    if limit == NOT_NAMED { u64::MAX } else { limit }
+/// A limit that the caller has given, which must not be taken for [`UNSET`].
+fn explicit_limit(limit: u64) -> u64 {
+    if limit == UNSET { u64::MAX } else { limit }
 }
 
 impl IndexSpec {

@@ -204,7 +204,7 @@ pub struct Modification {
 
 /// Checks that the filter of an update or deletion is not empty: a forgotten filter must not select all documents. Errors:
 /// `InvalidArgument`.
-pub fn check_said(filter: &str) -> Result<()> {
+pub fn check_filter_given(filter: &str) -> Result<()> {
     match filter.trim() {
         "" => {
             let rule = "must not be empty: it selects the documents to change or delete; use {} for all of them";
@@ -380,3 +380,6 @@ impl Document {
         stored_json::Json::of(self.json.as_str()).parse()
     }
 }
+
+#[doc(hidden)] // Released name.
+pub use self::check_filter_given as check_said;

@@ -68,16 +68,16 @@ impl Queries {
         let mut indexes = BTreeMap::<(String, String), u64>::new();
         let mut since_ms = 0;
         let mut forgotten = 0;
-        for seen in all {
-            since_ms = since_ms.max(seen.since_ms);
-            forgotten += seen.forgotten;
-            for one in seen.shapes {
+        for statistics in all {
+            since_ms = since_ms.max(statistics.since_ms);
+            forgotten += statistics.forgotten;
+            for one in statistics.shapes {
                 match shapes.get_mut(&one.shape) {
                     Some(known) => known.add(one),
                     None => drop(shapes.insert(one.shape.clone(), one)),
                 }
             }
-            for IndexUse { collection, index, calls } in seen.indexes {
+            for IndexUse { collection, index, calls } in statistics.indexes {
                 *indexes.entry((collection, index)).or_default() += calls;
             }
         }
@@ -107,9 +107,9 @@ impl ShapeUse {
 }
 
 /// How many bits after the leading one distinguish durations: 8 steps for each doubling.
-const BITS: u32 = 3;
+const PRECISION_BITS: u32 = 3;
 /// Longer durations are counted as this one, in microseconds (more than an hour).
-const LONGEST_US: u64 = (1 << 32) - 1;
+const MAX_US: u64 = (1 << 32) - 1;
 
 /// A histogram of durations. Sum and maximum are exact; the individual durations have an error of at most an eighth.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -127,15 +127,15 @@ impl Times {
     pub fn note(&mut self, us: u64) {
         self.total_us = self.total_us.saturating_add(us);
         self.max_us = self.max_us.max(us);
-        *self.about.entry(number(us)).or_default() += 1;
+        *self.about.entry(bucket(us)).or_default() += 1;
     }
 
     /// Adds another histogram.
     pub fn add(&mut self, other: &Self) {
         self.total_us = self.total_us.saturating_add(other.total_us);
         self.max_us = self.max_us.max(other.max_us);
-        for (number, count) in &other.about {
-            *self.about.entry(*number).or_default() += count;
+        for (bucket, count) in &other.about {
+            *self.about.entry(*bucket).or_default() += count;
         }
     }
 
@@ -158,23 +158,23 @@ impl Times {
             so_far += **count;
             so_far >= wanted
         });
-        reached.map_or(0, |(number, _)| longest(*number).min(self.max_us))
+        reached.map_or(0, |(bucket, _)| upper_bound_us(*bucket).min(self.max_us))
     }
 }
 
 /// The bucket of a duration. Below 8 it is the duration itself; from there on there are 8 buckets for each doubling.
-fn number(us: u64) -> u8 {
-    let us = us.min(LONGEST_US);
+fn bucket(us: u64) -> u8 {
+    let us = us.min(MAX_US);
     let exponent = us.checked_ilog2().unwrap_or_default();
-    let Some(shift) = exponent.checked_sub(BITS) else { return u8::try_from(us).unwrap_or(u8::MAX) };
-    u8::try_from((u64::from(shift) << BITS) + (us >> shift)).unwrap_or(u8::MAX)
+    let Some(shift) = exponent.checked_sub(PRECISION_BITS) else { return u8::try_from(us).unwrap_or(u8::MAX) };
+    u8::try_from((u64::from(shift) << PRECISION_BITS) + (us >> shift)).unwrap_or(u8::MAX)
 }
 
 /// The longest duration in a bucket.
-fn longest(number: u8) -> u64 {
-    let number = u64::from(number);
-    let Some(shift) = (number >> BITS).checked_sub(1) else { return number };
-    let first = (number & ((1 << BITS) - 1)) | (1 << BITS);
+fn upper_bound_us(bucket: u8) -> u64 {
+    let bucket = u64::from(bucket);
+    let Some(shift) = (bucket >> PRECISION_BITS).checked_sub(1) else { return bucket };
+    let first = (bucket & ((1 << PRECISION_BITS) - 1)) | (1 << PRECISION_BITS);
     ((first + 1) << shift) - 1
 }
 
@@ -207,11 +207,11 @@ pub struct PastSize {
 impl PastSize {
     /// The average growth in documents and bytes per `in_ms` milliseconds since then.
     pub fn growth(&self, now: &Collection, in_ms: u64) -> (i64, i64) {
-        let of = |now: u64, then: u64| {
+        let rate = |now: u64, then: u64| {
             let grown = (i128::from(now) - i128::from(then)) * i128::from(in_ms);
             i64::try_from(grown / i128::from(self.ago_ms.max(1))).unwrap_or(i64::MAX)
         };
-        (of(now.documents, self.documents), of(now.bytes, self.bytes))
+        (rate(now.documents, self.documents), rate(now.bytes, self.bytes))
     }
 }
 
@@ -229,7 +229,7 @@ pub struct DocumentRetention {
 
 /// What the retention of a collection has done so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Retained {
+pub struct RetentionStatus {
     /// `service.collection`.
     pub collection: String,
     /// The retention itself.
@@ -261,6 +261,9 @@ pub struct Archive {
     pub bytes: u64,
 }
 
+#[doc(hidden)] // Released name.
+pub use self::RetentionStatus as Retained;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -268,12 +271,15 @@ mod tests {
     #[test]
     fn a_time_is_known_to_an_eighth() {
         let mut last = 0;
-        for us in (0..5_000).chain([10_000, 1_000_000, LONGEST_US]) {
-            let number = number(us);
-            assert!(number >= last && longest(number) >= us && longest(number) <= us + us / 8, "{us}: {number}");
-            last = number;
+        for us in (0..5_000).chain([10_000, 1_000_000, MAX_US]) {
+            let bucket = bucket(us);
+            assert!(
+                bucket >= last && upper_bound_us(bucket) >= us && upper_bound_us(bucket) <= us + us / 8,
+                "{us}: {bucket}"
+            );
+            last = bucket;
         }
-        assert_eq!(number(u64::MAX), last);
+        assert_eq!(bucket(u64::MAX), last);
     }
 
     #[test]
@@ -303,8 +309,9 @@ mod tests {
         let other = Queries { since_ms: 9, shapes, indexes: vec![index(3)], forgotten: 2 };
         let merged = Queries::merged([one, other]);
         assert_eq!((merged.since_ms, merged.forgotten, merged.indexes.as_slice()), (9, 2, [index(4)].as_slice()));
-        let seen: Vec<_> = merged.shapes.iter().map(|one| (one.times.calls(), one.examined, &*one.index)).collect();
-        assert_eq!(seen, [(9, 5, ""), (3, 10, "j")], "what took the most time comes first");
+        let statistics: Vec<_> =
+            merged.shapes.iter().map(|one| (one.times.calls(), one.examined, &*one.index)).collect();
+        assert_eq!(statistics, [(9, 5, ""), (3, 10, "j")], "what took the most time comes first");
         assert!(merged.has_used("a", "i") && !merged.has_used("b", "i"));
     }
 }

@@ -34,28 +34,28 @@ pub struct MigrationFile {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// The changes, in order.
-    #[serde(deserialize_with = "or_nothing")]
+    #[serde(deserialize_with = "null_as_default")]
     pub up: Vec<Change>,
     /// How to undo the changes.
-    #[serde(deserialize_with = "or_nothing")]
+    #[serde(deserialize_with = "null_as_default")]
     pub down: Down,
 }
 
 /// Accepts a missing value (a key with nothing but comments below it) as an empty list.
-fn or_nothing<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(value: D) -> Result<T, D::Error> {
+fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(value: D) -> Result<T, D::Error> {
     Option::deserialize(value).map(Option::unwrap_or_default)
 }
 
 impl MigrationFile {
     /// Whether the JSON of a migration is equivalent to that of a migration which was begun earlier. Older versions rounded
     /// numbers when they stored it; in that case the numbers are compared after rounding.
-    pub fn is_same(begun: &str, json: &str) -> bool {
+    pub fn is_same(recorded_json: &str, json: &str) -> bool {
         let mut digits = Digits::default();
         let mut read = |text: &str| digits.read::<Self>("migration", text).ok();
-        let there = read(begun);
-        let here = read(json);
+        let recorded = read(recorded_json);
+        let given = read(json);
         let rounded = || parsed::<Self>("migration", json).and_then(|file| written(&file)).ok();
-        there.is_some() && (there == here || there == rounded().and_then(|text| read(&text)))
+        recorded.is_some() && (recorded == given || recorded == rounded().and_then(|text| read(&text)))
     }
 }
 

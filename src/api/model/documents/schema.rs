@@ -1,10 +1,10 @@
 //! The schema of a collection, which its owner declares, and to which its documents must conform.
 //!
 //! ```yaml
-//! level: strict                      # or warn: what does not fit is taken, and told in the node's log; or off
+//! level: strict                      # or warn: violations are accepted and logged; or off
 //! closed: true                       # no other fields
 //! primaryKey: email                  # its value is the document's id
-//! ownerField: email                  # others than the owner of the collection see only what is their own
+//! ownerField: email                  # callers who do not administer the collection see only their own documents
 //! fields:
 //!   email:   {type: string, required: true, maxLength: 200, pattern: "@"}
 //!   name:    {type: string, unique: true}
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
 /// Whether a value equals the default, and is therefore left out of the JSON.
-fn is_unsaid<T: Default + PartialEq>(value: &T) -> bool {
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -40,29 +40,29 @@ pub enum Level {
     Off,
 }
 
-/// The schema of a collection; see the example above.
+/// The schema of a collection: rules for its fields, and conditions on whole documents.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct CollectionSchema {
     /// What happens to a document that does not conform.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub level: Level,
     /// Whether fields that are not declared are forbidden.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub closed: bool,
     /// The field whose value is the id of the document; it must be a string or an integer. Empty if ids are independent of the
     /// fields.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub primary_key: String,
     /// The field with the owner of a document. Callers who may not administer the collection see only their own documents.
     /// Empty if all documents are visible.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub owner_field: String,
     /// The rules for fields, by path.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub fields: BTreeMap<String, FieldRules>,
     /// Conditions on the whole document.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub checks: Vec<Rule>,
 }
 
@@ -104,50 +104,50 @@ pub enum OnDelete {
 #[allow(missing_docs, reason = "the others are called as in JSON Schema")]
 pub struct FieldRules {
     #[serde(rename = "type")]
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub kind: FieldType,
     /// A description for human readers.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub description: String,
     /// Whether the field must exist, and not be null.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub required: bool,
     /// Whether no two documents may have the same value.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub unique: bool,
     /// The value for documents that are inserted without the field.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub default: Option<Value>,
     #[serde(rename = "enum")]
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub values: Option<Vec<Value>>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub minimum: Option<Number>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub maximum: Option<Number>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub exclusive_minimum: Option<Number>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub exclusive_maximum: Option<Number>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub min_length: Option<u64>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub max_length: Option<u64>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub pattern: String,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub min_items: Option<u64>,
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub max_items: Option<u64>,
     /// A JSON Schema for the elements of a list.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub items: Option<Value>,
     /// The collection to which the field refers: `service.collection`, or the name of one of the same service. It must contain
     /// a document with this id, or for a list all of these ids.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub references: String,
     /// What happens to this document when the one to which it refers is deleted.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub on_delete: OnDelete,
 }
 
@@ -156,14 +156,14 @@ pub struct FieldRules {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Rule {
     /// The name, which is used in error messages.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub name: String,
     /// A comparison of a field with another field or a constant, such as `starts_at <= ends_at`, `age >= 18` or `state !=
     /// 'closed'`. It holds if one of the fields is missing.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub that: String,
     /// A filter that the document must match.
-    #[serde(skip_serializing_if = "is_unsaid")]
+    #[serde(skip_serializing_if = "is_default")]
     pub filter: Option<Value>,
 }
 

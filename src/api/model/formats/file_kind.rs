@@ -38,7 +38,7 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// If a text is evidently no file of this kind: what it is instead, and what to do. The sentence lacks its subject.
+    /// If a text is evidently no file of this kind: what it is instead, and what to do. The caller prepends the file name.
     pub fn mistaken(self, text: &str) -> Option<String> {
         let Some(first) = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#')) else {
             return Some("is empty, or has only comments".into());
@@ -47,17 +47,17 @@ impl FileKind {
             return Some("begins with ```, as code in Markdown does: remove its first and last line".into());
         }
         let syntax = Syntax::of(first)?;
-        let top = Top::of(text, syntax);
-        let wanted = self.name();
-        match (top.foreign(), top.own()) {
-            (Some(Foreign { name, advice }), _) => Some(format!("looks like {name}, not {wanted}; {advice}")),
+        let top = TopLevel::of(text, syntax);
+        let expected = self.name();
+        match (top.foreign(), top.meshstore_kind()) {
+            (Some(ForeignFormat { name, advice }), _) => Some(format!("looks like {name}, not {expected}; {advice}")),
             (None, Some(kind)) if kind != self => {
-                Some(format!("looks like {}, not {wanted}; {} reads it", kind.name(), kind.reader()))
+                Some(format!("looks like {}, not {expected}; {} reads it", kind.name(), kind.reader()))
             }
             _ if self.syntaxes().contains(&syntax) => None,
             _ => {
                 let syntaxes: Vec<&str> = self.syntaxes().iter().map(|syntax| syntax.name()).collect();
-                Some(format!("looks like {}, but {wanted} must be {}", syntax.name(), syntaxes.join(" or ")))
+                Some(format!("looks like {}, but {expected} must be {}", syntax.name(), syntaxes.join(" or ")))
             }
         }
     }
@@ -140,16 +140,16 @@ impl Syntax {
 }
 
 /// A file of another tool.
-struct Foreign {
+struct ForeignFormat {
     name: &'static str,
     advice: &'static str,
 }
 
 /// The members at the top of a file, or of the first object in its array, with the text of their values.
 #[derive(Default)]
-struct Top<'t>(BTreeMap<&'t str, &'t str>);
+struct TopLevel<'t>(BTreeMap<&'t str, &'t str>);
 
-impl<'t> Top<'t> {
+impl<'t> TopLevel<'t> {
     fn of(text: &'t str, syntax: Syntax) -> Self {
         let mut top = Self::default();
         match syntax {
@@ -178,7 +178,7 @@ impl<'t> Top<'t> {
         word.unwrap_or_default().trim_matches(['"', '\''])
     }
 
-    fn own(&self) -> Option<FileKind> {
+    fn meshstore_kind(&self) -> Option<FileKind> {
         Some(match self.word("kind") {
             "DataContract" => FileKind::Contract,
             kind if kind.starts_with("AOL") => FileKind::Manifest,
@@ -192,50 +192,50 @@ impl<'t> Top<'t> {
         })
     }
 
-    fn foreign(&self) -> Option<Foreign> {
+    fn foreign(&self) -> Option<ForeignFormat> {
         const IMPORT_CONTRACT: &str = "`datacontract import` of the Data Contract CLI can make a data contract of it";
         // Kinds of the API group without a name. All others have one, as in `apps/v1`.
         const CORE_KINDS: [&str; 7] = ["ConfigMap", "List", "Namespace", "Pod", "Secret", "Service", "ServiceAccount"];
         let kind = self.word("kind");
-        let is_of_kubernetes = self.word("apiVersion").contains('/') || CORE_KINDS.contains(&kind);
+        let is_kubernetes = self.word("apiVersion").contains('/') || CORE_KINDS.contains(&kind);
         Some(if self.has(&["dataContractSpecification"]) {
-            Foreign {
+            ForeignFormat {
                 name: "a contract in the Data Contract Specification",
                 advice: "convert it to the Open Data Contract Standard with `datacontract export`",
             }
         } else if self.has(&["key", "flags", "value"]) {
-            Foreign {
+            ForeignFormat {
                 name: "the output of `consul kv export`",
                 advice: "convert it for `meshstore kv import` with: jq -c '.[] | {key, bytes: .value}'",
             }
         } else if self.has(&["Key", "Flags", "Value"]) {
-            Foreign {
+            ForeignFormat {
                 name: "an answer of Consul's KV API",
                 advice: "convert it for `meshstore kv import` with: jq -c '.[] | {key: .Key, bytes: (.Value // \"\")}'",
             }
         } else if self.has(&["header", "kvs"]) {
-            Foreign {
+            ForeignFormat {
                 name: "the output of `etcdctl get -w json`",
                 advice: "copy the keys with `meshstore etcd import`, or convert it for `meshstore kv import` with: \
                          jq -c '.kvs[] | {key: (.key | @base64d), bytes: (.value // \"\")}'",
             }
         } else if self.has(&["listen-client-urls"]) || self.has(&["initial-cluster"]) {
-            Foreign { name: "the configuration of etcd", advice: "`meshstore init` writes one for meshstore" }
-        } else if self.has(&["apiVersion", "kind"]) && is_of_kubernetes && self.own().is_none() {
-            Foreign { name: "a Kubernetes manifest", advice: "`kubectl apply` reads it" }
-        } else if self.has(&["services"]) && self.own().is_none() {
-            Foreign { name: "a Compose file", advice: "`docker compose` reads it" }
+            ForeignFormat { name: "the configuration of etcd", advice: "`meshstore init` writes one for meshstore" }
+        } else if self.has(&["apiVersion", "kind"]) && is_kubernetes && self.meshstore_kind().is_none() {
+            ForeignFormat { name: "a Kubernetes manifest", advice: "`kubectl apply` reads it" }
+        } else if self.has(&["services"]) && self.meshstore_kind().is_none() {
+            ForeignFormat { name: "a Compose file", advice: "`docker compose` reads it" }
         } else if self.word("$schema").contains("json-schema.org") {
-            Foreign { name: "a JSON Schema", advice: IMPORT_CONTRACT }
+            ForeignFormat { name: "a JSON Schema", advice: IMPORT_CONTRACT }
         } else if self.word("type") == "record" && self.has(&["fields"]) {
-            Foreign { name: "an Avro schema", advice: IMPORT_CONTRACT }
+            ForeignFormat { name: "an Avro schema", advice: IMPORT_CONTRACT }
         } else {
             return None;
         })
     }
 }
 
-impl<'t> Visitor<'t> for &mut Top<'t> {
+impl<'t> Visitor<'t> for &mut TopLevel<'t> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_file_for_another_reader_is_recognised() {
-        for (wanted, text, part) in [
+        for (expected, text, part) in [
             (Contract, " \r\n# later\n", "is empty"),
             (Contract, "# orders\ndataContractSpecification: 1.2.1\nid: o\n", "Data Contract Specification"),
             (Values, "[\n\t{\n\t\t\"key\": \"a\",\n\t\t\"flags\": 0,\n\t\t\"value\": \"MQ", "consul kv export"),
@@ -281,14 +281,14 @@ mod tests {
             (Documents, "- name: Ada\n", "must be JSON"),
             (Mesh, "name = \"a: b\"\n", "looks like TOML, but a mesh file must be YAML or JSON"),
         ] {
-            let told = wanted.mistaken(text).unwrap_or_default();
-            assert!(told.contains(part), "{text}: {told}");
+            let message = expected.mistaken(text).unwrap_or_default();
+            assert!(message.contains(part), "{text}: {message}");
         }
     }
 
     #[test]
     fn a_mistake_in_a_file_of_the_right_kind_is_left_to_its_reader() {
-        for (wanted, text) in [
+        for (expected, text) in [
             (Transaction, "change:\n- save_config:\n    apiVersion: apps/v1\n    kind: Deployment\n"),
             (Manifest, "apiVersion: v1\nkind: Agent\n"),
             (Manifest, "apiVersion: aol/v1\nkind: AOLAgent\n"),
@@ -299,7 +299,7 @@ mod tests {
             (Values, "[null]"),
             (Values, "nonsense"),
         ] {
-            assert_eq!(wanted.mistaken(text), None, "{text}");
+            assert_eq!(expected.mistaken(text), None, "{text}");
         }
     }
 }

@@ -28,7 +28,7 @@ pub fn text(bytes: Vec<u8>) -> Result<String, String> {
         Ok(_) => {}
         Err(error) => {
             whole.truncate(error.valid_up_to());
-            return Err(no_text(1 + whole.iter().filter(|byte| **byte == b'\n').count() as u64));
+            return Err(not_utf8(1 + whole.iter().filter(|byte| **byte == b'\n').count() as u64));
         }
     }
     // Cannot fail, since the bytes were checked above.
@@ -44,7 +44,7 @@ pub fn beginning(from: impl Read) -> String {
 }
 
 /// The error message for bytes that are not valid text.
-fn no_text(line: u64) -> String {
+fn not_utf8(line: u64) -> String {
     format!("line {line} is not UTF-8: save the file as UTF-8")
 }
 
@@ -56,7 +56,7 @@ enum Encoding {
     },
     Utf16 {
         mark: usize,
-        big: bool,
+        big_endian: bool,
     },
 }
 
@@ -66,10 +66,10 @@ impl Encoding {
     fn of(head: &[u8]) -> Self {
         match head {
             [0xef, 0xbb, 0xbf, ..] => Self::Utf8 { mark: 3 },
-            [0xff, 0xfe, ..] => Self::Utf16 { mark: 2, big: false },
-            [0xfe, 0xff, ..] => Self::Utf16 { mark: 2, big: true },
-            [1..=0xff, 0, 1..=0xff, 0, ..] => Self::Utf16 { mark: 0, big: false },
-            [0, 1..=0xff, 0, 1..=0xff, ..] => Self::Utf16 { mark: 0, big: true },
+            [0xff, 0xfe, ..] => Self::Utf16 { mark: 2, big_endian: false },
+            [0xfe, 0xff, ..] => Self::Utf16 { mark: 2, big_endian: true },
+            [1..=0xff, 0, 1..=0xff, 0, ..] => Self::Utf16 { mark: 0, big_endian: false },
+            [0, 1..=0xff, 0, 1..=0xff, ..] => Self::Utf16 { mark: 0, big_endian: true },
             _ => Self::Utf8 { mark: 0 },
         }
     }
@@ -80,17 +80,17 @@ impl Encoding {
 pub struct Utf8<R> {
     from: R,
     encoding: Option<Encoding>,
-    /// Converted bytes. The first `given` of them have been returned.
+    /// Converted bytes. The first `consumed` of them have been returned.
     ready: Vec<u8>,
-    given: usize,
+    consumed: usize,
     /// Bytes of an incomplete UTF-16 character.
-    half: Vec<u8>,
+    incomplete: Vec<u8>,
 }
 
 impl<R: Read> Utf8<R> {
     /// Converts the text from this reader.
     pub fn new(from: R) -> Self {
-        Self { from, encoding: None, ready: Vec::new(), given: 0, half: Vec::new() }
+        Self { from, encoding: None, ready: Vec::new(), consumed: 0, incomplete: Vec::new() }
     }
 
     fn begin(&mut self) -> io::Result<Encoding> {
@@ -101,36 +101,38 @@ impl<R: Read> Utf8<R> {
         head.drain(..mark);
         match encoding {
             Encoding::Utf8 { .. } => self.ready = head,
-            Encoding::Utf16 { .. } => self.half = head,
+            Encoding::Utf16 { .. } => self.incomplete = head,
         }
         self.encoding = Some(encoding);
         Ok(encoding)
     }
 
     /// Reads until at least one character is complete, or the file ends.
-    fn decode(&mut self, big: bool) -> io::Result<()> {
-        let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("its UTF-16 {what}"));
-        (self.ready, self.given) = (Vec::new(), 0);
+    fn decode(&mut self, big_endian: bool) -> io::Result<()> {
+        let malformed = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("its UTF-16 {what}"));
+        self.ready = Vec::new();
+        self.consumed = 0;
         let mut buffer = [0; 8 << 10];
         while self.ready.is_empty() {
             let read = self.from.read(&mut buffer)?;
-            self.half.extend(buffer.iter().take(read));
-            let (pairs, rest) = self.half.as_chunks::<2>();
+            self.incomplete.extend(buffer.iter().take(read));
+            let (pairs, rest) = self.incomplete.as_chunks::<2>();
             let mut units: Vec<u16> = pairs
                 .iter()
-                .map(|pair| if big { u16::from_be_bytes(*pair) } else { u16::from_le_bytes(*pair) })
+                .map(|pair| if big_endian { u16::from_be_bytes(*pair) } else { u16::from_le_bytes(*pair) })
                 .collect();
             // The second half of this surrogate pair comes with the next bytes.
-            let waits = read > 0 && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit));
+            let ends_in_high_surrogate = read > 0 && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit));
             let mut rest = rest.to_vec();
-            if waits && let (Some(_), Some(pair)) = (units.pop(), pairs.last()) {
+            if ends_in_high_surrogate && let Some(pair) = pairs.last() {
+                units.pop();
                 rest = [pair.as_slice(), &rest].concat();
             }
             let text: Result<String, _> = char::decode_utf16(units).collect();
-            self.ready = text.map_err(|_| wrong("has an incomplete character"))?.into_bytes();
-            self.half = rest;
+            self.ready = text.map_err(|_| malformed("has an incomplete character"))?.into_bytes();
+            self.incomplete = rest;
             if read == 0 {
-                return if self.half.is_empty() { Ok(()) } else { Err(wrong("ends within a character")) };
+                return if self.incomplete.is_empty() { Ok(()) } else { Err(malformed("ends within a character")) };
             }
         }
         Ok(())
@@ -143,14 +145,14 @@ impl<R: Read> Read for Utf8<R> {
             Some(encoding) => encoding,
             None => self.begin()?,
         };
-        if self.given == self.ready.len() {
+        if self.consumed == self.ready.len() {
             match encoding {
                 Encoding::Utf8 { .. } => return self.from.read(into),
-                Encoding::Utf16 { big, .. } => self.decode(big)?,
+                Encoding::Utf16 { big_endian, .. } => self.decode(big_endian)?,
             }
         }
-        let read = self.ready.get(self.given..).unwrap_or_default().read(into)?;
-        self.given += read;
+        let read = self.ready.get(self.consumed..).unwrap_or_default().read(into)?;
+        self.consumed += read;
         Ok(read)
     }
 }
@@ -161,20 +163,20 @@ pub struct Values<R> {
     /// The current line.
     line: u64,
     /// The maximum length of a value in bytes.
-    most: usize,
-    within: Within,
+    max_bytes: usize,
+    state: State,
     text: Vec<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Within {
+enum State {
     /// Nothing has been read yet.
     Begin,
     Lines,
     /// In an array, where the next value may start.
     Array,
     /// In an array after a value, where a comma must come first.
-    ArrayBehindValue,
+    AfterElement,
     /// After the end of the array.
     End,
 }
@@ -197,22 +199,22 @@ pub enum Unreadable {
 
 /// The state of the scanner within a value.
 #[derive(Default)]
-struct Scan {
+struct Scanner {
     depth: u32,
-    in_text: bool,
+    in_string: bool,
     escaped: bool,
     /// The last character that was not white space.
     last: u8,
 }
 
-impl Scan {
+impl Scanner {
     /// Returns `Some` if the value ends at this byte, with whether the byte still belongs to the value.
-    fn end(&mut self, byte: u8, within: Within) -> Option<bool> {
-        let was = self.last;
+    fn end(&mut self, byte: u8, state: State) -> Option<bool> {
+        let previous = self.last;
         if !byte.is_ascii_whitespace() {
             self.last = byte;
         }
-        if self.in_text {
+        if self.in_string {
             match byte {
                 // JSON strings contain no line breaks, so the value is malformed. It ends here, and its parser will report the
                 // mistake in this line.
@@ -220,7 +222,7 @@ impl Scan {
                 _ if self.escaped => self.escaped = false,
                 b'\\' => self.escaped = true,
                 b'"' => {
-                    self.in_text = false;
+                    self.in_string = false;
                     return (self.depth == 0).then_some(true);
                 }
                 _ => {}
@@ -228,16 +230,16 @@ impl Scan {
             return None;
         }
         match byte {
-            b'"' => self.in_text = true,
+            b'"' => self.in_string = true,
             // An object cannot start here without a comma. So the current value is incomplete, and the next one begins.
-            b'{' if self.depth > 0 && !matches!(was, b'{' | b'[' | b',' | b':') => return Some(false),
+            b'{' if self.depth > 0 && !matches!(previous, b'{' | b'[' | b',' | b':') => return Some(false),
             b'{' | b'[' => self.depth += 1,
             b']' if self.depth == 0 => return Some(false),
             b'}' | b']' => {
                 self.depth = self.depth.saturating_sub(1);
                 return (self.depth == 0).then_some(true);
             }
-            b',' if self.depth == 0 && within == Within::Array => return Some(false),
+            b',' if self.depth == 0 && state == State::Array => return Some(false),
             b'\n' if self.depth == 0 => return Some(false),
             _ => {}
         }
@@ -246,9 +248,9 @@ impl Scan {
 }
 
 impl<R: BufRead> Values<R> {
-    /// Splits the text from this reader into values of at most `most` bytes.
-    pub fn new(from: R, most: usize) -> Self {
-        Self { from, line: 1, most, within: Within::Begin, text: Vec::new() }
+    /// Splits the text from this reader into values of at most `max_bytes` bytes.
+    pub fn new(from: R, max_bytes: usize) -> Self {
+        Self { from, line: 1, max_bytes, state: State::Begin, text: Vec::new() }
     }
 
     /// The next value, and the line in which it begins; `None` after the last.
@@ -270,26 +272,26 @@ impl<R: BufRead> Values<R> {
     fn find(&mut self) -> Result<bool, Unreadable> {
         loop {
             let Some(byte) = self.from.fill_buf()?.first().copied() else {
-                return match self.within {
-                    Within::Array | Within::ArrayBehindValue => Err(self.wrong("the file ends before its array does")),
+                return match self.state {
+                    State::Array | State::AfterElement => Err(self.malformed("the file ends before its array does")),
                     _ => Ok(false),
                 };
             };
-            match (byte, self.within) {
+            match (byte, self.state) {
                 (b'\n', _) => self.line += 1,
                 (byte, _) if byte.is_ascii_whitespace() => {}
-                (b'[', Within::Begin) => self.within = Within::Array,
-                (_, Within::Begin) => self.within = Within::Lines,
-                (b']', Within::Array | Within::ArrayBehindValue) => self.within = Within::End,
-                (b',', Within::ArrayBehindValue) => self.within = Within::Array,
-                (b',', Within::Lines) => {
-                    return Err(self.wrong("a comma may only stand between values of an array, in [ and ]"));
+                (b'[', State::Begin) => self.state = State::Array,
+                (_, State::Begin) => self.state = State::Lines,
+                (b']', State::Array | State::AfterElement) => self.state = State::End,
+                (b',', State::AfterElement) => self.state = State::Array,
+                (b',', State::Lines) => {
+                    return Err(self.malformed("a comma may only stand between values of an array, in [ and ]"));
                 }
-                (_, Within::ArrayBehindValue) => return Err(self.wrong("a comma is missing before this value")),
-                (_, Within::End) => return Err(self.wrong("there is text after the end of the array")),
-                (_, Within::Lines | Within::Array) => return Ok(true),
+                (_, State::AfterElement) => return Err(self.malformed("a comma is missing before this value")),
+                (_, State::End) => return Err(self.malformed("there is text after the end of the array")),
+                (_, State::Lines | State::Array) => return Ok(true),
             }
-            if self.within != Within::Lines || byte.is_ascii_whitespace() {
+            if self.state != State::Lines || byte.is_ascii_whitespace() {
                 self.from.consume(1);
             }
         }
@@ -298,7 +300,7 @@ impl<R: BufRead> Values<R> {
     /// Reads the value that begins here into `text`.
     fn read(&mut self) -> Result<(), Unreadable> {
         self.text.clear();
-        let mut scan = Scan::default();
+        let mut scan = Scanner::default();
         let begin = self.line;
         loop {
             let buffer = self.from.fill_buf()?;
@@ -308,14 +310,14 @@ impl<R: BufRead> Values<R> {
             let end = buffer
                 .iter()
                 .enumerate()
-                .find_map(|(at, byte)| scan.end(*byte, self.within).map(|included| at + usize::from(included)));
+                .find_map(|(at, byte)| scan.end(*byte, self.state).map(|included| at + usize::from(included)));
             let part = buffer.get(..end.unwrap_or(buffer.len())).unwrap_or_default();
             self.line += part.iter().filter(|byte| **byte == b'\n').count() as u64;
             self.text.extend_from_slice(part);
             let read = part.len();
             self.from.consume(read);
-            if self.text.len() > self.most {
-                let what = format!("has more than {} bytes, the limit for a value", self.most);
+            if self.text.len() > self.max_bytes {
+                let what = format!("has more than {} bytes, the limit for a value", self.max_bytes);
                 return Err(Unreadable::Wrong { line: begin, what });
             }
             if end.is_some() {
@@ -323,15 +325,15 @@ impl<R: BufRead> Values<R> {
             }
         }
         if self.text.is_empty() {
-            return Err(self.wrong("expected a value"));
+            return Err(self.malformed("expected a value"));
         }
-        if self.within == Within::Array {
-            self.within = Within::ArrayBehindValue;
+        if self.state == State::Array {
+            self.state = State::AfterElement;
         }
         Ok(())
     }
 
-    fn wrong(&self, what: &str) -> Unreadable {
+    fn malformed(&self, what: &str) -> Unreadable {
         Unreadable::Wrong { line: self.line, what: what.into() }
     }
 }
@@ -340,23 +342,23 @@ impl<R: BufRead> Values<R> {
 mod tests {
     use super::*;
 
-    fn utf16(text: &str, big: bool) -> Vec<u8> {
-        text.encode_utf16().flat_map(|unit| if big { unit.to_be_bytes() } else { unit.to_le_bytes() }).collect()
+    fn utf16(text: &str, big_endian: bool) -> Vec<u8> {
+        text.encode_utf16().flat_map(|unit| if big_endian { unit.to_be_bytes() } else { unit.to_le_bytes() }).collect()
     }
 
     #[test]
     fn a_text_is_the_same_however_it_is_saved() {
-        let said = "{\"name\": \"Åsa 🎈\"}\r\n";
-        let marked = format!("{MARK}{said}");
+        let original = "{\"name\": \"Åsa 🎈\"}\r\n";
+        let marked = format!("{MARK}{original}");
         for saved in [
-            said.into(),
+            original.into(),
             marked.clone().into_bytes(),
             utf16(&marked, false),
             utf16(&marked, true),
-            utf16(said, false),
-            utf16(said, true),
+            utf16(original, false),
+            utf16(original, true),
         ] {
-            assert_eq!(text(saved).unwrap(), said);
+            assert_eq!(text(saved).unwrap(), original);
         }
         assert_eq!(text(vec![]).unwrap(), "");
         assert_eq!(text(utf16(&format!("{MARK}"), false)).unwrap(), "");
@@ -433,8 +435,8 @@ mod tests {
             ("[{},\n{}\n", "line 3: the file ends before"),
             ("\n\"0123456789012345678901234567890123456789\"", "line 2: has more than 40 bytes"),
         ] {
-            let told = values(text).unwrap_err().to_string();
-            assert!(told.starts_with(why), "{text}: {told}");
+            let message = values(text).unwrap_err().to_string();
+            assert!(message.starts_with(why), "{text}: {message}");
         }
     }
 }

@@ -153,7 +153,7 @@ pub struct RaftPart {
 
 /// The position of an application's entry in the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Placed {
+pub struct ProposalPosition {
     /// The position of the log entry.
     pub position: Position,
     /// The position among the proposals in that log entry.
@@ -162,3 +162,6 @@ pub struct Placed {
 
 /// An entry of a group's log, with its revisions and times.
 pub type StoredEntry = Stored<LogEntry>;
+
+#[doc(hidden)] // Released name.
+pub use self::ProposalPosition as Placed;

@@ -34,7 +34,7 @@ pub struct LargeContent {
 
 /// The beginning of a large message; its content follows in chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Announced {
+pub struct UploadHeader {
     /// The message without its content.
     pub message: Message,
     /// The size of the content in bytes.
@@ -287,3 +287,6 @@ impl Transaction {
         self.change(Change::Delete(record))
     }
 }
+
+#[doc(hidden)] // Released name.
+pub use self::UploadHeader as Announced;

@@ -398,21 +398,23 @@ pub struct Spec {
 
 /// What to keep even if a [`Spec`] does not contain it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct KeepExisting {
     /// Existing nodes of the mesh.
     pub nodes: bool,
     /// Existing routes between them.
     pub routes: bool,
 }
 
-impl Kept {
+impl KeepExisting {
     /// Checks that planned edits delete nothing that must be kept, as an older leader would. Errors: `Refused`.
     pub fn check(self, edits: &[Edit]) -> Result<()> {
-        let gone = || edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref());
-        let goes = |id: &String| gone().any(|item| item.id() == id);
-        let lost = gone().any(|item| match item {
+        let deleted = || edits.iter().filter(|edit| edit.after.is_none()).filter_map(|edit| edit.before.as_ref());
+        let is_deleted = |id: &String| deleted().any(|item| item.id() == id);
+        let lost = deleted().any(|item| match item {
             Item::Node(_) => self.nodes,
-            Item::Route(route) => self.routes && !goes(&route.source_node_id) && !goes(&route.target_node_id),
+            Item::Route(route) => {
+                self.routes && !is_deleted(&route.source_node_id) && !is_deleted(&route.target_node_id)
+            }
             _ => false,
         });
         if lost {
@@ -560,6 +562,9 @@ impl fmt::Display for JoinPolicy {
         f.write_str(self.name())
     }
 }
+
+#[doc(hidden)] // Released name.
+pub use self::KeepExisting as Kept;
 
 #[cfg(test)]
 mod tests {

@@ -14,18 +14,18 @@ use serde::{
 };
 
 /// Checks that a value contains no infinity or NaN. Ignores other errors, which serde_json reports when it writes the value.
-pub fn check(value: &(impl Serialize + ?Sized)) -> Result<(), Wrong> {
-    match value.serialize(Looking) {
-        Err(Found::Number(number)) => Err(Wrong(number)),
-        Ok(()) | Err(Found::Other) => Ok(()),
+pub fn check(value: &(impl Serialize + ?Sized)) -> Result<(), NonFiniteNumber> {
+    match value.serialize(FloatChecker) {
+        Err(Stop::Number(number)) => Err(NonFiniteNumber(number)),
+        Ok(()) | Err(Stop::Other) => Ok(()),
     }
 }
 
 /// The number that JSON cannot represent.
 #[derive(Debug)]
-pub struct Wrong(f64);
+pub struct NonFiniteNumber(f64);
 
-impl fmt::Display for Wrong {
+impl fmt::Display for NonFiniteNumber {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "it contains {}, which JSON cannot represent", self.0)
     }
@@ -33,37 +33,37 @@ impl fmt::Display for Wrong {
 
 /// Why the walk through the value ended early.
 #[derive(Debug)]
-enum Found {
+enum Stop {
     Number(f64),
     Other,
 }
 
-impl fmt::Display for Found {
+impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("not gone through")
     }
 }
 
-impl std::error::Error for Found {}
+impl std::error::Error for Stop {}
 
-impl serde::ser::Error for Found {
+impl serde::ser::Error for Stop {
     fn custom<T: fmt::Display>(_: T) -> Self {
         Self::Other
     }
 }
 
 #[derive(Clone, Copy)]
-struct Looking;
+struct FloatChecker;
 
-macro_rules! nothing {
+macro_rules! accept {
     ($($method:ident: $type:ty;)*) => {
-        $(fn $method(self, _: $type) -> Result<(), Found> { Ok(()) })*
+        $(fn $method(self, _: $type) -> Result<(), Stop> { Ok(()) })*
     };
 }
 
-impl Serializer for Looking {
+impl Serializer for FloatChecker {
     type Ok = ();
-    type Error = Found;
+    type Error = Stop;
     type SerializeSeq = Self;
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
@@ -72,38 +72,38 @@ impl Serializer for Looking {
     type SerializeStruct = Self;
     type SerializeStructVariant = Self;
 
-    nothing! {
+    accept! {
         serialize_bool: bool; serialize_i8: i8; serialize_i16: i16; serialize_i32: i32; serialize_i64: i64;
         serialize_i128: i128; serialize_u8: u8; serialize_u16: u16; serialize_u32: u32; serialize_u64: u64;
         serialize_u128: u128; serialize_char: char; serialize_str: &str; serialize_bytes: &[u8];
         serialize_unit_struct: &'static str;
     }
 
-    fn serialize_f32(self, number: f32) -> Result<(), Found> {
+    fn serialize_f32(self, number: f32) -> Result<(), Stop> {
         self.serialize_f64(number.into())
     }
 
-    fn serialize_f64(self, number: f64) -> Result<(), Found> {
-        if number.is_finite() { Ok(()) } else { Err(Found::Number(number)) }
+    fn serialize_f64(self, number: f64) -> Result<(), Stop> {
+        if number.is_finite() { Ok(()) } else { Err(Stop::Number(number)) }
     }
 
-    fn serialize_none(self) -> Result<(), Found> {
+    fn serialize_none(self) -> Result<(), Stop> {
         Ok(())
     }
 
-    fn serialize_unit(self) -> Result<(), Found> {
+    fn serialize_unit(self) -> Result<(), Stop> {
         Ok(())
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Found> {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Stop> {
         value.serialize(self)
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, _: &'static str) -> Result<(), Found> {
+    fn serialize_unit_variant(self, _: &'static str, _: u32, _: &'static str) -> Result<(), Stop> {
         Ok(())
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Found> {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Stop> {
         value.serialize(self)
     }
 
@@ -113,50 +113,50 @@ impl Serializer for Looking {
         _: u32,
         _: &'static str,
         value: &T,
-    ) -> Result<(), Found> {
+    ) -> Result<(), Stop> {
         value.serialize(self)
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Self, Found> {
+    fn serialize_seq(self, _: Option<usize>) -> Result<Self, Stop> {
         Ok(self)
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<Self, Found> {
+    fn serialize_tuple(self, _: usize) -> Result<Self, Stop> {
         Ok(self)
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Self, Found> {
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Self, Stop> {
         Ok(self)
     }
 
-    fn serialize_tuple_variant(self, _: &'static str, _: u32, _: &'static str, _: usize) -> Result<Self, Found> {
+    fn serialize_tuple_variant(self, _: &'static str, _: u32, _: &'static str, _: usize) -> Result<Self, Stop> {
         Ok(self)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Self, Found> {
+    fn serialize_map(self, _: Option<usize>) -> Result<Self, Stop> {
         Ok(self)
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, Found> {
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, Stop> {
         Ok(self)
     }
 
-    fn serialize_struct_variant(self, _: &'static str, _: u32, _: &'static str, _: usize) -> Result<Self, Found> {
+    fn serialize_struct_variant(self, _: &'static str, _: u32, _: &'static str, _: usize) -> Result<Self, Stop> {
         Ok(self)
     }
 }
 
 macro_rules! parts {
     ($($part:ident: $method:ident;)*) => {
-        $(impl $part for Looking {
+        $(impl $part for FloatChecker {
             type Ok = ();
-            type Error = Found;
+            type Error = Stop;
 
-            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Found> {
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
                 value.serialize(*self)
             }
 
-            fn end(self) -> Result<(), Found> {
+            fn end(self) -> Result<(), Stop> {
                 Ok(())
             }
         })*
@@ -172,15 +172,15 @@ parts! {
 
 macro_rules! fields {
     ($($part:ident)*) => {
-        $(impl $part for Looking {
+        $(impl $part for FloatChecker {
             type Ok = ();
-            type Error = Found;
+            type Error = Stop;
 
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, _: &'static str, value: &T) -> Result<(), Found> {
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, _: &'static str, value: &T) -> Result<(), Stop> {
                 value.serialize(*self)
             }
 
-            fn end(self) -> Result<(), Found> {
+            fn end(self) -> Result<(), Stop> {
                 Ok(())
             }
         })*
@@ -189,22 +189,25 @@ macro_rules! fields {
 
 fields! { SerializeStruct SerializeStructVariant }
 
-impl SerializeMap for Looking {
+impl SerializeMap for FloatChecker {
     type Ok = ();
-    type Error = Found;
+    type Error = Stop;
 
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Found> {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
         key.serialize(*self)
     }
 
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Found> {
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
         value.serialize(*self)
     }
 
-    fn end(self) -> Result<(), Found> {
+    fn end(self) -> Result<(), Stop> {
         Ok(())
     }
 }
+
+#[doc(hidden)] // Released name.
+pub use self::NonFiniteNumber as Wrong;
 
 #[cfg(test)]
 mod tests {

@@ -322,7 +322,7 @@ pub struct ContractHit {
 /// A schema (table) that a contract describes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[allow(missing_docs, reason = "they are called as in the standard, behind `contract_` what the contract says")]
+#[allow(missing_docs, reason = "named as in the standard; `contract_*` fields are copied from the contract")]
 pub struct SchemaEntry {
     pub schema_id: String,
     pub name: String,

@@ -97,21 +97,21 @@ pub const OPERATIONS: [&str; 53] = [
 
 /// Whether there is an operation with this name.
 pub const fn is_operation(name: &str) -> bool {
-    is_among(&OPERATIONS, name)
+    contains(&OPERATIONS, name)
 }
 
 // Recursive, because constant functions cannot use iterators yet.
-const fn is_among(names: &[&str], name: &str) -> bool {
+const fn contains(names: &[&str], name: &str) -> bool {
     match names {
         [] => false,
-        [first, rest @ ..] => is_same(first.as_bytes(), name.as_bytes()) || is_among(rest, name),
+        [first, rest @ ..] => bytes_equal(first.as_bytes(), name.as_bytes()) || contains(rest, name),
     }
 }
 
-const fn is_same(one: &[u8], other: &[u8]) -> bool {
+const fn bytes_equal(one: &[u8], other: &[u8]) -> bool {
     match (one, other) {
         ([], []) => true,
-        ([first, one @ ..], [second, other @ ..]) => *first == *second && is_same(one, other),
+        ([first, one @ ..], [second, other @ ..]) => *first == *second && bytes_equal(one, other),
         _ => false,
     }
 }
@@ -193,7 +193,7 @@ pub struct Flaw {
 
 /// The result of verifying a part of the trail.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Verified {
+pub struct AuditVerification {
     /// How many seals were checked.
     pub seals: u64,
     /// How many sealed operations are present.
@@ -239,7 +239,7 @@ pub struct Rules {
     pub keep_bytes: u64,
 }
 
-impl Verified {
+impl AuditVerification {
     /// Adds the result of the next part.
     pub fn join(&mut self, next: Self) {
         let Self { seals, operations, dropped, flaws, unsealed, last_seal, known, next_cursor, revision } = next;
@@ -249,7 +249,8 @@ impl Verified {
         self.flaws.extend(flaws);
         self.unsealed += unsealed;
         self.known |= known;
-        (self.next_cursor, self.revision) = (next_cursor, revision);
+        self.next_cursor = next_cursor;
+        self.revision = revision;
         if !last_seal.is_empty() {
             self.last_seal = last_seal;
         }
@@ -260,13 +261,13 @@ impl AuditFilter {
     /// Whether an entry matches.
     pub fn selects(&self, entry: &Entry) -> bool {
         let Self { since_ms, until_ms, service, principal, collection, operation, outcome } = self;
-        let is = |wanted: &str, text: &str| wanted.is_empty() || wanted == text;
+        let matches = |selector: &str, text: &str| selector.is_empty() || selector == text;
         since_ms.is_none_or(|since| entry.at_ms >= since)
             && until_ms.is_none_or(|until| entry.at_ms < until)
-            && is(service, &entry.service)
-            && is(principal, &entry.principal)
-            && is(collection, &entry.collection)
-            && is(operation, &entry.operation)
+            && matches(service, &entry.service)
+            && matches(principal, &entry.principal)
+            && matches(collection, &entry.collection)
+            && matches(operation, &entry.operation)
             && outcome.is_none_or(|outcome| outcome == entry.outcome)
     }
 
@@ -275,3 +276,6 @@ impl AuditFilter {
         self.since_ms.is_none_or(|since| until_ms >= since) && self.until_ms.is_none_or(|until| from_ms < until)
     }
 }
+
+#[doc(hidden)] // Released name.
+pub use self::AuditVerification as Verified;

@@ -1,7 +1,7 @@
 //! Access control: rules, roles and grants, and the decision whether they permit a call.
 //!
 //! ```text
-//! write namespace:billing*        change values of the namespaces whose names begin so
+//! write namespace:billing*        change values of the namespaces whose names have this prefix
 //! read config                     see all of the runtime configuration
 //! admin *                         everything, and allow it to others
 //! ```
@@ -17,7 +17,7 @@ use crate::model::{Principal, document::Permission, text::shortened};
 /// The maximum length of a name in a rule, in bytes.
 const NAME_BYTES: usize = 1_024;
 /// Longer names are truncated to this many bytes in messages.
-const SHOWN_BYTES: usize = 128;
+const MESSAGE_NAME_BYTES: usize = 128;
 /// All authenticated callers; as a resource, everything.
 const EVERYBODY: &str = "*";
 /// The prefix that distinguishes a role from a rule in the text of a grant.
@@ -91,13 +91,13 @@ pub struct Resource {
     surface: Option<Surface>,
     name: String,
     /// Whether `name` is a prefix.
-    beginning: bool,
+    is_prefix: bool,
 }
 
 impl Resource {
     /// Everything.
     pub fn everything() -> Self {
-        Self { surface: None, name: String::new(), beginning: true }
+        Self { surface: None, name: String::new(), is_prefix: true }
     }
 
     /// A whole surface.
@@ -107,17 +107,17 @@ impl Resource {
 
     /// The item with this name.
     pub fn one(surface: Surface, name: &str) -> Self {
-        Self { surface: Some(surface), name: name.into(), beginning: false }
+        Self { surface: Some(surface), name: name.into(), is_prefix: false }
     }
 
     /// All items whose names start with this prefix.
     pub fn beginning(surface: Surface, name: &str) -> Self {
-        Self { surface: Some(surface), name: name.into(), beginning: true }
+        Self { surface: Some(surface), name: name.into(), is_prefix: true }
     }
 
     /// The name of the item, if the resource is a single item of this surface.
     pub fn named(&self, surface: Surface) -> Option<&str> {
-        (self.surface == Some(surface) && !self.beginning).then_some(&self.name)
+        (self.surface == Some(surface) && !self.is_prefix).then_some(&self.name)
     }
 
     /// Whether `other` is part of this resource.
@@ -125,8 +125,8 @@ impl Resource {
         match self.surface {
             None => true,
             surface if surface != other.surface => false,
-            _ if self.beginning => other.name.starts_with(&self.name),
-            _ => !other.beginning && other.name == self.name,
+            _ if self.is_prefix => other.name.starts_with(&self.name),
+            _ => !other.is_prefix && other.name == self.name,
         }
     }
 }
@@ -135,7 +135,7 @@ impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(surface) = self.surface else { return f.write_str(EVERYBODY) };
         f.write_str(surface.name())?;
-        match (self.name.as_str(), self.beginning) {
+        match (self.name.as_str(), self.is_prefix) {
             ("", true) => Ok(()),
             (name, true) => write!(f, ":{name}*"),
             (name, false) => write!(f, ":{name}"),
@@ -150,16 +150,19 @@ impl FromStr for Resource {
         if text == EVERYBODY {
             return Ok(Self::everything());
         }
-        let (called, name) = text.split_once(':').map_or((text, None), |(called, name)| (called, Some(name)));
-        let Some((surface, _, has_names)) = SURFACES.iter().find(|(_, known, _)| *known == called) else {
+        let (surface_name, name) =
+            text.split_once(':').map_or((text, None), |(surface_name, name)| (surface_name, Some(name)));
+        let Some((surface, _, has_names)) = SURFACES.iter().find(|(_, known, _)| *known == surface_name) else {
             let known: Vec<&str> = SURFACES.iter().map(|(_, name, _)| *name).collect();
             return Err(format!("must be * or one of {}; where it has names, add :NAME or :PREFIX*", known.join(", ")));
         };
         match name {
             None => Ok(Self::all(*surface)),
-            Some(_) if !has_names => Err(format!("{called} can only be permitted as a whole: leave out the name")),
+            Some(_) if !has_names => {
+                Err(format!("{surface_name} can only be permitted as a whole: leave out the name"))
+            }
             Some(name) if name.is_empty() || name.len() > NAME_BYTES || name.chars().any(char::is_control) => {
-                Err(format!("a name of 1 to {NAME_BYTES} bytes must follow {called}:"))
+                Err(format!("a name of 1 to {NAME_BYTES} bytes must follow {surface_name}:"))
             }
             Some(name) => Ok(match name.strip_suffix('*') {
                 Some(name) => Self::beginning(*surface, name),
@@ -276,7 +279,7 @@ pub struct Quota {
 
 /// A rule that applies to a principal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct EffectiveRule {
     /// The rule.
     pub rule: Rule,
     /// The source of the rule: `role writer`, `grant` or `owner`.
@@ -287,11 +290,11 @@ pub struct Held {
 
 /// Explains whether a principal may do something.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Explained {
+pub struct PolicyExplanation {
     /// Whether it is permitted.
     pub allowed: bool,
     /// All rules that apply to the principal.
-    pub held: Vec<Held>,
+    pub held: Vec<EffectiveRule>,
 }
 
 /// Checks the text of a grantee. Errors: what is wrong with it.
@@ -325,28 +328,31 @@ pub fn decide<'r>(
     held: &[Rule],
     needed: impl IntoIterator<Item = &'r Rule>,
 ) -> Result<(), String> {
-    let lacking = needed.into_iter().find(|needed| !held.iter().any(|rule| rule.covers(needed)));
-    lacking.map_or(Ok(()), |lacking| Err(denied(principal, lacking)))
+    let missing = needed.into_iter().find(|needed| !held.iter().any(|rule| rule.covers(needed)));
+    missing.map_or(Ok(()), |missing| Err(denial(principal, missing)))
 }
 
-fn denied(principal: &Principal, lacking: &Rule) -> String {
-    let Rule { permission, resource } = lacking;
+fn denial(principal: &Principal, missing: &Rule) -> String {
+    let Rule { permission, resource } = missing;
     let verb = permission.verb();
     let text = resource.to_string();
     let what = match text.as_str() {
         EVERYBODY => "everything".to_owned(),
-        text => shortened(text, SHOWN_BYTES).escape_debug().to_string(),
+        text => shortened(text, MESSAGE_NAME_BYTES).escape_debug().to_string(),
     };
     // Suggests a command only if the name is safe to paste into a shell.
     let is_plain = |char: char| char.is_ascii_alphanumeric() || ":._-/@* ".contains(char);
-    let how = match text.parse::<Resource>() {
+    let command = match text.parse::<Resource>() {
         Ok(parsed) if parsed == *resource && text.chars().all(is_plain) => {
             format!("meshstore policy grant {principal} {permission} '{text}'")
         }
         _ => "meshstore policy grant --help".into(),
     };
-    format!("{principal} may not {verb} {what}; its administrator can allow it: {how}")
+    format!("{principal} may not {verb} {what}; its administrator can allow it: {command}")
 }
+
+#[doc(hidden)] // Released name.
+pub use self::{EffectiveRule as Held, PolicyExplanation as Explained};
 
 #[cfg(test)]
 mod tests {
@@ -406,15 +412,15 @@ mod tests {
         let may = |needed: &[Rule]| decide(&billing, &held, needed);
         assert_eq!(may(&[rule("read config"), rule("write namespace:billing-1")]), Ok(()));
         assert_eq!(may(&[]), Ok(()));
-        let denied = may(&[rule("read config"), rule("write namespace:orders")]).unwrap_err();
+        let denial = may(&[rule("read config"), rule("write namespace:orders")]).unwrap_err();
         assert_eq!(
-            denied,
+            denial,
             "service/billing may not change namespace:orders; its administrator can allow it: meshstore policy grant \
              service/billing write 'namespace:orders'"
         );
         for name in ["*", "a'; reboot '", "a\nb"] {
-            let lacking = Rule { permission: Permission::Write, resource: Resource::one(Surface::State, name) };
-            assert!(may(&[lacking]).unwrap_err().ends_with("meshstore policy grant --help"), "{name}");
+            let missing = Rule { permission: Permission::Write, resource: Resource::one(Surface::State, name) };
+            assert!(may(&[missing]).unwrap_err().ends_with("meshstore policy grant --help"), "{name}");
         }
     }
 

@@ -50,22 +50,22 @@ impl FromStr for Principal {
         if text == ANONYMOUS {
             return Ok(Self::Anonymous);
         }
-        let shape = || format!("\"{text}\" is not a principal: write service/NAME, person/NAME or node/ID");
-        let (kind, name) = text.split_once('/').ok_or_else(shape)?;
+        let malformed = || format!("\"{text}\" is not a principal: write service/NAME, person/NAME or node/ID");
+        let (kind, name) = text.split_once('/').ok_or_else(malformed)?;
         match kind {
-            "service" => Ok(Self::Service(checked(name)?)),
-            "person" => Ok(Self::Person(checked(name)?)),
+            "service" => Ok(Self::Service(parse_name(name)?)),
+            "person" => Ok(Self::Person(parse_name(name)?)),
             // Only the canonical form is accepted, without leading zeros or a sign, so that each node has a single text.
             "node" => match name.parse::<u64>() {
                 Ok(id) if id > 0 && id.to_string() == name => Ok(Self::Node(id)),
                 _ => Err(format!("\"{name}\" is not a node id: use a number, 1 or more")),
             },
-            _ => Err(shape()),
+            _ => Err(malformed()),
         }
     }
 }
 
-fn checked(name: &str) -> Result<String, String> {
+fn parse_name(name: &str) -> Result<String, String> {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'@');
     if name.is_empty() || name.len() > NAME_BYTES || !name.bytes().all(is_part) {
         return Err(format!(

@@ -59,7 +59,7 @@ pub const DATA_LAYER: u32 = 13;
 pub const MOMENTS: u32 = 14;
 /// Session calls with a checksum of the request, so that a sequence number that is reused for another request is refused.
 pub const REQUESTS: u32 = 15;
-/// Votes after a restart as reads under the leader's lease need them.
+/// Reads under the leader's lease, which rely on every member delaying its votes after a restart.
 pub const LEASE_READS: u32 = 16;
 /// Values whose keys are not UTF-8, as etcd's API writes them.
 pub const ETCD: u32 = 17;
@@ -67,8 +67,8 @@ pub const ETCD: u32 = 17;
 pub const LEVEL: u32 = ETCD;
 
 /// A short description of what a level introduced.
-pub fn brought(level: u32) -> &'static str {
-    LEVELS.iter().find(|(number, _)| *number == level).map_or("what is newer", |(_, brought)| brought)
+pub fn describe_level(level: u32) -> &'static str {
+    LEVELS.iter().find(|(number, _)| *number == level).map_or("what is newer", |(_, description)| description)
 }
 
 /// The key of the record for a level.
@@ -99,6 +99,9 @@ pub fn check_known(reached: u32) -> Result<(), Fault> {
     )))
 }
 
+#[doc(hidden)] // Released name.
+pub use self::describe_level as brought;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,10 +109,10 @@ mod tests {
     #[test]
     fn data_of_a_higher_level_is_refused() {
         assert!(check_known(LEVEL).is_ok() && check_known(1).is_ok());
-        let said = check_known(LEVEL + 1).unwrap_err().to_string();
+        let message = check_known(LEVEL + 1).unwrap_err().to_string();
         assert!(
-            said.contains(&format!("feature level {}", LEVEL + 1)) && said.contains("knows only up to level"),
-            "{said}"
+            message.contains(&format!("feature level {}", LEVEL + 1)) && message.contains("knows only up to level"),
+            "{message}"
         );
     }
 
@@ -124,6 +127,6 @@ mod tests {
     fn every_level_says_what_it_brought() {
         let numbers: Vec<u32> = LEVELS.iter().map(|(number, _)| *number).collect();
         assert_eq!(numbers, (1..=LEVEL).collect::<Vec<_>>());
-        assert_eq!(brought(LARGE_MESSAGES), "large messages and retention");
+        assert_eq!(describe_level(LARGE_MESSAGES), "large messages and retention");
     }
 }

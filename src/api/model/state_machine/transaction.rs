@@ -30,8 +30,9 @@ impl Transaction {
         if self.then.iter().any(drops) && self.otherwise.is_empty() {
             return false;
         }
-        let frees = self.then.iter().any(|operation| operation.deletes() || operation.is_of_retention());
-        let counts = |operation: &&Operation| !(frees && (operation.is_of_trail() || operation.is_of_retention()));
+        let frees = self.then.iter().any(|operation| operation.deletes() || operation.writes_retention());
+        let counts =
+            |operation: &&Operation| !(frees && (operation.writes_audit_trail() || operation.writes_retention()));
         self.then.iter().chain(&self.otherwise).filter(counts).any(Operation::grows)
     }
 }
@@ -259,13 +260,13 @@ impl Operation {
     }
 
     /// Whether the operation only writes to the audit trail.
-    fn is_of_trail(&self) -> bool {
+    fn writes_audit_trail(&self) -> bool {
         let (Self::Put { key, .. } | Self::PutStamped { prefix: key, .. }) = self else { return false };
         (keyspace::AUDIT..=keyspace::AUDIT_MARKS).contains(&key.scope().keyspace)
     }
 
     /// Whether the operation sets the retention of documents, or counts what it has removed.
-    fn is_of_retention(&self) -> bool {
+    fn writes_retention(&self) -> bool {
         matches!(self, Self::Put { key, .. } if key.scope().keyspace == keyspace::DOCUMENT_RETENTION)
     }
 

@@ -15,25 +15,25 @@ thread_local! {
 /// Runs `decode`, whose byte strings become slices of `source`.
 pub fn within<T>(source: &Bytes, decode: impl FnOnce() -> T) -> T {
     /// Restores the previous source, even if decoding panics.
-    struct Before(Bytes);
-    impl Drop for Before {
+    struct RestoreSource(Bytes);
+    impl Drop for RestoreSource {
         fn drop(&mut self) {
             SOURCE.set(std::mem::take(&mut self.0));
         }
     }
-    let _before = Before(SOURCE.replace(source.clone()));
+    let _restore = RestoreSource(SOURCE.replace(source.clone()));
     decode()
 }
 
 /// For `#[serde(deserialize_with)]` on fields of the type [`Bytes`]. Saves the copy if the format lends its input while it
 /// decodes. The encoding is the same as that of [`Bytes`].
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-    deserializer.deserialize_bytes(Taking)
+    deserializer.deserialize_bytes(BytesVisitor)
 }
 
-struct Taking;
+struct BytesVisitor;
 
-impl<'de> de::Visitor<'de> for Taking {
+impl<'de> de::Visitor<'de> for BytesVisitor {
     type Value = Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

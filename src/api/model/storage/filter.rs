@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 
 use crate::{
     Error, Result, limits,
-    model::{json::told_in, stored_json},
+    model::{json::describe_error_in, stored_json},
 };
 
 /// Selects values.
@@ -216,9 +216,10 @@ impl Filter {
         if text.trim().is_empty() {
             return Ok(Self::default());
         }
-        let raw: &RawValue = serde_json::from_str(text)
-            .map_err(|error| Error::invalid("filter", text, format!("must be JSON: {}", told_in(text, &error))))?;
-        let filter = read(raw, "filter", 1)?;
+        let raw: &RawValue = serde_json::from_str(text).map_err(|error| {
+            Error::invalid("filter", text, format!("must be JSON: {}", describe_error_in(text, &error)))
+        })?;
+        let filter = parse_filter(raw, "filter", 1)?;
         filter.check()?;
         Ok(filter)
     }
@@ -257,53 +258,53 @@ impl Filter {
     }
 }
 
-fn too_deep(place: &str) -> Error {
-    Error::invalid(place, "", format!("must not be nested deeper than {} levels", limits::FILTER_DEPTH))
+fn too_deep(path: &str) -> Error {
+    Error::invalid(path, "", format!("must not be nested deeper than {} levels", limits::FILTER_DEPTH))
 }
 
-fn read(raw: &RawValue, place: &str, depth: usize) -> Result<Filter> {
+fn parse_filter(raw: &RawValue, path: &str, depth: usize) -> Result<Filter> {
     if depth > limits::FILTER_DEPTH {
-        return Err(too_deep(place));
+        return Err(too_deep(path));
     }
     match raw.get().as_bytes().first() {
-        Some(b'[') => list(raw, place, depth).map(Filter::All),
-        Some(b'{') => object(raw, place, depth),
-        _ => Err(Error::invalid(place, raw.get(), "must be an object, or a list of them")),
+        Some(b'[') => list(raw, path, depth).map(Filter::All),
+        Some(b'{') => parse_object(raw, path, depth),
+        _ => Err(Error::invalid(path, raw.get(), "must be an object, or a list of them")),
     }
 }
 
-fn list(raw: &RawValue, place: &str, depth: usize) -> Result<Vec<Filter>> {
+fn list(raw: &RawValue, path: &str, depth: usize) -> Result<Vec<Filter>> {
     let items: Vec<&RawValue> = serde_json::from_str(raw.get())
-        .map_err(|error| Error::invalid(place, "", format!("must be a list of filters: {error}")))?;
-    items.into_iter().enumerate().map(|(at, item)| read(item, &format!("{place}[{at}]"), depth + 1)).collect()
+        .map_err(|error| Error::invalid(path, "", format!("must be a list of filters: {error}")))?;
+    items.into_iter().enumerate().map(|(at, item)| parse_filter(item, &format!("{path}[{at}]"), depth + 1)).collect()
 }
 
 const MEMBERS: &str = "must have the members field, operator and value, or one of and, or, not";
 
-fn object(raw: &RawValue, place: &str, depth: usize) -> Result<Filter> {
+fn parse_object(raw: &RawValue, path: &str, depth: usize) -> Result<Filter> {
     let mut members: BTreeMap<String, &RawValue> =
-        serde_json::from_str(raw.get()).map_err(|error| Error::invalid(place, "", format!("{MEMBERS}: {error}")))?;
-    let inside = |name: &str| format!("{place}.{name}");
+        serde_json::from_str(raw.get()).map_err(|error| Error::invalid(path, "", format!("{MEMBERS}: {error}")))?;
+    let member_path = |name: &str| format!("{path}.{name}");
     let filter = if let Some(all) = members.remove("and") {
-        Filter::All(list(all, &inside("and"), depth)?)
+        Filter::All(list(all, &member_path("and"), depth)?)
     } else if let Some(any) = members.remove("or") {
-        Filter::Any(list(any, &inside("or"), depth)?)
+        Filter::Any(list(any, &member_path("or"), depth)?)
     } else if let Some(not) = members.remove("not") {
-        Filter::Not(Box::new(read(not, &inside("not"), depth + 1)?))
+        Filter::Not(Box::new(parse_filter(not, &member_path("not"), depth + 1)?))
     } else {
         let mut text = |name: &str| -> Result<String> {
-            let member = members.remove(name).ok_or_else(|| Error::invalid(inside(name), "", MEMBERS))?;
+            let member = members.remove(name).ok_or_else(|| Error::invalid(member_path(name), "", MEMBERS))?;
             serde_json::from_str(member.get())
-                .map_err(|_| Error::invalid(inside(name), member.get(), "must be a string"))
+                .map_err(|_| Error::invalid(member_path(name), member.get(), "must be a string"))
         };
         let field = text("field")?;
         let operator = text("operator")?;
-        let operator = operator.parse().map_err(|rule| Error::invalid(inside("operator"), &operator, rule))?;
-        let operand = members.remove("value").ok_or_else(|| Error::invalid(inside("value"), "", MEMBERS))?;
+        let operator = operator.parse().map_err(|rule| Error::invalid(member_path("operator"), &operator, rule))?;
+        let operand = members.remove("value").ok_or_else(|| Error::invalid(member_path("value"), "", MEMBERS))?;
         Filter::Field(Comparison { field, operator, operand: operand.get().to_owned() })
     };
     match members.pop_first() {
-        Some((unknown, _)) => Err(Error::invalid(inside(&unknown), "", MEMBERS)),
+        Some((unknown, _)) => Err(Error::invalid(member_path(&unknown), "", MEMBERS)),
         None => Ok(filter),
     }
 }
@@ -333,7 +334,7 @@ mod tests {
         let condition = r#"{"field":"a","operator":"eq","value":1}"#;
         let deep = format!("{}{condition}{}", "{\"not\":".repeat(40), "}".repeat(40));
         let wide = format!("[{}]", vec![condition; 300].join(","));
-        for (text, place) in [
+        for (text, path) in [
             ("{", "filter"),
             ("1", "filter"),
             ("{}", "filter.field"),
@@ -348,7 +349,7 @@ mod tests {
             (&wide, "filter"),
         ] {
             match Filter::parse(text) {
-                Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, place, "{text}"),
+                Err(Error::InvalidArgument { field, .. }) => assert_eq!(field, path, "{text}"),
                 other => panic!("{text}: {other:?}"),
             }
         }

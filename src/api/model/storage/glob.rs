@@ -17,12 +17,12 @@ pub fn pattern_of_prefix(prefix: &str) -> String {
 impl Glob {
     /// Parses a pattern. An empty one matches every key. Errors: `InvalidArgument`.
     pub fn parse(pattern: &str) -> Result<Self> {
-        let most = 2 * limits::KEY_BYTES;
-        if pattern.len() > most {
+        let max_bytes = 2 * limits::KEY_BYTES;
+        if pattern.len() > max_bytes {
             return Err(Error::invalid(
                 "pattern",
                 "",
-                format!("must be at most {most} bytes long, is {}", pattern.len()),
+                format!("must be at most {max_bytes} bytes long, is {}", pattern.len()),
             ));
         }
         if pattern.is_empty() {

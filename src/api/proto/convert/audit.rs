@@ -4,7 +4,7 @@ use super::{ReadResponse, expected, list, v1};
 use crate::{
     Error, Result,
     model::{
-        audit::{AuditFilter, Audited, Entry, Flaw, Outcome, Verified},
+        audit::{AuditFilter, AuditVerification, Audited, Entry, Flaw, Outcome},
         mesh::PageRequest,
     },
 };
@@ -88,17 +88,18 @@ impl v1::ListAuditRequest {
 convert_page!(ListAuditResponse, operations, Audited, decode_page_items_first);
 
 impl ReadResponse for v1::VerifyAuditResponse {
-    type Body = Verified;
+    type Body = AuditVerification;
 
-    fn with_header(header: v1::ReadHeader, verified: Verified) -> Self {
-        let Verified { seals, operations, dropped, flaws, unsealed, last_seal, known, next_cursor, .. } = verified;
+    fn with_header(header: v1::ReadHeader, verification: AuditVerification) -> Self {
+        let AuditVerification { seals, operations, dropped, flaws, unsealed, last_seal, known, next_cursor, .. } =
+            verification;
         let flaws = list::convert(flaws);
         let header = Some(header);
         Self { header, seals, operations, dropped, flaws, unsealed, last_seal, known, next_cursor }
     }
 }
 
-impl TryFrom<v1::VerifyAuditResponse> for Verified {
+impl TryFrom<v1::VerifyAuditResponse> for AuditVerification {
     type Error = Error;
 
     fn try_from(response: v1::VerifyAuditResponse) -> Result<Self> {

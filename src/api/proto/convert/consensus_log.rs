@@ -5,7 +5,7 @@ use crate::{
     Error, Result,
     model::{
         Key, Position,
-        consensus_log::{LogEntry, Placed, RaftEntry, RaftPart, RaftPayload, StoredEntry},
+        consensus_log::{LogEntry, ProposalPosition, RaftEntry, RaftPart, RaftPayload, StoredEntry},
         keyspace,
         proposal::{Action, Batch, Proposal},
         transaction::Operation,
@@ -41,7 +41,7 @@ impl TryFrom<v1::GetEntryResponse> for StoredEntry {
 
 convert_page!(ListEntriesResponse, entries, StoredEntry);
 
-impl From<&v1::AppendToRaftResponse> for Placed {
+impl From<&v1::AppendToRaftResponse> for ProposalPosition {
     fn from(response: &v1::AppendToRaftResponse) -> Self {
         let position = Position { term: response.term, index: response.index };
         Self { position, ordinal: response.ordinal }

@@ -4,7 +4,8 @@ use super::{ReadResponse, expected, list, optional, present, required, v1};
 use crate::{
     Error, Result,
     model::insight::{
-        Archive, CollectionSize, DocumentRetention, IndexUse, PastSize, Queries, Retained, Shape, ShapeUse, Times,
+        Archive, CollectionSize, DocumentRetention, IndexUse, PastSize, Queries, RetentionStatus, Shape, ShapeUse,
+        Times,
     },
 };
 
@@ -66,17 +67,17 @@ impl v1::SetDocumentRetentionRequest {
 }
 
 impl ReadResponse for v1::ShowDocumentRetentionResponse {
-    type Body = Retained;
+    type Body = RetentionStatus;
 
-    fn with_header(header: v1::ReadHeader, retained: Retained) -> Self {
-        let Retained { collection, retention, deleted, archived, held, held_by, undated, problem } = retained;
+    fn with_header(header: v1::ReadHeader, status: RetentionStatus) -> Self {
+        let RetentionStatus { collection, retention, deleted, archived, held, held_by, undated, problem } = status;
         let header = Some(header);
         let retention = Some(retention.into());
         Self { header, collection, retention, deleted, archived, held, held_by, undated, problem }
     }
 }
 
-impl TryFrom<v1::ShowDocumentRetentionResponse> for Retained {
+impl TryFrom<v1::ShowDocumentRetentionResponse> for RetentionStatus {
     type Error = Error;
 
     fn try_from(response: v1::ShowDocumentRetentionResponse) -> Result<Self> {

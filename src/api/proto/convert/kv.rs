@@ -10,7 +10,7 @@ use super::{
 use crate::{
     Error, Result,
     model::{
-        isolation::{Begun, Isolation},
+        isolation::{Isolation, TransactionStart},
         kv::{
             DeleteResult, Deletion, Entry, KeyFilter, Metadata, Namespace, NamespaceChange, NamespaceSettings, Saved,
             Set, SetResult, StorageStatus, Value, Version,
@@ -244,14 +244,14 @@ pub fn isolation(number: i32) -> Result<Isolation> {
 
 impl v1::BeginTransactionResponse {
     /// Builds the response for a transaction that this leader has started.
-    pub fn new(leader_id: u64, started: Begun) -> Self {
-        let Begun { id: transaction, revision, expires_in } = started;
+    pub fn new(leader_id: u64, started: TransactionStart) -> Self {
+        let TransactionStart { id: transaction, revision, expires_in } = started;
         let expires_in_ms = u64::try_from(expires_in.as_millis()).unwrap_or(u64::MAX);
         Self { transaction, revision, expires_in_ms, leader_id }
     }
 }
 
-impl From<v1::BeginTransactionResponse> for Begun {
+impl From<v1::BeginTransactionResponse> for TransactionStart {
     fn from(response: v1::BeginTransactionResponse) -> Self {
         let v1::BeginTransactionResponse { transaction: id, revision, expires_in_ms, leader_id: _ } = response;
         Self { id, revision, expires_in: Duration::from_millis(expires_in_ms) }

@@ -3,17 +3,17 @@
 use super::{ReadResponse, expected, required, v1};
 use crate::{
     Error, Result,
-    model::mesh::{Announced, Chunk, Message, Stored},
+    model::mesh::{Chunk, Message, Stored, UploadHeader},
 };
 
-impl From<Announced> for v1::LargeMessageHeader {
-    fn from(announced: Announced) -> Self {
-        let Announced { message, size, chunks, crc32c } = announced;
+impl From<UploadHeader> for v1::LargeMessageHeader {
+    fn from(header: UploadHeader) -> Self {
+        let UploadHeader { message, size, chunks, crc32c } = header;
         Self { attempt: None, message: Some(message.into()), size, chunks, crc32c }
     }
 }
 
-impl TryFrom<v1::LargeMessageHeader> for Announced {
+impl TryFrom<v1::LargeMessageHeader> for UploadHeader {
     type Error = Error;
 
     fn try_from(header: v1::LargeMessageHeader) -> Result<Self> {

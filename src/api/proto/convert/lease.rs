@@ -11,7 +11,7 @@ use super::{
 use crate::{
     Error, Result, limits,
     model::{
-        lease::{AttachedKey, Fence, Holder, Kept, Lease},
+        lease::{AttachedKey, Fence, Holder, Lease, Renewals},
         mesh::Stored,
     },
 };
@@ -122,14 +122,14 @@ impl TryFrom<v1::ShowLeaseResponse> for (Lease, Vec<AttachedKey>) {
 
 convert_page!(ListLeasesResponse, leases, Lease);
 
-impl From<Kept> for v1::KeepAliveResponse {
-    fn from(Kept { kept, missing }: Kept) -> Self {
+impl From<Renewals> for v1::KeepAliveResponse {
+    fn from(Renewals { kept, missing }: Renewals) -> Self {
         let kept = kept.into_iter().map(|(id, ttl_ms)| v1::KeptLease { id, ttl_ms }).collect();
         Self { kept, missing, ..Self::default() }
     }
 }
 
-impl From<v1::KeepAliveResponse> for Kept {
+impl From<v1::KeepAliveResponse> for Renewals {
     fn from(response: v1::KeepAliveResponse) -> Self {
         let v1::KeepAliveResponse { kept, missing, .. } = response;
         Self { kept: kept.into_iter().map(|v1::KeptLease { id, ttl_ms }| (id, ttl_ms)).collect(), missing }

@@ -7,7 +7,7 @@ use crate::{
     Error, Result,
     model::{
         mesh::PageRequest,
-        policy::{Explained, Granted, Held, PolicyGrant, Quota, Role, Rule},
+        policy::{EffectiveRule, Granted, PolicyExplanation, PolicyGrant, Quota, Role, Rule},
     },
 };
 
@@ -79,20 +79,24 @@ convert_struct!(Quota <=> Quota { of, calls_per_second, max_documents, max_bytes
 read_response!(ListQuotasResponse, Vec<Quota>, |quotas| Self { quotas: list::convert(quotas) });
 
 impl ReadResponse for v1::ExplainPolicyResponse {
-    type Body = Explained;
+    type Body = PolicyExplanation;
 
-    fn with_header(header: v1::ReadHeader, Explained { allowed, held }: Explained) -> Self {
-        let held =
-            held.into_iter().map(|Held { rule, through, to }| v1::HeldRule { rule: rule.to_string(), through, to });
+    fn with_header(header: v1::ReadHeader, PolicyExplanation { allowed, held }: PolicyExplanation) -> Self {
+        let held = held.into_iter().map(|EffectiveRule { rule, through, to }| v1::HeldRule {
+            rule: rule.to_string(),
+            through,
+            to,
+        });
         Self { header: Some(header), allowed, held: held.collect() }
     }
 }
 
-impl TryFrom<v1::ExplainPolicyResponse> for Explained {
+impl TryFrom<v1::ExplainPolicyResponse> for PolicyExplanation {
     type Error = Error;
 
     fn try_from(response: v1::ExplainPolicyResponse) -> Result<Self> {
-        let held = |v1::HeldRule { rule, through, to }| Ok(Held { rule: parse_in_response(&rule)?, through, to });
+        let held =
+            |v1::HeldRule { rule, through, to }| Ok(EffectiveRule { rule: parse_in_response(&rule)?, through, to });
         Ok(Self { allowed: response.allowed, held: response.held.into_iter().map(held).collect::<Result<_>>()? })
     }
 }

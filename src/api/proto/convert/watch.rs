@@ -10,7 +10,7 @@ use crate::{
         ReadMode,
         kv::Entry,
         mesh::{Message, Stored},
-        watch::{Change, Changed, Keys, NamespaceEvent, Start, Target, Told, WatchRequest},
+        watch::{Change, Changed, Keys, NamespaceEvent, Start, Target, WatchMessage, WatchRequest},
     },
 };
 
@@ -219,24 +219,24 @@ fn decode_changes(changes: Vec<v1::WatchChange>) -> Result<Vec<Change>> {
     changes.into_iter().map(TryInto::try_into).collect()
 }
 
-impl From<Told> for v1::WatchResponse {
-    fn from(message: Told) -> Self {
+impl From<WatchMessage> for v1::WatchResponse {
+    fn from(message: WatchMessage) -> Self {
         use watch_response::Told as Wire;
         let message = match message {
-            Told::Started { node_id, revision } => Wire::Started(v1::WatchStarted { node_id, revision }),
-            Told::Content { revision, records, last } => {
+            WatchMessage::Started { node_id, revision } => Wire::Started(v1::WatchStarted { node_id, revision }),
+            WatchMessage::Content { revision, records, last } => {
                 Wire::Content(v1::WatchContent { revision, records: list::convert(records), last })
             }
-            Told::Changes { revision, changes, more } => {
+            WatchMessage::Changes { revision, changes, more } => {
                 Wire::Changes(v1::WatchChanges { revision, changes: list::convert(changes), more })
             }
-            Told::Progress { revision, age_ms } => Wire::Progress(v1::WatchProgress { revision, age_ms }),
+            WatchMessage::Progress { revision, age_ms } => Wire::Progress(v1::WatchProgress { revision, age_ms }),
         };
         Self { told: Some(message) }
     }
 }
 
-impl TryFrom<v1::WatchResponse> for Told {
+impl TryFrom<v1::WatchResponse> for WatchMessage {
     type Error = Error;
 
     fn try_from(response: v1::WatchResponse) -> Result<Self> {
@@ -311,12 +311,12 @@ mod tests {
             Change::Document { id: "d".into(), now: None, before: Some(document) },
         ];
         for message in [
-            Told::Started { node_id: 1, revision: 2 },
-            Told::Content { revision: 3, records: changes.clone(), last: true },
-            Told::Changes { revision: 3, changes, more: true },
-            Told::Progress { revision: 4, age_ms: 5 },
+            WatchMessage::Started { node_id: 1, revision: 2 },
+            WatchMessage::Content { revision: 3, records: changes.clone(), last: true },
+            WatchMessage::Changes { revision: 3, changes, more: true },
+            WatchMessage::Progress { revision: 4, age_ms: 5 },
         ] {
-            assert_eq!(Told::try_from(v1::WatchResponse::from(message.clone())), Ok(message));
+            assert_eq!(WatchMessage::try_from(v1::WatchResponse::from(message.clone())), Ok(message));
         }
         let unknown = v1::NamespaceChange { kind: 99 };
         let unknown = v1::WatchChange { change: Some(watch_change::Change::Namespace(unknown)) };

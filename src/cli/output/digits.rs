@@ -18,17 +18,17 @@ pub(crate) fn read(text: &str) -> Result<Value, serde_json::Error> {
 }
 
 /// The output, with the numbers as they were read.
-pub(crate) fn written(answer: &str) -> Cow<'_, str> {
-    if !answer.contains(MARK.as_str()) {
-        return Cow::Borrowed(answer);
+pub(crate) fn written(output: &str) -> Cow<'_, str> {
+    if !output.contains(MARK.as_str()) {
+        return Cow::Borrowed(output);
     }
     let quoted = format!("\"{}", *MARK);
-    let mut written = String::with_capacity(answer.len());
-    let mut rest = answer;
+    let mut written = String::with_capacity(output.len());
+    let mut rest = output;
     while let Some((before, from)) = rest.split_once(&quoted) {
-        let (number, behind) = from.split_once('"').unwrap_or((from, ""));
+        let (number, after) = from.split_once('"').unwrap_or((from, ""));
         written.extend([before, number]);
-        rest = behind;
+        rest = after;
     }
     written.push_str(rest);
     // YAML, for example, writes such strings without quotes.

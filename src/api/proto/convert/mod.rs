@@ -219,20 +219,23 @@ fn decode_page_items_first<W, T: TryFrom<W, Error: Into<Error>>>(
     Ok(Page { items, next_cursor, revision: expected("header", header)?.revision })
 }
 
-/// Conversions between a get answer and `(key, Stored<$type>)`.
+/// A stored value with its key: the result of a get, and the item of a list.
+type Keyed<T> = (String, Stored<T>);
+
+/// Conversions between the response to a get and a `Keyed<$type>`.
 macro_rules! convert_keyed {
     ($response:ident, $key:ident, $value:ident, $type:ty) => {
         /// For an item of a list, which has no header of its own.
-        impl From<(String, Stored<$type>)> for v1::$response {
-            fn from(($key, stored): (String, Stored<$type>)) -> Self {
+        impl From<Keyed<$type>> for v1::$response {
+            fn from(($key, stored): Keyed<$type>) -> Self {
                 let version = Some(version_of(&stored));
                 Self { header: None, $key, $value: stored.value, version }
             }
         }
 
-        read_response!($response, (String, Stored<$type>), |item| Self { ..item.into() });
+        read_response!($response, Keyed<$type>, |item| Self { ..item.into() });
 
-        impl TryFrom<v1::$response> for (String, Stored<$type>) {
+        impl TryFrom<v1::$response> for Keyed<$type> {
             type Error = Error;
 
             fn try_from(response: v1::$response) -> Result<Self> {
@@ -247,30 +250,27 @@ convert_keyed!(GetNodeStateResponse, node_id, state_json, String);
 convert_keyed!(GetRouteResponse, destination, route_json, String);
 convert_keyed!(GetConfigResponse, key, value_json, String);
 convert_page!(ListMessagesResponse, messages, Stored<Message>);
-convert_page!(ListStateResponse, values, (String, Stored<Bytes>));
-convert_page!(ListNodeStatesResponse, node_states, (String, Stored<String>));
-convert_page!(ListRoutesResponse, routes, (String, Stored<String>));
+convert_page!(ListStateResponse, values, Keyed<Bytes>);
+convert_page!(ListNodeStatesResponse, node_states, Keyed<String>);
+convert_page!(ListRoutesResponse, routes, Keyed<String>);
 convert_page!(ListConfigKeysResponse, keys, String);
-convert_page!(ListRetentionResponse, rules, (String, Stored<Retention>));
+convert_page!(ListRetentionResponse, rules, Keyed<Retention>);
 convert_page!(StorageListResponse, keys, String);
 convert_page!(ListNamespacesResponse, namespaces, Namespace);
-
-/// The name of a mailbox and its rule.
-type MailboxRetention = (String, Stored<Retention>);
 
 convert_struct!(Retention <=> Retention { max_age_ms, max_count });
 
 /// For an item of a list, which has no header of its own.
-impl From<MailboxRetention> for v1::GetRetentionResponse {
-    fn from((mailbox, stored): MailboxRetention) -> Self {
+impl From<Keyed<Retention>> for v1::GetRetentionResponse {
+    fn from((mailbox, stored): Keyed<Retention>) -> Self {
         let version = Some(version_of(&stored));
         Self { header: None, mailbox, retention: Some(stored.value.into()), version }
     }
 }
 
-read_response!(GetRetentionResponse, MailboxRetention, |item| Self { ..item.into() });
+read_response!(GetRetentionResponse, Keyed<Retention>, |item| Self { ..item.into() });
 
-impl TryFrom<v1::GetRetentionResponse> for MailboxRetention {
+impl TryFrom<v1::GetRetentionResponse> for Keyed<Retention> {
     type Error = Error;
 
     fn try_from(response: v1::GetRetentionResponse) -> Result<Self> {

@@ -1,4 +1,4 @@
-//! What the registry answers, with all digits of its numbers.
+//! Keeps all digits of the numbers in the registry's responses until they are printed.
 
 use meshstore_api::Result;
 use meshstore_client::{
@@ -11,20 +11,21 @@ use crate::output::digits;
 /// A registry whose answers hold their numbers as [`digits`] does, so that they are shown as they were written.
 pub(super) struct Exact<C>(pub(super) C);
 
-/// Keeps all digits of the numbers in an answer. Typed members stay equal: the registry writes them as they are read.
-fn exact(item: String) -> String {
+/// Replaces the numbers that parsing would change by marked strings. Typed fields are not affected: the registry serializes them
+/// with `serde_json`, so they parse without loss.
+fn mark_numbers(item: String) -> String {
     digits::read(&item).map_or(item, |value| value.to_string())
 }
 
 #[async_trait]
 impl<C: Calls> Calls for Exact<C> {
     async fn execute(&self, by: &str, command: Command) -> Result<String> {
-        self.0.execute(by, command).await.map(exact)
+        self.0.execute(by, command).await.map(mark_numbers)
     }
 
     async fn ask(&self, question: Question) -> Result<Items> {
         let Items { items, total } = self.0.ask(question).await?;
-        Ok(Items { items: items.into_iter().map(exact).collect(), total })
+        Ok(Items { items: items.into_iter().map(mark_numbers).collect(), total })
     }
 }
 
@@ -57,7 +58,7 @@ mod tests {
         assert!(digits::written(&document.to_string()).contains(r#""maximum":12345678901234567890.123456789,"#));
         // The same file changes nothing, another bound does.
         assert!(!push("12345678901234567890.1234567890").await.unwrap().changed);
-        let told = push("12345678901234567890.999999999").await.unwrap_err().to_string();
-        assert!(told.contains("with other content"), "{told}");
+        let message = push("12345678901234567890.999999999").await.unwrap_err().to_string();
+        assert!(message.contains("with other content"), "{message}");
     }
 }

@@ -1,5 +1,8 @@
 //! Assembles and runs a node: runtimes, listeners, signals, shutdown.
 //!
+//! A call comes in through one of the [`edges`], passes the [`door`], and reaches one of the [`services`], which run it with
+//! [`execution`]. Imports run downwards only: `edges`, `services`, `door`, [`protocol`], [`backup`], `execution`.
+//!
 //! Raft and the connections between peers have a runtime of their own, so that heavy load from clients does not delay heartbeats.
 //! Everything else runs on the caller's runtime.
 
@@ -7,6 +10,7 @@
 #![recursion_limit = "256"]
 
 pub mod backup;
+mod compat;
 pub mod door;
 pub mod edges;
 pub mod execution;
@@ -27,7 +31,7 @@ use std::{
 use meshstore_api::{error::Fault, limits, model::audit::Rules, proto::status::status_from_error};
 use meshstore_core::View;
 use meshstore_domain::{audit, documents, kv, mesh, topology};
-use meshstore_node::{self as node, Faults, Node, Running};
+use meshstore_node::{Faults, Node, Running};
 use meshstore_platform::{
     Environment,
     config::Config,
@@ -45,15 +49,15 @@ use tower::{Layer as _, ServiceBuilder, util::BoxCloneSyncService};
 
 pub use self::supervisor::WhenReady;
 use crate::{
-    backup::{Archives, Backups, Retirement, Schedule},
+    backup::{Archives, Backups, DocumentExpiry, Schedule},
     door::{
         authenticate::Authenticate,
         authorise::Authorise,
-        call_metrics::{Calls, Count},
+        call_metrics::{CallMetrics, MetricsLayer},
         forward::{self, Forward, ForwardLayer, LeaderView},
-        load_limits::{Bound, Pressure},
+        load_limits::{LimitLayer, LoadLimits},
         trace::Trace,
-        transaction::Belongs,
+        transaction::TransactionLayer,
     },
     edges::{
         Api,
@@ -65,11 +69,11 @@ use crate::{
         web::{Origins, Web},
     },
     execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
-    services::{documents::query_stats::Remembered, insight::size_samples},
+    services::{documents::query_stats::QueryStats, insight::size_samples},
 };
 
 /// How long open calls may continue after the node was told to stop.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a node until it is told to stop (SIGTERM, SIGINT) or is broken. After a fault that
 /// [`asks_for_rebuild`](Fault::asks_for_rebuild), the caller should run the node again in a new process.
@@ -77,7 +81,7 @@ pub fn run(config: Config) -> Result<(), Fault> {
     run_in(Environment::real(), config, Box::new(|_| {}))
 }
 
-/// The same in any environment. `when_ready` is called when the node is ready for the first time.
+/// Runs a node, as [`run`] does, in the given environment. `when_ready` is called when the node is ready for the first time.
 pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -> Result<(), Fault> {
     net::raise_file_limit();
     let runtime = |name: &str, threads: usize| {
@@ -93,8 +97,8 @@ pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -
     let http = Http::new();
     clients.spawn(supervisor::report(http.readiness(), raft.handle().clone(), when_ready));
     let stop = async {
-        told_to_stop().await;
-        supervisor::stops();
+        stop_signal().await;
+        supervisor::notify_stopping();
     };
     let ended = clients.block_on(serve_with(http, environment, config, None, raft.handle().clone(), stop));
     clients.shutdown_timeout(Duration::from_secs(1));
@@ -102,7 +106,7 @@ pub fn run_in(environment: Environment, config: Config, when_ready: WhenReady) -
     ended
 }
 
-async fn told_to_stop() {
+async fn stop_signal() {
     use tokio::signal::unix::{SignalKind, signal};
     let terminate = signal(SignalKind::terminate());
     let interrupt = signal(SignalKind::interrupt());
@@ -138,90 +142,101 @@ async fn serve_with(
     stop: impl Future<Output = ()>,
 ) -> Result<(), Fault> {
     let faults = Faults::default();
-    let doors = Arc::new(Doors::open(&environment, &config)?);
+    let networks = Arc::new(Networks::open(&environment, &config)?);
     let backups = Backups::default();
     let schedule = Schedule::new(&environment, &config, backups.clone())?;
     // These tasks are cancelled when this function returns.
-    let mut watching = JoinSet::new();
-    if let Some(security) = doors.security.clone() {
-        watching.spawn(security.watch());
+    let mut background = JoinSet::new();
+    if let Some(security) = networks.security.clone() {
+        background.spawn(security.watch());
     }
-    let http = http.listen(&doors.watchers, &config.node.http.to_string()).await?;
+    let http = http.listen(&networks.http, &config.node.http.to_string()).await?;
     tokio::pin!(stop);
     let transactions = Transactions::default();
     let trail = Trail::new(config.cluster.audit);
     let archives = Archives::new(&environment, &config)?;
-    let queries = Remembered::new(environment.clock.wall_ms(), config.log.slow_call);
-    let insight = services::insight::Kept { queries, archives: archives.clone() };
-    let kept = services::Kept {
+    let queries = QueryStats::new(environment.clock.wall_ms(), config.log.slow_call);
+    let insight = services::insight::InsightState { queries, archives: archives.clone() };
+    let state = services::ServiceState {
         transactions: transactions.clone(),
         trail: trail.clone(),
         insight,
         backups: backups.clone(),
         searches: Searches::default(),
         console_url: config.console_url(&config.node),
-        etcd: services::etcd::Kept::new(&config),
+        etcd: services::etcd::EtcdState::new(&config),
     };
-    let pressure = Pressure::with_memory(config.cluster.limits.calls_per_principal, config.memory_bytes);
-    let calls = Arc::new(Calls::new(config.log.slow_call, pressure));
-    let forwarded = forwarded_calls(kept.clone(), Arc::clone(&doors), Arc::clone(calls.pressure()));
-    let parts =
-        node::Parts { environment: doors.peers.clone(), observer, faults: faults.clone(), calls: Box::new(forwarded) };
-    let starting = raft.spawn(node::start(parts, config.clone()));
+    let load_limits = LoadLimits::with_memory(config.cluster.limits.calls_per_principal, config.memory_bytes);
+    let calls = Arc::new(CallMetrics::new(config.log.slow_call, load_limits));
+    let forwarded = forwarded_calls(state.clone(), Arc::clone(&networks), Arc::clone(calls.load_limits()));
+    let parts = meshstore_node::Parts {
+        environment: networks.peers.clone(),
+        observer,
+        faults: faults.clone(),
+        calls: Box::new(forwarded),
+    };
+    let starting = raft.spawn(meshstore_node::start(parts, config.clone()));
     let running = tokio::select! {
         started = starting => started.map_err(|error| Fault::new(format!("starting panicked: {error}")))??,
         () = &mut stop => return Ok(()),
     };
-    keep_house(&running.node, config.cluster.audit);
+    start_leader_jobs(&running.node, config.cluster.audit);
     if let Some(schedule) = schedule {
-        watching.spawn(schedule.keep(running.node.clone()));
+        background.spawn(schedule.run(running.node.clone()));
     }
     if config.retires {
-        let retirement = Retirement { archives, audited: config.cluster.audit };
-        watching.spawn(retirement.keep(running.node.clone()));
+        let expiry = DocumentExpiry { archives, audited: config.cluster.audit };
+        background.spawn(expiry.run(running.node.clone()));
     }
-    watching.spawn(size_samples::keep(running.node.clone()));
-    watching.spawn(transactions.keep(running.node.clone()));
-    watching.spawn(trail.clone().keep(running.node.clone()));
+    background.spawn(size_samples::run(running.node.clone()));
+    background.spawn(transactions.run(running.node.clone()));
+    background.spawn(trail.clone().run(running.node.clone()));
     let (drain, drained) = watch::channel(false);
-    let (clients, api) = serve_clients(&doors, &config, (&running.node, &calls, kept), drained).await?;
-    let console = Arc::new(Console::new(&config, api, doors.security.clone(), environment.clock.random()));
-    watching.spawn(Arc::clone(&console).follow_members(running.node.clone()));
-    http.serves(&running.node, edges::http::Shown { calls, backups }, console);
+    let (clients, api) = serve_clients(&networks, &config, &running.node, &calls, state, drained).await?;
+    let console = Arc::new(Console::new(&config, api, networks.security.clone(), environment.clock.random()));
+    background.spawn(Arc::clone(&console).follow_members(running.node.clone()));
+    http.set_serving(&running.node, edges::http::MetricSources { calls, backups }, console);
     let broken = tokio::select! {
         fault = faults.wait() => Some(fault),
         () = &mut stop => None,
     };
-    http.stops();
+    http.set_stopping();
     if let Some(fault) = broken.filter(|fault| !fault.asks_for_rebuild()) {
         // A broken node stops without answering, writing or handing over leadership. The others elect a new leader.
         return Err(fault);
     }
-    shut_down((running, trail), raft, drain, clients).await
+    shut_down(running, trail, raft, drain, clients).await
 }
 
 /// Makes the services for the calls that other nodes forward, once there is a node.
-fn forwarded_calls(kept: services::Kept, doors: Arc<Doors>, pressure: Arc<Pressure>) -> impl Fn(&Node) -> Routes {
-    move |node| grpc::forwarded_routes_within(&Arc::new(node.clone()), kept.clone(), doors.authority(node), &pressure)
+fn forwarded_calls(
+    state: services::ServiceState,
+    networks: Arc<Networks>,
+    load_limits: Arc<LoadLimits>,
+) -> impl Fn(&Node) -> Routes {
+    move |node| {
+        grpc::limited_forwarded_routes(&Arc::new(node.clone()), state.clone(), networks.authority(node), &load_limits)
+    }
 }
 
 /// Registers the background work of the layers, which the node does while it leads.
-pub fn keep_house(node: &Node, audited: Rules) {
+pub fn start_leader_jobs(node: &Node, audited: Rules) {
     let overdue = |view: &View| {
-        let back = topology::confirm::overdue(view)?;
-        Ok(back.map(|write| (write.guards, write.transaction)))
+        let rollback = topology::confirm::overdue(view)?;
+        Ok(rollback.map(|write| (write.guards, write.transaction)))
     };
-    node.keep_doing("rollback of unconfirmed changes", Arc::new(overdue));
-    node.keep_sweeping("reclaim of large messages", mesh::large::Reclaim::default());
-    node.keep_sweeping("retention of messages", mesh::retention::Trim::default());
-    node.keep_sweeping("building of indexes", kv::index::build::Build::default());
-    node.keep_sweeping("building of indexes of documents", documents::index::Build::default());
-    node.keep_sweeping("migrations of collections", documents::migration::Migrate::default());
-    node.keep_sweeping("seals of the audit trail", audit::seal::Seals::new(audited));
+    node.spawn_leader_job("rollback of unconfirmed changes", Arc::new(overdue));
+    node.spawn_sweep("reclaim of large messages", mesh::large::Reclaim::default());
+    node.spawn_sweep("retention of messages", mesh::retention::Trim::default());
+    node.spawn_sweep("building of indexes", kv::index::build::Build::default());
+    node.spawn_sweep("building of indexes of documents", documents::index::Build::default());
+    node.spawn_sweep("migrations of collections", documents::migration::Migrate::default());
+    node.spawn_sweep("seals of the audit trail", audit::seal::Seals::new(audited));
 }
 
 async fn shut_down(
-    (running, trail): (Running, Trail),
+    running: Running,
+    trail: Trail,
     raft: Handle,
     drain: watch::Sender<bool>,
     clients: JoinHandle<()>,
@@ -231,7 +246,7 @@ async fn shut_down(
     // Watches have no end of their own. Their clients continue them on other nodes.
     running.node.watches().close();
     drain.send_replace(true);
-    if tokio::time::timeout(DRAIN, clients).await.is_err() {
+    if tokio::time::timeout(DRAIN_TIMEOUT, clients).await.is_err() {
         tracing::warn!("some calls were still running when the node stopped");
     }
     trail.finish(&running.node).await;
@@ -239,16 +254,16 @@ async fn shut_down(
 }
 
 /// The environment of each listener, with TLS around its network if configured.
-struct Doors {
+struct Networks {
     security: Option<Arc<Security>>,
     /// Checks what callers may do. Created once there is a node.
     authority: OnceLock<Arc<Authority>>,
     clients: Environment,
     peers: Environment,
-    watchers: Environment,
+    http: Environment,
 }
 
-impl Doors {
+impl Networks {
     fn open(environment: &Environment, config: &Config) -> Result<Self, Fault> {
         let plain = || environment.clone();
         let Some(files) = &config.tls else {
@@ -257,15 +272,15 @@ impl Doors {
                 authority: OnceLock::new(),
                 clients: plain(),
                 peers: plain(),
-                watchers: plain(),
+                http: plain(),
             });
         };
         let security = Security::open(files, config.node.id, &environment.clock)?;
-        let over = |callers| Environment { net: security.net(&environment.net, callers), ..plain() };
+        let with_tls = |callers| Environment { net: security.net(&environment.net, callers), ..plain() };
         Ok(Self {
-            clients: over(Callers::Clients),
-            peers: over(Callers::Peers),
-            watchers: if files.http { over(Callers::Watchers) } else { plain() },
+            clients: with_tls(Callers::Clients),
+            peers: with_tls(Callers::Peers),
+            http: if files.http { with_tls(Callers::Watchers) } else { plain() },
             security: Some(security),
             authority: OnceLock::new(),
         })
@@ -280,49 +295,52 @@ impl Doors {
 
 /// Listens for clients. Returns the task that serves them, and the same checks and services for the console.
 async fn serve_clients(
-    doors: &Doors,
+    networks: &Networks,
     config: &Config,
-    (node, calls, kept): (&Node, &Arc<Calls>, services::Kept),
+    node: &Node,
+    calls: &Arc<CallMetrics>,
+    state: services::ServiceState,
     mut drain: watch::Receiver<bool>,
 ) -> Result<(JoinHandle<()>, Api), Fault> {
     let address = config.node.client.to_string();
-    let listener = doors.clients.net.listen(&address).await;
+    let listener = networks.clients.net.listen(&address).await;
     let listener = listener.map_err(|error| Fault::new(format!("cannot listen for clients on {address}: {error}")))?;
-    let (health, keep_health) = grpc::health::service(node.clone());
-    let called = services::handlers(&Arc::new(node.clone()), kept.clone());
-    let routes = called.clone().routes();
-    let count = Count::new(Arc::clone(calls), Arc::clone(&doors.clients.clock));
+    let (health, update_health) = grpc::health::service(node.clone());
+    let table = services::handlers(&Arc::new(node.clone()), state.clone());
+    let routes = table.clone().routes();
+    let count = MetricsLayer::new(Arc::clone(calls), Arc::clone(&networks.clients.clock));
     // The layers for every call, whether separate or multiplexed.
     let rules = ServiceBuilder::new()
-        .layer(Authorise::new(doors.authority(node)))
-        .layer(Bound(Arc::clone(calls.pressure())))
+        .layer(Authorise::new(networks.authority(node)))
+        .layer(LimitLayer(Arc::clone(calls.load_limits())))
         .layer(Trace)
-        .layer(Belongs::to(kept.transactions))
+        .layer(TransactionLayer::new(state.transactions))
         .layer(forwarding(node))
         .into_inner();
-    let authenticate = Authenticate::new(doors.security.clone());
-    let ruled = rules.layer(Direct::new(called, routes.clone()));
-    let handlers = count.layer(ruled.clone());
-    let door = BoxCloneSyncService::new(count.layer(authenticate.layer(ruled)));
-    let etcd = edges::etcd::Edge::new(node, kept.etcd, door, doors.security.clone(), calls.pressure(), drain.clone());
+    let authenticate = Authenticate::new(networks.security.clone());
+    let checked = rules.layer(Direct::new(table, routes.clone()));
+    let handlers = count.layer(checked.clone());
+    let door = BoxCloneSyncService::new(count.layer(authenticate.layer(checked)));
+    let etcd =
+        edges::etcd::Edge::new(node, state.etcd, door, networks.security.clone(), calls.load_limits(), drain.clone());
     let routes = multiplex::with_multiplexed(routes, BoxCloneSyncService::new(handlers), drain.clone());
     let routes = routes.add_service(health);
-    let routes = routes.add_service(grpc::reflection::service()?).add_service(grpc::reflection::first_service()?);
-    let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.pressure()));
+    let routes = routes.add_service(grpc::reflection::service()?).add_service(grpc::reflection::v1alpha_service()?);
+    let web = Web::new(Origins(config.origins.clone()), authenticate.clone(), Arc::clone(calls.load_limits()));
     let checks = ServiceBuilder::new().layer(web).layer(count).layer(authenticate).layer(rules).into_inner();
     let api = Api::new(checks.layer(routes.prepare()));
     // Without TLS nobody authenticates.
-    let most_strangers = if doors.security.is_some() { limits::STRANGERS } else { usize::MAX };
+    let max_strangers = if networks.security.is_some() { limits::STRANGERS } else { usize::MAX };
     let stop = async move {
         // A dropped sender means that the node has ended, too.
         let _ = drain.wait_for(|drain| *drain).await;
     };
-    let server = listener::serve(listener, Api::new(etcd.layer(api.clone())), most_strangers, stop);
-    tracing::info!(%address, tls = doors.security.is_some(), "serving clients");
+    let server = listener::serve(listener, Api::new(etcd.layer(api.clone())), max_strangers, stop);
+    tracing::info!(%address, tls = networks.security.is_some(), "serving clients");
     let serving = tokio::spawn(async move {
         tokio::select! {
             () = server => {}
-            () = keep_health => {}
+            () = update_health => {}
         }
     });
     Ok((serving, api))
@@ -330,7 +348,7 @@ async fn serve_clients(
 
 fn forwarding(node: &Node) -> ForwardLayer {
     ForwardLayer::new(Forward {
-        leadership: Arc::new(Led(node.clone())),
+        leadership: Arc::new(NodeLeadership(node.clone())),
         peers: Arc::clone(node.network()),
         status: status_from_error,
         principal: door::principal_of,
@@ -338,9 +356,9 @@ fn forwarding(node: &Node) -> ForwardLayer {
 }
 
 /// Tells the forwarding layer who leads.
-struct Led(Node);
+struct NodeLeadership(Node);
 
-impl forward::Leadership for Led {
+impl forward::Leadership for NodeLeadership {
     fn leader(&self) -> LeaderView {
         match self.0.leadership() {
             Leadership::Me { .. } => LeaderView::Me,
@@ -349,3 +367,6 @@ impl forward::Leadership for Led {
         }
     }
 }
+
+#[doc(hidden)] // Released name.
+pub use self::start_leader_jobs as keep_house;

@@ -1,30 +1,28 @@
 //! Released paths of items that are in [`crate::execution`] and [`crate::services`].
 
 #[doc(hidden)] // Released name.
-pub use crate::execution::{Caller, Core, Decision, Done, change, made_but};
+pub use crate::execution::{Caller, Core, Decision, Done, change, result_lost as made_but};
 
 pub mod audit {
     #[doc(hidden)] // Released name.
-    pub use crate::execution::audit::{Ended, Slip, Trail};
+    pub use crate::execution::audit::{CallResult as Ended, PendingEntry as Slip, Trail};
 }
 
 pub mod documents {
     #[doc(hidden)] // Released name.
-    pub use crate::services::documents::operations::measured;
+    pub use crate::compat::documents::*;
     #[doc(hidden)] // Released name.
-    pub use crate::services::documents::operations::{
-        apply_manifest, count_all, declare, delete, find_and_update, insert, may_read, replace, update,
-    };
+    pub use crate::services::documents::operations::with_sizes as measured;
 }
 
 pub mod fair_queue {
     #[doc(hidden)] // Released name.
-    pub use crate::execution::fair_queue::{Turn, Turns};
+    pub use crate::execution::fair_queue::{FairQueue as Turns, Turn};
 }
 
 pub mod growth {
     #[doc(hidden)] // Released name.
-    pub use crate::services::insight::size_samples::keep;
+    pub use crate::services::insight::size_samples::run as keep;
 }
 
 pub mod kv {
@@ -37,30 +35,30 @@ pub mod kv {
 
 pub mod lease {
     #[doc(hidden)] // Released name.
-    pub use crate::services::lease::operations::grant;
+    pub use crate::compat::lease::*;
     #[doc(hidden)] // Released name.
     pub use crate::services::lease::operations::keep_alive;
 }
 
 pub mod lock {
     #[doc(hidden)] // Released name.
+    pub use crate::compat::lock::*;
+    #[doc(hidden)] // Released name.
     pub use crate::execution::check_fence;
     #[doc(hidden)] // Released name.
     pub use crate::services::lock::operations::acquire;
-    #[doc(hidden)] // Released name.
-    pub use crate::services::lock::operations::observe;
 }
 
 pub mod migrations {
     #[doc(hidden)] // Released name.
-    pub use crate::services::migrations::operations::begin;
+    pub use crate::compat::migrations::*;
     #[doc(hidden)] // Released name.
-    pub use crate::services::migrations::operations::{Begin, measured};
+    pub use crate::services::migrations::operations::{Begin, with_sizes as measured};
 }
 
 pub mod permissions {
     #[doc(hidden)] // Released name.
-    pub use crate::execution::permissions::{Authority, Permit, Turn, explain, relied_on};
+    pub use crate::execution::permissions::{Authority, Permit, Turn, explain, proposal_permit as relied_on};
 }
 
 pub mod registry {
@@ -70,12 +68,12 @@ pub mod registry {
 
 pub mod searches {
     #[doc(hidden)] // Released name.
-    pub use crate::execution::searches::{Purpose, SHORT, Search, Searches, Waits};
+    pub use crate::execution::searches::{CancelOnDrop as Waits, Purpose, SHORT, Search, Searches};
 }
 
 pub mod transactions {
     #[doc(hidden)] // Released name.
-    pub use crate::execution::transactions::{Home, Inside, Options, Place, Transactions};
+    pub use crate::execution::transactions::{Home, Inside, Options, Target as Place, Transactions};
 }
 
 pub mod watch {

@@ -22,21 +22,21 @@ use meshstore_platform::{Disk, Environment, config::Config};
 use ulid::Ulid;
 
 use super::{
-    Key, Place, Recipients, Sealing,
+    Key, Location, Recipients, Sealing,
     encryption::open,
     remote::{ReadOnly, ReadOnlyFile, fill},
 };
 
 /// The directory of the archives, in the place.
-const BELOW: &str = "archive";
+const DIRECTORY: &str = "archive";
 /// The ending of their files.
-const ENDING: &str = ".jsonl.zst";
+const EXTENSION: &str = ".jsonl.zst";
 /// The compression level, as for backups: they are written once and seldom read.
 const LEVEL: i32 = 3;
 /// The most bytes of documents that are read from one file. No file has more.
 const DOCUMENTS_BYTES: u64 = 1 << 30;
 /// The most archives in one list.
-const LISTED: usize = 1_000;
+const MAX_LISTED: usize = 1_000;
 
 /// Where a node keeps archives. Cheap to clone.
 #[derive(Clone)]
@@ -48,16 +48,16 @@ pub struct Archives {
 
 /// The archives of one collection of one cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct Of<'n> {
+pub struct Series<'n> {
     /// The first eight hex digits of the cluster's id.
     pub cluster: &'n str,
     /// `service.collection`.
     pub collection: &'n str,
 }
 
-impl Of<'_> {
+impl Series<'_> {
     fn path<'p>(&'p self, file: &'p str) -> [&'p str; 4] {
-        [BELOW, self.cluster, self.collection, file]
+        [DIRECTORY, self.cluster, self.collection, file]
     }
 }
 
@@ -77,31 +77,32 @@ impl Archives {
         Ok(Some(Self { disk: Arc::clone(&environment.disk), place: backup.place.clone(), recipients }))
     }
 
-    fn open(&self) -> Result<Place, Fault> {
-        Place::make(&self.disk, &self.place)
+    fn open(&self) -> Result<Location, Fault> {
+        Location::make(&self.disk, &self.place)
     }
 
     /// Writes documents, grouped by collection, each as a line of JSON. When this returns they are durable. Returns the
     /// collections and names of the new archives. If it fails, nothing is left.
     ///
-    /// `id` is a time and random bits, from which the names are made.
-    pub async fn write(
+    /// The names are made from `now_ms` and `random`.
+    pub async fn create(
         &self,
         cluster: &str,
-        id: (u64, u128),
+        now_ms: u64,
+        random: u128,
         documents: BTreeMap<String, Vec<String>>,
     ) -> Result<Vec<(String, String)>, Fault> {
         let place = self.open()?;
-        let id = Ulid::from_parts(id.0, id.1);
+        let id = Ulid::from_parts(now_ms, random);
         let mut written = Vec::new();
         for (collection, lines) in documents {
             let name = format!("{id}-{}", lines.len());
             let recipients = self.recipients.clone();
             let put = async {
-                let sealed = tokio::task::spawn_blocking(move || sealed(&lines, &recipients)).await;
+                let sealed = tokio::task::spawn_blocking(move || encode_file(&lines, &recipients)).await;
                 let sealed = sealed.map_err(|error| Fault::new(format!("compressing panicked: {error}")))??;
-                let of = Of { cluster, collection: &collection };
-                place.put_below(&of.path(&format!("{name}{ENDING}")), sealed).await
+                let series = Series { cluster, collection: &collection };
+                place.put_below(&series.path(&format!("{name}{EXTENSION}")), sealed).await
             };
             if let Err(fault) = put.await {
                 self.remove(cluster, &written).await;
@@ -115,41 +116,42 @@ impl Archives {
     /// The archives of a collection after this name, in order, a thousand at most.
     ///
     /// Errors: `Unavailable` if the place cannot be read. The node itself is all right.
-    pub async fn list(&self, of: Of<'_>, behind: &str) -> Result<Vec<Archive>, Error> {
-        let [below, cluster, collection, _] = of.path("");
+    pub async fn list(&self, series: Series<'_>, after: &str) -> Result<Vec<Archive>, Error> {
+        let [below, cluster, collection, _] = series.path("");
         let files = async { self.open()?.list_below(&[below, cluster, collection]).await };
-        let files = files.await.map_err(|fault| elsewhere(&fault))?;
-        let archive = |(file, bytes): (String, u64)| Some(Archive { bytes, ..parse(file.strip_suffix(ENDING)?)? });
+        let files = files.await.map_err(|fault| unavailable(&fault))?;
+        let archive = |(file, bytes): (String, u64)| Some(Archive { bytes, ..parse(file.strip_suffix(EXTENSION)?)? });
         let mut found: Vec<Archive> =
-            files.into_iter().filter_map(archive).filter(|one| one.name.as_str() > behind).collect();
+            files.into_iter().filter_map(archive).filter(|one| one.name.as_str() > after).collect();
         found.sort();
-        found.truncate(LISTED);
+        found.truncate(MAX_LISTED);
         Ok(found)
     }
 
-    /// Up to `most` bytes of an archive's file, from `offset` on, and the file's length; `None` if there is no such archive.
+    /// Up to `max_bytes` bytes of an archive's file, from `offset` on, and the file's length; `None` if there is no such archive.
     ///
     /// Errors: those of [`list`](Self::list).
-    pub async fn read(
+    pub async fn read_range(
         &self,
-        of: Of<'_>,
+        series: Series<'_>,
         name: &str,
-        (offset, most): (u64, u64),
+        offset: u64,
+        max: u64,
     ) -> Result<Option<(Bytes, u64)>, Error> {
         if parse(name).is_none() {
             return Ok(None);
         }
-        let file = format!("{name}{ENDING}");
-        let part = async { self.open()?.read_below(&of.path(&file), offset, most).await };
-        part.await.map_err(|fault| elsewhere(&fault))
+        let file = format!("{name}{EXTENSION}");
+        let part = async { self.open()?.read_below(&series.path(&file), offset, max).await };
+        part.await.map_err(|fault| unavailable(&fault))
     }
 
     /// Removes archives of which no document was deleted. If one cannot be removed it only takes space.
     pub(super) async fn remove(&self, cluster: &str, written: &[(String, String)]) {
         for (collection, name) in written {
-            let of = Of { cluster, collection };
-            let file = format!("{name}{ENDING}");
-            if let Err(fault) = async { self.open()?.remove_below(&of.path(&file)).await }.await {
+            let series = Series { cluster, collection };
+            let file = format!("{name}{EXTENSION}");
+            if let Err(fault) = async { self.open()?.remove_below(&series.path(&file)).await }.await {
                 tracing::debug!(%fault, "cannot remove an archive whose documents were not deleted");
             }
         }
@@ -157,12 +159,12 @@ impl Archives {
 }
 
 /// The error if the place cannot be read.
-fn elsewhere(fault: &Fault) -> Error {
+fn unavailable(fault: &Fault) -> Error {
     Error::Unavailable { reason: format!("the archives cannot be read: {fault}"), leader: None }
 }
 
 /// The file for these lines.
-fn sealed(lines: &[String], recipients: &Recipients) -> Result<Bytes, Fault> {
+fn encode_file(lines: &[String], recipients: &Recipients) -> Result<Bytes, Fault> {
     let compressed = || -> io::Result<Vec<u8>> {
         let mut encoder = zstd::stream::Encoder::new(Vec::new(), LEVEL)?;
         encoder.include_checksum(true)?;
@@ -198,7 +200,7 @@ pub fn documents(name: &str, file: Bytes, key: Option<&Key>) -> Result<String, F
 struct InMemory(Bytes);
 
 impl ReadOnly for InMemory {
-    fn take_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut rest = self.0.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default();
         fill(buffer, |part| rest.read(part))
     }
@@ -207,6 +209,9 @@ impl ReadOnly for InMemory {
         Ok(self.0.len() as u64)
     }
 }
+
+#[doc(hidden)] // Released name.
+pub use self::Series as Of;
 
 #[cfg(test)]
 mod tests {
@@ -217,19 +222,19 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let place = directory.path().join("kept").display().to_string();
         let archives = Archives { disk: Environment::real().disk, place, recipients: Recipients::default() };
-        let of = Of { cluster: "0123abcd", collection: "shop.events" };
-        assert_eq!(archives.list(of, "").await.unwrap(), []);
+        let series = Series { cluster: "0123abcd", collection: "shop.events" };
+        assert_eq!(archives.list(series, "").await.unwrap(), []);
         let lines: Vec<String> = (0..1_000).map(|n| format!("{{\"_id\":\"{n}\"}}")).collect();
         let more =
             BTreeMap::from([("shop.events".to_owned(), lines.clone()), ("shop.other".into(), vec!["{\r\n}".into()])]);
-        let written = archives.write(of.cluster, (5, 7), more).await.unwrap();
+        let written = archives.create(series.cluster, 5, 7, more).await.unwrap();
         assert_eq!(written.len(), 2);
-        let listed = archives.list(of, "").await.unwrap();
+        let listed = archives.list(series, "").await.unwrap();
         let [Archive { name, at_ms: 5, documents: 1_000, bytes }] = listed.as_slice() else { panic!("{listed:?}") };
-        assert_eq!(archives.list(of, name).await.unwrap(), []);
-        let (front, length) = archives.read(of, name, (0, 10)).await.unwrap().unwrap();
+        assert_eq!(archives.list(series, name).await.unwrap(), []);
+        let (front, length) = archives.read_range(series, name, 0, 10).await.unwrap().unwrap();
         assert_eq!((front.len(), length), (10, *bytes));
-        let (rest, _) = archives.read(of, name, (10, u64::MAX)).await.unwrap().unwrap();
+        let (rest, _) = archives.read_range(series, name, 10, u64::MAX).await.unwrap().unwrap();
         let file = [front, rest].concat();
         assert_eq!(documents(name, file.clone().into(), None).unwrap().lines().collect::<Vec<_>>(), lines);
         for at in [8, file.len() / 2, file.len() - 1] {
@@ -239,14 +244,14 @@ mod tests {
         }
         assert!(documents(name, file[..file.len() - 1].to_vec().into(), None).is_err());
         for stranger in ["", "..", "../x", "01-1", "01ARZ3NDEKTSV4RRFFQ69G5FAV", "01ARZ3NDEKTSV4RRFFQ69G5FAV-x"] {
-            assert!(archives.read(of, stranger, (0, 10)).await.unwrap().is_none(), "{stranger}");
+            assert!(archives.read_range(series, stranger, 0, 10).await.unwrap().is_none(), "{stranger}");
         }
-        assert!(archives.read(of, "01ARZ3NDEKTSV4RRFFQ69G5FAV-1", (0, 10)).await.unwrap().is_none());
-        archives.remove(of.cluster, &written[..1]).await;
-        assert_eq!(archives.list(of, "").await.unwrap(), []);
+        assert!(archives.read_range(series, "01ARZ3NDEKTSV4RRFFQ69G5FAV-1", 0, 10).await.unwrap().is_none());
+        archives.remove(series.cluster, &written[..1]).await;
+        assert_eq!(archives.list(series, "").await.unwrap(), []);
         // A document that is written over several lines becomes one line.
-        let other = Of { collection: "shop.other", ..of };
-        let (file, _) = archives.read(other, &written[1].1, (0, u64::MAX)).await.unwrap().unwrap();
+        let other = Series { collection: "shop.other", ..series };
+        let (file, _) = archives.read_range(other, &written[1].1, 0, u64::MAX).await.unwrap().unwrap();
         assert_eq!(documents("other", file, None).unwrap(), "{  }\n");
     }
 }

@@ -10,7 +10,7 @@ use object_store::{
 };
 
 /// How long one request may take, unless the environment says otherwise. No request moves more than one part.
-const REQUEST: &str = "120 seconds";
+const REQUEST_TIMEOUT: &str = "120 seconds";
 /// If one of these is set, the credentials are known, or none are needed.
 const CREDENTIALS: &[&str] = &[
     "AWS_ACCESS_KEY_ID",
@@ -60,7 +60,7 @@ fn proxy(settings: &AmazonS3Builder) -> Option<String> {
 }
 
 fn settings(bucket: &str, options: &str, environment: &[(String, String)]) -> Result<AmazonS3Builder, String> {
-    if let Some(overlooked) = overlooked_profile(environment) {
+    if let Some(overlooked) = profile_warning(environment) {
         tracing::warn!("{overlooked}");
     }
     let mut builder = AmazonS3Builder::new();
@@ -74,7 +74,7 @@ fn settings(bucket: &str, options: &str, environment: &[(String, String)]) -> Re
     builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
     let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
     if builder.get_config_value(&timeout) == AmazonS3Builder::new().get_config_value(&timeout) {
-        builder = builder.with_config(timeout, REQUEST);
+        builder = builder.with_config(timeout, REQUEST_TIMEOUT);
     }
     for option in options.split('&').filter(|option| !option.is_empty()) {
         builder = match option.split_once('=') {
@@ -96,8 +96,8 @@ fn settings(bucket: &str, options: &str, environment: &[(String, String)]) -> Re
 
 /// A warning if the environment names a profile. Profiles are in a file that is not read, and without keys the requests would
 /// be made with the credentials of the machine, if it has any.
-fn overlooked_profile(environment: &[(String, String)]) -> Option<String> {
-    let value = |wanted: &str| environment.iter().find(|(name, value)| name == wanted && !value.is_empty());
+fn profile_warning(environment: &[(String, String)]) -> Option<String> {
+    let value = |variable: &str| environment.iter().find(|(name, value)| name == variable && !value.is_empty());
     let (_, profile) = value("AWS_PROFILE").filter(|(_, profile)| profile != "default")?;
     let has_keys = CREDENTIALS.iter().any(|name| value(name).is_some());
     (!has_keys).then(|| {
@@ -129,17 +129,17 @@ mod tests {
 
     #[test]
     fn a_profile_is_named_as_overlooked_unless_something_else_says_who_asks() {
-        let told = |environment: &[(&str, &str)]| {
+        let warning = |environment: &[(&str, &str)]| {
             let environment: Vec<_> =
                 environment.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-            overlooked_profile(&environment)
+            profile_warning(&environment)
         };
         let profile = ("AWS_PROFILE", "backups");
-        let overlooked = told(&[profile]).unwrap();
+        let overlooked = warning(&[profile]).unwrap();
         assert!(overlooked.contains("AWS_PROFILE is not supported") && overlooked.contains("--profile backups"));
-        assert!(told(&[profile, ("AWS_ACCESS_KEY_ID", "")]).is_some());
+        assert!(warning(&[profile, ("AWS_ACCESS_KEY_ID", "")]).is_some());
         for settled in [vec![profile, ("AWS_ACCESS_KEY_ID", "key")], vec![("AWS_PROFILE", "default")], vec![]] {
-            assert_eq!(told(&settled), None, "{settled:?}");
+            assert_eq!(warning(&settled), None, "{settled:?}");
         }
     }
 }

@@ -14,11 +14,11 @@ pub(super) fn newest(names: &[Name], cluster: Option<&str>) -> Result<Name, Stri
     let mut ascending: Vec<&Name> = names.iter().collect();
     ascending.sort_by_key(|name| (name.revision(), *name));
     let newest_of_each: BTreeMap<&str, &Name> = ascending.into_iter().map(|name| (name.cluster(), name)).collect();
-    let is_meant = |name: &&Name| cluster.is_none_or(|cluster| cluster.starts_with(name.cluster()));
-    let meant: Vec<&Name> = newest_of_each.values().copied().filter(is_meant).collect();
+    let matches = |name: &&Name| cluster.is_none_or(|cluster| cluster.starts_with(name.cluster()));
+    let matching: Vec<&Name> = newest_of_each.values().copied().filter(matches).collect();
     let line = |name: &&Name| format!("\n  --cluster {}  takes {name}.backup", name.cluster());
     let choices: String = newest_of_each.values().map(line).collect();
-    match (meant.as_slice(), cluster) {
+    match (matching.as_slice(), cluster) {
         ([name], _) => Ok((*name).clone()),
         _ if names.is_empty() => Err("has no backup".into()),
         (_, Some(cluster)) => Err(format!("has no backup of cluster {cluster}. Choose another:{choices}")),
@@ -42,8 +42,11 @@ mod tests {
         assert_eq!(newest(&names, Some("0000000a")).unwrap(), names[0]);
         assert_eq!(newest(&names, Some("0000000b000000000000000000000000")).unwrap(), names[2]);
         for (cluster, why) in [(None, "several clusters"), (Some("0000000c"), "no backup of cluster 0000000c")] {
-            let said = newest(&names, cluster).unwrap_err();
-            assert!(said.contains(why) && said.contains(&format!("--cluster 0000000a  takes {}", names[0])), "{said}");
+            let message = newest(&names, cluster).unwrap_err();
+            assert!(
+                message.contains(why) && message.contains(&format!("--cluster 0000000a  takes {}", names[0])),
+                "{message}"
+            );
         }
         assert_eq!(newest(&[], None).unwrap_err(), "has no backup");
     }

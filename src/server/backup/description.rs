@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::format_description};
 
 /// The ending of a backup's data file.
-pub(super) const DATA: &str = ".backup";
+pub(super) const DATA_EXTENSION: &str = ".backup";
 /// The ending of its description.
-pub(super) const TEXT: &str = ".json";
+pub(super) const DESCRIPTION_EXTENSION: &str = ".json";
 /// The format that this program writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 const TIME: &[BorrowedFormatItem<'_>] =
@@ -56,7 +56,7 @@ impl FromStr for Name {
 
     /// Parses a name, with or without the ending of a file. No valid name leads out of a directory.
     fn from_str(text: &str) -> Result<Self, Fault> {
-        let text = text.strip_suffix(DATA).or(text.strip_suffix(TEXT)).unwrap_or(text);
+        let text = text.strip_suffix(DATA_EXTENSION).or(text.strip_suffix(DESCRIPTION_EXTENSION)).unwrap_or(text);
         let parts = || {
             let (at, rest) = text.split_once("-r")?;
             let (revision, cluster) = rest.split_once('-')?;
@@ -103,7 +103,7 @@ pub struct Description {
 }
 
 impl Description {
-    pub(super) fn of(contents: &Contents, (bytes, hash): (u64, u128), recipients: Vec<String>) -> Self {
+    pub(super) fn new(contents: &Contents, bytes: u64, hash: u128, recipients: Vec<String>) -> Self {
         Self {
             format: FORMAT,
             cluster_id: format!("{:032x}", contents.cluster),

@@ -21,7 +21,7 @@ use super::remote::{ReadOnly, ReadOnlyFile, fill};
 
 /// The beginning of every age file.
 const AGE: &[u8] = b"age-encryption.org/";
-/// The same if it was written as text.
+/// The beginning of an ASCII-armored age file.
 const ARMORED_AGE: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
 /// The public keys for which backups are encrypted; if there are none, backups are not encrypted.
@@ -68,22 +68,22 @@ fn parse(key: &str) -> Option<Recipient> {
 
 /// Encrypts a backup while it is written.
 pub struct Sealing {
-    out: Sealed,
+    out: OutputBuffer,
     /// `None`: the bytes are not encrypted.
-    writer: Option<stream::StreamWriter<Sealed>>,
+    writer: Option<stream::StreamWriter<OutputBuffer>>,
 }
 
 /// The output of the writer, until it is taken.
 #[derive(Clone, Default)]
-struct Sealed(Arc<Mutex<Vec<u8>>>);
+struct OutputBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Sealed {
+impl OutputBuffer {
     fn take(&self) -> Bytes {
         mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner)).into()
     }
 }
 
-impl Write for Sealed {
+impl Write for OutputBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
     }
@@ -96,7 +96,7 @@ impl Write for Sealed {
 impl Sealing {
     /// Begins to encrypt for these recipients. If there are none, the bytes stay as they are.
     pub fn begin(recipients: &Recipients) -> Result<Self, Fault> {
-        let out = Sealed::default();
+        let out = OutputBuffer::default();
         let writer = match recipients.0.is_empty() {
             true => None,
             false => Some(recipients.encryptor()?.wrap_output(out.clone()).map_err(|error| failed(&error))?),
@@ -179,7 +179,7 @@ pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Resul
         true => Fault::damage(format!("{path} is damaged, or cut short: {error}")),
         false => Fault::new(format!("reading {path}: {error}")),
     };
-    let opened = Decryptor::new_buffered(io::BufReader::new(At { file, at: 0, length }));
+    let opened = Decryptor::new_buffered(io::BufReader::new(FileCursor { file, at: 0, length }));
     let opened = opened.and_then(|sealed| sealed.decrypt(keys.iter().map(|key| &**key as &dyn age::Identity)));
     let mut reader = opened.map_err(|error| match error {
         DecryptError::NoMatchingKeys => {
@@ -194,17 +194,17 @@ pub(super) fn open(file: Box<dyn File>, path: &Path, key: Option<&Key>) -> Resul
     // Seeking to the end also proves that the end is there.
     let length = reader.seek(SeekFrom::End(0)).and_then(|length| reader.rewind().map(|()| length));
     let length = length.map_err(|error| unreadable(&error))?;
-    Ok(Box::new(ReadOnlyFile(Opened { reader: Mutex::new((reader, 0)), length })))
+    Ok(Box::new(ReadOnlyFile(DecryptedFile { reader: Mutex::new((reader, 0)), length })))
 }
 
 /// A file with a position, for [`Read`] and [`Seek`].
-struct At {
+struct FileCursor {
     file: Box<dyn File>,
     at: u64,
     length: u64,
 }
 
-impl Read for At {
+impl Read for FileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read_at(buffer, self.at)?;
         self.at += read as u64;
@@ -212,7 +212,7 @@ impl Read for At {
     }
 }
 
-impl Seek for At {
+impl Seek for FileCursor {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let at = match to {
             SeekFrom::Start(at) => Some(at),
@@ -225,13 +225,13 @@ impl Seek for At {
 }
 
 /// The decrypted content of a file, and the position of the reader.
-struct Opened {
-    reader: Mutex<(stream::StreamReader<io::BufReader<At>>, u64)>,
+struct DecryptedFile {
+    reader: Mutex<(stream::StreamReader<io::BufReader<FileCursor>>, u64)>,
     length: u64,
 }
 
-impl ReadOnly for Opened {
-    fn take_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+impl ReadOnly for DecryptedFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let (reader, at) = &mut *self.reader.lock().unwrap_or_else(PoisonError::into_inner);
         if *at != offset {
             *at = reader.seek(SeekFrom::Start(offset))?;

@@ -21,19 +21,19 @@ use tokio::{io::AsyncWriteExt, runtime::Handle};
 use super::{
     Description, Name,
     bucket::{self, Bucket},
-    description::{DATA, TEXT},
+    description::{DATA_EXTENSION, DESCRIPTION_EXTENSION},
     remote::{ReadOnlyFile, Remote},
 };
 
 /// Size of one part of an upload, in bytes. Parts are larger if there would otherwise be more than an object may have.
 const PART_BYTES: usize = 8 << 20;
-const PARTS: u64 = 9_000;
+const MAX_PARTS: u64 = 9_000;
 /// How many parts are uploaded at once.
 const PARTS_AT_ONCE: usize = 2;
 
-/// See the module's text. Cheap to clone.
+/// The place where backups are kept: a directory, or a prefix in an S3 bucket. Cheap to clone.
 #[derive(Clone)]
-pub struct Place {
+pub struct Location {
     store: Arc<dyn ObjectStore>,
     /// Prefix of all names.
     prefix: Key,
@@ -45,21 +45,21 @@ pub struct Place {
     proxy: Option<String>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl Place {
+impl Location {
     /// Opens a place: a directory that exists, `file:///DIRECTORY`, or `s3://BUCKET/PREFIX?endpoint=URL&region=NAME`. The
     /// credentials for S3 are in the usual environment variables (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, ...).
     ///
     /// Errors: it is none of these, or its path leaves the place; there is no such directory.
     pub fn open(disk: &Arc<dyn Disk>, text: &str) -> Result<Self, Fault> {
-        // What follows may be a secret that somebody has put there.
-        let shown = text.split_once('?').map_or(text, |(place, _)| place);
-        let unusable = |error: &dyn fmt::Display| Fault::new(format!("{shown} is not a place for backups: {error}"));
+        // The options are left out of messages, since they may contain a secret.
+        let redacted = text.split_once('?').map_or(text, |(place, _)| place);
+        let unusable = |error: &dyn fmt::Display| Fault::new(format!("{redacted} is not a place for backups: {error}"));
         match text.split_once("://") {
             None => Self::directory(disk, Path::new(text)),
             Some(("file", path)) if path.starts_with('/') => {
@@ -77,7 +77,7 @@ impl Place {
         }
     }
 
-    /// As [`Place::open`], but creates a directory that does not exist.
+    /// As [`Location::open`], but creates a directory that does not exist.
     pub fn make(disk: &Arc<dyn Disk>, text: &str) -> Result<Self, Fault> {
         if let Some(path) = text.strip_prefix("file://").or((!text.contains("://")).then_some(text)).map(Path::new) {
             // Backups in it must survive a power failure, and so must the directory.
@@ -122,8 +122,8 @@ impl Place {
 
     /// The complete backups, the newest last.
     pub async fn names(&self) -> Result<Vec<Name>, Fault> {
-        let (whole, _) = self.look().await?;
-        Ok(whole)
+        let (complete, _) = self.look().await?;
+        Ok(complete)
     }
 
     /// The complete backups, and those of which only the data file is there: they are being written, or were interrupted.
@@ -136,8 +136,8 @@ impl Place {
             names.sort();
             names
         };
-        let described = names(TEXT);
-        let files = names(DATA);
+        let described = names(DESCRIPTION_EXTENSION);
+        let files = names(DATA_EXTENSION);
         let is_described = |name: &Name| described.binary_search(name).is_ok();
         Ok(files.into_iter().partition(is_described))
     }
@@ -151,32 +151,32 @@ impl Place {
             object_store::Error::NotFound { .. } => Fault::new(format!("there is no backup {title}")),
             error => Fault::new(format!("cannot read {title}: {}", self.explained(&error))),
         };
-        let found = self.store.get(&self.key(name, TEXT)).await.map_err(failed)?;
+        let found = self.store.get(&self.key(name, DESCRIPTION_EXTENSION)).await.map_err(failed)?;
         Description::decode(&found.bytes().await.map_err(failed)?, &title)
     }
 
     /// Writes the description of a backup whose file is there. From now on the backup counts.
     pub(super) async fn complete(&self, name: &Name, description: &Description) -> Result<(), Fault> {
         let text = description.encode()?;
-        let put = self.store.put(&self.key(name, TEXT), text.into()).await;
+        let put = self.store.put(&self.key(name, DESCRIPTION_EXTENSION), text.into()).await;
         put.map(drop).map_err(|error| self.failed("cannot write to", &error))
     }
 
     /// Begins the file of a backup of about this size.
     pub(super) fn write(&self, name: &Name, about_bytes: u64) -> Upload {
-        let part = usize::try_from(about_bytes / PARTS).unwrap_or(usize::MAX).max(PART_BYTES);
-        let writer = BufWriter::with_capacity(Arc::clone(&self.store), self.key(name, DATA), part);
+        let part = usize::try_from(about_bytes / MAX_PARTS).unwrap_or(usize::MAX).max(PART_BYTES);
+        let writer = BufWriter::with_capacity(Arc::clone(&self.store), self.key(name, DATA_EXTENSION), part);
         Upload { place: self.clone(), writer: Some(writer.with_max_concurrency(PARTS_AT_ONCE)) }
     }
 
     /// Opens the file of a backup of this size.
     pub(super) fn read(&self, disk: &Arc<dyn Disk>, name: &Name, bytes: u64) -> Result<Box<dyn File>, Fault> {
         if let Some(directory) = &self.directory {
-            let path = directory.join(format!("{name}{DATA}"));
+            let path = directory.join(format!("{name}{DATA_EXTENSION}"));
             return disk.open(&path, OpenMode::Read).map_err(|error| Fault::io("opening", &path, &error));
         }
         let place = self.clone();
-        let key = self.key(name, DATA);
+        let key = self.key(name, DATA_EXTENSION);
         let fetch = move |range| {
             let place = place.clone();
             let key = key.clone();
@@ -190,7 +190,7 @@ impl Place {
 
     /// Deletes a backup. The description goes first, so after an interruption the backup does not count any more.
     pub async fn delete(&self, name: &Name) -> Result<(), Fault> {
-        for ending in [TEXT, DATA] {
+        for ending in [DESCRIPTION_EXTENSION, DATA_EXTENSION] {
             self.remove(&self.key(name, ending)).await?;
         }
         Ok(())
@@ -222,19 +222,14 @@ impl Place {
     }
 
     /// A part of a file below the place, and the file's length; `None` if there is no such file.
-    pub(super) async fn read_below(
-        &self,
-        path: &[&str],
-        offset: u64,
-        most: u64,
-    ) -> Result<Option<(Bytes, u64)>, Fault> {
+    pub(super) async fn read_below(&self, path: &[&str], offset: u64, max: u64) -> Result<Option<(Bytes, u64)>, Fault> {
         let key = self.below(path);
         let length = match self.store.head(&key).await {
             Ok(found) => found.size,
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(self.failed("cannot read", &error)),
         };
-        let end = offset.saturating_add(most).min(length);
+        let end = offset.saturating_add(max).min(length);
         if offset >= end {
             return Ok(Some((Bytes::new(), length)));
         }
@@ -251,7 +246,7 @@ impl Place {
 /// A file that is being written to a place. It exists only when it is finished. If it is dropped before, its parts are
 /// removed.
 pub(super) struct Upload {
-    place: Place,
+    place: Location,
     /// `None` when it has ended.
     writer: Option<BufWriter>,
 }
@@ -278,14 +273,16 @@ impl Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         // An object store keeps, and bills, the parts of an upload that was interrupted.
-        if let (Some(writer), Ok(runtime)) = (self.writer.take(), Handle::try_current()) {
+        if let Some(writer) = self.writer.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
             let place = self.place.clone();
             runtime.spawn(async move { remove(&place, writer).await });
         }
     }
 }
 
-async fn remove(place: &Place, mut writer: BufWriter) {
+async fn remove(place: &Location, mut writer: BufWriter) {
     if let Err(error) = writer.abort().await {
         tracing::debug!(%place, %error, "cannot remove an incomplete backup");
     }

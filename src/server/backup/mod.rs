@@ -2,12 +2,12 @@
 //! schedule by which a cluster makes them.
 //!
 //! A node makes a backup as one file ([`node::backup`](meshstore_node::backup)), and [`node::recover`](meshstore_node::recover)
-//! makes a cluster from it. This module is in between. A [`Place`] is a directory or a part of an object store. In it a
+//! makes a cluster from it. This module is in between. A [`Location`] is a directory or a part of an object store. In it a
 //! backup is `NAME.backup`, with its [`Description`] in `NAME.json`, which is written last. So a backup counts only if it is
 //! complete, and listing backups reads little. A backup is read once from front to end, wherever it is: restoring needs no
 //! room beside the new data.
 //!
-//! Documents with a limited retention are archived there, too, before they are deleted ([`archive`], `retire`).
+//! Documents with a limited retention are archived there, too, before they are deleted ([`archive`], [`DocumentExpiry`]).
 //!
 //! The name of a backup has its time, its revision and its cluster. Nothing that is read *in* a place says where something
 //! else is. So somebody who can write there cannot make others read or delete anything elsewhere.
@@ -19,10 +19,10 @@ mod description;
 mod document_retention;
 mod encryption;
 mod location;
-mod make;
 mod remote;
 mod retention;
 mod schedule;
+mod upload;
 
 use std::{
     path::{Path, PathBuf},
@@ -40,58 +40,60 @@ use xxhash_rust::xxh3::Xxh3;
 pub use self::{
     archive::Archives,
     description::{Description, Name},
-    document_retention::Retirement,
+    document_retention::DocumentExpiry,
     encryption::{Key, Recipients, Sealing},
-    location::Place,
-    make::make,
+    location::Location,
     retention::{Keep, expendable},
     schedule::{Backups, Schedule},
+    upload::upload,
 };
 
 /// How many bytes are compared at once.
 const READ_BYTES: usize = 1 << 20;
 
 /// A backup that a user has named.
-pub enum Named {
+pub enum BackupSource {
     /// A file of its own.
     File(PathBuf),
     /// One in a place.
-    Stored(Place, Name, Box<Description>),
+    Stored(Location, Name, Box<Description>),
 }
 
 /// Finds the backup that a user means: a file; `PLACE/NAME.backup`; or a place, for its newest backup.
 ///
 /// Errors: there is none; the place has backups of several clusters, or cannot be read; the path leaves it.
-pub async fn find(disk: &Arc<dyn Disk>, text: &str) -> Result<Named, Fault> {
+pub async fn find(disk: &Arc<dyn Disk>, text: &str) -> Result<BackupSource, Fault> {
     find_of_cluster(disk, text, None).await
 }
 
-/// The same, among the backups of one cluster in a place. `cluster` is its id, or at least the first eight digits of that.
+/// Finds a backup as [`find`] does, but among the backups of one cluster in a place. `cluster` is its id, or at least the first
+/// eight digits of that.
 ///
 /// Errors: also if there is a `cluster`, and `text` names a single backup.
-pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&str>) -> Result<Named, Fault> {
+pub async fn find_of_cluster(disk: &Arc<dyn Disk>, text: &str, cluster: Option<&str>) -> Result<BackupSource, Fault> {
     let (path, options) = text.split_once('?').unwrap_or((text, ""));
     let is_url = text.contains("://");
-    let is_place = if is_url { !path.ends_with(description::DATA) } else { is_directory(disk, Path::new(text)) };
+    let is_place =
+        if is_url { !path.ends_with(description::DATA_EXTENSION) } else { is_directory(disk, Path::new(text)) };
     if cluster.is_some() && !is_place {
         return Err(Fault::new(format!("--cluster chooses among the backups of a place, but {path} is not a place")));
     }
     let (place, name) = match path.rsplit_once('/') {
         _ if is_place => {
-            let place = Place::open(disk, text)?;
+            let place = Location::open(disk, text)?;
             let name = choice::newest(&place.names().await?, cluster);
             let name = name.map_err(|why| Fault::new(format!("{place} {why}")))?;
             (place, name)
         }
-        Some((place, last)) if is_url => (Place::open(disk, &format!("{place}?{options}"))?, last.parse()?),
-        _ => return Ok(Named::File(text.into())),
+        Some((place, last)) if is_url => (Location::open(disk, &format!("{place}?{options}"))?, last.parse()?),
+        _ => return Ok(BackupSource::File(text.into())),
     };
     let description = place.describe(&name).await?;
     if let Some(cluster) = cluster.filter(|cluster| !description.cluster_id.starts_with(cluster)) {
         let found = &description.cluster_id;
         return Err(Fault::new(format!("{place} has no backup of cluster {cluster}, but one of cluster {found}")));
     }
-    Ok(Named::Stored(place, name, description.into()))
+    Ok(BackupSource::Stored(place, name, description.into()))
 }
 
 /// Whether a path is a directory that can be listed.
@@ -99,22 +101,25 @@ pub fn is_directory(disk: &Arc<dyn Disk>, path: &Path) -> bool {
     disk.list(path).is_ok()
 }
 
-impl Named {
+impl BackupSource {
     /// Its name in messages.
     pub fn title(&self) -> String {
         match self {
             Self::File(path) => path.display().to_string(),
-            Self::Stored(place, name, _) => format!("{place}/{name}{}", description::DATA),
+            Self::Stored(place, name, _) => format!("{place}/{name}{}", description::DATA_EXTENSION),
         }
     }
 
     /// Checks that a stored backup is the file that was written, by its hash. Does not look into it.
     ///
     /// Errors: it differs, or cannot be read.
-    pub fn compare(&self, disk: &Arc<dyn Disk>, told: Told) -> Result<(), Fault> {
+    pub fn compare(&self, disk: &Arc<dyn Disk>, on_progress: OnProgress) -> Result<(), Fault> {
         let Self::Stored(place, name, description) = self else { return Ok(()) };
         let path = PathBuf::from(self.title());
-        let file = remote::ReadOnlyFile(remote::Watched { file: place.read(disk, name, description.bytes)?, told });
+        let file = remote::ReadOnlyFile(remote::ProgressFile {
+            file: place.read(disk, name, description.bytes)?,
+            on_progress,
+        });
         let mut hash = Xxh3::new();
         let mut at = 0;
         let mut buffer = vec![0; READ_BYTES];
@@ -130,11 +135,11 @@ impl Named {
         }
     }
 
-    /// Opens it, to be read once. `told` is called with the bytes read so far, and the total. If it is in an object store,
+    /// Opens it, to be read once. `on_progress` is called with the bytes read so far, and the total. If it is in an object store,
     /// the runtime needs another thread than the one that reads.
     ///
     /// Errors: it cannot be read; it is encrypted, and `key` does not open it.
-    pub fn open(&self, disk: &Arc<dyn Disk>, key: Option<&Key>, told: Told) -> Result<Kept, Fault> {
+    pub fn open(&self, disk: &Arc<dyn Disk>, key: Option<&Key>, on_progress: OnProgress) -> Result<Kept, Fault> {
         let path = PathBuf::from(self.title());
         let file = match self {
             Self::File(path) => disk.open(path, OpenMode::Read).map_err(|error| Fault::io("opening", path, &error))?,
@@ -149,15 +154,22 @@ impl Named {
                 file
             }
         };
-        open(file, path, key, told)
+        open(file, path, key, on_progress)
     }
 }
 
-/// As [`Named::open`], for a file that is open already. `path` is its name in messages.
-pub fn open(file: Box<dyn File>, path: PathBuf, key: Option<&Key>, told: Told) -> Result<Kept, Fault> {
-    let file = encryption::open(Box::new(remote::ReadOnlyFile(remote::Watched { file, told })), &path, key)?;
+/// As [`BackupSource::open`], for a file that is open already. `path` is its name in messages.
+pub fn open(file: Box<dyn File>, path: PathBuf, key: Option<&Key>, on_progress: OnProgress) -> Result<Kept, Fault> {
+    let file =
+        encryption::open(Box::new(remote::ReadOnlyFile(remote::ProgressFile { file, on_progress })), &path, key)?;
     Ok(Kept { file, path })
 }
 
-/// Is told how many bytes were read, and how many there are.
-pub type Told = Arc<dyn Fn(u64, u64) + Send + Sync>;
+/// A progress callback: gets the bytes read so far, and the total.
+pub type OnProgress = Arc<dyn Fn(u64, u64) + Send + Sync>;
+
+#[doc(hidden)] // Released name.
+pub use crate::compat::backup::*;
+
+#[doc(hidden)] // Released name.
+pub use self::{BackupSource as Named, DocumentExpiry as Retirement, Location as Place, OnProgress as Told};

@@ -12,12 +12,12 @@ use futures_util::future::BoxFuture;
 use meshstore_platform::disk::File;
 use tokio::{runtime::Handle, sync::Semaphore, task::JoinHandle};
 
-use super::Told;
+use super::OnProgress;
 
 /// How many bytes are fetched at once: enough that the time of a request does not matter.
 const PIECE_BYTES: u64 = 8 << 20;
 /// How many pieces are fetched ahead.
-const AHEAD: usize = 2;
+const PREFETCH_PIECES: usize = 2;
 
 /// Fetches a part of a file.
 pub(super) type Fetch = Arc<dyn Fn(Range<u64>) -> BoxFuture<'static, io::Result<Bytes>> + Send + Sync>;
@@ -28,19 +28,19 @@ pub(super) struct Remote {
     runtime: Handle,
     fetch: Fetch,
     length: u64,
-    coming: Mutex<Option<Coming>>,
+    prefetch: Mutex<Option<Prefetch>>,
 }
 
 /// The bytes from `at` on: a piece that was fetched, and those on their way.
-struct Coming {
+struct Prefetch {
     at: u64,
     piece: Bytes,
     pieces: mpsc::Receiver<io::Result<Bytes>>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     fetching: JoinHandle<()>,
 }
 
-impl Drop for Coming {
+impl Drop for Prefetch {
     fn drop(&mut self) {
         self.fetching.abort();
     }
@@ -49,26 +49,26 @@ impl Drop for Coming {
 impl Remote {
     /// Has to be called on a runtime.
     pub(super) fn new(length: u64, fetch: Fetch) -> Self {
-        Self { runtime: Handle::current(), fetch, length, coming: Mutex::default() }
+        Self { runtime: Handle::current(), fetch, length, prefetch: Mutex::default() }
     }
 
-    fn coming(&self) -> MutexGuard<'_, Option<Coming>> {
-        self.coming.lock().unwrap_or_else(PoisonError::into_inner)
+    fn prefetch(&self) -> MutexGuard<'_, Option<Prefetch>> {
+        self.prefetch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Begins to fetch the bytes from an offset on.
-    fn begin(&self, offset: u64) -> Coming {
+    fn begin(&self, offset: u64) -> Prefetch {
         let (sender, pieces) = mpsc::channel();
-        let places = Arc::new(Semaphore::new(AHEAD));
-        let room = Arc::clone(&places);
+        let permits = Arc::new(Semaphore::new(PREFETCH_PIECES));
+        let room = Arc::clone(&permits);
         let fetch = Arc::clone(&self.fetch);
         let length = self.length;
         let fetching = self.runtime.spawn(async move {
             let mut at = offset;
             while at < length {
                 // The permit is returned when the piece was read.
-                let Ok(place) = room.acquire().await else { return };
-                place.forget();
+                let Ok(permit) = room.acquire().await else { return };
+                permit.forget();
                 let end = at.saturating_add(PIECE_BYTES).min(length);
                 let piece = fetch(at..end).await;
                 let failed = piece.is_err();
@@ -78,36 +78,36 @@ impl Remote {
                 at = end;
             }
         });
-        Coming { at: offset, piece: Bytes::new(), pieces, places, fetching }
+        Prefetch { at: offset, piece: Bytes::new(), pieces, permits, fetching }
     }
 }
 
-impl Coming {
+impl Prefetch {
     /// Copies the next bytes into a buffer, and returns how many; 0 at the end.
     fn take(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             // If the channel closes without an error, the file has ended.
             let Ok(piece) = self.pieces.recv() else { return Ok(0) };
             self.piece = piece?;
-            self.places.add_permits(1);
+            self.permits.add_permits(1);
         }
-        let some = self.piece.len().min(buffer.len());
-        if let Some(part) = buffer.get_mut(..some) {
+        let count = self.piece.len().min(buffer.len());
+        if let Some(part) = buffer.get_mut(..count) {
             self.piece.copy_to_slice(part);
         }
-        self.at += some as u64;
-        Ok(some)
+        self.at += count as u64;
+        Ok(count)
     }
 }
 
 impl ReadOnly for Remote {
-    fn take_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut coming = self.coming();
-        let coming = match &mut *coming {
-            Some(coming) if coming.at == offset => coming,
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut prefetch = self.prefetch();
+        let prefetch = match &mut *prefetch {
+            Some(prefetch) if prefetch.at == offset => prefetch,
             other => other.insert(self.begin(offset)),
         };
-        fill(buffer, |rest| coming.take(rest))
+        fill(buffer, |rest| prefetch.take(rest))
     }
 
     fn length(&self) -> io::Result<u64> {
@@ -118,7 +118,7 @@ impl ReadOnly for Remote {
 /// What a backup needs of a file.
 pub(super) trait ReadOnly: Send + Sync {
     /// As [`File::read_at`].
-    fn take_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// The length in bytes.
     fn length(&self) -> io::Result<u64>;
 }
@@ -128,7 +128,7 @@ pub(super) struct ReadOnlyFile<R>(pub(super) R);
 
 impl<R: ReadOnly> File for ReadOnlyFile<R> {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.take_at(buffer, offset)
+        self.0.read_at(buffer, offset)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -157,10 +157,10 @@ fn read_only() -> io::Error {
 }
 
 /// Fills a buffer from a source that gives some bytes at a time, and 0 at its end. Returns how many bytes there were.
-pub(super) fn fill(buffer: &mut [u8], mut some: impl FnMut(&mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
+pub(super) fn fill(buffer: &mut [u8], mut read: impl FnMut(&mut [u8]) -> io::Result<usize>) -> io::Result<usize> {
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-        match some(rest)? {
+        match read(rest)? {
             0 => break,
             read => filled += read,
         }
@@ -169,15 +169,15 @@ pub(super) fn fill(buffer: &mut [u8], mut some: impl FnMut(&mut [u8]) -> io::Res
 }
 
 /// A file that reports how far it was read.
-pub(super) struct Watched {
+pub(super) struct ProgressFile {
     pub(super) file: Box<dyn File>,
-    pub(super) told: Told,
+    pub(super) on_progress: OnProgress,
 }
 
-impl ReadOnly for Watched {
-    fn take_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+impl ReadOnly for ProgressFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let read = self.file.read_at(buffer, offset)?;
-        (self.told)(offset + read as u64, self.file.len()?);
+        (self.on_progress)(offset + read as u64, self.file.len()?);
         Ok(read)
     }
 
@@ -193,9 +193,9 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_file_elsewhere_reads_like_one_that_is_here() {
         let content: Bytes = (0..20_000_003u32).map(|at| (at / 7) as u8).collect::<Vec<u8>>().into();
-        let shown = content.clone();
+        let stored = content.clone();
         let fetch: Fetch = Arc::new(move |range: Range<u64>| {
-            let part = shown.slice(range.start as usize..range.end as usize);
+            let part = stored.slice(range.start as usize..range.end as usize);
             Box::pin(async move { Ok(part) })
         });
         let remote = ReadOnlyFile(Remote::new(content.len() as u64, fetch));

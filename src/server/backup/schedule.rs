@@ -35,21 +35,21 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{Description, Keep, Key, Name, Named, Place, Recipients, expendable, make};
+use super::{BackupSource, Description, Keep, Key, Location, Name, Recipients, expendable, upload};
 
 /// How often a leader checks whether something is due.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one proposal may take.
-const PROPOSAL: Duration = Duration::from_secs(5);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a claim is renewed, and how long it is relied on without a renewal: soon afterwards others may have it.
-const RENEW: Duration = Duration::from_millis(CLAIM_MS / 6);
-const HELD: Duration = Duration::from_millis(CLAIM_MS / 2);
+const RENEW_INTERVAL: Duration = Duration::from_millis(CLAIM_MS / 6);
+const CLAIM_VALIDITY: Duration = Duration::from_millis(CLAIM_MS / 2);
 /// A backup that is not complete after this time never will be.
 const UNFINISHED_MS: u64 = 86_400_000;
 /// Prefix of the directories in the data directory that trials are made in.
-const TRIAL: &str = "backup-trial-";
+const TRIAL_PREFIX: &str = "backup-trial-";
 /// A trial needs at most this many times the size of the records.
-const TRIAL_ROOM: u64 = 3;
+const TRIAL_SPACE_FACTOR: u64 = 3;
 
 /// What is known of the backups that were made. Before every member can read these records, the state has none; then the
 /// leader remembers here why the first backup waits.
@@ -71,7 +71,7 @@ struct Progress {
 impl Backups {
     /// The ledger in the newest state here; `None` if no backups are to be made, or it cannot be read now.
     pub fn ledger(&self, node: &Node) -> Option<Ledger> {
-        let written = Ledger::read(&node.view_at_hand().ok()?).ok()?;
+        let written = Ledger::read(&node.local_view().ok()?).ok()?;
         let waiting = || self.waiting.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let first =
             |first: Arc<Progress>| Ledger { every_ms: first.every_ms, since_ms: first.at_ms, ..Ledger::default() };
@@ -90,16 +90,16 @@ impl Backups {
     }
 
     /// Notes what keeps the first backup from being made. Returns whether that is new.
-    fn waits(&self, since: Ledger, failed: Failed) -> bool {
-        let mut known = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = known.take();
+    fn record_blocker(&self, since: Ledger, failed: Failed) -> bool {
+        let mut status = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = status.take();
         let is_new =
             before.as_ref().and_then(|ledger| ledger.failed.as_ref()).is_none_or(|last| last.why != failed.why);
-        *known = Some(Ledger { failed: Some(failed), ..before.unwrap_or(since) });
+        *status = Some(Ledger { failed: Some(failed), ..before.unwrap_or(since) });
         is_new
     }
 
-    fn goes_on(&self) {
+    fn clear_blocker(&self) {
         *self.waiting.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }
@@ -111,34 +111,34 @@ pub struct Schedule {
     recipients: Recipients,
     key: Option<Arc<Key>>,
     data_dir: PathBuf,
-    known: Backups,
+    status: Backups,
 }
 
 impl Schedule {
-    /// The schedule in the configuration; `None` if it has none. `known` is told how the backups go.
+    /// The schedule in the configuration; `None` if it has none. `status` is told how the backups go.
     ///
     /// Errors: a key is invalid, or cannot be read.
-    pub fn new(environment: &Environment, config: &Config, known: Backups) -> Result<Option<Self>, Fault> {
+    pub fn new(environment: &Environment, config: &Config, status: Backups) -> Result<Option<Self>, Fault> {
         let Some(backup) = config.cluster.backup.clone() else { return Ok(None) };
         let recipients = Recipients::parse(&backup.recipients)?;
         let key =
             backup.identity.as_deref().map(|path| Key::read(&environment.disk, path).map(Arc::new)).transpose()?;
         let environment = environment.clone();
         let data_dir = config.data_dir.clone();
-        Ok(Some(Self { environment, config: backup, recipients, key, data_dir, known }))
+        Ok(Some(Self { environment, config: backup, recipients, key, data_dir, status }))
     }
 
     /// Does what is due, whenever this node leads.
-    pub async fn keep(self, node: Node) {
-        self.clean();
+    pub async fn run(self, node: Node) {
+        self.remove_trial_directories();
         loop {
-            sleep(LOOK).await;
-            let looked = if node.leads().is_some() { self.look(&node).await } else { Ok(()) };
-            match looked {
-                Ok(()) => self.known.goes_on(),
+            sleep(CHECK_INTERVAL).await;
+            let result = if node.leads().is_some() { self.run_due(&node).await } else { Ok(()) };
+            match result {
+                Ok(()) => self.status.clear_blocker(),
                 Err(error) => {
                     let failed = Failed { times: 1, at_ms: node.wall_ms(), node: node.id(), why: error.to_string() };
-                    if self.known.waits(self.nothing(&node), failed) {
+                    if self.status.record_blocker(self.empty_ledger(&node), failed) {
                         tracing::warn!(%error, "a scheduled backup could not be made; trying again");
                     }
                 }
@@ -151,38 +151,39 @@ impl Schedule {
     }
 
     /// The ledger before the first backup.
-    fn nothing(&self, node: &Node) -> Ledger {
+    fn empty_ledger(&self, node: &Node) -> Ledger {
         Ledger { every_ms: self.every_ms(), since_ms: node.wall_ms(), ..Ledger::default() }
     }
 
     /// Removes what interrupted trials have left.
-    fn clean(&self) {
+    fn remove_trial_directories(&self) {
         let disk = &self.environment.disk;
         let left = disk.list(&self.data_dir).unwrap_or_default();
-        for name in left.iter().filter(|name| name.starts_with(TRIAL)) {
+        for name in left.iter().filter(|name| name.starts_with(TRIAL_PREFIX)) {
             if let Err(error) = disk.remove_dir_all(&self.data_dir.join(name)) {
                 tracing::warn!(name, %error, "cannot remove the files of a trial restore");
             }
         }
     }
 
-    async fn look(&self, node: &Node) -> Result<()> {
-        let view = node.view_at_hand()?;
+    async fn run_due(&self, node: &Node) -> Result<()> {
+        let view = node.local_view()?;
         let now_ms = node.wall_ms();
-        let ledger = Ledger { every_ms: self.every_ms(), ..Ledger::read(&view)?.unwrap_or_else(|| self.nothing(node)) };
+        let ledger =
+            Ledger { every_ms: self.every_ms(), ..Ledger::read(&view)?.unwrap_or_else(|| self.empty_ledger(node)) };
         let Some(due) = ledger.due(now_ms, self.config.trial_every) else { return Ok(()) };
-        node.require(features::BACKUPS, Instant::now() + PROPOSAL).await?;
+        node.require(features::BACKUPS, Instant::now() + PROPOSAL_TIMEOUT).await?;
         let Some(claim) = backups::claim(&view, node.id())? else { return Ok(()) };
         let Some(token) = propose(node, claim).await? else { return Ok(()) };
         let work = async {
             match due {
                 Due::Backup => self.back_up(node, ledger).await,
-                Due::Trial => self.try_last(node, ledger).await,
+                Due::Trial => self.trial_restore(node, ledger).await,
             }
         };
         let ledger = tokio::select! {
             ledger = work => ledger,
-            lost = hold(node, token) => return Err(lost),
+            lost = renew_claim(node, token) => return Err(lost),
         };
         propose(node, backups::finish(token, &ledger)).await.map(drop)
     }
@@ -215,10 +216,11 @@ impl Schedule {
         ledger
     }
 
-    async fn make(&self, node: &Node, at_ms: u64) -> Result<(Place, Name, Description), Fault> {
-        let place = Place::make(&self.environment.disk, &self.config.place)?;
+    async fn make(&self, node: &Node, at_ms: u64) -> Result<(Location, Name, Description), Fault> {
+        let place = Location::make(&self.environment.disk, &self.config.place)?;
         let unavailable = |error: Error| Fault::new(error.to_string());
-        let outgoing = node.backup(ReadMode::Linearizable, Instant::now() + PROPOSAL).await.map_err(unavailable)?;
+        let outgoing =
+            node.backup(ReadMode::Linearizable, Instant::now() + PROPOSAL_TIMEOUT).await.map_err(unavailable)?;
         let outgoing = outgoing.await.map_err(unavailable)?;
         let progress = Arc::new(Progress {
             every_ms: self.every_ms(),
@@ -226,23 +228,23 @@ impl Schedule {
             bytes: AtomicU64::new(0),
             about_bytes: outgoing.bytes,
         });
-        *self.known.running.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&progress);
+        *self.status.running.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&progress);
         let pieces = outgoing.pieces.inspect_ok(move |piece| {
             progress.bytes.fetch_add(piece.len() as u64, Relaxed);
         });
-        let (name, description) = make(&place, &self.recipients, (at_ms, outgoing.bytes), pieces).await?;
+        let (name, description) = upload(&place, &self.recipients, at_ms, outgoing.bytes, pieces).await?;
         Ok((place, name, description))
     }
 
     /// Deletes those of this cluster's backups that need not be kept, but never `newest`.
-    async fn prune(&self, place: &Place, newest: &Name) -> Result<(), Fault> {
-        let (mut whole, mut unfinished) = place.look().await?;
-        whole.retain(|name| name.cluster() == newest.cluster());
+    async fn prune(&self, place: &Location, newest: &Name) -> Result<(), Fault> {
+        let (mut complete, mut unfinished) = place.look().await?;
+        complete.retain(|name| name.cluster() == newest.cluster());
         unfinished.retain(|name| {
             name.cluster() == newest.cluster() && name.made_at_ms() + UNFINISHED_MS < newest.made_at_ms()
         });
         let keep = Keep { daily: self.config.keep_daily, monthly: self.config.keep_monthly };
-        for name in expendable(&whole, keep).into_iter().filter(|name| name != newest).chain(unfinished) {
+        for name in expendable(&complete, keep).into_iter().filter(|name| name != newest).chain(unfinished) {
             place.delete(&name).await?;
             tracing::info!(backup = %name, "deleted an old backup");
         }
@@ -250,7 +252,7 @@ impl Schedule {
     }
 
     /// Restores the last backup on trial, and returns the new ledger.
-    async fn try_last(&self, node: &Node, mut ledger: Ledger) -> Ledger {
+    async fn trial_restore(&self, node: &Node, mut ledger: Ledger) -> Ledger {
         let backup = ledger.last.as_ref().map(|last| last.backup.clone()).unwrap_or_default();
         let restorable = self.recipients.names().is_empty() || self.key.is_some();
         let tried = match self.find(&backup).await {
@@ -275,49 +277,49 @@ impl Schedule {
     }
 
     /// The backup with this name, in the place that is configured now.
-    async fn find(&self, backup: &str) -> Result<Named, Fault> {
-        let place = Place::open(&self.environment.disk, &self.config.place)?;
+    async fn find(&self, backup: &str) -> Result<BackupSource, Fault> {
+        let place = Location::open(&self.environment.disk, &self.config.place)?;
         let name: Name = backup.rsplit_once('/').map_or(backup, |(_, name)| name).parse()?;
         let description = place.describe(&name).await?;
-        Ok(Named::Stored(place, name, description.into()))
+        Ok(BackupSource::Stored(place, name, description.into()))
     }
 
-    async fn restore(&self, node: &Node, named: Named) -> Result<(), Fault> {
+    async fn restore(&self, node: &Node, named: BackupSource) -> Result<(), Fault> {
         let status = node.status(false);
         let disk = status.disk.unwrap_or_default();
         let records = status.keyspaces.iter().map(|(_, _, bytes)| bytes);
-        let wanted = disk.needed.saturating_add(records.sum::<u64>().saturating_mul(TRIAL_ROOM));
-        if disk.free < wanted {
+        let required = disk.needed.saturating_add(records.sum::<u64>().saturating_mul(TRIAL_SPACE_FACTOR));
+        if disk.free < required {
             let free = disk.free >> 20;
-            let wanted = wanted >> 20;
-            let text = format!("node {} has no room to try: {free} MiB are free, {wanted} MiB are wanted", node.id());
+            let required = required >> 20;
+            let text = format!("node {} has no room to try: {free} MiB are free, {required} MiB are wanted", node.id());
             return Err(Fault::new(text));
         }
         let environment = self.environment.clone();
         let key = self.key.clone();
-        let directory = self.data_dir.join(format!("{TRIAL}{:016x}", environment.clock.random() >> 64));
-        apart(move || {
-            let kept = named.open(&environment.disk, key.as_deref(), Arc::new(|_, _| {}))?;
-            Handle::current().block_on(recover::rehearse(&environment, kept, &directory)).map(drop)
+        let directory = self.data_dir.join(format!("{TRIAL_PREFIX}{:016x}", environment.clock.random() >> 64));
+        spawn_trial(move || {
+            let file = named.open(&environment.disk, key.as_deref(), Arc::new(|_, _| {}))?;
+            Handle::current().block_on(recover::rehearse(&environment, file, &directory)).map(drop)
         })
         .await
     }
 
-    async fn compare(&self, named: Named) -> Result<(), Fault> {
+    async fn compare(&self, named: BackupSource) -> Result<(), Fault> {
         let disk = Arc::clone(&self.environment.disk);
-        apart(move || named.compare(&disk, Arc::new(|_, _| {}))).await
+        spawn_trial(move || named.compare(&disk, Arc::new(|_, _| {}))).await
     }
 }
 
 /// Reads a backup on a thread that may block.
-async fn apart(work: impl FnOnce() -> Result<(), Fault> + Send + 'static) -> Result<(), Fault> {
+async fn spawn_trial(work: impl FnOnce() -> Result<(), Fault> + Send + 'static) -> Result<(), Fault> {
     let worked = tokio::task::spawn_blocking(work).await;
     worked.map_err(|error| Fault::new(format!("the trial panicked: {error}")))?
 }
 
 /// Proposes a change, and returns its revision; `None` if somebody else was faster.
 async fn propose(node: &Node, write: Write) -> Result<Option<u64>> {
-    match node.propose(Request::own(write.guards, write.transaction), Instant::now() + PROPOSAL).await? {
+    match node.propose(Request::own(write.guards, write.transaction), Instant::now() + PROPOSAL_TIMEOUT).await? {
         Outcome::Applied { revision, .. } => Ok(Some(revision)),
         Outcome::Raced => Ok(None),
         outcome => Err(Error::Refused(format!("{outcome:?}"))),
@@ -325,15 +327,15 @@ async fn propose(node: &Node, write: Write) -> Result<Option<u64>> {
 }
 
 /// Renews a claim as long as this is polled. Returns why it is lost.
-async fn hold(node: &Node, token: u64) -> Error {
+async fn renew_claim(node: &Node, token: u64) -> Error {
     let mut renewed = Instant::now();
     loop {
-        sleep(RENEW).await;
+        sleep(RENEW_INTERVAL).await;
         let begun = Instant::now();
         match propose(node, backups::renew(node.id(), token)).await {
             Ok(Some(_)) => renewed = begun,
             Ok(None) => return Error::Conflict("the claim to make backups".into()),
-            Err(error) if node.leads().is_none() || renewed.elapsed() >= HELD => return error,
+            Err(error) if node.leads().is_none() || renewed.elapsed() >= CLAIM_VALIDITY => return error,
             Err(_) => {}
         }
     }

@@ -18,8 +18,8 @@ use meshstore_node::Node;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use super::{authorise::Asked, call::deadline, principal_of};
-use crate::execution::audit::{Ended, Slip, Trail};
+use super::{authorise::AccessCheck, call::deadline, principal_of};
+use crate::execution::audit::{CallResult, PendingEntry, Trail};
 
 /// Records the calls of handlers.
 #[derive(Clone)]
@@ -30,33 +30,33 @@ pub(crate) struct Auditor {
 
 /// What a call concerns: the service on whose behalf it is made, the collection, and a filter.
 #[derive(Default)]
-pub(crate) struct About {
+pub(crate) struct Subject {
     service: String,
     collection: String,
     filter: String,
 }
 
-impl About {
-    pub(crate) fn of(service: &str, collection: &str, filter: &str) -> Self {
+impl Subject {
+    pub(crate) fn new(service: &str, collection: &str, filter: &str) -> Self {
         Self { service: cut(service), collection: cut(collection), filter: cut(filter) }
     }
 
     /// For a call on etcd's keys, with the first key that it names.
-    pub(crate) fn of_etcd_key(key: &[u8]) -> Self {
-        Self::of("", "", &serde_json::json!({ "key": String::from_utf8_lossy(key) }).to_string())
+    pub(crate) fn etcd_key(key: &[u8]) -> Self {
+        Self::new("", "", &serde_json::json!({ "key": String::from_utf8_lossy(key) }).to_string())
     }
 }
 
-/// What an answer shows to the caller.
+/// What the audit entry says of a response: the revision that was read, and the number of items.
 #[derive(Default)]
-pub(crate) struct Shown {
+pub(crate) struct Summary {
     pub(crate) revision: u64,
     pub(crate) count: u64,
 }
 
 /// A call that will be recorded when it ends.
-pub(crate) struct Open {
-    slip: Slip,
+pub(crate) struct PendingAudit {
+    entry: PendingEntry,
     deadline: Instant,
 }
 
@@ -70,44 +70,46 @@ impl Auditor {
         Arc::new(Audited { service: Arc::new(service), auditor: self.clone() })
     }
 
-    /// Begins to record a call, given its operation and whether it may change something. `about` is evaluated only if the call is
+    /// Begins to record a call, given its operation and whether it may change something. `subject` is evaluated only if the call is
     /// recorded. The record of a change is written in the transaction of the change itself.
     ///
-    /// Errors: those of [`Trail::slip`].
+    /// Errors: those of [`Trail::begin_entry`].
     pub(crate) async fn begin<T: Sync>(
         &self,
         request: &mut Request<T>,
-        (operation, changes): (&str, bool),
-        about: impl FnOnce(&T) -> About + Send,
-    ) -> Result<Option<Open>, Status> {
+        operation: &str,
+        changes: bool,
+        subject: impl FnOnce(&T) -> Subject + Send,
+    ) -> Result<Option<PendingAudit>, Status> {
         // The handler will refuse a malformed deadline.
         let deadline = deadline(request).unwrap_or_else(|_| Instant::now());
-        let asked = &*request;
-        let entry = || {
-            let trace = asked.metadata().get(TRACEPARENT).and_then(|name| TraceParent::parse(name.as_bytes()));
+        let incoming = &*request;
+        let new_entry = || {
+            let trace = incoming.metadata().get(TRACEPARENT).and_then(|name| TraceParent::parse(name.as_bytes()));
             let request = trace.map_or(0, |trace| trace.trace_id().number());
-            Entry { request, ..entry(asked.extensions(), operation, about(asked.get_ref())) }
+            Entry { request, ..entry(incoming.extensions(), operation, subject(incoming.get_ref())) }
         };
-        let slip = self.trail.slip(&self.node, changes, entry, deadline).await?;
-        if let Some(slip) = &slip {
-            request.extensions_mut().insert(slip.clone());
+        let entry = self.trail.begin_entry(&self.node, changes, new_entry, deadline).await?;
+        if let Some(entry) = &entry {
+            request.extensions_mut().insert(entry.clone());
         }
-        Ok(slip.map(|slip| Open { slip, deadline }))
+        Ok(entry.map(|entry| PendingAudit { entry, deadline }))
     }
 
     /// Records how a call ended, unless the change has done so. Errors: that of the answer; `Unavailable` if the call must be
     /// recorded and cannot be.
     pub(crate) async fn end<A>(
         &self,
-        open: Option<Open>,
+        pending: Option<PendingAudit>,
         answer: Result<Response<A>, Status>,
-        shown: impl Fn(&A) -> Shown,
+        summary: impl Fn(&A) -> Summary,
     ) -> Result<Response<A>, Status> {
-        let Some(Open { slip, deadline }) = open else { return answer };
+        let Some(PendingAudit { entry, deadline }) = pending else { return answer };
         let outcome = answer.as_ref().map_or_else(outcome, |_| Some(Outcome::Done));
         if let Some(outcome) = outcome {
-            let Shown { revision, count } = answer.as_ref().map(|answer| shown(answer.get_ref())).unwrap_or_default();
-            self.trail.ended(&self.node, slip, Ended { outcome, count, revision }, deadline).await?;
+            let Summary { revision, count } =
+                answer.as_ref().map(|answer| summary(answer.get_ref())).unwrap_or_default();
+            self.trail.end_entry(&self.node, entry, CallResult { outcome, count, revision }, deadline).await?;
         }
         answer
     }
@@ -124,38 +126,38 @@ pub(crate) struct Audited<S> {
 macro_rules! audited {
     (
         $trait:path, for $service:ident;
-        changes { $($change:ident($changed:ident) -> $done:ident: $change_name:literal, |$wish:ident| $wished:expr $(, if $change_counts:expr)?;)* }
-        reads { $($read:ident($asked:ident) -> $told:ident: $read_name:literal, |$question:ident| $about:expr, |$answer:ident| $count:expr $(, if $read_counts:expr)?;)* }
-        others { $($other:ident($wanted:ident) -> $given:ident;)* }
+        changes { $($change:ident($change_request:ident) -> $change_response:ident: $change_name:literal, |$change_binding:ident| $change_subject:expr $(, if $change_if:expr)?;)* }
+        reads { $($read:ident($read_request:ident) -> $read_response:ident: $read_name:literal, |$read_binding:ident| $subject:expr, |$answer:ident| $count:expr $(, if $read_if:expr)?;)* }
+        others { $($other:ident($other_request:ident) -> $other_response:ident;)* }
     ) => {
         // The names must be in the list of operations, so that a search for an unknown name can say which ones exist.
         $(const _: () = assert!(meshstore_api::model::audit::is_operation($change_name));)*
         $(const _: () = assert!(meshstore_api::model::audit::is_operation($read_name));)*
 
         impl $trait for Audited<$service> {
-            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<v1::$changed>) -> Answer<v1::$done> {
-                $(if !$change_counts(request.get_ref()) {
+            $(async fn $change(self: std::sync::Arc<Self>, mut request: Request<v1::$change_request>) -> Answer<v1::$change_response> {
+                $(if !$change_if(request.get_ref()) {
                     return self.service.clone().$change(request).await;
                 })?
-                let open = self.auditor.begin(&mut request, ($change_name, true), |$wish| $wished).await?;
+                let pending = self.auditor.begin(&mut request, $change_name, true, |$change_binding| $change_subject).await?;
                 let answer = self.service.clone().$change(request).await;
-                self.auditor.end(open, answer, |_| Shown::default()).await
+                self.auditor.end(pending, answer, |_| Summary::default()).await
             })*
 
-            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<v1::$asked>) -> Answer<v1::$told> {
-                $(if !$read_counts(request.get_ref()) {
+            $(async fn $read(self: std::sync::Arc<Self>, mut request: Request<v1::$read_request>) -> Answer<v1::$read_response> {
+                $(if !$read_if(request.get_ref()) {
                     return self.service.clone().$read(request).await;
                 })?
-                let open = self.auditor.begin(&mut request, ($read_name, false), |$question| $about).await?;
+                let pending = self.auditor.begin(&mut request, $read_name, false, |$read_binding| $subject).await?;
                 let answer = self.service.clone().$read(request).await;
-                let shown = |$answer: &v1::$told| Shown {
+                let summary = |$answer: &v1::$read_response| Summary {
                     revision: $answer.header.map_or(0, |header| header.revision),
                     count: $count as u64,
                 };
-                self.auditor.end(open, answer, shown).await
+                self.auditor.end(pending, answer, summary).await
             })*
 
-            $(async fn $other(self: std::sync::Arc<Self>, request: Request<v1::$wanted>) -> Answer<v1::$given> {
+            $(async fn $other(self: std::sync::Arc<Self>, request: Request<v1::$other_request>) -> Answer<v1::$other_response> {
                 self.service.clone().$other(request).await
             })*
         }
@@ -179,26 +181,26 @@ fn outcome(status: &Status) -> Option<Outcome> {
     }
 }
 
-fn entry(extensions: &::http::Extensions, operation: &str, about: About) -> Entry {
+fn entry(extensions: &::http::Extensions, operation: &str, subject: Subject) -> Entry {
     let principal = &principal_of(extensions);
-    let About { service, mut collection, filter } = about;
+    let Subject { service, mut collection, filter } = subject;
     let mut allowed_by = "";
     let mut acting = service.clone();
     // A caller who may not act as that service will be denied. The call is recorded as it was requested.
     if let Ok(actor) = Actor::new(principal, &service) {
         acting = actor.service().unwrap_or_default().into();
-        if let Ok(whole) = actor.full_name(&collection) {
-            allowed_by = match extensions.get::<Asked>() {
-                Some(asked) if asked.allow(principal, &whole) => "role",
-                _ => actor.allowed_by(&whole),
+        if let Ok(full_name) = actor.full_name(&collection) {
+            allowed_by = match extensions.get::<AccessCheck>() {
+                Some(check) if check.allows_by_role(principal, &full_name) => "role",
+                _ => actor.allowed_by(&full_name),
             };
-            collection = whole;
+            collection = full_name;
         }
     }
-    let itself = matches!(principal, Principal::Service(own) if *own == acting);
+    let acts_as_itself = matches!(principal, Principal::Service(own) if *own == acting);
     Entry {
         service: acting,
-        principal: if itself { String::new() } else { principal.to_string() },
+        principal: if acts_as_itself { String::new() } else { principal.to_string() },
         operation: operation.into(),
         collection,
         filter,

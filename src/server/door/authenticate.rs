@@ -81,7 +81,7 @@ impl Credentials {
     }
 
     /// Whether the node has read new tokens since this was last asked.
-    pub(crate) fn take_news(&mut self) -> bool {
+    pub(crate) fn take_token_change(&mut self) -> bool {
         let has_news = self.new_tokens.has_changed().unwrap_or(true);
         if has_news {
             self.new_tokens.mark_unchanged();

@@ -43,18 +43,17 @@ impl Authorise {
 
 /// What access a call needs, and who can check it. An extension of calls whose callers are restricted.
 #[derive(Clone)]
-pub(crate) struct Asked {
+pub(crate) struct AccessCheck {
     pub(crate) access: Access,
     pub(crate) authority: Arc<Authority>,
     /// Whether the call writes to the log on a lease or a session.
     pub(crate) is_upkeep: bool,
 }
 
-impl Asked {
+impl AccessCheck {
     /// Whether rules allow the caller this access to a collection of another owner.
-    pub(crate) fn allow(&self, principal: &Principal, collection: &str) -> bool {
-        let own =
-            matches!(principal, Principal::Service(own) if collection.split_once('.').is_some_and(|(of, _)| of == own));
+    pub(crate) fn allows_by_role(&self, principal: &Principal, collection: &str) -> bool {
+        let own = matches!(principal, Principal::Service(own) if collection.split_once('.').is_some_and(|(owner, _)| owner == own));
         let (Access::Of(permission, _) | Access::Each(permission)) = self.access else { return false };
         let rule = Rule { permission, resource: Resource::one(Surface::Collections, collection) };
         !own && self.authority.allows(principal, &rule)
@@ -69,7 +68,7 @@ impl Gate for Authorise {
         let Some(access) = access(&principal, request.uri().path())? else { return Ok(()) };
         if !is_operator(&principal) {
             let is_upkeep = is_upkeep(access, request.uri().path());
-            request.extensions_mut().insert(Asked { access, authority: Arc::clone(authority), is_upkeep });
+            request.extensions_mut().insert(AccessCheck { access, authority: Arc::clone(authority), is_upkeep });
         }
         Ok(())
     }
@@ -102,12 +101,12 @@ fn check_fence<B>(request: &Request<B>) -> Result<(), Error> {
     if !request.headers().contains_key(FENCE) {
         return Ok(());
     }
-    let heeds = |access: Access| match access {
+    let supports_fence = |access: Access| match access {
         Access::Of(Permission::Write, _) | Access::Each(Permission::Write | Permission::Admin) => true,
         Access::Of(Permission::Admin, surface) => matches!(surface, Surface::Collections | Surface::Policy),
         _ => false,
     };
-    if methods::access(request.uri().path()).is_some_and(heeds) {
+    if methods::access(request.uri().path()).is_some_and(supports_fence) {
         return Ok(());
     }
     Err(Error::invalid(

@@ -23,26 +23,26 @@ use meshstore_api::{
     proto::{convert::read_header, lease::fence, v1},
 };
 use meshstore_core::View;
-use meshstore_domain::{self as layers, Decided, Meaning, Write};
-use meshstore_node::{self as node, Node};
+use meshstore_domain::{Decided, Meaning, Write, lock};
+use meshstore_node::Node;
 use meshstore_platform::{executor::Executor, security::Access};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::{
-    authorise::Asked,
+    authorise::AccessCheck,
     load_limits::{Memory, Part},
     principal_of,
-    required_permissions::Needs,
-    transaction::{self, Entered, Place},
+    required_permissions::RequiredPermissions,
+    transaction::TransactionRef,
 };
 use crate::{
     execution::{
         self, Caller, Core, Decision,
-        audit::Slip,
-        permissions::{Permit, relied_on},
-        searches::{ATTEMPT_BYTES, Purpose, Searches, attempt},
-        transactions::{self, Home, Transactions},
+        audit::PendingEntry,
+        permissions::{Permit, proposal_permit},
+        searches::{INLINE_SEARCH_BYTES, Purpose, Searches, try_inline},
+        transactions::{Home, Target, Transactions},
     },
     protocol::timeout::time_allowed,
 };
@@ -63,12 +63,12 @@ pub(crate) struct Call {
     pub(crate) principal: String,
     pub(crate) deadline: Instant,
     fence: Option<Fence>,
-    entered: Option<Entered>,
-    slip: Option<Slip>,
+    transaction: Option<TransactionRef>,
+    slip: Option<PendingEntry>,
     /// The permissions that allow the call; `None` if the caller may do everything.
     pub(crate) permit: Option<Permit>,
-    /// See [`Needs::sum`].
-    pub(crate) sum: Option<u64>,
+    /// The hash of the request, by which a session tells a retry from another call with the same number.
+    pub(crate) request_hash: Option<u64>,
     pub(crate) memory: Memory,
 }
 
@@ -76,33 +76,34 @@ impl Call {
     /// The fence that guards this call's own write. A call in a transaction has none: there the fence is checked when the call is
     /// made, and again when the commit is applied.
     pub(crate) fn own_fence(&self) -> Option<Fence> {
-        self.fence.clone().filter(|_| self.entered.is_none())
+        self.fence.clone().filter(|_| self.transaction.is_none())
     }
 
     /// Opens a request. Errors: `PermissionDenied` if the caller may not make it.
-    pub(crate) async fn open<T: Needs>(request: Request<T>) -> Result<(Self, T)> {
+    pub(crate) async fn open<T: RequiredPermissions>(request: Request<T>) -> Result<(Self, T)> {
         let principal = principal_of(request.extensions());
         let deadline = deadline(&request)?;
-        let entered = request.extensions().get().cloned();
+        let transaction = request.extensions().get().cloned();
         let slip = request.extensions().get().cloned();
         let fence = fence(request.metadata())?;
-        let permit = match request.extensions().get::<Asked>().cloned() {
-            Some(Asked { access, authority, is_upkeep }) => {
-                let mut needed = request.get_ref().needs(access);
+        let permit = match request.extensions().get::<AccessCheck>().cloned() {
+            Some(AccessCheck { access, authority, is_upkeep }) => {
+                let mut needed = request.get_ref().required_rules(access);
                 // The result of a fenced call reveals whether the lock is held, so the caller must be allowed to read it.
                 let lock = fence.as_ref().map(|fence| Resource::one(Surface::Locks, &fence.lock));
                 needed.extend(lock.map(|resource| Rule { permission: Permission::Read, resource }));
                 if is_upkeep {
                     authority.count_upkeep(&principal)?;
                 }
-                let counts = !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
-                Some(authority.permit(principal.clone(), (needed, counts), deadline).await?)
+                let is_rate_limited = !matches!(access, Access::Known | Access::Of(_, Surface::Leases));
+                Some(authority.authorise(principal.clone(), needed, is_rate_limited, deadline).await?)
             }
             None => None,
         };
-        let sum = request.get_ref().sum();
+        let request_hash = request.get_ref().request_hash();
         let memory = request.extensions().get().cloned().unwrap_or_default();
-        let call = Self { principal: principal.to_string(), deadline, fence, entered, slip, permit, sum, memory };
+        let call =
+            Self { principal: principal.to_string(), deadline, fence, transaction, slip, permit, request_hash, memory };
         Ok((call, request.into_inner()))
     }
 
@@ -113,20 +114,21 @@ impl Call {
         transaction: Option<&str>,
         deadline: Instant,
     ) -> Self {
-        let entered = transaction.map(|id| Entered { id: id.to_owned(), transactions: transactions.clone() });
+        let transaction =
+            transaction.map(|id| TransactionRef { id: id.to_owned(), transactions: transactions.clone() });
         Self {
             principal: principal.to_string(),
             deadline,
             fence: None,
-            entered,
+            transaction,
             slip: None,
             permit: None,
-            sum: None,
+            request_hash: None,
             memory: Memory::default(),
         }
     }
 
-    /// The caller in the form that `operations` needs for changes that depend on what is stored.
+    /// Converts the call for [`execution::change`].
     pub(crate) fn caller(self, attempt: Option<v1::Attempt>) -> Result<Caller> {
         let fence = self.own_fence();
         let attempt = self.attempt(attempt)?;
@@ -134,31 +136,28 @@ impl Call {
         Ok(Caller { principal, attempt, deadline, fence, slip, permit })
     }
 
-    /// The call's place in its session, with the hash of its request.
+    /// The call's session and sequence number, with the hash of its request.
     pub(crate) fn attempt(&self, attempt: Option<v1::Attempt>) -> Result<Option<Attempt>> {
         let attempt = attempt.map(Attempt::try_from).transpose()?;
-        Ok(attempt.map(|attempt| Attempt { request: self.sum, ..attempt }))
+        Ok(attempt.map(|attempt| Attempt { request: self.request_hash, ..attempt }))
     }
 
-    /// Where the call takes place: in the store, or in a transaction, which then admits no other call until this value is
-    /// dropped.
-    pub(crate) async fn place<'a>(&self, node: &'a Node) -> Result<Place<'a>> {
-        self.enter(node).await
-    }
-
-    /// Like [`Call::place`], for any store.
-    pub(crate) async fn enter<'a, H: Home>(&self, store: &'a H) -> Result<transactions::Place<'a, H>> {
-        let who = (self.principal.as_str(), self.fence.as_ref(), self.deadline);
-        let place = transaction::place(store, self.entered.as_ref(), who).await?;
-        if let (transactions::Place::Inside(inside), Some(permit)) = (&place, &self.permit) {
+    /// Enters the call's interactive transaction, if it has one. That admits no other call until the result is dropped.
+    pub(crate) async fn enter<'a, H: Home>(&self, store: &'a H) -> Result<Target<'a, H>> {
+        let transaction =
+            self.transaction.as_ref().map(|TransactionRef { id, transactions }| (transactions, id.as_str()));
+        let target = Target::open(store, transaction, &self.principal, self.fence.as_ref(), self.deadline).await?;
+        if let Target::Inside(inside) = &target
+            && let Some(permit) = &self.permit
+        {
             inside.rely_on(permit);
         }
-        Ok(place)
+        Ok(target)
     }
 
     /// Checks the caller's permissions again before answering. They may have been revoked while a read waited.
     pub(crate) fn check_permit(&self) -> Result<()> {
-        self.permit.as_ref().map_or(Ok(()), |permit| node::Permit::check(permit).map(drop))
+        self.permit.as_ref().map_or(Ok(()), |permit| meshstore_node::Permit::check(permit).map(drop))
     }
 
     /// Waits until there is memory for an answer of so many bytes. Call it right before building the answer, so that the call
@@ -175,7 +174,7 @@ impl Call {
         write: Write,
     ) -> Result<Response<v1::WriteResponse>, Status> {
         let Decided { revision, .. } = self.decide(node, attempt, write).await?;
-        Ok(written(node, revision))
+        Ok(write_response(node, revision))
     }
 
     /// Like [`Call::write`], for a change that depends on what is stored.
@@ -186,33 +185,37 @@ impl Call {
         decide: impl Fn(&View) -> Result<Write>,
     ) -> Result<Response<v1::WriteResponse>, Status> {
         let decide = |view: &View| Ok(Decision { write: Some(decide(view)?), found: () });
-        Ok(written(node, execution::change(node, self.caller(attempt)?, decide).await?.revision))
+        Ok(write_response(node, execution::change(node, self.caller(attempt)?, decide).await?.revision))
     }
 
     /// Makes a change and returns its result. Only the leader gets an outcome for its proposal, so this node was the leader.
     pub(crate) async fn decide(self, node: &Node, attempt: Option<v1::Attempt>, write: Write) -> Result<Decided> {
-        let place = self.place(node).await?;
+        let target = self.enter(node).await?;
         if !write.attached.is_empty() {
             let decide = |_: &View| Ok(Decision { write: Some(write.clone()), found: () });
-            return Ok(Box::pin(execution::change(&place, self.caller(attempt)?, decide)).await?.decided());
+            return Ok(Box::pin(execution::change(&target, self.caller(attempt)?, decide)).await?.decided());
         }
         let deadline = self.deadline;
         let fence = self.own_fence();
         let (request, meaning) = self.request(attempt, write)?;
         let session = request.attempt.map(|attempt| attempt.session);
-        let outcome = place.propose(request, deadline).await?;
+        let outcome = target.propose(request, deadline).await?;
         check_fence(node, fence, &outcome, deadline).await?;
-        meaning.of(outcome, session)
+        meaning.translate(outcome, session)
     }
 
     /// The proposal for a write, and how to interpret its outcome.
-    pub(crate) fn request(self, attempt: Option<v1::Attempt>, write: Write) -> Result<(node::Request, Meaning)> {
+    pub(crate) fn request(
+        self,
+        attempt: Option<v1::Attempt>,
+        write: Write,
+    ) -> Result<(meshstore_node::Request, Meaning)> {
         let attempt = self.attempt(attempt)?;
         let Write { transaction, guards: mut compares, meaning, .. } = write;
-        compares.extend(self.own_fence().as_ref().map(layers::lock::guard));
+        compares.extend(self.own_fence().as_ref().map(lock::guard));
         let guards = Guards { compares, ..Guards::default() };
-        let permit = relied_on(self.permit.as_ref());
-        Ok((node::Request { principal: self.principal, attempt, guards, transaction, permit }, meaning))
+        let permit = proposal_permit(self.permit.as_ref());
+        Ok((meshstore_node::Request { principal: self.principal, attempt, guards, transaction, permit }, meaning))
     }
 
     /// Reads, and answers with a header. `revision` is that of the previous pages, if any. The first page has shown that it was
@@ -224,97 +227,132 @@ impl Call {
         revision: Option<u64>,
         read: impl FnOnce(&View) -> Result<T>,
     ) -> Result<Response<A>, Status> {
-        let place = self.place(node).await?;
-        self.read_in((&place, node), options, revision, read).await
-    }
-
-    /// Like [`Call::read`], in a place that was entered already.
-    pub(crate) async fn read_in<T, A: From<(v1::ReadHeader, T)>>(
-        self,
-        place: (&Place<'_>, &Node),
-        options: Option<v1::ReadOptions>,
-        revision: Option<u64>,
-        read: impl FnOnce(&View) -> Result<T>,
-    ) -> Result<Response<A>, Status> {
-        let (view, stamp) = self.view(place, options, revision).await?;
+        let target = self.enter(node).await?;
+        let (view, stamp) = self.view(&target, options, revision).await?;
         self.reserve_answer(limits::ANSWER_BYTES).await?;
         let answer = read(&view)?;
-        Ok(Response::new(A::from((read_header(stamp, place.1.id()), answer))))
+        Ok(Response::new(A::from((read_header(stamp, node.id()), answer))))
     }
 
-    /// The view that the call reads. `revision` is that of the previous pages, if any.
+    /// Opens the view that the call reads. `revision` is that of the previous pages, if any.
     pub(crate) async fn view(
         &self,
-        (place, _): (&Place<'_>, &Node),
-        options: Option<v1::ReadOptions>,
-        revision: Option<u64>,
-    ) -> Result<(View, ReadStamp)> {
-        self.view_in(place, options, revision).await
-    }
-
-    /// Like [`Call::view`], for any store.
-    pub(crate) async fn view_in(
-        &self,
-        place: &impl Core,
+        target: &impl Core,
         options: Option<v1::ReadOptions>,
         revision: Option<u64>,
     ) -> Result<(View, ReadStamp)> {
         let options = options.unwrap_or_default();
-        let exactly = exact_revision(options.revision, revision)?;
-        let mode = match (ReadMode::from(Some(options)), exactly) {
+        let exact = exact_revision(options.revision, revision)?;
+        let mode = match (ReadMode::from(Some(options)), exact) {
             // A later page must show the revision of the first. A node that has not reached it yet waits for it, whatever
             // staleness the caller allows, since no other revision would be correct.
-            (ReadMode::Stale(_), Some(revision)) if self.entered.is_none() => ReadMode::AtLeast(revision),
+            (ReadMode::Stale(_), Some(revision)) if self.transaction.is_none() => ReadMode::AtLeast(revision),
             (mode, _) => mode,
         };
-        let (view, stamp) = place.read(mode, exactly, self.deadline).await?;
+        let (view, stamp) = target.read(mode, exact, self.deadline).await?;
         self.check_permit()?;
         if options.keep {
-            place.keep_for_pages(&view);
+            target.keep_for_pages(&view);
         }
         Ok((view, stamp))
     }
 
-    /// Reads one page, and keeps its revision readable if there is a next one. `which`: revision of the previous pages, and the
-    /// page's limit.
+    /// Reads one page, and keeps its revision readable if there is a next one. `revision` is that of the previous pages, if any.
     pub(crate) async fn list<T, A: From<(v1::ReadHeader, Page<T>)>>(
         self,
         node: &Node,
         options: Option<v1::ReadOptions>,
-        which: (Option<u64>, u32),
+        revision: Option<u64>,
+        limit: u32,
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<Response<A>, Status> {
-        let place = self.place(node).await?;
-        self.list_in((&place, node), options, which, read).await
-    }
-
-    /// Like [`Call::list`], in a place that was entered already.
-    pub(crate) async fn list_in<T, A: From<(v1::ReadHeader, Page<T>)>>(
-        self,
-        (place, node): (&Place<'_>, &Node),
-        options: Option<v1::ReadOptions>,
-        (revision, limit): (Option<u64>, u32),
-        read: impl FnOnce(&View) -> Result<Page<T>>,
-    ) -> Result<Response<A>, Status> {
-        let (view, stamp) = self.view((place, node), options, revision).await?;
+        let target = self.enter(node).await?;
+        let (view, stamp) = self.view(&target, options, revision).await?;
         self.reserve_answer(limits::ANSWER_BYTES).await?;
         let page = read(&view)?;
         if !page.next_cursor.is_empty() {
             node.keep_for_pages(&view);
         }
-        let header = page_header(read_header(stamp, node.id()), (page.items.len(), limit), &page.next_cursor);
+        let header = page_header(read_header(stamp, node.id()), page.items.len(), limit, &page.next_cursor);
         Ok(Response::new(A::from((header, page))))
+    }
+
+    /// A read that may examine much data, and so takes turns with other searches.
+    pub(crate) async fn scan<T: Send + 'static>(
+        &self,
+        node: &Node,
+        searches: &Searches,
+        options: Option<v1::ReadOptions>,
+        read: impl Fn(&View) -> Result<T> + Send + 'static,
+    ) -> Result<(v1::ReadHeader, T)> {
+        let target = self.enter(node).await?;
+        let (view, stamp) = self.view(&target, options, None).await?;
+        let found = self.search(node.executor(), searches, view, read).await?;
+        Ok((read_header(stamp, node.id()), found))
+    }
+
+    /// Scans for one page of a list. `revision` is that of the previous pages, if any.
+    pub(crate) async fn scan_page<T: Send + 'static>(
+        &self,
+        node: &Node,
+        searches: &Searches,
+        options: Option<v1::ReadOptions>,
+        revision: Option<u64>,
+        limit: u32,
+        read: impl Fn(&View) -> Result<Page<T>> + Send + 'static,
+    ) -> Result<(v1::ReadHeader, Page<T>)> {
+        let target = self.enter(node).await?;
+        let (view, stamp) = self.view(&target, options, revision).await?;
+        let page = self.search_page(node, searches, view, read, |page| &page.next_cursor).await?;
+        Ok((page_header(read_header(stamp, node.id()), page.items.len(), limit, &page.next_cursor), page))
+    }
+
+    /// Searches a view for a page, and keeps its revision readable if there is a next one.
+    pub(crate) async fn search_page<T: Send + 'static>(
+        &self,
+        node: &Node,
+        searches: &Searches,
+        view: View,
+        search: impl Fn(&View) -> Result<T> + Send + 'static,
+        next_cursor: impl Fn(&T) -> &str,
+    ) -> Result<T> {
+        let page = self.search(node.executor(), searches, view.clone(), search).await?;
+        if !next_cursor(&page).is_empty() {
+            node.keep_for_pages(&view);
+        }
+        Ok(page)
+    }
+
+    /// Runs a search within the call's memory: inline if it is short, otherwise on a thread of its own.
+    pub(crate) async fn search<T: Send + 'static>(
+        &self,
+        executor: &dyn Executor,
+        searches: &Searches,
+        view: View,
+        search: impl Fn(&View) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.reserve_answer(INLINE_SEARCH_BYTES).await?;
+        if let Some(found) = try_inline(&view, &search) {
+            return found;
+        }
+        // A search holds nothing while it waits for its turn.
+        self.memory.count(Part::Answer, 0);
+        let turn = searches.begin(Purpose::Read, &self.principal, self.deadline).await?;
+        self.reserve_answer(limits::SORT_BYTES + limits::ANSWER_BYTES).await?;
+        let found = turn.finish(executor, view, search).await;
+        self.memory.count(Part::Answer, limits::ANSWER_BYTES);
+        found
     }
 }
 
 /// Adds to the header whether the page has fewer items than were wanted although more follow.
-pub(crate) fn page_header(header: v1::ReadHeader, (items, limit): (usize, u32), next_cursor: &str) -> v1::ReadHeader {
-    let wanted = if limit == 0 { limits::PAGE_DEFAULT } else { limit as usize };
-    v1::ReadHeader { ended_early: !next_cursor.is_empty() && items < wanted, ..header }
+pub(crate) fn page_header(header: v1::ReadHeader, items: usize, limit: u32, next_cursor: &str) -> v1::ReadHeader {
+    let page_size = if limit == 0 { limits::PAGE_DEFAULT } else { limit as usize };
+    v1::ReadHeader { ended_early: !next_cursor.is_empty() && items < page_size, ..header }
 }
 
 /// The answer to a write, with the revision that contains it.
-pub(crate) fn written(node: &Node, revision: u64) -> Response<v1::WriteResponse> {
+pub(crate) fn write_response(node: &Node, revision: u64) -> Response<v1::WriteResponse> {
     Response::new(v1::WriteResponse { revision, leader_id: node.id() })
 }
 
@@ -328,61 +366,13 @@ pub(crate) async fn check_fence(node: &Node, fence: Option<Fence>, outcome: &Out
 }
 
 /// The exact revision that a read must show, if any: the requested one, or that of the previous pages.
-pub(crate) fn exact_revision(asked: Option<u64>, pages: Option<u64>) -> Result<Option<u64>> {
-    match (asked, pages) {
-        (Some(asked), Some(before)) if asked != before => {
+pub(crate) fn exact_revision(requested: Option<u64>, pages: Option<u64>) -> Result<Option<u64>> {
+    match (requested, pages) {
+        (Some(requested), Some(before)) if requested != before => {
             let rule = format!("the pages before show revision {before}");
-            Err(Error::invalid("read.revision", asked.to_string(), rule))
+            Err(Error::invalid("read.revision", requested.to_string(), rule))
         }
-        (asked, pages) => Ok(asked.or(pages)),
-    }
-}
-
-impl Call {
-    /// Runs a search to its end.
-    pub(crate) async fn search<T: Send + 'static>(
-        &self,
-        node: &Node,
-        (view, searches): (View, &Searches),
-        search: impl Fn(&View) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        self.search_on(node.executor(), searches, view, search).await
-    }
-
-    /// Like [`Call::search`], for any store.
-    pub(crate) async fn search_on<T: Send + 'static>(
-        &self,
-        executor: &dyn Executor,
-        searches: &Searches,
-        view: View,
-        search: impl Fn(&View) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        self.reserve_answer(ATTEMPT_BYTES).await?;
-        if let Some(found) = attempt(&view, &search) {
-            return found;
-        }
-        // A search holds nothing while it waits for its turn.
-        self.memory.count(Part::Answer, 0);
-        let turn = searches.begin(Purpose::Read, &self.principal, self.deadline).await?;
-        self.reserve_answer(limits::SORT_BYTES + limits::ANSWER_BYTES).await?;
-        let found = turn.finish(executor, view, search).await;
-        self.memory.count(Part::Answer, limits::ANSWER_BYTES);
-        found
-    }
-
-    /// Searches for a page, and keeps its revision readable if there is a next one. `next` returns the cursor of the next page.
-    pub(crate) async fn search_page<T: Send + 'static>(
-        &self,
-        node: &Node,
-        (view, searches): (View, &Searches),
-        search: impl Fn(&View) -> Result<T> + Send + 'static,
-        next: impl Fn(&T) -> &str,
-    ) -> Result<T> {
-        let page = self.search(node, (view.clone(), searches), search).await?;
-        if !next(&page).is_empty() {
-            node.keep_for_pages(&view);
-        }
-        Ok(page)
+        (requested, pages) => Ok(requested.or(pages)),
     }
 }
 

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use tower::{Layer, Service};
 
-use super::{load_limits::Pressure, trace};
+use super::{load_limits::LoadLimits, trace};
 use crate::protocol::{etcd, methods};
 
 /// gRPC's codes are 0 to 16.
@@ -33,29 +33,29 @@ const CODES: usize = 17;
 const OTHER: &str = "other";
 
 /// Calls of this service search documents. If they are slow, their handlers describe the query for the log.
-const SEARCHES: &str = "/meshstore.v1.Broker/";
+const BROKER_PREFIX: &str = "/meshstore.v1.Broker/";
 
 /// A description of the call for the log, should it be slow. The layer adds it to the request's extensions, and the handler fills
 /// it in.
 #[derive(Clone, Default)]
-pub(crate) struct About(Arc<OnceLock<String>>);
+pub(crate) struct SlowQuery(Arc<OnceLock<String>>);
 
-impl About {
+impl SlowQuery {
     /// Sets the description.
-    pub(crate) fn say(&self, about: String) {
+    pub(crate) fn set(&self, slow_query: String) {
         // Only the first description counts.
-        let _ = self.0.set(about);
+        let _ = self.0.set(slow_query);
     }
 }
 
 /// The metrics of a node's calls.
-pub struct Calls {
-    of: BTreeMap<&'static str, Counters>,
+pub struct CallMetrics {
+    by_method: BTreeMap<&'static str, Counters>,
     other: Counters,
     reads: Histogram,
     writes: Histogram,
     slow: Duration,
-    pressure: Arc<Pressure>,
+    load_limits: Arc<LoadLimits>,
 }
 
 #[derive(Default)]
@@ -66,24 +66,39 @@ struct Counters {
     codes: [AtomicU64; CODES],
 }
 
-impl Calls {
+impl CallMetrics {
     /// Starts with empty metrics. Calls that take `slow` or longer are logged.
-    pub fn new(slow: Duration, pressure: Pressure) -> Self {
+    pub fn new(slow: Duration, load_limits: LoadLimits) -> Self {
         let writes =
             |method: &methods::Method| (method.access != Access::Known && !method.waits).then_some(method.is_leaders);
-        let of =
-            counted().map(|method| (method.path, Counters { writes: writes(method), ..Counters::default() })).collect();
-        let (reads, writes) = Default::default();
-        Self { of, other: Counters::default(), reads, writes, slow, pressure: Arc::new(pressure) }
+        let by_method = counted_methods()
+            .map(|method| (method.path, Counters { writes: writes(method), ..Counters::default() }))
+            .collect();
+
+        Self {
+            by_method,
+            other: Counters::default(),
+            reads: Histogram::default(),
+            writes: Histogram::default(),
+            slow,
+            load_limits: Arc::new(load_limits),
+        }
     }
 
-    /// The calls under way.
-    pub fn pressure(&self) -> &Arc<Pressure> {
-        &self.pressure
+    /// The limits whose use the metrics show.
+    pub fn load_limits(&self) -> &Arc<LoadLimits> {
+        &self.load_limits
     }
 
-    fn note(&self, path: &str, code: Code, took: Duration, (name, about): (Option<&HeaderValue>, Option<&About>)) {
-        let counters = self.of.get(path).unwrap_or(&self.other);
+    fn note(
+        &self,
+        path: &str,
+        code: Code,
+        took: Duration,
+        trace_header: Option<&HeaderValue>,
+        slow_query: Option<&SlowQuery>,
+    ) {
+        let counters = self.by_method.get(path).unwrap_or(&self.other);
         if let Some(counter) = counters.codes.get(code as usize) {
             counter.fetch_add(1, Relaxed);
         }
@@ -92,22 +107,25 @@ impl Calls {
             (if writes { &self.writes } else { &self.reads }).note(took);
         }
         if took >= self.slow && !methods::method(path).is_some_and(|method| method.waits) {
-            let query = about.and_then(|about| about.0.get()).map(String::as_str);
-            tracing::warn!(path, ?code, ms = took.as_millis(), trace = trace::id(name), query, "a slow call");
+            let query = slow_query.and_then(|slow_query| slow_query.0.get()).map(String::as_str);
+            tracing::warn!(path, ?code, ms = took.as_millis(), trace = trace::id(trace_header), query, "a slow call");
         }
         match code {
             Code::Ok => {}
             // These codes are not expected from a healthy node.
-            Code::Internal | Code::DataLoss => tracing::error!(path, ?code, trace = trace::id(name), "a call failed"),
-            code => tracing::debug!(path, ?code, trace = trace::id(name), "a call failed"),
+            Code::Internal | Code::DataLoss => {
+                tracing::error!(path, ?code, trace = trace::id(trace_header), "a call failed")
+            }
+            code => tracing::debug!(path, ?code, trace = trace::id(trace_header), "a call failed"),
         }
     }
 
     /// Appends the metrics of calls.
     pub(crate) fn write(&self, text: &mut Text) {
-        let of = || self.of.iter().map(|(path, counters)| (method(path), counters)).chain([(OTHER, &self.other)]);
+        let by_method =
+            || self.by_method.iter().map(|(path, counters)| (method(path), counters)).chain([(OTHER, &self.other)]);
         text.head("calls_total", "counter", "Calls of clients, by method and how they ended.");
-        for (method, counters) in of() {
+        for (method, counters) in by_method() {
             for (code, counter) in counters.codes.iter().enumerate() {
                 let count = counter.load(Relaxed);
                 let code = Code::from(i32::try_from(code).unwrap_or(i32::MAX));
@@ -116,14 +134,14 @@ impl Calls {
                 }
             }
         }
-        let calls = self.pressure.calls() as u64;
-        let unread = self.pressure.unread_bytes() as u64;
+        let calls = self.load_limits.calls() as u64;
+        let unread = self.load_limits.unread_bytes() as u64;
         text.metric("calls_under_way", "gauge", "Calls of clients whose answers are not made or not read.", calls);
         text.metric("unread_bytes", "gauge", "Bytes of answers that are made and not read.", unread);
-        let reserved = self.pressure.reserved_bytes() as u64;
+        let reserved = self.load_limits.reserved_bytes() as u64;
         text.metric("reserved_bytes", "gauge", "Memory that calls have reserved from their budget.", reserved);
         text.head("call_seconds", "histogram", "How long calls of clients took.");
-        for (method, counters) in of().filter(|(_, counters)| counters.times.count() > 0) {
+        for (method, counters) in by_method().filter(|(_, counters)| counters.times.count() > 0) {
             text.histogram("call_seconds", &format!("method=\"{method}\""), &counters.times);
         }
         text.head(
@@ -136,7 +154,7 @@ impl Calls {
     }
 }
 
-fn counted() -> impl Iterator<Item = &'static methods::Method> {
+fn counted_methods() -> impl Iterator<Item = &'static methods::Method> {
     methods::of_clients().chain(etcd::METHODS)
 }
 
@@ -147,50 +165,56 @@ fn method(path: &'static str) -> &'static str {
 
 /// The layer that measures calls.
 #[derive(Clone)]
-pub struct Count {
-    calls: Arc<Calls>,
+pub struct MetricsLayer {
+    calls: Arc<CallMetrics>,
     clock: Arc<dyn Clock>,
 }
 
-impl Count {
+impl MetricsLayer {
     /// Creates the layer. `clock` provides trace ids for calls without one.
-    pub fn new(calls: Arc<Calls>, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(calls: Arc<CallMetrics>, clock: Arc<dyn Clock>) -> Self {
         Self { calls, clock }
     }
 }
 
 /// A service whose calls are measured.
 #[derive(Clone)]
-pub struct Counted<S> {
-    count: Count,
+pub struct MetricsService<S> {
+    count: MetricsLayer,
     inner: S,
 }
 
-impl<S> Layer<S> for Count {
-    type Service = Counted<S>;
+impl<S> Layer<S> for MetricsLayer {
+    type Service = MetricsService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Counted { count: self.clone(), inner }
+        MetricsService { count: self.clone(), inner }
     }
 }
 
 /// A call under way, measured when dropped. If the caller gives up, it counts as cancelled.
-struct UnderWay {
-    calls: Arc<Calls>,
+struct CallTimer {
+    calls: Arc<CallMetrics>,
     path: String,
-    name: Option<HeaderValue>,
-    about: Option<About>,
+    trace_header: Option<HeaderValue>,
+    slow_query: Option<SlowQuery>,
     since: Instant,
     code: Code,
 }
 
-impl Drop for UnderWay {
+impl Drop for CallTimer {
     fn drop(&mut self) {
-        self.calls.note(&self.path, self.code, self.since.elapsed(), (self.name.as_ref(), self.about.as_ref()));
+        self.calls.note(
+            &self.path,
+            self.code,
+            self.since.elapsed(),
+            self.trace_header.as_ref(),
+            self.slow_query.as_ref(),
+        );
     }
 }
 
-impl<S, B, R> Service<Request<B>> for Counted<S>
+impl<S, B, R> Service<Request<B>> for MetricsService<S>
 where
     S: Service<Request<B>, Response = Response<R>>,
     S::Future: Send + 'static,
@@ -206,12 +230,12 @@ where
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let path = request.uri().path().to_owned();
         let calls = Arc::clone(&self.count.calls);
-        let name = trace::named(request.headers_mut(), || self.count.clock.random());
-        let about = path.starts_with(SEARCHES).then(About::default);
-        if let Some(about) = &about {
-            request.extensions_mut().insert(about.clone());
+        let trace_header = trace::ensure_header(request.headers_mut(), || self.count.clock.random());
+        let slow_query = path.starts_with(BROKER_PREFIX).then(SlowQuery::default);
+        if let Some(slow_query) = &slow_query {
+            request.extensions_mut().insert(slow_query.clone());
         }
-        let call = UnderWay { calls, path, name, about, since: Instant::now(), code: Code::Cancelled };
+        let call = CallTimer { calls, path, trace_header, slow_query, since: Instant::now(), code: Code::Cancelled };
         let answer = self.inner.call(request);
         Box::pin(async move {
             // Moves the whole guard into the block. Otherwise the block would capture only the field that it sets, and the guard
@@ -237,7 +261,7 @@ mod tests {
 
     use super::*;
 
-    fn text(calls: &Calls) -> String {
+    fn text(calls: &CallMetrics) -> String {
         let mut text = Text::default();
         calls.write(&mut text);
         text.into_text()
@@ -245,7 +269,7 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_method_code_and_time() {
-        let calls = Calls::new(Duration::from_secs(1), Pressure::new(100));
+        let calls = CallMetrics::new(Duration::from_secs(1), LoadLimits::new(100));
         let put = "/meshstore.v1.Mesh/PutState";
         for (path, code, ms) in [
             (put, Code::Ok, 1),
@@ -253,7 +277,7 @@ mod tests {
             (put, Code::NotFound, 60_000),
             ("/meshstore.v1.Mesh/DropEverything", Code::Unimplemented, 0),
         ] {
-            calls.note(path, code, Duration::from_millis(ms), (None, None));
+            calls.note(path, code, Duration::from_millis(ms), None, None);
         }
         let text = text(&calls);
         for line in [
@@ -274,14 +298,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_is_counted_when_it_ends_or_is_given_up() {
-        let calls = Arc::new(Calls::new(Duration::from_secs(1), Pressure::new(100)));
+        let calls = Arc::new(CallMetrics::new(Duration::from_secs(1), LoadLimits::new(100)));
         let answer = async |path: &'static str| match path {
             "/meshstore.v1.Mesh/GetState" => Ok::<_, Infallible>(Response::new(Body::empty())),
             "/meshstore.v1.Mesh/PutState" => Ok(Status::not_found("no").into_http()),
             _ => std::future::pending().await,
         };
         let service = tower::service_fn(move |request: Request<&'static str>| answer(request.into_body()));
-        let mut counted = Count::new(Arc::clone(&calls), Arc::new(RealClock)).layer(service);
+        let mut counted = MetricsLayer::new(Arc::clone(&calls), Arc::new(RealClock)).layer(service);
         let mut call =
             |path: &'static str| counted.call(Request::builder().uri(format!("http://node{path}")).body(path).unwrap());
         call("/meshstore.v1.Mesh/GetState").await.unwrap();

@@ -18,24 +18,24 @@ use tonic::Streaming;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// A request that knows which permissions it needs.
-pub(crate) trait Needs {
+pub(crate) trait RequiredPermissions {
     /// The rules that must allow the caller to make it.
-    fn needs(&self, access: Access) -> Vec<Rule>;
+    fn required_rules(&self, access: Access) -> Vec<Rule>;
     /// A hash of the request, which is the same for all attempts of a call. `None` for streaming calls.
-    fn sum(&self) -> Option<u64>;
+    fn request_hash(&self) -> Option<u64>;
 }
 
-/// See [`Needs::sum`]. The field `attempt`, which comes first in each request that has one, is left out.
-pub(crate) fn sum(name: &str, request: &impl Message) -> Option<u64> {
+/// Hashes a request with the name of its type. The field `attempt`, which comes first in each request that has one, is left out.
+pub(crate) fn request_hash(name: &str, request: &impl Message) -> Option<u64> {
     const ATTEMPT: u8 = 0x0A;
     let encoded = request.encode_to_vec();
-    let mut asked = encoded.as_slice();
-    if asked.first() == Some(&ATTEMPT) {
-        asked = asked.get(1..)?;
-        let length = prost::decode_length_delimiter(&mut asked).ok()?;
-        asked = asked.get(length..)?;
+    let mut content = encoded.as_slice();
+    if content.first() == Some(&ATTEMPT) {
+        content = content.get(1..)?;
+        let length = prost::decode_length_delimiter(&mut content).ok()?;
+        content = content.get(length..)?;
     }
-    Some(xxh3_64_with_seed(asked, xxh3_64(name.as_bytes())))
+    Some(xxh3_64_with_seed(content, xxh3_64(name.as_bytes())))
 }
 
 /// A single rule for the declared access, if it names a surface.
@@ -50,17 +50,17 @@ fn rule(permission: Permission, surface: Surface, name: &str) -> Rule {
     Rule { permission, resource: Resource::one(surface, name) }
 }
 
-/// Implements [`Needs`] for requests.
+/// Implements [`RequiredPermissions`] for requests.
 macro_rules! needs {
     (|$request:ident, $access:ident| $needs:expr; $($name:ident)*) => {$(
-        impl Needs for v1::$name {
-            fn needs(&self, $access: Access) -> Vec<Rule> {
+        impl RequiredPermissions for v1::$name {
+            fn required_rules(&self, $access: Access) -> Vec<Rule> {
                 let $request = self;
                 $needs
             }
 
-            fn sum(&self) -> Option<u64> {
-                sum(stringify!($name), self)
+            fn request_hash(&self) -> Option<u64> {
+                request_hash(stringify!($name), self)
             }
         }
     )*};
@@ -80,7 +80,7 @@ needs! {
 
 /// The collections that a request concerns.
 #[derive(Clone, Copy)]
-pub(crate) enum Whose<'r> {
+pub(crate) enum Collections<'r> {
     /// A single collection.
     Collection(&'r str),
     /// All collections of a service; of all services if empty.
@@ -88,15 +88,15 @@ pub(crate) enum Whose<'r> {
 }
 
 /// A request about collections. Returns the service on whose behalf it is made, and the collections.
-pub(crate) trait Owned {
-    fn owned(&self) -> (&str, Whose<'_>);
+pub(crate) trait CollectionRequest {
+    fn collections(&self) -> (&str, Collections<'_>);
 }
 
 macro_rules! owned {
-    ($whose:ident($field:ident): $($request:ident)*) => {$(
-        impl Owned for v1::$request {
-            fn owned(&self) -> (&str, Whose<'_>) {
-                (&self.service, Whose::$whose(&self.$field))
+    ($collections:ident($field:ident): $($request:ident)*) => {$(
+        impl CollectionRequest for v1::$request {
+            fn collections(&self) -> (&str, Collections<'_>) {
+                (&self.service, Collections::$collections(&self.$field))
             }
         }
     )*};
@@ -105,19 +105,19 @@ macro_rules! owned {
 include!(concat!(env!("GENERATED"), "/needs.rs"));
 
 // Both collections belong to the same service.
-impl Owned for v1::SwapCollectionsRequest {
-    fn owned(&self) -> (&str, Whose<'_>) {
+impl CollectionRequest for v1::SwapCollectionsRequest {
+    fn collections(&self) -> (&str, Collections<'_>) {
         let owner = self.collection.split_once('.').map_or(self.service.as_str(), |(owner, _)| owner);
-        (&self.service, Whose::Owner(owner))
+        (&self.service, Collections::Owner(owner))
     }
 }
 
 /// Requests that concern all collections of a service, whoever makes them.
 macro_rules! of_a_service {
     ($($request:ident)*) => {$(
-        impl Owned for v1::$request {
-            fn owned(&self) -> (&str, Whose<'_>) {
-                ("", Whose::Owner(&self.service))
+        impl CollectionRequest for v1::$request {
+            fn collections(&self) -> (&str, Collections<'_>) {
+                ("", Collections::Owner(&self.service))
             }
         }
     )*};
@@ -125,12 +125,12 @@ macro_rules! of_a_service {
 
 of_a_service!(BeginMigrationRequest UndoMigrationRequest SteerMigrationRequest ListMigrationsRequest);
 
-impl Needs for Streaming<v1::StoreLargeMessageRequest> {
-    fn needs(&self, access: Access) -> Vec<Rule> {
+impl RequiredPermissions for Streaming<v1::StoreLargeMessageRequest> {
+    fn required_rules(&self, access: Access) -> Vec<Rule> {
         of(access, Resource::all)
     }
 
-    fn sum(&self) -> Option<u64> {
+    fn request_hash(&self) -> Option<u64> {
         None
     }
 }
@@ -144,16 +144,16 @@ needs! {
     ReadRaftRequest
 }
 
-impl Needs for v1::TransactRequest {
-    fn needs(&self, _: Access) -> Vec<Rule> {
+impl RequiredPermissions for v1::TransactRequest {
+    fn required_rules(&self, _: Access) -> Vec<Rule> {
         let conditions = self.preconditions.iter().filter_map(|one| record(Permission::Read, one.record.as_ref()));
         let unchanged = self.unchanged.iter().filter_map(|one| extent(one.extent.as_ref()?));
         let changes = self.changes.iter().filter_map(|one| change(one.change.as_ref()?));
         conditions.chain(unchanged).chain(changes).collect()
     }
 
-    fn sum(&self) -> Option<u64> {
-        sum("TransactRequest", self)
+    fn request_hash(&self) -> Option<u64> {
+        request_hash("TransactRequest", self)
     }
 }
 
@@ -199,8 +199,8 @@ fn change(change: &v1::change::Change) -> Option<Rule> {
     }
 }
 
-impl Needs for v1::WatchRequest {
-    fn needs(&self, _: Access) -> Vec<Rule> {
+impl RequiredPermissions for v1::WatchRequest {
+    fn required_rules(&self, _: Access) -> Vec<Rule> {
         use v1::{watch_keys::Keys, watch_request::What};
         let keys = |surface, keys: &v1::WatchKeys| match &keys.keys {
             Some(Keys::Key(key)) => Resource::one(surface, key),
@@ -221,7 +221,7 @@ impl Needs for v1::WatchRequest {
         vec![Rule { permission: Permission::Read, resource }]
     }
 
-    fn sum(&self) -> Option<u64> {
+    fn request_hash(&self) -> Option<u64> {
         None
     }
 }

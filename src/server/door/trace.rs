@@ -27,9 +27,10 @@ use super::principal_of;
 use crate::protocol::methods::{self, MULTIPLEX_PATH};
 
 /// Returns the trace header of a call. If it has none that is valid, adds one with an id from `name`.
-pub(crate) fn named(headers: &mut HeaderMap, name: impl FnOnce() -> u128) -> Option<HeaderValue> {
+pub(crate) fn ensure_header(headers: &mut HeaderMap, name: impl FnOnce() -> u128) -> Option<HeaderValue> {
     let mut given = headers.get_all(TRACEPARENT).iter();
-    if let (Some(only), None) = (given.next(), given.next())
+    if let Some(only) = given.next()
+        && let None = given.next()
         && TraceParent::parse(only.as_bytes()).is_some()
     {
         return Some(only.clone());
@@ -165,7 +166,7 @@ mod tests {
             for given in &given {
                 headers.append(TRACEPARENT, HeaderValue::from_static(given));
             }
-            let name = named(&mut headers, || 7);
+            let name = ensure_header(&mut headers, || 7);
             assert_eq!(name.as_ref().unwrap(), named_then, "{given:?}");
             let all: Vec<_> = headers.get_all(TRACEPARENT).iter().collect();
             assert_eq!(all, [named_then], "{given:?}");

@@ -11,26 +11,21 @@ use futures_util::future::{BoxFuture, Either};
 use http::{Request, Response};
 use meshstore_api::{
     Error, Result,
-    model::{document::Permission, isolation::TRANSACTION as HEADER, lease::Fence},
+    model::{document::Permission, isolation::TRANSACTION as HEADER},
 };
-use meshstore_node::Node;
 use meshstore_platform::security::Access;
-use tokio::time::Instant;
 use tonic::Status;
 use tower::{Layer, Service};
 
 use super::gate::{Gate, Gated};
-use crate::{
-    execution::transactions::{self, Transactions},
-    protocol::methods,
-};
+use crate::{execution::transactions::Transactions, protocol::methods};
 
 /// The name of the header. A call with it is forwarded to the leader even if it only reads.
 pub(crate) const TRANSACTION: &str = HEADER;
 
 /// The transaction of a call. An extension of such calls.
 #[derive(Clone)]
-pub(crate) struct Entered {
+pub(crate) struct TransactionRef {
     pub(super) id: String,
     pub(super) transactions: Transactions,
 }
@@ -38,16 +33,16 @@ pub(crate) struct Entered {
 /// The layer that finds the transaction of a call, and refuses calls that cannot be part of one. On the client listener it comes
 /// before the layer that forwards calls.
 #[derive(Clone)]
-pub struct Belongs(Transactions);
+pub struct TransactionLayer(Transactions);
 
-impl Belongs {
+impl TransactionLayer {
     /// Uses the transactions that this node keeps.
-    pub fn to(transactions: Transactions) -> Self {
+    pub fn new(transactions: Transactions) -> Self {
         Self(transactions)
     }
 }
 
-impl Gate for Belongs {
+impl Gate for TransactionLayer {
     fn check<B>(&self, request: &mut http::Request<B>) -> Result<(), Status> {
         let Some(header) = request.headers().get(HEADER) else { return Ok(()) };
         let path = request.uri().path();
@@ -56,29 +51,29 @@ impl Gate for Belongs {
             return Err(Error::Refused(format!("{call} cannot be part of a transaction")).into());
         }
         let id = header.to_str().map_err(|_| Error::invalid("transaction", "", "must be text"))?.to_owned();
-        request.extensions_mut().insert(Entered { id, transactions: self.0.clone() });
+        request.extensions_mut().insert(TransactionRef { id, transactions: self.0.clone() });
         Ok(())
     }
 }
 
-impl<S> Layer<S> for Belongs {
-    type Service = Gated<Self, Heard<S>>;
+impl<S> Layer<S> for TransactionLayer {
+    type Service = Gated<Self, ReportRefusals<S>>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Gated::new(self.clone(), Heard(inner))
+        Gated::new(self.clone(), ReportRefusals(inner))
     }
 }
 
 /// A service that reports refused calls to their transactions.
 #[derive(Clone)]
-pub struct Heard<S>(S);
+pub struct ReportRefusals<S>(S);
 
 /// Whether a call may change something.
 fn changes(path: &str) -> bool {
     matches!(methods::access(path), Some(Access::Of(permission, _) | Access::Each(permission)) if permission != Permission::Read)
 }
 
-impl<S, B, R> Service<Request<B>> for Heard<S>
+impl<S, B, R> Service<Request<B>> for ReportRefusals<S>
 where
     S: Service<Request<B>, Response = Response<R>>,
     S::Future: Send + 'static,
@@ -93,8 +88,8 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let path = request.uri().path();
-        let entered = request.extensions().get::<Entered>().filter(|_| changes(path)).cloned();
-        let Some(Entered { id, transactions }) = entered else { return Either::Left(self.0.call(request)) };
+        let transaction = request.extensions().get::<TransactionRef>().filter(|_| changes(path)).cloned();
+        let Some(TransactionRef { id, transactions }) = transaction else { return Either::Left(self.0.call(request)) };
         let call = path.trim_start_matches("/meshstore.v1.").to_owned();
         let answer = self.0.call(request);
         Either::Right(Box::pin(async move {
@@ -108,32 +103,21 @@ where
     }
 }
 
-/// Where a call takes place: in the store of a node, or in a transaction.
-pub(crate) type Place<'a> = transactions::Place<'a, Node>;
-
-/// Enters the transaction, if the call is part of one. Errors: those of entering it.
-pub(crate) async fn place<'a, H: transactions::Home>(
-    store: &'a H,
-    entered: Option<&Entered>,
-    who: (&str, Option<&Fence>, Instant),
-) -> Result<transactions::Place<'a, H>> {
-    transactions::Place::of(store, entered.map(|Entered { id, transactions }| (transactions, id.as_str())), who).await
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_call_that_cannot_be_in_a_transaction_is_refused_by_name() {
-        let gate = Belongs::to(Transactions::default());
+        let gate = TransactionLayer::new(Transactions::default());
         let ask = |path: &str, id: Option<&str>| {
             let mut request = http::Request::builder().uri(format!("http://node/meshstore.v1.{path}"));
             if let Some(id) = id {
                 request = request.header(HEADER, id);
             }
             let mut request = request.body(()).unwrap();
-            gate.check(&mut request).map(|()| request.extensions().get::<Entered>().map(|entered| entered.id.clone()))
+            gate.check(&mut request)
+                .map(|()| request.extensions().get::<TransactionRef>().map(|transaction| transaction.id.clone()))
         };
         assert_eq!(ask("Mesh/Transact", None).unwrap(), None);
         assert_eq!(ask("Mesh/PutState", Some("tx-1")).unwrap(), Some("tx-1".into()));

@@ -1,8 +1,8 @@
 //! The edges: each turns one protocol into gRPC calls, and sends them through the [door](crate::door).
 //!
-//! [`listener`] accepts connections. At the client address [`etcd`] takes the calls of etcd's clients, [`web`] translates Connect and
-//! gRPC-Web, [`multiplex`] unpacks many calls from one stream, and [`grpc`] adds gRPC's standard services. At the HTTP address [`http`]
-//! serves probes and metrics, and passes all else to the [`console`].
+//! [`listener`] accepts connections. At the client address [`etcd`] takes the calls of etcd's clients, [`web`] translates Connect
+//! and gRPC-Web, [`multiplex`] unpacks many calls from one stream, and [`grpc`] adds gRPC's standard services. At the HTTP
+//! address [`http`] serves probes and metrics, and passes all else to the [`console`].
 //!
 //! An edge grants nothing: it calls with the credentials of its client, and reserves what it converts from the node's memory budget.
 

@@ -1,6 +1,6 @@
 //! The audit trail: gathers what this node has to record about calls, and gets it into the log.
 //!
-//! Each audited call carries a [`Slip`]. If the call changes something, its entry is written by the same transaction
+//! Each audited call carries a [`PendingEntry`]. If the call changes something, its entry is written by the same transaction
 //! (`super::change`). Everything else (reads, calls without effect, refusals) is gathered here by the node that answered the
 //! call, and proposed to the leader in groups. Auditing a read this way costs a hundredth of a write. A group has a number, and
 //! its transaction does nothing if a group with that number was applied already. So it can be proposed again until an answer
@@ -39,63 +39,63 @@ use tokio::{
 };
 
 /// For how long operations are gathered, and how many make a group that is proposed at once.
-const GATHER: Duration = Duration::from_secs(1);
-const GROUP: usize = 1_000;
+const BATCH_DELAY: Duration = Duration::from_secs(1);
+const BATCH_ENTRIES: usize = 1_000;
 /// Length of the queue.
-const WAITING: usize = 50_000;
+const MAX_QUEUED: usize = 50_000;
 /// How many refusals of one caller are recorded one by one, in each window of time.
-const REFUSALS: u32 = 10;
+const MAX_REFUSALS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(10);
 /// For how many callers refusals are counted separately.
-const CALLERS: usize = 1_000;
+const MAX_CALLERS: usize = 1_000;
 /// Timeout of one attempt to propose a group, and the pause after a failed one.
-const ATTEMPT: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_millis(200);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// For how long a stopping node tries to write what it has gathered.
-const FAREWELL: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the leader tries to have all members agree on the feature level of the trail.
-const AGREE: Duration = Duration::from_secs(10);
+const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The operation name of entries that stand for several operations.
 const LEFT_OUT: &str = "left-out";
 
 /// The audit entry of a call under way. Clones share the same state.
 #[derive(Clone)]
-pub struct Slip(Arc<Said>);
+pub struct PendingEntry(Arc<EntryState>);
 
-struct Said {
+struct EntryState {
     entry: Entry,
     written: AtomicBool,
     /// Where the entry is gathered if no change writes it.
     trail: Trail,
 }
 
-impl fmt::Debug for Slip {
+impl fmt::Debug for PendingEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Slip").field(&self.0.entry).finish()
     }
 }
 
-impl Slip {
+impl PendingEntry {
     /// The entry, as far as it is known before the call ends.
     pub(crate) fn entry(&self) -> &Entry {
         &self.0.entry
     }
 
     /// Marks the entry as written to the trail.
-    pub(crate) fn written(&self) {
+    pub(crate) fn mark_written(&self) {
         self.0.written.store(true, Relaxed);
     }
 
     /// Gathers the entry as failed, because the transaction that was to write it was given up.
-    pub(crate) fn undone(&self) {
-        let Said { entry, trail, .. } = self.0.as_ref();
-        trail.gather(Entry { outcome: Outcome::Failed, allowed_by: String::new(), ..entry.clone() });
+    pub(crate) fn audit_as_failed(&self) {
+        let EntryState { entry, trail, .. } = self.0.as_ref();
+        trail.enqueue(Entry { outcome: Outcome::Failed, allowed_by: String::new(), ..entry.clone() });
     }
 }
 
 /// The result of a call, for its audit entry.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Ended {
+pub struct CallResult {
     /// Whether it succeeded, and if not, why.
     pub outcome: Outcome,
     /// How many items it returned.
@@ -110,32 +110,39 @@ pub struct Trail(Arc<Shared>);
 
 struct Shared {
     rules: Rules,
-    gathered: Mutex<Gathered>,
+    queue: Mutex<Queue>,
     /// Signals that something was gathered, and that there is enough for a group.
-    some: Notify,
-    enough: Notify,
+    not_empty: Notify,
+    batch_full: Notify,
     /// How many entries have been written since the start.
     done: watch::Sender<u64>,
     /// When the members were last asked whether they know the feature level of the trail.
-    asked: Mutex<Option<Instant>>,
-    /// The numbering of this node's groups: a revision read after the start, and the next number. Also locked while groups are
-    /// proposed.
-    scribe: tokio::sync::Mutex<Option<(u64, u64)>>,
+    last_level_check: Mutex<Option<Instant>>,
+    /// The number of this node's next group. Locked while groups are proposed.
+    numbering: tokio::sync::Mutex<Option<BatchNumber>>,
 }
 
 #[derive(Default)]
-struct Gathered {
+struct Queue {
     entries: Vec<Entry>,
     /// How many entries were gathered since the start, including those that have left the queue.
     count: u64,
     /// Operations that found the queue full.
     lost: u64,
     /// Recent refusals, by service and principal.
-    refusals: BTreeMap<(String, String), Refused>,
+    refusals: BTreeMap<(String, String), RefusalWindow>,
+}
+
+/// Identifies a group of entries across restarts.
+#[derive(Clone, Copy)]
+struct BatchNumber {
+    /// A revision that was read after this node started.
+    since: u64,
+    number: u64,
 }
 
 /// Recent refusals of one caller.
-struct Refused {
+struct RefusalWindow {
     since: Instant,
     written: u32,
     /// How many were only counted, and the last of them.
@@ -148,17 +155,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Gathered {
+impl Queue {
     /// Whether a refusal is recorded on its own. Otherwise it is counted.
     fn admits(&mut self, entry: &Entry) -> bool {
         let mut caller = (entry.service.clone(), entry.principal.clone());
-        if self.refusals.len() >= CALLERS && !self.refusals.contains_key(&caller) {
+        if self.refusals.len() >= MAX_CALLERS && !self.refusals.contains_key(&caller) {
             caller = Default::default();
         }
         let (service, principal) = caller.clone();
-        let new = || Refused { since: Instant::now(), written: 0, left_out: 0, last: Entry::default() };
+        let new = || RefusalWindow { since: Instant::now(), written: 0, left_out: 0, last: Entry::default() };
         let refused = self.refusals.entry(caller).or_insert_with(new);
-        if refused.written < REFUSALS {
+        if refused.written < MAX_REFUSALS {
             refused.written += 1;
             return true;
         }
@@ -169,17 +176,17 @@ impl Gathered {
 
     /// Adds entries for the refusals that were only counted, once their window is over, and for operations that found the queue
     /// full.
-    fn sum_up(&mut self, (node, at_ms): (u64, u64), all: bool) {
-        let over = |refused: &Refused| all || refused.since.elapsed() >= WINDOW;
-        let counted: Vec<Refused> =
+    fn add_summaries(&mut self, node: u64, at_ms: u64, all: bool) {
+        let over = |refused: &RefusalWindow| all || refused.since.elapsed() >= WINDOW;
+        let counted: Vec<RefusalWindow> =
             self.refusals.extract_if(.., |_, refused| over(refused)).map(|(_, one)| one).collect();
-        for Refused { left_out, last, .. } in counted.into_iter().filter(|refused| refused.left_out > 0) {
+        for RefusalWindow { left_out, last, .. } in counted.into_iter().filter(|refused| refused.left_out > 0) {
             let Entry { service, principal, outcome, .. } = last;
             let operation = LEFT_OUT.into();
             let count = left_out;
             self.push(Entry { at_ms, service, principal, operation, count, outcome, ..Entry::default() });
         }
-        if self.lost > 0 && self.entries.len() < WAITING {
+        if self.lost > 0 && self.entries.len() < MAX_QUEUED {
             let principal = format!("node/{node}");
             let operation = LEFT_OUT.into();
             let count = mem::take(&mut self.lost);
@@ -198,37 +205,37 @@ impl Trail {
     pub fn new(rules: Rules) -> Self {
         Self(Arc::new(Shared {
             rules,
-            gathered: Mutex::default(),
-            some: Notify::new(),
-            enough: Notify::new(),
+            queue: Mutex::default(),
+            not_empty: Notify::new(),
+            batch_full: Notify::new(),
             done: watch::Sender::new(0),
-            asked: Mutex::default(),
-            scribe: tokio::sync::Mutex::default(),
+            last_level_check: Mutex::default(),
+            numbering: tokio::sync::Mutex::default(),
         }))
     }
 
     /// Begins the audit entry of a call; `None` if the call is not audited. `changes`: whether the call may change something.
     ///
     /// Errors: for such a call, those of a read and of asking the members for their feature level.
-    pub async fn slip(
+    pub async fn begin_entry(
         &self,
         node: &Node,
         changes: bool,
         entry: impl FnOnce() -> Entry,
         deadline: Instant,
-    ) -> Result<Option<Slip>> {
+    ) -> Result<Option<PendingEntry>> {
         let Rules { on, reads, .. } = self.0.rules;
         if !on || !changes && reads == Reads::Off {
             return Ok(None);
         }
-        let known = node.has_reached(features::AUDIT) || changes && self.agree(node, deadline).await?;
-        let said = || Said { entry: entry(), written: AtomicBool::new(false), trail: self.clone() };
-        Ok(known.then(|| Slip(Arc::new(said()))))
+        let known = node.has_reached(features::AUDIT) || changes && self.raise_feature_level(node, deadline).await?;
+        let state = || EntryState { entry: entry(), written: AtomicBool::new(false), trail: self.clone() };
+        Ok(known.then(|| PendingEntry(Arc::new(state()))))
     }
 
     /// Tries to have all members agree on the feature level of the trail. While a cluster is being upgraded it works without a
     /// trail.
-    async fn agree(&self, node: &Node, deadline: Instant) -> Result<bool> {
+    async fn raise_feature_level(&self, node: &Node, deadline: Instant) -> Result<bool> {
         if node.leads().is_none() {
             return Ok(false);
         }
@@ -241,11 +248,13 @@ impl Trail {
         // then the members are asked every time, and a failure is reported.
         let first = !node.has_reached(features::DOCUMENTS);
         {
-            let mut asked = lock(&self.0.asked);
-            if !first && asked.is_some_and(|asked| asked.elapsed() < AGREE) {
+            let mut last_level_check = lock(&self.0.last_level_check);
+            if !first
+                && last_level_check.is_some_and(|last_level_check| last_level_check.elapsed() < LEVEL_CHECK_INTERVAL)
+            {
                 return Ok(false);
             }
-            *asked = Some(Instant::now());
+            *last_level_check = Some(Instant::now());
         }
         match node.require(features::AUDIT, deadline).await {
             Ok(()) => Ok(true),
@@ -260,20 +269,26 @@ impl Trail {
     /// Completes the audit entry of a call. If the answer may only be sent once the entry is written, waits for that.
     ///
     /// Errors: `Unavailable` if the entry had to be written first, and could not be in time.
-    pub async fn ended(&self, node: &Node, slip: Slip, ended: Ended, deadline: Instant) -> Result<()> {
-        let Slip(said) = slip;
-        if said.written.load(Relaxed) {
+    pub async fn end_entry(
+        &self,
+        node: &Node,
+        pending: PendingEntry,
+        result: CallResult,
+        deadline: Instant,
+    ) -> Result<()> {
+        let PendingEntry(state) = pending;
+        if state.written.load(Relaxed) {
             return Ok(());
         }
-        let Ended { outcome, count, revision } = ended;
-        let allowed_by = if outcome == Outcome::Done { said.entry.allowed_by.clone() } else { String::new() };
-        let entry = Entry { at_ms: node.wall_ms(), outcome, count, revision, allowed_by, ..said.entry.clone() };
-        let shown = outcome == Outcome::Done;
-        if !shown && !lock(&self.0.gathered).admits(&entry) {
+        let CallResult { outcome, count, revision } = result;
+        let allowed_by = if outcome == Outcome::Done { state.entry.allowed_by.clone() } else { String::new() };
+        let entry = Entry { at_ms: node.wall_ms(), outcome, count, revision, allowed_by, ..state.entry.clone() };
+        let succeeded = outcome == Outcome::Done;
+        if !succeeded && !lock(&self.0.queue).admits(&entry) {
             return Ok(());
         }
-        let number = self.gather(entry);
-        if !shown || self.0.rules.reads != Reads::Sync {
+        let number = self.enqueue(entry);
+        if !succeeded || self.0.rules.reads != Reads::Sync {
             return Ok(());
         }
         let unwritten = || Error::Unavailable {
@@ -287,74 +302,74 @@ impl Trail {
     }
 
     /// Adds an entry to the queue. Returns its number; `None` if the queue is full.
-    fn gather(&self, entry: Entry) -> Option<u64> {
+    fn enqueue(&self, entry: Entry) -> Option<u64> {
         let number = {
-            let mut gathered = lock(&self.0.gathered);
-            if gathered.entries.len() < WAITING {
-                gathered.push(entry);
-                Some(gathered.count)
+            let mut queue = lock(&self.0.queue);
+            if queue.entries.len() < MAX_QUEUED {
+                queue.push(entry);
+                Some(queue.count)
             } else {
-                gathered.lost += 1;
+                queue.lost += 1;
                 None
             }
         };
-        self.0.some.notify_one();
-        if number.is_none_or(|number| number % GROUP as u64 == 0) {
-            self.0.enough.notify_one();
+        self.0.not_empty.notify_one();
+        if number.is_none_or(|number| number % BATCH_ENTRIES as u64 == 0) {
+            self.0.batch_full.notify_one();
         }
         number
     }
 
     /// Writes gathered entries to the trail for as long as the node runs.
-    pub async fn keep(self, node: Node) {
+    pub async fn run(self, node: Node) {
         loop {
             // The timeout makes sure that counted refusals are written even if no more calls arrive.
-            let _ = timeout(WINDOW, self.0.some.notified()).await;
+            let _ = timeout(WINDOW, self.0.not_empty.notified()).await;
             if self.0.rules.reads != Reads::Sync {
-                let _ = timeout(GATHER, self.0.enough.notified()).await;
+                let _ = timeout(BATCH_DELAY, self.0.batch_full.notified()).await;
             }
-            self.write_down(&node, false).await;
+            self.flush(&node, false).await;
         }
     }
 
     /// Writes the remaining entries when the node stops.
     pub async fn finish(&self, node: &Node) {
-        if timeout(FAREWELL, self.write_down(node, true)).await.is_err() {
-            let left = lock(&self.0.gathered).entries.len();
+        if timeout(SHUTDOWN_TIMEOUT, self.flush(node, true)).await.is_err() {
+            let left = lock(&self.0.queue).entries.len();
             tracing::warn!(left, "the last operations could not be recorded in the audit trail");
         }
     }
 
     /// Writes all gathered entries. `all`: also the counts of refusals whose window is not over.
-    async fn write_down(&self, node: &Node, all: bool) {
-        let mut scribe = self.0.scribe.lock().await;
-        lock(&self.0.gathered).sum_up((node.id(), node.wall_ms()), all);
+    async fn flush(&self, node: &Node, all: bool) {
+        let mut numbering = self.0.numbering.lock().await;
+        lock(&self.0.queue).add_summaries(node.id(), node.wall_ms(), all);
         loop {
             let group: Vec<Entry> = {
-                let gathered = lock(&self.0.gathered);
-                gathered.entries.iter().take(GROUP).cloned().collect()
+                let queue = lock(&self.0.queue);
+                queue.entries.iter().take(BATCH_ENTRIES).cloned().collect()
             };
             if group.is_empty() {
                 return;
             }
-            self.propose(node, &mut scribe, &group).await;
-            let mut gathered = lock(&self.0.gathered);
-            gathered.entries.drain(..group.len());
-            self.0.done.send_replace(gathered.count - gathered.entries.len() as u64);
+            self.propose(node, &mut numbering, &group).await;
+            let mut queue = lock(&self.0.queue);
+            queue.entries.drain(..group.len());
+            self.0.done.send_replace(queue.count - queue.entries.len() as u64);
         }
     }
 
     /// Proposes a group until it is in the trail.
-    async fn propose(&self, node: &Node, scribe: &mut Option<(u64, u64)>, group: &[Entry]) {
+    async fn propose(&self, node: &Node, numbering: &mut Option<BatchNumber>, group: &[Entry]) {
         loop {
-            let deadline = Instant::now() + ATTEMPT;
+            let deadline = Instant::now() + PROPOSAL_TIMEOUT;
             let attempt = async {
-                let (since, number) = match *scribe {
-                    Some(scribe) => scribe,
-                    None => *scribe.insert((Self::begin(node, deadline).await?, 1)),
+                let BatchNumber { since, number } = match *numbering {
+                    Some(numbering) => numbering,
+                    None => *numbering.insert(BatchNumber { since: Self::begin(node, deadline).await?, number: 1 }),
                 };
                 let number = u128::from(since) << 64 | u128::from(number);
-                node.propose_at_leader(audit::gathered(node.id(), number, group), deadline).await
+                node.propose_at_leader(audit::record_batch(node.id(), number, group), deadline).await
             };
             match attempt.await {
                 Ok(()) => break,
@@ -364,9 +379,9 @@ impl Trail {
                 }
                 Err(error) => tracing::debug!(%error, "operations are waiting to be recorded in the audit trail"),
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
-        if let Some((_, number)) = scribe {
+        if let Some(BatchNumber { number, .. }) = numbering {
             *number += 1;
         }
     }
@@ -376,7 +391,7 @@ impl Trail {
         let revision = async || Ok::<_, Error>(node.read(ReadMode::Linearizable, None, deadline).await?.0.revision());
         // A group from before the start may still be on its way, numbered with the very revision that is read now. Proposing an
         // empty group raises the revision, whichever of the two is applied first.
-        let empty = audit::gathered(node.id(), u128::from(revision().await?) << 64, &[]);
+        let empty = audit::record_batch(node.id(), u128::from(revision().await?) << 64, &[]);
         node.propose_at_leader(empty, deadline).await?;
         revision().await
     }
@@ -392,31 +407,31 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn of_many_refusals_some_are_written_down_and_the_others_counted() {
-        let mut gathered = Gathered::default();
-        let admitted = |gathered: &mut Gathered, who: &str| (0..30).filter(|_| gathered.admits(&refusal(who))).count();
-        assert_eq!(admitted(&mut gathered, "person/ada"), 10);
-        assert_eq!(admitted(&mut gathered, "person/bob"), 10);
-        gathered.sum_up((1, 5), false);
-        assert!(gathered.entries.is_empty(), "it is still being counted");
+        let mut queue = Queue::default();
+        let admitted = |queue: &mut Queue, who: &str| (0..30).filter(|_| queue.admits(&refusal(who))).count();
+        assert_eq!(admitted(&mut queue, "person/ada"), 10);
+        assert_eq!(admitted(&mut queue, "person/bob"), 10);
+        queue.add_summaries(1, 5, false);
+        assert!(queue.entries.is_empty(), "it is still being counted");
         tokio::time::advance(WINDOW).await;
-        gathered.sum_up((1, 5), false);
-        let told = |entry: &Entry| (entry.principal.clone(), entry.operation.clone(), entry.count, entry.outcome);
+        queue.add_summaries(1, 5, false);
+        let fields = |entry: &Entry| (entry.principal.clone(), entry.operation.clone(), entry.count, entry.outcome);
         let expected = ["person/ada", "person/bob"].map(|who| (who.into(), LEFT_OUT.into(), 20, Outcome::Denied));
-        assert_eq!(gathered.entries.iter().map(told).collect::<Vec<_>>(), expected);
-        assert_eq!(admitted(&mut gathered, "person/ada"), 10);
+        assert_eq!(queue.entries.iter().map(fields).collect::<Vec<_>>(), expected);
+        assert_eq!(admitted(&mut queue, "person/ada"), 10);
     }
 
     #[test]
     fn callers_without_number_are_counted_together() {
-        let mut gathered = Gathered::default();
-        for n in 0..2 * CALLERS {
-            gathered.admits(&refusal(&format!("person/{n}")));
+        let mut queue = Queue::default();
+        for n in 0..2 * MAX_CALLERS {
+            queue.admits(&refusal(&format!("person/{n}")));
         }
-        assert_eq!(gathered.refusals.len(), CALLERS + 1);
-        gathered.lost = 3;
-        gathered.sum_up((7, 5), true);
-        let counts: Vec<u64> = gathered.entries.iter().map(|entry| entry.count).collect();
-        assert_eq!(counts, [CALLERS as u64 - u64::from(REFUSALS), 3]);
-        assert_eq!((gathered.entries[1].principal.as_str(), gathered.count), ("node/7", 2));
+        assert_eq!(queue.refusals.len(), MAX_CALLERS + 1);
+        queue.lost = 3;
+        queue.add_summaries(7, 5, true);
+        let counts: Vec<u64> = queue.entries.iter().map(|entry| entry.count).collect();
+        assert_eq!(counts, [MAX_CALLERS as u64 - u64::from(MAX_REFUSALS), 3]);
+        assert_eq!((queue.entries[1].principal.as_str(), queue.count), ("node/7", 2));
     }
 }

@@ -1,6 +1,6 @@
 //! Shares a limited resource fairly between principals.
 //!
-//! Each principal has a queue, and the queues are served in turn. So a principal who asks for a lot waits behind himself and
+//! Each principal has a queue, and the queues are served in turn. So a principal who asks for a lot waits behind itself and
 //! holds up nobody else.
 
 use std::{
@@ -15,18 +15,18 @@ use tokio::{
 
 /// A resource with a limited number of turns. Clones share the same queues.
 #[derive(Clone)]
-pub struct Turns(Arc<Shared>);
+pub struct FairQueue(Arc<Shared>);
 
 struct Shared {
     /// Most turns that one principal may have at once.
-    each: usize,
+    per_principal: usize,
     state: Mutex<State>,
 }
 
 struct State {
     free: usize,
     /// How many turns each principal has now; those without any are not listed.
-    had: HashMap<Arc<str>, usize>,
+    in_use: HashMap<Arc<str>, usize>,
     /// Waiting requests by principal. The first principal that may have another turn is served next.
     queues: VecDeque<(Arc<str>, VecDeque<Waiter>)>,
     /// The number given to the last request.
@@ -35,12 +35,12 @@ struct State {
 
 struct Waiter {
     number: u64,
-    tell: Tell,
+    waker: Waker,
 }
 
 /// The channel by which a waiting task or thread gets its turn. If it has stopped waiting, the turn is dropped, and so given
 /// back.
-enum Tell {
+enum Waker {
     Task(oneshot::Sender<Turn>),
     Thread(mpsc::SyncSender<Turn>),
 }
@@ -51,45 +51,45 @@ pub struct Turn {
     principal: Arc<str>,
 }
 
-impl Turns {
-    /// Makes a resource with `all` turns, of which a principal may have `each` at once.
-    pub fn new(all: usize, each: usize) -> Self {
-        let state = State { free: all, had: HashMap::new(), queues: VecDeque::new(), last: 0 };
-        Self(Arc::new(Shared { each, state: Mutex::new(state) }))
+impl FairQueue {
+    /// Makes a resource with `all` turns, of which a principal may have `per_principal` at once.
+    pub fn new(all: usize, per_principal: usize) -> Self {
+        let state = State { free: all, in_use: HashMap::new(), queues: VecDeque::new(), last: 0 };
+        Self(Arc::new(Shared { per_principal, state: Mutex::new(state) }))
     }
 
     /// Waits for a turn; `None` if it does not come by the deadline.
     pub async fn turn(&self, principal: &str, deadline: Instant) -> Option<Turn> {
         let (sender, turn) = oneshot::channel();
-        let _waiting = self.enter(principal, Tell::Task(sender));
+        let _waiting = self.enter(principal, Waker::Task(sender));
         timeout_at(deadline, turn).await.ok()?.ok()
     }
 
     /// Like [`turn`](Self::turn), but blocks the thread.
     pub fn turn_blocking(&self, principal: &str, deadline: Instant) -> Option<Turn> {
         let (sender, turn) = mpsc::sync_channel(1);
-        let _waiting = self.enter(principal, Tell::Thread(sender));
+        let _waiting = self.enter(principal, Waker::Thread(sender));
         turn.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()
     }
 
     /// Whether anybody waits for a turn.
-    pub fn are_wanted(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
         !self.0.state().queues.is_empty()
     }
 
-    fn enter(&self, principal: &str, tell: Tell) -> Waiting<'_> {
+    fn enter(&self, principal: &str, waker: Waker) -> QueueGuard<'_> {
         let number = {
             let mut state = self.0.state();
             state.last += 1;
-            let waiter = Waiter { number: state.last, tell };
-            match state.queues.iter_mut().find(|(of, _)| **of == *principal) {
+            let waiter = Waiter { number: state.last, waker };
+            match state.queues.iter_mut().find(|(owner, _)| **owner == *principal) {
                 Some((_, queue)) => queue.push_back(waiter),
                 None => state.queues.push_back((principal.into(), VecDeque::from([waiter]))),
             }
             state.last
         };
         self.0.serve();
-        Waiting { shared: &self.0, number }
+        QueueGuard { shared: &self.0, number }
     }
 }
 
@@ -102,13 +102,13 @@ impl Shared {
     /// Hands out the free turns.
     fn serve(self: &Arc<Self>) {
         loop {
-            let next = self.state().next(self.each);
-            let Some((principal, tell)) = next else { return };
+            let next = self.state().next(self.per_principal);
+            let Some((principal, waker)) = next else { return };
             let turn = Turn { shared: Arc::clone(self), principal };
             // The lock must not be held here: if nobody takes the turn, dropping it locks the state again.
-            match tell {
-                Tell::Task(waits) => drop(waits.send(turn)),
-                Tell::Thread(waits) => drop(waits.try_send(turn)),
+            match waker {
+                Waker::Task(waiter) => drop(waiter.send(turn)),
+                Waker::Thread(waiter) => drop(waiter.try_send(turn)),
             }
         }
     }
@@ -116,20 +116,21 @@ impl Shared {
 
 impl State {
     /// Takes the next request from the queues.
-    fn next(&mut self, each: usize) -> Option<(Arc<str>, Tell)> {
+    fn next(&mut self, per_principal: usize) -> Option<(Arc<str>, Waker)> {
         if self.free == 0 {
             return None;
         }
-        let may = |(principal, _): &(Arc<str>, _)| self.had.get(principal).is_none_or(|had| *had < each);
-        let first = self.queues.iter().position(may)?;
+        let is_below_limit =
+            |(principal, _): &(Arc<str>, _)| self.in_use.get(principal).is_none_or(|in_use| *in_use < per_principal);
+        let first = self.queues.iter().position(is_below_limit)?;
         let (principal, mut queue) = self.queues.remove(first)?;
         let waiter = queue.pop_front()?;
         if !queue.is_empty() {
             self.queues.push_back((Arc::clone(&principal), queue));
         }
         self.free -= 1;
-        *self.had.entry(Arc::clone(&principal)).or_default() += 1;
-        Some((principal, waiter.tell))
+        *self.in_use.entry(Arc::clone(&principal)).or_default() += 1;
+        Some((principal, waiter.waker))
     }
 }
 
@@ -138,10 +139,10 @@ impl Drop for Turn {
         {
             let mut state = self.shared.state();
             state.free += 1;
-            if let Some(had) = state.had.get_mut(&self.principal) {
-                *had -= 1;
-                if *had == 0 {
-                    state.had.remove(&self.principal);
+            if let Some(in_use) = state.in_use.get_mut(&self.principal) {
+                *in_use -= 1;
+                if *in_use == 0 {
+                    state.in_use.remove(&self.principal);
                 }
             }
         }
@@ -150,19 +151,19 @@ impl Drop for Turn {
 }
 
 /// A place in a queue. Dropping it leaves the queue.
-struct Waiting<'a> {
+struct QueueGuard<'a> {
     shared: &'a Shared,
     number: u64,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         let left = {
             let mut state = self.shared.state();
-            let place = state.queues.iter().enumerate().find_map(|(at, (_, queue))| {
+            let position = state.queues.iter().enumerate().find_map(|(at, (_, queue))| {
                 queue.iter().position(|waiter| waiter.number == self.number).map(|within| (at, within))
             });
-            let left = place.and_then(|(at, within)| state.queues.get_mut(at)?.1.remove(within));
+            let left = position.and_then(|(at, within)| state.queues.get_mut(at)?.1.remove(within));
             state.queues.retain(|(_, queue)| !queue.is_empty());
             left
         };
@@ -182,45 +183,45 @@ mod tests {
 
     /// Waits for a turn in a task, notes the name when it comes, and gives it back at once.
     async fn wait(
-        turns: &Turns,
+        turns: &FairQueue,
         who: &'static str,
         served: &Arc<Mutex<Vec<&'static str>>>,
     ) -> tokio::task::JoinHandle<()> {
         let turns = turns.clone();
         let served = Arc::clone(served);
-        let waits = tokio::spawn(async move {
+        let waiter = tokio::spawn(async move {
             let turn = turns.turn(who, soon()).await;
             served.lock().unwrap().push(if turn.is_some() { who } else { "late" });
         });
         tokio::task::yield_now().await;
-        waits
+        waiter
     }
 
     #[tokio::test(start_paused = true)]
     async fn principals_are_served_in_turn_however_many_one_of_them_asks_for() {
-        let turns = Turns::new(1, 1);
+        let turns = FairQueue::new(1, 1);
         let served = Arc::default();
         let first = turns.turn("ada", soon()).await.unwrap();
         let mut all = Vec::new();
         for who in ["ada", "ada", "ada", "ada", "bob", "eve", "bob"] {
             all.push(wait(&turns, who, &served).await);
         }
-        assert!(turns.are_wanted() && served.lock().unwrap().is_empty());
+        assert!(turns.has_waiters() && served.lock().unwrap().is_empty());
         // A request that is given up leaves its queue.
         all.remove(1).abort();
         tokio::task::yield_now().await;
         drop(first);
-        for waits in all {
-            waits.await.unwrap();
+        for waiter in all {
+            waiter.await.unwrap();
         }
         assert_eq!(*served.lock().unwrap(), ["ada", "bob", "eve", "ada", "bob", "ada"]);
-        assert!(!turns.are_wanted());
+        assert!(!turns.has_waiters());
         assert!(turns.turn("ada", Instant::now()).await.is_some(), "all turns came back");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_has_only_so_many_while_some_are_free() {
-        let turns = Turns::new(3, 2);
+        let turns = FairQueue::new(3, 2);
         let two = [turns.turn("ada", soon()).await, turns.turn("ada", soon()).await];
         assert!(two.iter().all(Option::is_some));
         assert!(turns.turn("ada", soon()).await.is_none(), "it does not come in time");
@@ -232,17 +233,17 @@ mod tests {
 
     #[test]
     fn a_thread_waits_until_another_gives_back_its_turn() {
-        let turns = Turns::new(1, 1);
+        let turns = FairQueue::new(1, 1);
         let turn = turns.turn_blocking("ada", soon()).unwrap();
         assert!(turns.turn_blocking("bob", Instant::now()).is_none());
         std::thread::scope(|threads| {
-            let waits =
+            let waiter =
                 threads.spawn(|| turns.turn_blocking("bob", Instant::now() + Duration::from_secs(60)).is_some());
-            while !turns.are_wanted() {
+            while !turns.has_waiters() {
                 std::thread::yield_now();
             }
             drop(turn);
-            assert!(waits.join().unwrap());
+            assert!(waiter.join().unwrap());
         });
     }
 }

@@ -17,6 +17,7 @@
 
 pub mod audit;
 pub mod fair_queue;
+pub(crate) mod intercept;
 pub mod permissions;
 pub mod searches;
 pub mod transactions;
@@ -33,7 +34,7 @@ use tokio::{
     time::Instant,
 };
 
-use self::{audit::Slip, permissions::Permit};
+use self::{audit::PendingEntry, permissions::Permit};
 
 /// What calls need of a store.
 pub trait Core: Send + Sync {
@@ -79,7 +80,7 @@ pub trait Core: Send + Sync {
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome>> + Send;
     /// The sizes of some scopes in the newest state at hand, `None` for those that do not exist; and the revision of that state.
-    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>);
+    fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>);
     /// Whether `accounts` describe the state that a view shows, or a newer committed one. False inside a transaction, which may
     /// have written something itself.
     fn accounts_are_shown(&self) -> bool {
@@ -95,18 +96,18 @@ pub trait Core: Send + Sync {
     /// guards do not mention. So inside a serializable transaction everything that it looks at counts as read.
     fn counts_reads(&self) {}
     /// Reports that a change was applied, and its entry in the audit trail with it.
-    fn written_down(&self, slip: &Slip) {
-        slip.written();
+    fn written_down(&self, slip: &PendingEntry) {
+        slip.mark_written();
     }
 }
 
 impl Core for Node {
     fn at_hand(&self) -> Result<View> {
-        self.view_at_hand()
+        self.local_view()
     }
 
     fn at_hand_until(&self, deadline: Instant) -> Result<View> {
-        self.view_at_hand_until(deadline)
+        self.local_view_until(deadline)
     }
 
     fn is_current(&self) -> bool {
@@ -133,8 +134,8 @@ impl Core for Node {
         Self::refuse(self, principal, attempt, reason, deadline).await
     }
 
-    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
-        Self::accounts(self, wanted)
+    fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+        Self::accounts(self, requested)
     }
 
     fn is_healthy(&self) -> bool {
@@ -162,7 +163,7 @@ pub struct Caller {
     /// A lock that the caller must still hold when the change is applied.
     pub fence: Option<Fence>,
     /// The entry for the audit trail, if the call is audited.
-    pub slip: Option<Slip>,
+    pub slip: Option<PendingEntry>,
     /// The permission to be checked again when the change is proposed; `None` if none is needed.
     pub permit: Option<Permit>,
 }
@@ -174,14 +175,17 @@ impl Caller {
             fences::check_fence(view, fence)?;
         }
         let Decision { mut write, found } = decide(view)?;
-        if let (Some(write), Some(permit)) = (&mut write, &self.permit)
+        if let Some(write) = &mut write
+            && let Some(permit) = &self.permit
             && let Some((id, owner)) = leases::foreign(view, &self.principal, write)?
         {
             permit.check_lease(id, &owner)?;
             write.guards.push(unchanged(view));
         }
         let mut write = write.map(|write| leases::noted(view, write)).transpose()?;
-        if let (Some(write), Some(fence)) = (&mut write, &self.fence) {
+        if let Some(write) = &mut write
+            && let Some(fence) = &self.fence
+        {
             write.guards.push(fences::guard(fence));
         }
         if let Some(slip) = &self.slip {
@@ -191,7 +195,7 @@ impl Caller {
     }
 
     /// Marks the call's audit entry as written if the change was applied, and removes the result of that record from the outcome.
-    fn told<C: Core>(&self, core: &C, outcome: Outcome) -> Outcome {
+    fn finish_audit<C: Core>(&self, core: &C, outcome: Outcome) -> Outcome {
         let Some(slip) = &self.slip else { return outcome };
         if matches!(outcome, Outcome::Applied { .. } | Outcome::AppliedEarlier { .. }) {
             core.written_down(slip);
@@ -209,7 +213,7 @@ pub struct Decision<T> {
 }
 
 impl<T> Decision<T> {
-    fn nothing(self, revision: u64) -> Done<T> {
+    fn unchanged(self, revision: u64) -> Done<T> {
         Done { revision, outcome: None, found: Some(self.found) }
     }
 }
@@ -236,14 +240,14 @@ impl<T> Done<T> {
 }
 
 /// The error if a change took effect but its result cannot be told. It must not look as if nothing had happened.
-pub fn made_but(revision: u64, error: &Error) -> Error {
-    let told =
+pub fn result_lost(revision: u64, error: &Error) -> Error {
+    let finish_audit =
         format!("the change was made, at revision {revision} or before, but its result cannot be shown: {error}");
-    if error.is_retryable() { Error::Unknown(told) } else { Error::Unexpected(told) }
+    if error.is_retryable() { Error::Unknown(finish_audit) } else { Error::Unexpected(finish_audit) }
 }
 
 /// Runs long work, or what waits for apply, without holding up other tasks of the same thread.
-pub(crate) fn apart<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
@@ -284,13 +288,13 @@ pub(crate) async fn change_depending<C: Core, T>(
         DependsOn::Guards => None,
         DependsOn::View => core.catch_up(deadline).await?,
     };
-    let mut newest = !core.is_current();
+    let mut needs_newest = !core.is_current();
     loop {
-        let view = match newest {
+        let view = match needs_newest {
             true => core.read(ReadMode::Linearizable, None, deadline).await?.0,
             false => core.at_hand_until(deadline)?,
         };
-        let present = view.revision();
+        let current_revision = view.revision();
         let decision = caller.decide(&view, &decide);
         drop(view);
         let (found, outcome, meaning) = match decision {
@@ -298,18 +302,18 @@ pub(crate) async fn change_depending<C: Core, T>(
                 let Write { transaction, guards: compares, meaning, .. } = write;
                 let guards = Guards { compares, ..Guards::default() };
                 let principal = principal.clone();
-                let permit = permissions::relied_on(caller.permit.as_ref());
+                let permit = permissions::proposal_permit(caller.permit.as_ref());
                 let request = Request { principal, attempt, guards, transaction, permit };
                 match core.propose_in(term, request, deadline).await? {
                     Outcome::Raced => {
-                        newest = true;
+                        needs_newest = true;
                         continue;
                     }
-                    outcome => (Some(found), caller.told(core, outcome), meaning),
+                    outcome => (Some(found), caller.finish_audit(core, outcome), meaning),
                 }
             }
-            _ if !newest => {
-                newest = true;
+            _ if !needs_newest => {
+                needs_newest = true;
                 continue;
             }
             // Such an error decides nothing: the next attempt uses the same sequence number, and may succeed.
@@ -319,23 +323,25 @@ pub(crate) async fn change_depending<C: Core, T>(
                 Some(attempt) => {
                     let reason = decision.as_ref().err().map_or_else(String::new, ToString::to_string);
                     match core.refuse(principal.clone(), attempt, reason, deadline).await? {
-                        Outcome::Refused { .. } => return decision.map(|decision| decision.nothing(present)),
+                        Outcome::Refused { .. } => {
+                            return decision.map(|decision| decision.unchanged(current_revision));
+                        }
                         outcome => (
                             decision.ok().map(|decision| decision.found),
-                            caller.told(core, outcome),
+                            caller.finish_audit(core, outcome),
                             Meaning::default(),
                         ),
                     }
                 }
-                None => return decision.map(|decision| decision.nothing(present)),
+                None => return decision.map(|decision| decision.unchanged(current_revision)),
             },
         };
-        let Decided { revision, .. } = meaning.of(outcome.clone(), session)?;
+        let Decided { revision, .. } = meaning.translate(outcome.clone(), session)?;
         return Ok(Done { revision, outcome: Some(outcome), found });
     }
 }
 
-/// Finds out whether a write failed because its fence is no longer valid. Errors: `Fenced`; those of a read.
+/// Checks a fence on the newest state, to tell why a write has lost a race. Errors: `Fenced`; those of a read.
 pub async fn check_fence(node: &Node, fence: &Fence, deadline: Instant) -> Result<()> {
     let (view, _) = node.read(ReadMode::Linearizable, None, deadline).await?;
     fences::check_fence(&view, fence)

@@ -28,25 +28,25 @@ use meshstore_domain::{
     documents::access,
     policy::{self, quota},
 };
-use meshstore_node::{self as node, Node};
+use meshstore_node::Node;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// How many callers' rules are cached.
-const CALLERS: usize = 10_000;
+const MAX_CALLERS: usize = 10_000;
 /// Pause between two changes of the rules. After each of them all calls under way have to check their permissions again.
 const PAUSE: Duration = Duration::from_millis(50);
 /// When a caller should try again who is changing rules already, in milliseconds.
 const RETRY_AFTER_MS: u64 = 100;
 /// How long to wait for the newest state before a caller is refused.
-const CERTAINTY: Duration = Duration::from_secs(1);
+const NEWEST_STATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The permissions of callers, as of the newest state that this node has applied.
 pub struct Authority {
     node: Node,
-    known: Mutex<Known>,
-    paces: Mutex<Paces>,
-    /// The same for calls on leases and sessions.
-    upkeep: Mutex<Paces>,
+    cache: Mutex<RuleCache>,
+    call_rates: Mutex<RateLimiter>,
+    /// The separate rate limit for calls on leases and sessions.
+    upkeep_rates: Mutex<RateLimiter>,
     /// When a caller without full administration rights last changed the rules. Locked during such a change.
     changed: tokio::sync::Mutex<Option<Instant>>,
     /// The principals that are changing rules or waiting to.
@@ -55,13 +55,13 @@ pub struct Authority {
 
 /// Cached rules, valid for one revision of the permissions.
 #[derive(Default)]
-struct Known {
+struct RuleCache {
     revision: u64,
-    callers: HashMap<Principal, Arc<Caller>>,
+    callers: HashMap<Principal, Arc<CallerRules>>,
 }
 
 /// The rules and limits of a caller.
-struct Caller {
+struct CallerRules {
     rules: Vec<Rule>,
     /// The rate limit in calls per second; 0: unlimited.
     calls_per_second: u32,
@@ -72,15 +72,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Rate limits: when each limited caller's next call would be due if his calls were spread evenly.
+/// Rate limits: when each limited caller's next call would be due if its calls were spread evenly.
 #[derive(Default)]
-struct Paces(HashMap<Principal, Instant>);
+struct RateLimiter(HashMap<Principal, Instant>);
 
-impl Paces {
+impl RateLimiter {
     /// Counts a call of a principal that may make `rate` calls a second. A whole second's calls may come at once. Errors:
     /// `ResourceExhausted`.
     fn take(&mut self, principal: &Principal, rate: u32, now: Instant) -> Result<()> {
-        if self.0.len() >= CALLERS {
+        if self.0.len() >= MAX_CALLERS {
             self.0.retain(|_, due| *due > now);
         }
         let due = self.0.get(principal).copied().unwrap_or(now).max(now);
@@ -103,35 +103,35 @@ impl Authority {
     pub fn new(node: Node) -> Self {
         Self {
             node,
-            known: Mutex::default(),
-            paces: Mutex::default(),
-            upkeep: Mutex::default(),
+            cache: Mutex::default(),
+            call_rates: Mutex::default(),
+            upkeep_rates: Mutex::default(),
             changed: tokio::sync::Mutex::default(),
             changing: Mutex::default(),
         }
     }
 
     /// The rules of a principal, and the revision of the permissions from which they are.
-    fn caller(&self, principal: &Principal) -> Result<(u64, Arc<Caller>)> {
+    fn caller(&self, principal: &Principal) -> Result<(u64, Arc<CallerRules>)> {
         let revision = self.node.security_revision();
-        if let Known { revision: known, callers } = &*lock(&self.known)
-            && *known == revision
+        if let RuleCache { revision: cached_at, callers } = &*lock(&self.cache)
+            && *cached_at == revision
             && let Some(caller) = callers.get(principal)
         {
             return Ok((revision, Arc::clone(caller)));
         }
         // This state may be newer than `revision`. Then a proposal that relies on it is refused by apply, and the permission is
         // checked again.
-        let view = self.node.view_at_hand()?;
+        let view = self.node.local_view()?;
         let rules = policy::held(&view, principal)?.into_iter().map(|held| held.rule).collect();
         let calls_per_second = quota::of(&view, principal)?.map_or(0, |quota| quota.calls_per_second);
-        let caller = Arc::new(Caller { rules, calls_per_second });
-        let mut known = lock(&self.known);
-        if known.revision < revision || known.callers.len() >= CALLERS {
-            *known = Known { revision, callers: HashMap::new() };
+        let caller = Arc::new(CallerRules { rules, calls_per_second });
+        let mut cache = lock(&self.cache);
+        if cache.revision < revision || cache.callers.len() >= MAX_CALLERS {
+            *cache = RuleCache { revision, callers: HashMap::new() };
         }
-        if known.revision == revision {
-            known.callers.insert(principal.clone(), Arc::clone(&caller));
+        if cache.revision == revision {
+            cache.callers.insert(principal.clone(), Arc::clone(&caller));
         }
         Ok((revision, caller))
     }
@@ -146,27 +146,28 @@ impl Authority {
     pub(crate) fn count_upkeep(&self, principal: &Principal) -> Result<()> {
         match self.caller(principal)?.1.calls_per_second {
             0 => Ok(()),
-            rate => lock(&self.upkeep).take(principal, rate, Instant::now()),
+            rate => lock(&self.upkeep_rates).take(principal, rate, Instant::now()),
         }
     }
 
-    /// Checks that a principal may do all that a call needs. `counts`: whether the call counts towards his rate limit.
+    /// Checks that a principal may do all that a call needs. `is_rate_limited`: whether the call counts towards its rate limit.
     ///
     /// Errors: `PermissionDenied`, after a look at the newest state; `ResourceExhausted` if the rate limit is exceeded.
-    pub async fn permit(
+    pub async fn authorise(
         self: &Arc<Self>,
         principal: Principal,
-        (needed, counts): (Vec<Rule>, bool),
+        needed: Vec<Rule>,
+        is_rate_limited: bool,
         deadline: Instant,
     ) -> Result<Permit> {
         let (_, caller) = self.caller(&principal)?;
-        if caller.calls_per_second > 0 && counts {
-            lock(&self.paces).take(&principal, caller.calls_per_second, Instant::now())?;
+        if caller.calls_per_second > 0 && is_rate_limited {
+            lock(&self.call_rates).take(&principal, caller.calls_per_second, Instant::now())?;
         }
         let is_allowed = decide(&principal, &caller.rules, &needed).is_ok();
         let permit = Permit { authority: Arc::clone(self), principal, needed: needed.into_iter().collect() };
         if !is_allowed {
-            permit.certain(deadline).await?;
+            permit.check_on_newest(deadline).await?;
         }
         Ok(permit)
     }
@@ -189,7 +190,7 @@ impl std::fmt::Debug for Permit {
     }
 }
 
-impl node::Permit for Permit {
+impl meshstore_node::Permit for Permit {
     fn check(&self) -> Result<u64> {
         let (revision, caller) = self.authority.caller(&self.principal)?;
         decide(&self.principal, &caller.rules, &self.needed).map_err(Error::PermissionDenied)?;
@@ -199,40 +200,40 @@ impl node::Permit for Permit {
 
 impl Permit {
     /// Checks the permission. Looks at the newest state before it refuses.
-    async fn certain(&self, deadline: Instant) -> Result<()> {
-        use node::Permit as _;
+    async fn check_on_newest(&self, deadline: Instant) -> Result<()> {
+        use meshstore_node::Permit as _;
         let denied = match self.check() {
             Err(denied @ Error::PermissionDenied(_)) => denied,
             checked => return checked.map(drop),
         };
-        let until = deadline.min(Instant::now() + CERTAINTY);
+        let until = deadline.min(Instant::now() + NEWEST_STATE_TIMEOUT);
         match self.authority.node.read(ReadMode::Linearizable, None, until).await {
             Ok(_) => self.check().map(drop),
             Err(_) => Err(denied),
         }
     }
 
-    /// Adds something that is needed. Errors: `PermissionDenied`.
+    /// Requires one more permission, and checks it. Errors: `PermissionDenied`.
     pub async fn and(mut self, needed: Rule, deadline: Instant) -> Result<Self> {
         self.needed.insert(needed);
-        self.certain(deadline).await?;
+        self.check_on_newest(deadline).await?;
         Ok(self)
     }
 
     /// Adds what a service needs to use a collection, if its rules allow that, and returns whether they do. A service may also
     /// use its own collections, and those to which the owner has granted it access; the layer checks that.
     pub async fn or_owner(self, own: &str, needed: Rule, deadline: Instant) -> Result<(Self, bool)> {
-        use node::Permit as _;
+        use meshstore_node::Permit as _;
         let covers = |held: &[Held]| held.iter().any(|held| held.rule.covers(&needed));
         if covers(&[access::owned(own)]) {
             return Ok((self, false));
         }
-        let mut with = self.clone();
-        with.needed.insert(needed.clone());
+        let mut extended = self.clone();
+        extended.needed.insert(needed.clone());
         let granted =
-            || Ok::<_, Error>(covers(&access::held(&self.authority.node.view_at_hand()?, own, &needed.resource)?));
-        let by_rule = with.check().is_ok() || (!granted()? && with.certain(deadline).await.is_ok());
-        Ok((if by_rule { with } else { self }, by_rule))
+            || Ok::<_, Error>(covers(&access::held(&self.authority.node.local_view()?, own, &needed.resource)?));
+        let by_rule = extended.check().is_ok() || (!granted()? && extended.check_on_newest(deadline).await.is_ok());
+        Ok((if by_rule { extended } else { self }, by_rule))
     }
 
     /// Whether the caller may administer a whole surface, by the state at hand.
@@ -253,7 +254,7 @@ impl Permit {
         )))
     }
 
-    /// Whether this is the caller, given as leases and proposals name him.
+    /// Whether the permit belongs to this principal, written as in leases and proposals.
     pub fn is_of(&self, principal: &str) -> bool {
         self.principal.to_string() == principal
     }
@@ -267,14 +268,14 @@ impl Permit {
         if !lock(changing).insert(self.principal.clone()) {
             return Err(busy(format!("{} is already changing roles, grants or quotas", self.principal)));
         }
-        let place = Changing { of: changing, principal: &self.principal };
+        let guard = ChangeGuard { principals: changing, principal: &self.principal };
         let late = |_| busy("too many callers are changing roles, grants and quotas at once".into());
         let mut last = timeout_at(deadline, changed.lock()).await.map_err(late)?;
         if let Some(last) = *last {
             timeout_at(deadline, sleep_until(last + PAUSE)).await.map_err(late)?;
         }
         *last = Some(Instant::now());
-        Ok(Turn { _place: place, _last: last })
+        Ok(Turn { _guard: guard, _last: last })
     }
 
     /// Adds everything that another permit needs.
@@ -285,28 +286,28 @@ impl Permit {
 
 /// The right to change the rules, until it is dropped.
 pub struct Turn<'a> {
-    _place: Changing<'a>,
+    _guard: ChangeGuard<'a>,
     _last: tokio::sync::MutexGuard<'a, Option<Instant>>,
 }
 
 /// Marks a principal as changing the rules, or waiting to.
-struct Changing<'a> {
-    of: &'a Mutex<HashSet<Principal>>,
+struct ChangeGuard<'a> {
+    principals: &'a Mutex<HashSet<Principal>>,
     principal: &'a Principal,
 }
 
-impl Drop for Changing<'_> {
+impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
-        lock(self.of).remove(self.principal);
+        lock(self.principals).remove(self.principal);
     }
 }
 
 /// The permit in the form that proposals take.
-pub fn relied_on(permit: Option<&Permit>) -> Option<Arc<dyn node::Permit>> {
-    permit.map(|permit| Arc::new(permit.clone()) as Arc<dyn node::Permit>)
+pub fn proposal_permit(permit: Option<&Permit>) -> Option<Arc<dyn meshstore_node::Permit>> {
+    permit.map(|permit| Arc::new(permit.clone()) as Arc<dyn meshstore_node::Permit>)
 }
 
-/// Whether a principal may do something, and all rules that apply to him. Errors: those of a read.
+/// Whether a principal may do something, and all rules that apply to it. Errors: those of a read.
 pub fn explain(view: &View, principal: &Principal, needed: &Rule) -> Result<Explained> {
     let mut held = policy::held(view, principal)?;
     if let Principal::Service(service) = principal {
@@ -322,11 +323,11 @@ mod tests {
 
     #[test]
     fn a_second_s_calls_may_come_together_and_no_more() {
-        let mut paces = Paces::default();
+        let mut call_rates = RateLimiter::default();
         let begun = Instant::now();
         let billing = Principal::Service("billing".into());
         let other = Principal::Service("other".into());
-        let mut take = |who: &Principal, ms: u64| match paces.take(who, 10, begun + Duration::from_millis(ms)) {
+        let mut take = |who: &Principal, ms: u64| match call_rates.take(who, 10, begun + Duration::from_millis(ms)) {
             Ok(()) => 0,
             Err(Error::ResourceExhausted { retry_after_ms, .. }) => retry_after_ms,
             Err(other) => panic!("{other}"),

@@ -2,8 +2,8 @@
 //!
 //! A search may go through millions of records, and a caller may start many at once. Calls by key, heartbeats and health checks
 //! must not wait for that. So all searches together use every processor but one, in time slices of some milliseconds, and
-//! principals take turns ([`Turns`]). Without slices, on a machine with two processors a long search would hold up all short
-//! ones. A principal with many searches waits behind his own.
+//! principals take turns ([`FairQueue`]). Without slices, on a machine with two processors a long search would hold up all short
+//! ones. A principal with many searches waits behind its own.
 //!
 //! A started search occupies a thread and keeps its view open. So the number of started searches is limited, and the others wait
 //! without a thread. Changes that search for what they change are counted separately, because they hold their place until the
@@ -39,8 +39,9 @@ use meshstore_platform::executor::{Executor, run_blocking};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    apart,
-    fair_queue::{Turn, Turns},
+    blocking,
+    fair_queue::{FairQueue, Turn},
+    intercept::Interceptor,
 };
 
 /// A search that takes no longer than this runs without waiting for a processor: starting a thread for it would cost more.
@@ -51,9 +52,9 @@ const SLICE: Duration = Duration::from_millis(10);
 /// The scheduler of a node. Clones share the same state.
 #[derive(Clone)]
 pub struct Searches {
-    reads: Turns,
-    changes: Turns,
-    processors: Turns,
+    reads: FairQueue,
+    changes: FairQueue,
+    processors: FairQueue,
 }
 
 /// Why a search is made.
@@ -75,9 +76,9 @@ impl Default for Searches {
 impl Searches {
     /// Sized for a machine with `processors` processors.
     fn on(processors: usize) -> Self {
-        let begun = || Turns::new(limits::QUERIES, limits::QUERIES_PER_PRINCIPAL);
+        let begun = || FairQueue::new(limits::QUERIES, limits::QUERIES_PER_PRINCIPAL);
         let all_but_one = processors.saturating_sub(1).max(1);
-        Self { reads: begun(), changes: begun(), processors: Turns::new(all_but_one, all_but_one) }
+        Self { reads: begun(), changes: begun(), processors: FairQueue::new(all_but_one, all_but_one) }
     }
 
     /// Waits for the principal's turn to start a search. The search must end by the deadline.
@@ -85,15 +86,15 @@ impl Searches {
     /// Errors: `DeadlineExceeded`.
     pub async fn begin(&self, purpose: Purpose, principal: &str, deadline: Instant) -> Result<Search> {
         let begun = Instant::now();
-        let places = if purpose == Purpose::Read { &self.reads } else { &self.changes };
-        let Some(place) = places.turn(principal, deadline).await else { return Err(late(begun, deadline)) };
+        let queue = if purpose == Purpose::Read { &self.reads } else { &self.changes };
+        let Some(turn) = queue.turn(principal, deadline).await else { return Err(queue_timeout(begun, deadline)) };
         let processors = self.processors.clone();
-        let wanted = Arc::new(AtomicBool::new(true));
-        Ok(Search { _place: place, processors, principal: principal.into(), begun, deadline, wanted })
+        let is_awaited = Arc::new(AtomicBool::new(true));
+        Ok(Search { _turn: turn, processors, principal: principal.into(), begun, deadline, is_awaited })
     }
 }
 
-fn late(begun: Instant, deadline: Instant) -> Error {
+fn queue_timeout(begun: Instant, deadline: Instant) -> Error {
     Error::DeadlineExceeded {
         deadline_ms: u64::try_from(deadline.saturating_duration_since(begun).as_millis()).unwrap_or(u64::MAX),
         waiting_for: "other queries on this node to finish".into(),
@@ -103,49 +104,58 @@ fn late(begun: Instant, deadline: Instant) -> Error {
 
 /// A started search. Dropping it makes room for another.
 pub struct Search {
-    _place: Turn,
-    processors: Turns,
+    _turn: Turn,
+    processors: FairQueue,
     principal: Arc<str>,
     pub(super) begun: Instant,
     pub(super) deadline: Instant,
-    wanted: Arc<AtomicBool>,
+    is_awaited: Arc<AtomicBool>,
 }
 
 impl Search {
-    /// The same view, read in time slices. It must be dropped when the search is over, as it may hold a processor.
+    /// Wraps a view so that it is read in time slices. It must be dropped when the search is over, as it may hold a processor.
     pub fn view(&self, view: View) -> View {
         let processors = self.processors.clone();
         let principal = Arc::clone(&self.principal);
-        let wanted = Arc::clone(&self.wanted);
+        let is_awaited = Arc::clone(&self.is_awaited);
         let slice = Mutex::new(Slice { turn: None, since: Instant::now() });
         let begun = self.begun;
         let deadline = self.deadline;
-        View::new(view.revision(), Box::new(Sliced { view, processors, principal, begun, deadline, wanted, slice }))
+        View::new(
+            view.revision(),
+            Box::new(TimeSlicedView { view, processors, principal, begun, deadline, is_awaited, slice }),
+        )
     }
 
     /// A handle for whoever waits for the result. When it is dropped, the search is given up.
-    pub fn waits(&self) -> Waits {
-        Waits(Arc::clone(&self.wanted))
+    pub fn cancel_on_drop(&self) -> CancelOnDrop {
+        CancelOnDrop(Arc::clone(&self.is_awaited))
     }
 }
 
-/// Keeps a search going; see [`Search::waits`].
-pub struct Waits(Arc<AtomicBool>);
+impl Interceptor for Search {
+    fn wrap_view(&self, view: View) -> View {
+        self.view(view)
+    }
+}
 
-impl Drop for Waits {
+/// Cancels a search when it is dropped.
+pub struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(false, Relaxed);
     }
 }
 
 /// A view that can be read only while its search holds a processor, except during the first [`SHORT`] moment.
-struct Sliced {
+struct TimeSlicedView {
     view: View,
-    processors: Turns,
+    processors: FairQueue,
     principal: Arc<str>,
     begun: Instant,
     deadline: Instant,
-    wanted: Arc<AtomicBool>,
+    is_awaited: Arc<AtomicBool>,
     slice: Mutex<Slice>,
 }
 
@@ -155,41 +165,41 @@ struct Slice {
     since: Instant,
 }
 
-impl Sliced {
+impl TimeSlicedView {
     /// Waits for a processor if the slice is over. Errors: `DeadlineExceeded`, also if nobody waits for the result any more.
-    fn go_on(&self) -> Result<()> {
-        if !self.wanted.load(Relaxed) {
-            return Err(late(self.begun, self.deadline));
+    fn yield_if_due(&self) -> Result<()> {
+        if !self.is_awaited.load(Relaxed) {
+            return Err(queue_timeout(self.begun, self.deadline));
         }
         let mut slice = self.slice.lock().unwrap_or_else(PoisonError::into_inner);
         let is_over = match &slice.turn {
             None => slice.since.elapsed() >= SHORT,
-            Some(_) => slice.since.elapsed() >= SLICE && self.processors.are_wanted(),
+            Some(_) => slice.since.elapsed() >= SLICE && self.processors.has_waiters(),
         };
         if is_over {
             // The processor is given back first, so that others who have waited longer get it.
             slice.turn = None;
-            let next = apart(|| self.processors.turn_blocking(&self.principal, self.deadline));
-            slice.turn = Some(next.ok_or_else(|| late(self.begun, self.deadline))?);
+            let next = blocking(|| self.processors.turn_blocking(&self.principal, self.deadline));
+            slice.turn = Some(next.ok_or_else(|| queue_timeout(self.begun, self.deadline))?);
             slice.since = Instant::now();
         }
         Ok(())
     }
 }
 
-impl Source for Sliced {
+impl Source for TimeSlicedView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.go_on()?;
+        self.yield_if_due()?;
         Source::get(&self.view, key)
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.go_on()?;
+        self.yield_if_due()?;
         Source::range(&self.view, start, end, limit)
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.go_on()?;
+        self.yield_if_due()?;
         Source::range_back(&self.view, start, end, limit)
     }
 
@@ -198,7 +208,7 @@ impl Source for Sliced {
     }
 
     fn check(&self) -> Result<()> {
-        self.go_on()?;
+        self.yield_if_due()?;
         View::check(&self.view)
     }
 
@@ -218,21 +228,22 @@ impl Source for Sliced {
 /// How much a search may read and examine before it gets a thread of its own: about as much as a page of a list. It may not take
 /// longer than [`SHORT`] either.
 const ALLOWANCE: usize = 512;
-/// The memory that such a search takes at most.
-pub(crate) const ATTEMPT_BYTES: usize = ALLOWANCE << 10;
+/// The most memory that a search takes within its allowance.
+pub(crate) const INLINE_SEARCH_BYTES: usize = ALLOWANCE << 10;
 
 impl Searches {
     /// Runs a search of this principal to its end.
     ///
     /// Errors: those of the search; `DeadlineExceeded`.
-    pub async fn run<T: Send + 'static>(
+    pub async fn execute<T: Send + 'static>(
         &self,
         executor: &dyn Executor,
-        (principal, deadline): (&str, Instant),
+        principal: &str,
+        deadline: Instant,
         view: View,
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        match attempt(&view, &search) {
+        match try_inline(&view, &search) {
             Some(found) => found,
             None => self.begin(Purpose::Read, principal, deadline).await?.finish(executor, view, search).await,
         }
@@ -240,7 +251,7 @@ impl Searches {
 }
 
 /// Runs a search if it is short; `None` if it is not, and needs a turn.
-pub(crate) fn attempt<T>(view: &View, search: impl Fn(&View) -> Result<T>) -> Option<Result<T>> {
+pub(crate) fn try_inline<T>(view: &View, search: impl Fn(&View) -> Result<T>) -> Option<Result<T>> {
     let left = Arc::new(AtomicUsize::new(ALLOWANCE));
     let allowance = Allowance { view: view.clone(), left: Arc::clone(&left), until: Instant::now() + SHORT };
     let found = search(&View::new(view.revision(), Box::new(allowance)));
@@ -258,7 +269,7 @@ impl Search {
         let begun = self.begun;
         let deadline = self.deadline;
         // The search is given up when this is dropped, so also at the deadline.
-        let _waits = self.waits();
+        let _guard = self.cancel_on_drop();
         let searching = run_blocking(executor, "query", move || Ok(search(&self.view(view))));
         match timeout_at(deadline, searching).await {
             Ok(found) => found.map_err(|fault| Error::Unexpected(fault.to_string()))?,
@@ -280,16 +291,16 @@ struct Allowance {
 }
 
 impl Allowance {
-    fn take(&self, used: usize) -> Result<()> {
+    fn charge(&self, used: usize) -> Result<()> {
         let in_time = Instant::now() < self.until;
         let left = if in_time { self.left.load(Ordering::Relaxed).saturating_sub(used) } else { 0 };
         self.left.store(left, Ordering::Relaxed);
         if left == 0 { Err(Error::Unexpected("the search continues on another node".into())) } else { Ok(()) }
     }
 
-    fn taken(&self, read: Result<Vec<(Bytes, Bytes)>>) -> Result<Vec<(Bytes, Bytes)>> {
+    fn charge_range(&self, read: Result<Vec<(Bytes, Bytes)>>) -> Result<Vec<(Bytes, Bytes)>> {
         let pairs = read?;
-        self.take(pairs.iter().map(|(_, value)| cost(value)).sum()).map(|()| pairs)
+        self.charge(pairs.iter().map(|(_, value)| cost(value)).sum()).map(|()| pairs)
     }
 }
 
@@ -301,15 +312,15 @@ fn cost(value: &Bytes) -> usize {
 impl Source for Allowance {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let found = Source::get(&self.view, key)?;
-        self.take(found.as_ref().map_or(1, cost)).map(|()| found)
+        self.charge(found.as_ref().map_or(1, cost)).map(|()| found)
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.taken(Source::range(&self.view, start, end, limit.min(ALLOWANCE)))
+        self.charge_range(Source::range(&self.view, start, end, limit.min(ALLOWANCE)))
     }
 
     fn range_back(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.taken(Source::range_back(&self.view, start, end, limit.min(ALLOWANCE)))
+        self.charge_range(Source::range_back(&self.view, start, end, limit.min(ALLOWANCE)))
     }
 
     fn fault(&self, fault: Fault) -> Error {
@@ -317,7 +328,7 @@ impl Source for Allowance {
     }
 
     fn check(&self) -> Result<()> {
-        self.take(1)?;
+        self.charge(1)?;
         View::check(&self.view)
     }
 
@@ -393,7 +404,7 @@ mod tests {
             for search in &of_ada {
                 threads.spawn(move || read(search, stop, ada).unwrap());
             }
-            while ada.load(Relaxed) == 0 || !searches.processors.are_wanted() {
+            while ada.load(Relaxed) == 0 || !searches.processors.has_waiters() {
                 std::thread::sleep(SHORT);
             }
             threads.spawn(|| read(&of_bob, stop, bob).unwrap());
@@ -414,7 +425,7 @@ mod tests {
     async fn a_search_ends_when_nobody_waits_for_it() {
         let searches = Searches::on(2);
         let search = searches.begin(Purpose::Read, "ada", soon()).await.unwrap();
-        let waits = search.waits();
+        let guard = search.cancel_on_drop();
         let never = AtomicBool::new(false);
         let reads = AtomicUsize::new(0);
         std::thread::scope(|threads| {
@@ -422,7 +433,7 @@ mod tests {
             while reads.load(Relaxed) == 0 {
                 std::thread::yield_now();
             }
-            drop(waits);
+            drop(guard);
             assert!(reading.join().unwrap().is_err());
         });
     }

@@ -1,8 +1,9 @@
 //! The answer of a streaming call whose handler has encoded the messages.
 //!
 //! Watchers share encoded messages, while tonic encodes each message for each stream. So the handler answers with an empty stream
-//! and with a body of its own ([`Encoded`]), which the answer is then sent with ([`opened`]). tonic also keeps a buffer of a
-//! stream's largest message for as long as the stream lasts, so other lasting streams go this way, too ([`one_by_one`]).
+//! and with a body of its own ([`Encoded`]), which the answer is then sent with ([`with_encoded_body`]). tonic also keeps a
+//! buffer of a stream's largest message for as long as the stream lasts, so other lasting streams go this way, too
+//! ([`encode_separately`]).
 
 use std::{
     pin::Pin,
@@ -23,17 +24,17 @@ use tonic::{Response, Status, body::Body};
 use super::{FRAME_BYTES, frame_head};
 
 /// Messages that are ready are sent together until they have this many bytes, as tonic does it.
-const TOGETHER_BYTES: usize = 32 << 10;
+const BATCH_BYTES: usize = 32 << 10;
 
 /// Encodes a message as a stream of gRPC has it: with its length before it. Errors: it is larger than clients accept.
 pub(crate) fn framed(message: &impl Message) -> Result<Bytes> {
     framed_up_to(message, limits::CLIENT_DECODE_BYTES)
 }
 
-fn framed_up_to(message: &impl Message, most: usize) -> Result<Bytes> {
+fn framed_up_to(message: &impl Message, max: usize) -> Result<Bytes> {
     let length = message.encoded_len();
     let large = || Error::Unexpected(format!("a message has {length} bytes, more than clients accept"));
-    let stated = u32::try_from(length).ok().filter(|_| length <= most).ok_or_else(large)?;
+    let stated = u32::try_from(length).ok().filter(|_| length <= max).ok_or_else(large)?;
     let mut framed = BytesMut::with_capacity(FRAME_BYTES + length);
     framed.extend_from_slice(&frame_head(stated));
     message.encode(&mut framed).map_err(|error| Error::Unexpected(error.to_string()))?;
@@ -51,8 +52,8 @@ impl Encoded {
     }
 }
 
-/// The same answer, with each message encoded into a buffer of its own.
-pub(crate) fn one_by_one<A: Message + 'static>(
+/// Sends a streaming response, with each message encoded into a buffer of its own.
+pub(crate) fn encode_separately<A: Message + 'static>(
     mut answer: Response<BoxStream<'static, Result<A, Status>>>,
 ) -> Response<BoxStream<'static, Result<A, Status>>> {
     let messages = std::mem::replace(answer.get_mut(), stream::empty().boxed());
@@ -62,7 +63,7 @@ pub(crate) fn one_by_one<A: Message + 'static>(
 }
 
 /// Gives an answer the body that its handler has made, if it has made one.
-pub(crate) fn opened(mut answer: http::Response<Body>) -> http::Response<Body> {
+pub(crate) fn with_encoded_body(mut answer: http::Response<Body>) -> http::Response<Body> {
     let encoded = answer.extensions_mut().remove::<Encoded>();
     if let Some(body) = encoded.and_then(|Encoded(body)| body.lock().unwrap_or_else(PoisonError::into_inner).take()) {
         *answer.body_mut() = body;
@@ -88,7 +89,7 @@ impl Messages {
         // A single piece is sent as it is, since it is shared.
         let mut first = Bytes::new();
         let mut all = BytesMut::new();
-        while matches!(self.end, End::Open) && first.len().max(all.len()) < TOGETHER_BYTES {
+        while matches!(self.end, End::Open) && first.len().max(all.len()) < BATCH_BYTES {
             match self.messages.poll_next_unpin(cx) {
                 Poll::Ready(Some(Ok(bytes))) if first.is_empty() => first = bytes,
                 Poll::Ready(Some(Ok(bytes))) => {

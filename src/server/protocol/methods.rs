@@ -67,7 +67,7 @@ pub fn access(path: &str) -> Option<Access> {
 }
 
 /// Whether calls of this method last for as long as the caller wants.
-pub(crate) fn goes_on(path: &str) -> bool {
+pub(crate) fn is_endless(path: &str) -> bool {
     [WATCH_PATH, MULTIPLEX_PATH, meshstore_etcd::wire::path::WATCH].contains(&path)
 }
 

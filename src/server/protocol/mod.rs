@@ -21,12 +21,12 @@ pub(crate) fn frame_head(bytes: u32) -> [u8; FRAME_BYTES] {
 
 /// The message of a multiplexed call, as an extension of the request. The body has the same content.
 #[derive(Clone)]
-pub(crate) struct Asked(pub(crate) Bytes);
+pub(crate) struct DirectRequest(pub(crate) Bytes);
 
 /// The answer to a direct call, as an extension of the response, whose body is empty.
 #[derive(Clone)]
-pub(crate) struct Answered(pub(crate) Bytes);
+pub(crate) struct DirectResponse(pub(crate) Bytes);
 
 /// Lifts the limit on the answer of a direct call, which then does not share a message with others. An extension of the request.
 #[derive(Clone)]
-pub(crate) struct Alone;
+pub(crate) struct UnlimitedResponse;

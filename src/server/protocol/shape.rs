@@ -38,7 +38,7 @@ static BY_PATH: LazyLock<HashMap<String, Shape>> = LazyLock::new(|| {
     shapes
 });
 
-/// Any number of requests may come, and the answers are short.
+/// The shape of health, reflection and unknown methods: any number of requests, and short responses.
 static OTHER: Shape = Shape { request: None, check_length, streams_requests: true, streams_answers: false };
 
 impl Shape {
@@ -65,9 +65,9 @@ fn check_length(bytes: usize) -> Result<(), Status> {
 
 /// Refuses a request or an answer that is longer than gRPC carries here.
 pub(crate) fn check_size(what: &str, bytes: usize) -> Result<(), Status> {
-    let most = limits::CLIENT_DECODE_BYTES;
-    if bytes <= most {
+    let max = limits::CLIENT_DECODE_BYTES;
+    if bytes <= max {
         return Ok(());
     }
-    Err(Status::out_of_range(format!("the {what} has {bytes} bytes; at most {most} are allowed")))
+    Err(Status::out_of_range(format!("the {what} has {bytes} bytes; at most {max} are allowed")))
 }

@@ -12,9 +12,9 @@ use tonic::Status;
 
 /// The header with the client's deadline.
 pub(crate) const TIMEOUT: &str = "grpc-timeout";
-/// The largest number in that header.
-const LARGEST: u128 = 99_999_999;
-const LONGEST: Duration = Duration::from_millis(limits::DEADLINE_MAX_MS);
+/// The largest number that the timeout header can have.
+const MAX_NUMBER: u128 = 99_999_999;
+const MAX_TIMEOUT: Duration = Duration::from_millis(limits::DEADLINE_MAX_MS);
 
 /// How long the caller waits, limited to the longest time that a node waits. Errors: `InvalidArgument`.
 pub(crate) fn time_allowed(headers: &HeaderMap) -> Result<Duration> {
@@ -22,7 +22,7 @@ pub(crate) fn time_allowed(headers: &HeaderMap) -> Result<Duration> {
     let text = value.to_str().unwrap_or_default();
     let time =
         parse(text).ok_or_else(|| Error::invalid(TIMEOUT, text, "must be up to 8 digits and one of H M S m u n"))?;
-    Ok(time.min(LONGEST))
+    Ok(time.min(MAX_TIMEOUT))
 }
 
 fn parse(text: &str) -> Option<Duration> {
@@ -42,11 +42,11 @@ fn parse(text: &str) -> Option<Duration> {
     }
 }
 
-/// Sets the header.
+/// Sets the timeout header.
 pub(crate) fn put(headers: &mut HeaderMap, time: Duration) {
     let text = match time.as_millis() {
-        milliseconds @ ..=LARGEST => format!("{milliseconds}m"),
-        milliseconds => format!("{}S", (milliseconds / 1_000).min(LARGEST)),
+        milliseconds @ ..=MAX_NUMBER => format!("{milliseconds}m"),
+        milliseconds => format!("{}S", (milliseconds / 1_000).min(MAX_NUMBER)),
     };
     if let Ok(value) = HeaderValue::try_from(text) {
         headers.insert(TIMEOUT, value);
@@ -58,23 +58,23 @@ pub(crate) fn put(headers: &mut HeaderMap, time: Duration) {
 pub(crate) struct Timeout {
     began: Instant,
     /// `None` also for a malformed header, which the handler refuses.
-    given: Option<Duration>,
+    allowed: Option<Duration>,
 }
 
 impl Timeout {
     pub(crate) fn start(headers: &HeaderMap) -> Self {
-        Self { began: Instant::now(), given: headers.get(TIMEOUT).and_then(|value| parse(value.to_str().ok()?)) }
+        Self { began: Instant::now(), allowed: headers.get(TIMEOUT).and_then(|value| parse(value.to_str().ok()?)) }
     }
 
     /// When the answer must have begun; without a timeout, after the longest deadline. The handlers' shorter default begins only
     /// when the request has arrived.
     pub(crate) fn deadline(self) -> Instant {
-        self.began + self.given.map_or(LONGEST, |given| given.min(LONGEST))
+        self.began + self.allowed.map_or(MAX_TIMEOUT, |allowed| allowed.min(MAX_TIMEOUT))
     }
 
     /// When a stream that has no end of its own must end.
-    pub(crate) fn of_stream(self) -> Option<Instant> {
-        self.began.checked_add(self.given?)
+    pub(crate) fn stream_deadline(self) -> Option<Instant> {
+        self.began.checked_add(self.allowed?)
     }
 
     /// Waits for the rest of a request. Errors: those of `request`; `DeadlineExceeded`.
@@ -84,10 +84,10 @@ impl Timeout {
     }
 
     /// Takes the time that has passed off the header.
-    pub(crate) fn put_rest(self, headers: &mut HeaderMap) {
+    pub(crate) fn put_remaining(self, headers: &mut HeaderMap) {
         let passed = self.began.elapsed();
-        if let Some(given) = self.given.filter(|_| passed >= Duration::from_millis(1)) {
-            put(headers, given.saturating_sub(passed));
+        if let Some(allowed) = self.allowed.filter(|_| passed >= Duration::from_millis(1)) {
+            put(headers, allowed.saturating_sub(passed));
         }
     }
 
@@ -96,9 +96,9 @@ impl Timeout {
         exceeded(self.deadline() - self.began, waiting_for, may_have_applied)
     }
 
-    /// The error at [`Timeout::of_stream`].
+    /// The error at [`Timeout::stream_deadline`].
     pub(crate) fn stream_ended(self) -> Error {
-        exceeded(self.given.unwrap_or_default(), "more changes; a watch without a timeout goes on", false)
+        exceeded(self.allowed.unwrap_or_default(), "more changes; a watch without a timeout goes on", false)
     }
 }
 
@@ -121,12 +121,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_time_for_the_body_is_taken_off_the_header() {
-        for (given, rest) in [("1S", "700m"), ("100m", "0m"), ("48H", "172799S")] {
+        for (allowed, rest) in [("1S", "700m"), ("100m", "0m"), ("48H", "172799S")] {
             let mut headers = HeaderMap::new();
-            headers.insert(TIMEOUT, HeaderValue::from_static(given));
+            headers.insert(TIMEOUT, HeaderValue::from_static(allowed));
             let timeout = Timeout::start(&headers);
             tokio::time::advance(Duration::from_millis(300)).await;
-            timeout.put_rest(&mut headers);
+            timeout.put_remaining(&mut headers);
             assert_eq!(headers[TIMEOUT], rest);
         }
     }

@@ -12,10 +12,7 @@ use meshstore_node::Node;
 use tonic::{Request, Response, Status};
 
 use super::handlers;
-use crate::{
-    door::call::{Call, page_header},
-    execution::searches::Searches,
-};
+use crate::{door::call::Call, execution::searches::Searches};
 
 /// The `Audit` service.
 pub(super) struct Audit {
@@ -37,15 +34,11 @@ impl handlers::Audit for Audit {
         let (call, mut request) = Call::open(request).await?;
         let options = request.read.take();
         let page = PageRequest::from(request.page.take());
-        let back = request.last_first;
-        let list = list::list(request.filter()?, (&page, back))?;
-        let limit = page.limit;
-        let place = call.place(&self.node).await?;
-        let (view, stamp) = call.view((&place, &self.node), options, list.revision()).await?;
-        let read = move |view: &View| list.read(view);
-        let page = call.search_page(&self.node, (view, &self.searches), read, |page| &page.next_cursor).await?;
-        let header = page_header(read_header(stamp, self.node.id()), (page.items.len(), limit), &page.next_cursor);
-        Ok(Response::new((header, page).into()))
+        let last_first = request.last_first;
+        let list = list::request(request.filter()?, &page, last_first)?;
+        let page = call
+            .scan_page(&self.node, &self.searches, options, list.revision(), page.limit, move |view| list.read(view));
+        Ok(Response::new(page.await?.into()))
     }
 
     async fn verify(
@@ -54,10 +47,10 @@ impl handlers::Audit for Audit {
     ) -> Result<Response<v1::VerifyAuditResponse>, Status> {
         let (call, v1::VerifyAuditRequest { read: options, cursor, known_seal }) = Call::open(request).await?;
         let part = verify::part(&cursor, &known_seal)?;
-        let place = call.place(&self.node).await?;
-        let (view, stamp) = call.view((&place, &self.node), options, part.revision()).await?;
+        let target = call.enter(self.node.as_ref()).await?;
+        let (view, stamp) = call.view(&target, options, part.revision()).await?;
         let read = move |view: &View| part.verify(view);
-        let found = call.search_page(&self.node, (view, &self.searches), read, |found| &found.next_cursor).await?;
+        let found = call.search_page(&self.node, &self.searches, view, read, |found| &found.next_cursor).await?;
         Ok(Response::new((read_header(stamp, self.node.id()), found).into()))
     }
 }

@@ -17,14 +17,14 @@ use meshstore_api::{
     },
 };
 use meshstore_domain::backups::{Failed, Ledger, Made, Trial};
-use meshstore_node::{self as node, Asked, MemberStatus, NewAddresses, Node, backup};
+use meshstore_node::{Asked, MemberStatus, NewAddresses, Node, backup};
 use tonic::{Request, Response, Status};
 
 use super::handlers;
 use crate::{
     backup::Backups,
     door::call::Call,
-    execution::{apart, permissions::relied_on},
+    execution::{blocking, permissions::proposal_permit},
 };
 
 /// The `Cluster` service.
@@ -41,7 +41,7 @@ impl Cluster {
     }
 
     /// The answer to a change of the membership.
-    fn changed(&self) -> Response<MemberResponse> {
+    fn member_response(&self) -> Response<MemberResponse> {
         let status = self.node.status(false);
         let leader_id = status.leader_id.unwrap_or_default();
         Response::new(MemberResponse { leader_id, revision: status.revision })
@@ -49,7 +49,7 @@ impl Cluster {
 }
 
 /// The caller and the request id of a change. Errors: `InvalidArgument`.
-fn asked(call: Call, request_id: &str) -> Answer<Asked> {
+fn change_context(call: Call, request_id: &str) -> Answer<Asked> {
     let request = match request_id {
         "" => 0,
         text => Some(text)
@@ -57,20 +57,20 @@ fn asked(call: Call, request_id: &str) -> Answer<Asked> {
             .and_then(|text| u128::from_str_radix(text, 16).ok())
             .ok_or_else(|| Error::invalid("request_id", text, "must be 32 hex digits, or empty"))?,
     };
-    let permit = relied_on(call.permit.as_ref());
+    let permit = proposal_permit(call.permit.as_ref());
     Ok(Asked { by: call.principal, request, deadline: call.deadline, permit })
 }
 
 /// Checks a node id from a request. Errors: `InvalidArgument`.
-fn given(node_id: u64) -> Answer<u64> {
+fn check_node_id(node_id: u64) -> Answer<u64> {
     if node_id == 0 { Err(Error::invalid("node_id", "0", "must be the id of a node, from 1")) } else { Ok(node_id) }
 }
 
 impl handlers::Cluster for Cluster {
     async fn status(self: Arc<Self>, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let mut status = status_message(apart(|| self.node.status(request.into_inner().with_hash)));
-        let told = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
-        status.backups = self.backups.ledger(&self.node).map(told);
+        let mut status = status_message(blocking(|| self.node.status(request.into_inner().with_hash)));
+        let to_message = |ledger| backups_message(ledger, self.backups.running(), self.node.wall_ms());
+        status.backups = self.backups.ledger(&self.node).map(to_message);
         status.console_url = self.console_url.clone().unwrap_or_default();
         Ok(Response::new(status))
     }
@@ -86,7 +86,7 @@ impl handlers::Cluster for Cluster {
     ) -> handlers::Answer<MemberResponse> {
         let (call, v1::FinishUpgradeRequest {}) = Call::open(request).await?;
         self.node.require(features::LEVEL, call.deadline).await?;
-        Ok(self.changed())
+        Ok(self.member_response())
     }
 
     async fn list_members(
@@ -101,8 +101,10 @@ impl handlers::Cluster for Cluster {
         request: Request<AddMemberRequest>,
     ) -> Result<Response<MemberResponse>, Status> {
         let (call, AddMemberRequest { node_id, peer_address, learner, request_id }) = Call::open(request).await?;
-        self.node.add_member(asked(call, &request_id)?, given(node_id)?, &peer_address, learner).await?;
-        Ok(self.changed())
+        self.node
+            .add_member(change_context(call, &request_id)?, check_node_id(node_id)?, &peer_address, learner)
+            .await?;
+        Ok(self.member_response())
     }
 
     async fn remove_member(
@@ -110,8 +112,8 @@ impl handlers::Cluster for Cluster {
         request: Request<RemoveMemberRequest>,
     ) -> Result<Response<MemberResponse>, Status> {
         let (call, RemoveMemberRequest { node_id, request_id }) = Call::open(request).await?;
-        self.node.remove_member(asked(call, &request_id)?, given(node_id)?).await?;
-        Ok(self.changed())
+        self.node.remove_member(change_context(call, &request_id)?, check_node_id(node_id)?).await?;
+        Ok(self.member_response())
     }
 
     async fn promote_member(
@@ -119,8 +121,8 @@ impl handlers::Cluster for Cluster {
         request: Request<PromoteMemberRequest>,
     ) -> Result<Response<MemberResponse>, Status> {
         let (call, PromoteMemberRequest { node_id }) = Call::open(request).await?;
-        self.node.promote_member(asked(call, "")?, given(node_id)?).await?;
-        Ok(self.changed())
+        self.node.promote_member(change_context(call, "")?, check_node_id(node_id)?).await?;
+        Ok(self.member_response())
     }
 
     async fn update_member(
@@ -130,8 +132,8 @@ impl handlers::Cluster for Cluster {
         let (call, UpdateMemberRequest { node_id, peer_address, client_address }) = Call::open(request).await?;
         let some = |text: String| Some(text).filter(|text| !text.is_empty());
         let to = NewAddresses { peer: some(peer_address), client: some(client_address) };
-        self.node.update_member(asked(call, "")?, given(node_id)?, to).await?;
-        Ok(self.changed())
+        self.node.update_member(change_context(call, "")?, check_node_id(node_id)?, to).await?;
+        Ok(self.member_response())
     }
     async fn backup(
         self: Arc<Self>,
@@ -153,8 +155,8 @@ impl handlers::Cluster for Cluster {
         request: Request<TransferLeadershipRequest>,
     ) -> Result<Response<MemberResponse>, Status> {
         let (call, TransferLeadershipRequest { node_id }) = Call::open(request).await?;
-        self.node.transfer_leadership(asked(call, "")?, node_id).await?;
-        Ok(self.changed())
+        self.node.transfer_leadership(change_context(call, "")?, node_id).await?;
+        Ok(self.member_response())
     }
 }
 
@@ -173,8 +175,8 @@ fn parts(outgoing: backup::Outgoing) -> impl Stream<Item = Result<BackupPart, St
 }
 
 /// Converts the members to a message.
-pub fn members_message(listed: node::Listed) -> ListMembersResponse {
-    let one = |member: node::ListedMember| {
+pub fn members_message(listed: meshstore_node::Listed) -> ListMembersResponse {
+    let one = |member: meshstore_node::ListedMember| {
         let (version, unreachable) = match member.version {
             Ok(version) => (version, String::new()),
             Err(problem) => (String::new(), problem),
@@ -189,7 +191,7 @@ pub fn members_message(listed: node::Listed) -> ListMembersResponse {
             version,
         }
     };
-    let removed = |node::RemovedMember { node_id, removed_at_ms, removed_by }| v1::RemovedMember {
+    let removed = |meshstore_node::RemovedMember { node_id, removed_at_ms, removed_by }| v1::RemovedMember {
         node_id,
         removed_at_ms,
         removed_by,
@@ -204,7 +206,7 @@ pub fn members_message(listed: node::Listed) -> ListMembersResponse {
 }
 
 /// Converts the status of a node to a message.
-pub fn status_message(status: node::Status) -> StatusResponse {
+pub fn status_message(status: meshstore_node::Status) -> StatusResponse {
     let hex = |id: Option<u128>| id.map(|id| format!("{id:032x}")).unwrap_or_default();
     StatusResponse {
         node_id: status.node_id,
@@ -228,7 +230,11 @@ pub fn status_message(status: node::Status) -> StatusResponse {
         divergence: status.divergence.unwrap_or_default(),
         feature_level: status.feature_level.unwrap_or_default(),
         known_feature_level: features::LEVEL,
-        keyspaces: status.keyspaces.into_iter().map(keyspace_status).collect(),
+        keyspaces: status
+            .keyspaces
+            .into_iter()
+            .map(|(number, records, bytes)| keyspace_status(number, records, bytes))
+            .collect(),
         backups: None,
         console_url: String::new(),
         without_quorum: status.without_quorum,
@@ -241,7 +247,7 @@ fn member(member: MemberStatus) -> Member {
     Member { node_id, client_address, peer_address, voter, leader, matched_index, disk: disk.map(Into::into) }
 }
 
-fn keyspace_status((number, records, bytes): (u8, u64, u64)) -> KeyspaceStatus {
+fn keyspace_status(number: u8, records: u64, bytes: u64) -> KeyspaceStatus {
     // A keyspace that only newer versions know is shown by its number.
     let name = keyspace::name(number).map_or_else(|| format!("keyspace_{number:02x}"), Into::into);
     KeyspaceStatus { name, records, bytes }
@@ -282,10 +288,10 @@ mod tests {
 
     #[test]
     fn what_is_unknown_is_empty_and_what_has_no_name_has_a_number() {
-        let status = node::Status {
+        let status = meshstore_node::Status {
             cluster: Some(0xAB),
             keyspaces: vec![(keyspace::ROUTING_TABLE, 1, 2), (0xD0, 3, 4)],
-            ..node::Status::default()
+            ..meshstore_node::Status::default()
         };
         let wire = status_message(status);
         assert_eq!(wire.cluster_id, "000000000000000000000000000000ab");

@@ -1,7 +1,7 @@
 //! A trait for the handlers of each service in `proto/`, and the table that finds the handler for a path.
 //!
 //! The types of a unary call are known only to its handler, so an additional call costs the compiler little, and separate and
-//! multiplexed calls ([`direct`](super::direct)) take the same way. Streaming calls go through tonic as usual.
+//! multiplexed calls ([`direct`](crate::edges::multiplex::direct)) take the same way. Streaming calls go through tonic as usual.
 //!
 //! Handlers take `Arc<Self>` and do not use `async_trait`. If their futures borrowed the service, the compiler would have to
 //! prove for each service anew that they are `Send`, which takes long.
@@ -33,19 +33,19 @@ use tower::Service;
 
 use crate::{
     door::load_limits::{Memory, Part},
-    protocol::encoded::{self, opened},
+    protocol::encoded::{self, with_encoded_body},
 };
 
 /// The answer of a handler.
 pub(crate) type Answer<T> = Result<Response<T>, Status>;
 
 /// Makes a unary call whose message is complete.
-type Whole = Box<dyn Fn(Request<Bytes>) -> BoxFuture<'static, Answer<Box<dyn Reply>>> + Send + Sync>;
+type Unary = Box<dyn Fn(Request<Bytes>) -> BoxFuture<'static, Answer<Box<dyn Reply>>> + Send + Sync>;
 /// Makes a streaming call.
 type Stream = Box<dyn Fn(http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
 
 enum Handler {
-    Whole(Whole),
+    Unary(Unary),
     Stream(Stream),
 }
 
@@ -81,7 +81,7 @@ impl<A: Message> Reply for A {
 include!(concat!(env!("GENERATED"), "/handlers.rs"));
 
 impl Handlers {
-    fn enter(&mut self, path: &'static str, handler: Handler) {
+    fn register(&mut self, path: &'static str, handler: Handler) {
         // Called only while the table is built, before it is cloned.
         if let Some(handlers) = Arc::get_mut(&mut self.0) {
             handlers.insert(path, handler);
@@ -96,7 +96,7 @@ impl Handlers {
         F: Future<Output = Answer<A>> + Send + 'static,
     {
         let service = Arc::clone(service);
-        let whole = move |request: Request<Bytes>| -> BoxFuture<'static, Answer<Box<dyn Reply>>> {
+        let unary = move |request: Request<Bytes>| -> BoxFuture<'static, Answer<Box<dyn Reply>>> {
             let (metadata, extensions, message) = request.into_parts();
             match Q::decode(message) {
                 Ok(message) => {
@@ -106,7 +106,7 @@ impl Handlers {
                 Err(error) => ready(Err(Status::internal(error.to_string()))).boxed(),
             }
         };
-        self.enter(path, Handler::Whole(Box::new(whole)));
+        self.register(path, Handler::Unary(Box::new(unary)));
     }
 
     fn upload<S, Q, A, F>(&mut self, path: &'static str, service: &Arc<S>, call: fn(Arc<S>, Request<Streaming<Q>>) -> F)
@@ -118,10 +118,10 @@ impl Handlers {
     {
         let service = Arc::clone(service);
         let stream = move |request| {
-            let called = Called(Arc::clone(&service), call);
-            async move { grpc(ProstCodec::<A, Q>::default()).client_streaming(called, request).await }.boxed()
+            let handler = StreamingCall(Arc::clone(&service), call);
+            async move { grpc(ProstCodec::<A, Q>::default()).client_streaming(handler, request).await }.boxed()
         };
-        self.enter(path, Handler::Stream(Box::new(stream)));
+        self.register(path, Handler::Stream(Box::new(stream)));
     }
 
     fn download<S, Q, A, F>(&mut self, path: &'static str, service: &Arc<S>, call: fn(Arc<S>, Request<Q>) -> F)
@@ -133,13 +133,13 @@ impl Handlers {
     {
         let service = Arc::clone(service);
         let stream = move |request| {
-            let called = Called(Arc::clone(&service), call);
-            async move { opened(grpc(ProstCodec::<A, Q>::default()).server_streaming(called, request).await) }.boxed()
+            let handler = StreamingCall(Arc::clone(&service), call);
+            async move { with_encoded_body(grpc(ProstCodec::<A, Q>::default()).server_streaming(handler, request).await) }.boxed()
         };
-        self.enter(path, Handler::Stream(Box::new(stream)));
+        self.register(path, Handler::Stream(Box::new(stream)));
     }
 
-    /// Enters a call that streams both ways. Its handler limits the size of its answers.
+    /// Registers a call that streams both ways. Its handler limits the size of its answers.
     pub(crate) fn exchange<S, Q, A, F>(
         &mut self,
         path: &'static str,
@@ -153,21 +153,22 @@ impl Handlers {
     {
         let service = Arc::clone(service);
         let stream = move |request| {
-            let called = Called(Arc::clone(&service), call);
-            async move { opened(grpc(ProstCodec::<A, Q>::default()).streaming(called, request).await) }.boxed()
+            let handler = StreamingCall(Arc::clone(&service), call);
+            async move { with_encoded_body(grpc(ProstCodec::<A, Q>::default()).streaming(handler, request).await) }
+                .boxed()
         };
-        self.enter(path, Handler::Stream(Box::new(stream)));
+        self.register(path, Handler::Stream(Box::new(stream)));
     }
 
     /// Whether a call is unary.
-    pub(crate) fn takes_whole(&self, path: &str) -> bool {
-        matches!(self.0.get(path), Some(Handler::Whole(_)))
+    pub(crate) fn is_unary(&self, path: &str) -> bool {
+        matches!(self.0.get(path), Some(Handler::Unary(_)))
     }
 
     /// Makes a unary call whose message is complete. Errors: there is no such unary call; those of the handler.
     pub(crate) fn call(&self, path: &str, request: Request<Bytes>) -> BoxFuture<'static, Answer<Box<dyn Reply>>> {
         match self.0.get(path) {
-            Some(Handler::Whole(call)) => call(request),
+            Some(Handler::Unary(call)) => call(request),
             _ => ready(Err(Status::unimplemented(format!("unknown method {path}")))).boxed(),
         }
     }
@@ -197,9 +198,9 @@ impl Service<http::Request<axum::body::Body>> for Handlers {
         let request = request.map(Body::new);
         let path = request.uri().path();
         match self.0.get(path) {
-            Some(Handler::Whole(_)) => {
-                let called = Unary { handlers: self.clone(), path: path.to_owned() };
-                async move { Ok(grpc(Encoded).unary(called, request).await) }.boxed()
+            Some(Handler::Unary(_)) => {
+                let handler = UnaryCall { handlers: self.clone(), path: path.to_owned() };
+                async move { Ok(grpc(BytesCodec).unary(handler, request).await) }.boxed()
             }
             Some(Handler::Stream(call)) => call(request).map(Ok).boxed(),
             None => ready(Ok(Status::unimplemented(format!("unknown method {path}")).into_http())).boxed(),
@@ -208,12 +209,12 @@ impl Service<http::Request<axum::body::Body>> for Handlers {
 }
 
 /// A unary call through tonic.
-struct Unary {
+struct UnaryCall {
     handlers: Handlers,
     path: String,
 }
 
-impl UnaryService<Bytes> for Unary {
+impl UnaryService<Bytes> for UnaryCall {
     type Response = Box<dyn Reply>;
     type Future = BoxFuture<'static, Answer<Box<dyn Reply>>>;
 
@@ -226,9 +227,9 @@ impl UnaryService<Bytes> for Unary {
 }
 
 /// A streaming call: its service, and the function that makes it.
-struct Called<S, F>(Arc<S>, F);
+struct StreamingCall<S, F>(Arc<S>, F);
 
-impl<S, Q, A, F> ClientStreamingService<Q> for Called<S, fn(Arc<S>, Request<Streaming<Q>>) -> F>
+impl<S, Q, A, F> ClientStreamingService<Q> for StreamingCall<S, fn(Arc<S>, Request<Streaming<Q>>) -> F>
 where
     F: Future<Output = Answer<A>>,
 {
@@ -240,7 +241,7 @@ where
     }
 }
 
-impl<S, Q, A, F> ServerStreamingService<Q> for Called<S, fn(Arc<S>, Request<Q>) -> F>
+impl<S, Q, A, F> ServerStreamingService<Q> for StreamingCall<S, fn(Arc<S>, Request<Q>) -> F>
 where
     F: Future<Output = Answer<BoxStream<'static, Result<A, Status>>>>,
 {
@@ -253,7 +254,7 @@ where
     }
 }
 
-impl<S, Q, A, F> StreamingService<Q> for Called<S, fn(Arc<S>, Request<Streaming<Q>>) -> F>
+impl<S, Q, A, F> StreamingService<Q> for StreamingCall<S, fn(Arc<S>, Request<Streaming<Q>>) -> F>
 where
     A: Message + 'static,
     F: Future<Output = Answer<BoxStream<'static, Result<A, Status>>>> + Send + 'static,
@@ -263,19 +264,19 @@ where
     type Future = BoxFuture<'static, F::Output>;
 
     fn call(&mut self, request: Request<Streaming<Q>>) -> Self::Future {
-        self.1(Arc::clone(&self.0), request).map_ok(encoded::one_by_one).boxed()
+        self.1(Arc::clone(&self.0), request).map_ok(encoded::encode_separately).boxed()
     }
 }
 
 /// Passes messages as bytes, since the handlers decode and encode them.
-struct Encoded;
+struct BytesCodec;
 
 /// tonic would allocate 8 KiB for each request and each answer. Most are far smaller, and the others grow once.
 fn small_buffer() -> BufferSettings {
     BufferSettings::new(512, limits::PIECE_BYTES)
 }
 
-impl Codec for Encoded {
+impl Codec for BytesCodec {
     type Encode = Box<dyn Reply>;
     type Decode = Bytes;
     type Encoder = Self;
@@ -290,7 +291,7 @@ impl Codec for Encoded {
     }
 }
 
-impl Encoder for Encoded {
+impl Encoder for BytesCodec {
     type Item = Box<dyn Reply>;
     type Error = Status;
 
@@ -303,7 +304,7 @@ impl Encoder for Encoded {
     }
 }
 
-impl Decoder for Encoded {
+impl Decoder for BytesCodec {
     type Item = Bytes;
     type Error = Status;
 

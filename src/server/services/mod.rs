@@ -1,7 +1,7 @@
 //! The services: a module for each gRPC service, and the table of all their [`handlers`](mod@handlers).
 //!
 //! A handler converts its request, calls one function, and converts the result. For a plain read or write that function is a method of
-//! [`Call`](crate::door::call::Call). Logic that needs more stands beside the handlers in `operations.rs`, which knows no gRPC.
+//! [`Call`](crate::door::call::Call). Longer logic stands in a file beside the handlers; an `operations.rs` knows no gRPC.
 
 mod audit;
 pub mod cluster;
@@ -34,13 +34,13 @@ use crate::{
 
 /// State that the services share, however they are reached. Cheap to clone.
 #[derive(Clone)]
-pub struct Kept {
+pub struct ServiceState {
     /// The open transactions.
     pub transactions: Transactions,
     /// Records calls for the audit trail.
     pub trail: Trail,
     /// Statistics of queries, and the archives.
-    pub insight: insight::Kept,
+    pub insight: insight::InsightState,
     /// The results of scheduled backups.
     pub backups: Backups,
     /// Schedules searches.
@@ -48,12 +48,12 @@ pub struct Kept {
     /// The URL of the console of this node, if it serves one.
     pub console_url: Option<String>,
     /// What the calls of etcd's API share.
-    pub etcd: etcd::Kept,
+    pub etcd: etcd::EtcdState,
 }
 
 /// Creates the handlers of all calls.
-pub fn handlers(node: &Arc<Node>, kept: Kept) -> Handlers {
-    let Kept { transactions, trail, insight, backups, searches, console_url, etcd } = kept;
+pub fn handlers(node: &Arc<Node>, state: ServiceState) -> Handlers {
+    let ServiceState { transactions, trail, insight, backups, searches, console_url, etcd } = state;
     let node = || Arc::clone(node);
     let searches = || searches.clone();
     let auditor = Auditor::new(node(), trail);
@@ -75,7 +75,7 @@ pub fn handlers(node: &Arc<Node>, kept: Kept) -> Handlers {
     handlers.audit(&Arc::new(audit::Audit::new(node(), searches())));
     handlers.lease(&Arc::new(lease::Lease::new(node())));
     handlers.lock(&Arc::new(lock::Lock::new(node())));
-    etcd::enter(&mut handlers, node(), auditor.clone(), etcd);
+    etcd::register(&mut handlers, node(), auditor.clone(), etcd);
     handlers.watch(&Arc::new(watch::Watch { node: node(), auditor, audits_etcd }));
     handlers.consensus_log(&Arc::new(consensus_log::ConsensusLog::new(node())));
     handlers.session(&Arc::new(session::Session::new(node())));

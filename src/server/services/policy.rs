@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meshstore_api::{
-    Result as Answered,
+    Result,
     model::{Principal, features, mesh::PageRequest, policy::PolicyGrant},
     proto::{policy::parsed, v1},
 };
@@ -16,8 +16,8 @@ use tonic::Request;
 use super::handlers::{self, Answer};
 use crate::{
     door::{
-        audit::{About, Audited, Shown, audited},
-        call::{Call, written},
+        audit::{Audited, Subject, Summary, audited},
+        call::{Call, write_response},
     },
     execution::{self, Caller, Decision},
 };
@@ -28,7 +28,7 @@ pub(super) struct Policy {
 }
 
 /// The write that a change needs, if any.
-type Decided = Answered<Option<meshstore_domain::Write>>;
+type Decided = Result<Option<meshstore_domain::Write>>;
 
 impl Policy {
     pub(super) fn new(node: Arc<Node>) -> Self {
@@ -45,33 +45,33 @@ impl Policy {
             None => None,
         };
         let decide = |view: &View| Ok(Decision { write: decide(view)?, found: () });
-        Ok(written(&self.node, execution::change(self.node.as_ref(), caller, decide).await?.revision))
+        Ok(write_response(&self.node, execution::change(self.node.as_ref(), caller, decide).await?.revision))
     }
 }
 
 /// What the audit trail says about a change.
-fn about(what: &serde_json::Value) -> About {
-    About::of("", "", &what.to_string())
+fn subject(what: &serde_json::Value) -> Subject {
+    Subject::new("", "", &what.to_string())
 }
 
 audited! {
     handlers::Policy, for Policy;
     changes {
-        put_role(PutRoleRequest) -> WriteResponse: "put-role", |asked| {
-            let role = asked.role.clone().unwrap_or_default();
-            about(&json!({ "role": role.name, "rules": role.rules }))
+        put_role(PutRoleRequest) -> WriteResponse: "put-role", |request| {
+            let role = request.role.clone().unwrap_or_default();
+            subject(&json!({ "role": role.name, "rules": role.rules }))
         };
-        delete_role(DeleteRoleRequest) -> WriteResponse: "delete-role", |asked| about(&json!({ "role": asked.name }));
-        grant(GrantPolicyRequest) -> WriteResponse: "grant-rule", |asked| {
-            about(&json!({ "to": asked.to, "granted": asked.granted, "ttl_ms": asked.ttl_ms }))
+        delete_role(DeleteRoleRequest) -> WriteResponse: "delete-role", |request| subject(&json!({ "role": request.name }));
+        grant(GrantPolicyRequest) -> WriteResponse: "grant-rule", |request| {
+            subject(&json!({ "to": request.to, "granted": request.granted, "ttl_ms": request.ttl_ms }))
         };
         revoke(RevokePolicyRequest) -> WriteResponse:
-            "revoke-rule", |asked| about(&json!({ "to": asked.to, "granted": asked.granted }));
-        put_quota(PutQuotaRequest) -> WriteResponse: "put-quota", |asked| {
-            let quota = asked.quota.clone().unwrap_or_default();
-            about(&json!({ "of": quota.of, "calls": quota.calls_per_second, "documents": quota.max_documents, "bytes": quota.max_bytes }))
+            "revoke-rule", |request| subject(&json!({ "to": request.to, "granted": request.granted }));
+        put_quota(PutQuotaRequest) -> WriteResponse: "put-quota", |request| {
+            let quota = request.quota.clone().unwrap_or_default();
+            subject(&json!({ "of": quota.of, "calls": quota.calls_per_second, "documents": quota.max_documents, "bytes": quota.max_bytes }))
         };
-        delete_quota(DeleteQuotaRequest) -> WriteResponse: "delete-quota", |asked| about(&json!({ "of": asked.of }));
+        delete_quota(DeleteQuotaRequest) -> WriteResponse: "delete-quota", |request| subject(&json!({ "of": request.of }));
     }
     reads {}
     others {
@@ -120,7 +120,7 @@ impl handlers::Policy for Policy {
         let (call, v1::ListPolicyGrantsRequest { read, to, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = policy::grants(&to, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn put_quota(self: Arc<Self>, request: Request<v1::PutQuotaRequest>) -> Answer<v1::WriteResponse> {

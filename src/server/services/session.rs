@@ -37,13 +37,13 @@ impl handlers::Session for Session {
     ) -> Result<Response<OpenSessionResponse>, Status> {
         let (call, OpenSessionRequest { ttl_ms }) = Call::open(request).await?;
         let ttl_ms = checked_ttl(ttl_ms)?;
-        let most = limits::SESSIONS_PER_PRINCIPAL;
-        if call.permit.is_some() && self.node.sessions_of(&call.principal) >= most {
-            let who = call.principal;
-            let why = format!(
-                "{who} has {most} sessions open, which is the limit: close unused ones, or wait until they expire"
+        let max = limits::SESSIONS_PER_PRINCIPAL;
+        if call.permit.is_some() && self.node.sessions_of(&call.principal) >= max {
+            let principal = call.principal;
+            let reason = format!(
+                "{principal} has {max} sessions open, which is the limit: close unused ones, or wait until they expire"
             );
-            return Err(Error::Refused(why).into());
+            return Err(Error::Refused(reason).into());
         }
         if !self.node.has_reached(features::REQUESTS) && !self.node.may_go_back() {
             self.node.reach_if_known(features::REQUESTS, call.deadline).await;
@@ -72,12 +72,12 @@ impl handlers::Session for Session {
 }
 
 fn checked_ttl(ttl_ms: u64) -> Result<u64> {
-    let least = limits::SESSION_TTL_MIN_MS;
-    let most = limits::SESSION_TTL_MAX_MS;
+    let min = limits::SESSION_TTL_MIN_MS;
+    let max = limits::SESSION_TTL_MAX_MS;
     match ttl_ms {
         0 => Ok(TTL_DEFAULT_MS),
-        ttl_ms if (least..=most).contains(&ttl_ms) => Ok(ttl_ms),
-        _ => Err(Error::invalid("ttl_ms", ttl_ms.to_string(), format!("must be from {least} to {most}, or 0"))),
+        ttl_ms if (min..=max).contains(&ttl_ms) => Ok(ttl_ms),
+        _ => Err(Error::invalid("ttl_ms", ttl_ms.to_string(), format!("must be from {min} to {max}, or 0"))),
     }
 }
 

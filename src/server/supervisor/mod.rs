@@ -15,12 +15,12 @@ use tokio::runtime::Handle;
 use crate::edges::http::Readiness;
 
 /// How often the node is looked at until it is ready, and after that. A timer, because a hang is the absence of events.
-const LOOK_STARTING: Duration = Duration::from_millis(20);
-const LOOK: Duration = Duration::from_secs(1);
+const STARTUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A write to the log that takes this long counts as hanging.
-const LOG_HANGS: Duration = Duration::from_secs(5);
-/// So does apply after this long. It stands still while a snapshot is installed, which may take minutes.
-const APPLY_HANGS: Duration = Duration::from_secs(600);
+const MAX_LOG_STALL: Duration = Duration::from_secs(5);
+/// Apply counts as hanging after this long. It stands still while a snapshot is installed, which may take minutes.
+const MAX_APPLY_STALL: Duration = Duration::from_secs(600);
 
 /// Is called once, when the node is ready for the first time.
 pub type WhenReady = Box<dyn FnOnce(&Node) + Send>;
@@ -28,20 +28,20 @@ pub type WhenReady = Box<dyn FnOnce(&Node) + Send>;
 /// Reports on the node until the runtime of the clients ends.
 pub(crate) async fn report(readiness: Readiness, raft: Handle, when_ready: WhenReady) {
     let watchdog = notify::watchdog();
-    let look = watchdog.map_or(LOOK, |limit| LOOK.min(limit / 4));
+    let interval = watchdog.map_or(CHECK_INTERVAL, |limit| CHECK_INTERVAL.min(limit / 4));
     let mut when_ready = Some(when_ready);
     // What systemd has received. What it has not is sent again.
-    let mut told_status = String::new();
-    let mut told_ready = false;
+    let mut sent_status = String::new();
+    let mut sent_ready = false;
     while when_ready.is_some() || notify::is_on() {
         let ready = readiness.check();
         let status = ready.as_ref().map_or_else(|reason| format!("not ready: {reason}"), |_| "ready".into());
-        if status != told_status && notify::send("STATUS", &status) {
-            told_status = status;
+        if status != sent_status && notify::send("STATUS", &status) {
+            sent_status = status;
         }
         let node = readiness.node();
         if let Some(node) = node.as_ref().filter(|_| ready.is_ok()) {
-            told_ready = told_ready || notify::send("READY", "1");
+            sent_ready = sent_ready || notify::send("READY", "1");
             if let Some(when_ready) = when_ready.take() {
                 when_ready(node);
             }
@@ -49,18 +49,19 @@ pub(crate) async fn report(readiness: Readiness, raft: Handle, when_ready: WhenR
         if watchdog.is_some() && !node.is_some_and(|node| hangs(&node.vitals())) && raft.spawn(async {}).await.is_ok() {
             notify::send("WATCHDOG", "1");
         }
-        tokio::time::sleep(if when_ready.is_some() { LOOK_STARTING } else { look }).await;
+        tokio::time::sleep(if when_ready.is_some() { STARTUP_CHECK_INTERVAL } else { interval }).await;
     }
 }
 
-/// Tells that the node has begun to stop.
-pub(crate) fn stops() {
+/// Tells systemd that the node has begun to stop.
+pub(crate) fn notify_stopping() {
     notify::send("STOPPING", "1");
 }
 
 fn hangs(vitals: &Vitals) -> bool {
     let waits_for_space = vitals.disk.is_some();
-    vitals.syncing.is_some_and(|syncing| syncing >= LOG_HANGS) || (vitals.stuck >= APPLY_HANGS && !waits_for_space)
+    vitals.syncing.is_some_and(|syncing| syncing >= MAX_LOG_STALL)
+        || (vitals.stuck >= MAX_APPLY_STALL && !waits_for_space)
 }
 
 #[cfg(test)]
@@ -84,8 +85,8 @@ mod tests {
             too_far: None,
         };
         assert!(!hangs(&without_quorum()));
-        assert!(hangs(&Vitals { syncing: Some(LOG_HANGS), ..without_quorum() }));
-        assert!(hangs(&Vitals { stuck: APPLY_HANGS, ..without_quorum() }));
-        assert!(!hangs(&Vitals { stuck: APPLY_HANGS, disk: Some("full".into()), ..without_quorum() }));
+        assert!(hangs(&Vitals { syncing: Some(MAX_LOG_STALL), ..without_quorum() }));
+        assert!(hangs(&Vitals { stuck: MAX_APPLY_STALL, ..without_quorum() }));
+        assert!(!hangs(&Vitals { stuck: MAX_APPLY_STALL, disk: Some("full".into()), ..without_quorum() }));
     }
 }

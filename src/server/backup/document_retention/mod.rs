@@ -34,7 +34,8 @@ use meshstore_domain::{
     Write,
     documents::retention::{
         self, Policy,
-        due::{Due, Part, TOGETHER, delete, look},
+        due::{Due, Part, TOGETHER, delete},
+        expiry::scan,
     },
     refusal,
 };
@@ -45,25 +46,27 @@ use self::stretches::Stretches;
 use super::Archives;
 
 /// How often a leader checks whether a pass is due.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one proposal may take.
-const PROPOSAL: Duration = Duration::from_secs(5);
-/// The shortest and the longest rest between two passes through a collection; then the rest after a pass that has failed.
-const REST: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(86_400));
-const FAILED: Duration = Duration::from_secs(10);
-/// The rest is at least this many times as long as the search for documents took.
-const SHARE: u32 = 20;
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The shortest and the longest pause between two passes through a collection.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(86_400);
+/// The pause after a pass that has failed.
+const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+/// The pause is at least this many times as long as the search for documents took.
+const PAUSE_FACTOR: u32 = 20;
 /// The most documents of a batch, and the size from which on nothing is added to it. A batch is in memory as a whole.
-const BATCH: usize = 20_000;
+const BATCH_DOCUMENTS: usize = 20_000;
 const BATCH_BYTES: usize = 32 << 20;
 /// The name of such a deletion in the audit trail.
 const OPERATION: &str = "retention";
 const _: () = assert!(is_operation(OPERATION));
 /// How often others may be faster at one document before the pass gives up.
-const RACES: u32 = 50;
+const MAX_RACES: u32 = 50;
 
-/// What a node needs to delete these documents.
-pub struct Retirement {
+/// The leader's job that archives and deletes expired documents.
+pub struct DocumentExpiry {
     /// `None` if no place for archives is configured.
     pub archives: Option<Archives>,
     /// Whether these deletions are written to the audit trail.
@@ -71,54 +74,53 @@ pub struct Retirement {
 }
 
 /// What is known of a collection since the last pass.
-struct Known {
+struct CollectionState {
     /// Its retention at that time, and when it was declared.
     retention: DocumentRetention,
     declared: u64,
     /// When the next pass is due.
-    rests_until: Instant,
+    next_pass: Instant,
     stretches: Stretches,
 }
 
-impl Retirement {
+impl DocumentExpiry {
     /// Does what is due, whenever this node leads.
-    pub async fn keep(self, node: Node) {
+    pub async fn run(self, node: Node) {
         let mut known = HashMap::new();
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             if node.leads().is_none() {
                 known.clear();
-            } else if let Err(error) = self.look(&node, &mut known).await {
+            } else if let Err(error) = self.run_due(&node, &mut known).await {
                 tracing::debug!(%error, "looking for expired documents failed; trying again");
             }
         }
     }
 
     /// Makes the passes that are due. `known`: by collection.
-    async fn look(&self, node: &Node, known: &mut HashMap<String, Known>) -> Result<()> {
-        let (_, accounts) = crate::execution::apart(|| node.accounts(&[retention::SCOPE]));
+    async fn run_due(&self, node: &Node, known: &mut HashMap<String, CollectionState>) -> Result<()> {
+        let (_, accounts) = crate::execution::blocking(|| node.accounts(&[retention::SCOPE]));
         if accounts.iter().flatten().all(|account| account.count == 0) {
             known.clear();
             return Ok(());
         }
-        let policies = retention::all(&node.view_at_hand()?)?;
+        let policies = retention::all(&node.local_view()?)?;
         known.retain(|name, _| policies.iter().any(|policy| policy.retained.collection == *name));
         for policy in policies {
             let Retained { collection, retention, .. } = policy.retained.clone();
-            let declared = policy.declared(&node.view_at_hand()?)?;
+            let declared = policy.collection_revision(&node.local_view()?)?;
             let before = known.get(&collection);
             let before = before.filter(|before| before.retention == retention && before.declared == declared);
-            if before.is_some_and(|before| before.rests_until > Instant::now()) {
+            if before.is_some_and(|before| before.next_pass > Instant::now()) {
                 continue;
             }
             let stretches = before.map(|before| before.stretches.clone()).unwrap_or_default();
-            let passed = self.pass(node, policy, stretches).await.unwrap_or_else(|error| {
+            let (pause, stretches) = self.pass(node, policy, stretches).await.unwrap_or_else(|error| {
                 tracing::debug!(collection, %error, "deleting expired documents failed; trying again later");
-                (FAILED, Stretches::default())
+                (FAILURE_PAUSE, Stretches::default())
             });
-            let rests_until = Instant::now() + passed.0;
-            let stretches = passed.1;
-            known.insert(collection, Known { retention, declared, rests_until, stretches });
+            let next_pass = Instant::now() + pause;
+            known.insert(collection, CollectionState { retention, declared, next_pass, stretches });
         }
         Ok(())
     }
@@ -127,24 +129,24 @@ impl Retirement {
     /// now.
     async fn pass(&self, node: &Node, policy: Policy, stretches: Stretches) -> Result<(Duration, Stretches)> {
         let before = policy.retained.clone();
-        let mut pass = Pass { retirement: self, node, found: Found::default(), batch: vec![], bytes: 0, policy };
-        let gone = pass.through(stretches).await;
-        let Found { held, held_by, undated, deleted, took } = pass.found;
-        let (problem, stretches) = match gone {
+        let mut pass = Pass { expiry: self, node, findings: Findings::default(), batch: vec![], bytes: 0, policy };
+        let result = pass.run(stretches).await;
+        let Findings { held, held_by, undated, deleted, took } = pass.findings;
+        let (problem, stretches) = match result {
             Ok(stretches) => (String::new(), stretches),
-            Err(Stopped::Problem(problem)) => (problem, Stretches::default()),
-            Err(Stopped::Lost(error)) => return Err(error),
+            Err(PassError::Problem(problem)) => (problem, Stretches::default()),
+            Err(PassError::Transient(error)) => return Err(error),
         };
         if !problem.is_empty() && problem != before.problem {
             tracing::warn!(collection = before.collection, problem, "expired documents cannot be deleted");
         }
         let rest = match (problem.is_empty(), deleted > 0 && held > 0) {
-            (false, _) => FAILED,
+            (false, _) => FAILURE_PAUSE,
             // Documents that could not be deleted, because others referred to them, may be free now.
-            (true, true) => REST.0,
-            (true, false) => Duration::from_millis(before.retention.after_ms / 100).clamp(REST.0, REST.1),
+            (true, true) => MIN_PAUSE,
+            (true, false) => Duration::from_millis(before.retention.after_ms / 100).clamp(MIN_PAUSE, MAX_PAUSE),
         };
-        note(
+        record_findings(
             node,
             match problem.is_empty() {
                 true => Retained { held, held_by, undated, problem, ..before },
@@ -153,13 +155,13 @@ impl Retirement {
             },
         )
         .await?;
-        Ok((rest.max(took * SHARE), stretches))
+        Ok((rest.max(took * PAUSE_FACTOR), stretches))
     }
 }
 
 /// The findings of a pass.
 #[derive(Default)]
-struct Found {
+struct Findings {
     held: u64,
     held_by: String,
     undated: u64,
@@ -170,10 +172,10 @@ struct Found {
 
 /// A pass through a collection.
 struct Pass<'p> {
-    retirement: &'p Retirement,
+    expiry: &'p DocumentExpiry,
     node: &'p Node,
     policy: Policy,
-    found: Found,
+    findings: Findings,
     /// The documents to archive and delete next, and their size.
     batch: Vec<Due>,
     bytes: usize,
@@ -181,7 +183,7 @@ struct Pass<'p> {
 
 impl Pass<'_> {
     /// Deletes what is due, in all stretches that are not quiet.
-    async fn through(&mut self, stretches: Stretches) -> Result<Stretches, Stopped> {
+    async fn run(&mut self, stretches: Stretches) -> Result<Stretches, PassError> {
         let mut known = Stretches::none();
         let mut behind = Bytes::new();
         for stretch in stretches.into_iter() {
@@ -190,12 +192,12 @@ impl Pass<'_> {
                 known.push(stretch);
             } else {
                 loop {
-                    let mut part = self.part((behind, until.clone())).await?;
+                    let mut part = self.scan_next(behind, until.clone()).await?;
                     known.read(&part, until.as_ref());
                     self.bytes += part.due.iter().map(|one| one.bytes).sum::<usize>();
                     self.batch.append(&mut part.due);
-                    if self.batch.len() >= BATCH || self.bytes >= BATCH_BYTES {
-                        self.retire().await?;
+                    if self.batch.len() >= BATCH_DOCUMENTS || self.bytes >= BATCH_BYTES {
+                        self.flush_batch().await?;
                     }
                     let Some(next) = part.behind else { break };
                     behind = next;
@@ -203,112 +205,124 @@ impl Pass<'_> {
             }
             behind = until.unwrap_or_default();
         }
-        self.retire().await?;
+        self.flush_batch().await?;
         Ok(known)
     }
 
     /// Examines the next documents.
-    async fn part(&mut self, (behind, until): (Bytes, Option<Bytes>)) -> Result<Part> {
-        let view = self.node.view_at_hand()?;
+    async fn scan_next(&mut self, behind: Bytes, until: Option<Bytes>) -> Result<Part> {
+        let view = self.node.local_view()?;
         let now_ms = self.node.wall_ms();
         let policy = self.policy.clone();
-        let looking = move || {
+        let timed_scan = move || {
             let began = Instant::now();
-            (look(&view, &policy, (&behind, until.as_deref()), now_ms), began.elapsed())
+            (scan(&view, &policy, &behind, until.as_deref(), now_ms), began.elapsed())
         };
-        let (part, took) = self.node.run_blocking("retention of documents", looking).await?;
-        let part = part?.ok_or_else(other)?;
-        self.found.took += took;
-        (self.found.held, self.found.undated) = (self.found.held + part.held, self.found.undated + part.undated);
+        let (part, took) = self.node.run_blocking("retention of documents", timed_scan).await?;
+        let part = part?.ok_or_else(retention_changed)?;
+        self.findings.took += took;
+        self.findings.held += part.held;
+        self.findings.undated += part.undated;
         if !part.held_by.is_empty() {
-            self.found.held_by.clone_from(&part.held_by);
+            self.findings.held_by.clone_from(&part.held_by);
         }
         Ok(part)
     }
 
     /// Archives the batch, if that is configured, and deletes it.
-    async fn retire(&mut self) -> Result<(), Stopped> {
-        let (due, _) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.bytes));
+    async fn flush_batch(&mut self) -> Result<(), PassError> {
+        let due = std::mem::take(&mut self.batch);
+        self.bytes = 0;
         if due.is_empty() {
             return Ok(());
         }
         let cluster = format!("{:08x}", self.node.status(false).cluster.unwrap_or_default() >> 96);
-        let archived = match (&self.retirement.archives, self.policy.retained.retention.archive) {
+        let archived = match (&self.expiry.archives, self.policy.retained.retention.archive) {
             (_, false) => None,
             (Some(archives), true) => Some((archives, self.archive(archives, &cluster, &due).await?)),
             (None, true) => {
                 let problem = "cluster.toml has no [backup] any more that says where archives are kept";
-                return Err(Stopped::Problem(problem.into()));
+                return Err(PassError::Problem(problem.into()));
             }
         };
-        let before = self.found.deleted;
+        let before = self.findings.deleted;
         let deleted = self.delete(&due).await;
         // A proposal without an answer may have been applied.
-        let none = self.found.deleted == before && !matches!(deleted, Err(Stopped::Lost(_)));
-        if let (Some((archives, written)), true) = (archived, none) {
+        let deleted_nothing = self.findings.deleted == before && !matches!(deleted, Err(PassError::Transient(_)));
+        if let Some((archives, written)) = archived
+            && deleted_nothing
+        {
             archives.remove(&cluster, &written).await;
         }
         deleted
     }
 
-    async fn archive(&self, archives: &Archives, cluster: &str, due: &[Due]) -> Result<Vec<(String, String)>, Stopped> {
+    async fn archive(
+        &self,
+        archives: &Archives,
+        cluster: &str,
+        due: &[Due],
+    ) -> Result<Vec<(String, String)>, PassError> {
         // A document that goes with several others is archived once.
         let going: BTreeMap<_, _> = due.iter().flat_map(|one| &one.going).collect();
         let mut documents: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for one in going.into_values() {
             documents.entry(one.collection.clone()).or_default().push(one.json.clone());
         }
-        let written = archives.write(cluster, self.node.id_parts(), documents).await;
-        written.map_err(|fault| Stopped::Problem(format!("node {} cannot archive them: {fault}", self.node.id())))
+        let (now_ms, random) = self.node.id_parts();
+        let written = archives.create(cluster, now_ms, random, documents).await;
+        written.map_err(|fault| PassError::Problem(format!("node {} cannot archive them: {fault}", self.node.id())))
     }
 
     /// Deletes documents that have not changed since they were read.
-    async fn delete(&mut self, due: &[Due]) -> Result<(), Stopped> {
+    async fn delete(&mut self, due: &[Due]) -> Result<(), PassError> {
         let mut rest = due;
-        let mut most = TOGETHER;
+        let mut max = TOGETHER;
         let mut races = 0;
-        let before = self.found.deleted;
+        let before = self.findings.deleted;
         while !rest.is_empty() {
-            let view = self.node.view_at_hand()?;
-            let mut deletion = delete(&view, &self.policy, rest, most)?.ok_or_else(other)?;
+            let view = self.node.local_view()?;
+            let mut deletion = delete(&view, &self.policy, rest, max)?.ok_or_else(retention_changed)?;
             if let Some(write) = deletion.write.take() {
                 match self.propose(write).await? {
-                    Proposed::Applied => {
-                        self.found.deleted += deletion.deleted;
-                        (most, races) = ((most * 2).min(TOGETHER), 0);
+                    DeleteOutcome::Applied => {
+                        self.findings.deleted += deletion.deleted;
+                        max = (max * 2).min(TOGETHER);
+                        races = 0;
                     }
                     // The fewer documents are deleted at once, the less likely is a conflict.
-                    _ if most > 1 => {
-                        most /= 2;
+                    _ if max > 1 => {
+                        max /= 2;
                         continue;
                     }
-                    _ if races < RACES => {
+                    _ if races < MAX_RACES => {
                         races += 1;
                         continue;
                     }
-                    Proposed::Refused(why) => deletion.held_by = why,
-                    Proposed::Raced => {
+                    DeleteOutcome::Refused(why) => deletion.held_by = why,
+                    DeleteOutcome::Raced => {
                         let problem = "others write to the collections whose documents would go along, without a pause";
-                        return Err(Stopped::Problem(problem.into()));
+                        return Err(PassError::Problem(problem.into()));
                     }
                 }
             }
             if !deletion.held_by.is_empty() {
-                (self.found.held, self.found.held_by) = (self.found.held + 1, deletion.held_by);
+                self.findings.held += 1;
+                self.findings.held_by = deletion.held_by;
             }
             rest = rest.get(deletion.taken.max(1)..).unwrap_or_default();
         }
         let collection = &self.policy.retained.collection;
-        let deleted = self.found.deleted - before;
+        let deleted = self.findings.deleted - before;
         if deleted > 0 {
             tracing::info!(collection, deleted, "deleted expired documents");
         }
         Ok(())
     }
 
-    async fn propose(&self, write: Write) -> Result<Proposed> {
+    async fn propose(&self, write: Write) -> Result<DeleteOutcome> {
         let collection = &self.policy.retained.collection;
-        let write = match self.retirement.audited.on && self.node.has_reached(features::AUDIT) {
+        let write = match self.expiry.audited.on && self.node.has_reached(features::AUDIT) {
             true => write.audited(&Entry {
                 service: collection.split('.').next().unwrap_or_default().into(),
                 principal: format!("node/{}", self.node.id()),
@@ -319,17 +333,17 @@ impl Pass<'_> {
             false => write,
         };
         let request = Request::own(write.guards, write.transaction);
-        match self.node.propose(request, Instant::now() + PROPOSAL).await? {
-            Outcome::Applied { .. } => Ok(Proposed::Applied),
-            Outcome::Raced => Ok(Proposed::Raced),
-            Outcome::Refused { refusal, .. } => Ok(Proposed::Refused(refusal::described(&refusal))),
+        match self.node.propose(request, Instant::now() + PROPOSAL_TIMEOUT).await? {
+            Outcome::Applied { .. } => Ok(DeleteOutcome::Applied),
+            Outcome::Raced => Ok(DeleteOutcome::Raced),
+            Outcome::Refused { refusal, .. } => Ok(DeleteOutcome::Refused(refusal::described(&refusal))),
             outcome => Err(Error::Unexpected(format!("{outcome:?}"))),
         }
     }
 }
 
 /// The result of a proposed deletion.
-enum Proposed {
+enum DeleteOutcome {
     Applied,
     /// Something has changed since the documents were read.
     Raced,
@@ -338,33 +352,33 @@ enum Proposed {
 }
 
 /// Records the findings of a pass, if they are new.
-async fn note(node: &Node, found: Retained) -> Result<()> {
-    let view = node.view_at_hand()?;
-    let Some(now) = retention::find(&view, &found.collection)? else { return Ok(()) };
-    if now.retained.retention != found.retention {
+async fn record_findings(node: &Node, findings: Retained) -> Result<()> {
+    let view = node.local_view()?;
+    let Some(now) = retention::find(&view, &findings.collection)? else { return Ok(()) };
+    if now.retained.retention != findings.retention {
         return Ok(());
     }
     let Retained { deleted, archived, .. } = now.retained;
-    let Some(write) = now.noted(&view, Retained { deleted, archived, ..found })? else { return Ok(()) };
+    let Some(write) = now.record_findings(&view, Retained { deleted, archived, ..findings })? else { return Ok(()) };
     let request = Request::own(write.guards, write.transaction);
-    node.propose(request, Instant::now() + PROPOSAL).await.map(drop)
+    node.propose(request, Instant::now() + PROPOSAL_TIMEOUT).await.map(drop)
 }
 
 /// Why a pass has ended early.
-enum Stopped {
-    /// Somebody has to do something about it.
+enum PassError {
+    /// It needs an operator, and is shown with the collection's retention.
     Problem(String),
-    /// It is tried again.
-    Lost(Error),
+    /// It may pass by itself, and the pass is repeated later.
+    Transient(Error),
 }
 
-impl From<Error> for Stopped {
+impl From<Error> for PassError {
     fn from(error: Error) -> Self {
-        Self::Lost(error)
+        Self::Transient(error)
     }
 }
 
 /// The error if the collection's retention has changed in the meantime.
-fn other() -> Error {
+fn retention_changed() -> Error {
     Error::Conflict("how long documents are kept".into())
 }

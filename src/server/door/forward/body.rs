@@ -19,41 +19,41 @@ use super::{BoxError, checksum::Checksum};
 
 /// What was sent of a message. Shared with whoever waits for the answer.
 #[derive(Clone, Default)]
-pub(super) struct Sent(Arc<Flags>);
+pub(super) struct SendProgress(Arc<Flags>);
 
 #[derive(Default)]
 struct Flags {
     any: AtomicBool,
-    too_much: AtomicBool,
+    exceeded_limit: AtomicBool,
 }
 
-impl Sent {
+impl SendProgress {
     /// Whether any of the message was handed to the connection. If not, the call cannot have had an effect.
     pub(super) fn any(&self) -> bool {
         self.0.any.load(Ordering::SeqCst)
     }
 
     /// Whether the message was larger than allowed and therefore cut off. Then the call cannot have had an effect either.
-    pub(super) fn too_much(&self) -> bool {
-        self.0.too_much.load(Ordering::SeqCst)
+    pub(super) fn exceeded_limit(&self) -> bool {
+        self.0.exceeded_limit.load(Ordering::SeqCst)
     }
 }
 
 /// The message on its way to the leader, followed by its checksum.
-pub(super) struct Passed<B> {
+pub(super) struct RequestBody<B> {
     inner: B,
     left: usize,
-    sent: Sent,
+    sent: SendProgress,
     sum: Option<Checksum>,
 }
 
-impl<B> Passed<B> {
-    pub(super) fn new(inner: B, limit: usize, sum: Checksum, sent: Sent) -> Self {
+impl<B> RequestBody<B> {
+    pub(super) fn new(inner: B, limit: usize, sum: Checksum, sent: SendProgress) -> Self {
         Self { inner, left: limit, sent, sum: Some(sum) }
     }
 }
 
-impl<B> HttpBody for Passed<B>
+impl<B> HttpBody for RequestBody<B>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: Into<BoxError>,
@@ -72,7 +72,7 @@ where
             return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
         };
         let Some(left) = self.left.checked_sub(data.len()) else {
-            self.sent.0.too_much.store(true, Ordering::SeqCst);
+            self.sent.0.exceeded_limit.store(true, Ordering::SeqCst);
             return Poll::Ready(Some(Err("the message is too large".into())));
         };
         self.left = left;
@@ -93,25 +93,25 @@ where
 /// The answer on its way back, held until it is verified. If it breaks off or is damaged, it is replaced by a status that says
 /// that the outcome is unknown, which the transport's own error would not say. Damaged bytes are never passed on, because they
 /// could look like a refusal.
-pub(super) struct Answer {
+pub(super) struct ResponseBody {
     inner: Body,
     sum: Checksum,
     call: HeaderValue,
     /// What to do and to answer if the answer is lost; `None` once it has ended.
-    lost: Option<(Doubt, Status)>,
-    held: VecDeque<Frame<Bytes>>,
+    lost: Option<(DiscardConnection, Status)>,
+    buffer: VecDeque<Frame<Bytes>>,
 }
 
 /// Closes the connection on which something was damaged.
-pub(super) type Doubt = Box<dyn FnOnce() + Send + Sync>;
+pub(super) type DiscardConnection = Box<dyn FnOnce() + Send + Sync>;
 
-impl Answer {
-    pub(super) fn new(inner: Body, call: HeaderValue, lost: Status, doubt: Doubt) -> Self {
-        Self { inner, sum: Checksum::default(), call, lost: Some((doubt, lost)), held: VecDeque::new() }
+impl ResponseBody {
+    pub(super) fn new(inner: Body, call: HeaderValue, lost: Status, discard: DiscardConnection) -> Self {
+        Self { inner, sum: Checksum::default(), call, lost: Some((discard, lost)), buffer: VecDeque::new() }
     }
 }
 
-impl HttpBody for Answer {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -121,26 +121,26 @@ impl HttpBody for Answer {
             let mut frame = ready!(Pin::new(&mut this.inner).poll_frame(cx)).and_then(Result::ok);
             if let Some(data) = frame.as_ref().and_then(Frame::data_ref) {
                 this.sum.add(data);
-                this.held.extend(frame);
+                this.buffer.extend(frame);
                 continue;
             }
             let trailers = frame.as_mut().and_then(Frame::trailers_mut);
-            let whole = trailers.and_then(|trailers| this.sum.take(trailers, Some(&this.call))) == Some(true);
-            let lost = this.lost.take().filter(|_| !whole);
-            if let Some((doubt, lost)) = lost {
-                doubt();
+            let is_intact = trailers.and_then(|trailers| this.sum.take(trailers, Some(&this.call))) == Some(true);
+            let lost = this.lost.take().filter(|_| !is_intact);
+            if let Some((discard, lost)) = lost {
+                discard();
                 let mut trailers = http::HeaderMap::new();
                 lost.add_header(&mut trailers)?;
-                this.held.clear();
+                this.buffer.clear();
                 frame = Some(Frame::trailers(trailers));
             }
-            this.held.extend(frame);
+            this.buffer.extend(frame);
         }
-        Poll::Ready(this.held.pop_front().map(Ok))
+        Poll::Ready(this.buffer.pop_front().map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.lost.is_none() && self.held.is_empty()
+        self.lost.is_none() && self.buffer.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {

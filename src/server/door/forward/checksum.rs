@@ -27,7 +27,7 @@ pub(super) const CALL: HeaderName = HeaderName::from_static("x-meshstore-call");
 /// The checksum of a call's headers, in decimal.
 const HEADERS: HeaderName = HeaderName::from_static("x-meshstore-headers-checksum");
 /// Prefix of the headers that belong to the caller.
-const OF_CALLER: &str = "meshstore-";
+const CALLER_PREFIX: &str = "meshstore-";
 /// On an answer: the call arrived damaged.
 const DAMAGED: &str = "x-meshstore-damaged";
 /// The headers of a status.
@@ -72,46 +72,46 @@ impl Checksum {
     /// Removes the checksum from these headers or trailers. Returns whether it is correct, including the status there, and
     /// whether they answer this call. `None` if there is no checksum.
     pub(super) fn take(self, headers: &mut HeaderMap, call: Option<&HeaderValue>) -> Option<bool> {
-        let told = headers.remove(CHECKSUM)?;
-        let whole = told.to_str().ok().and_then(|sum| sum.parse().ok()) == Some(self.with_status(headers).0);
+        let expected = headers.remove(CHECKSUM)?;
+        let is_intact = expected.to_str().ok().and_then(|sum| sum.parse().ok()) == Some(self.with_status(headers).0);
         // An older leader does not say which call it answers.
-        let of_this = headers.remove(CALL).is_none_or(|answered| Some(&answered) == call);
-        Some(whole && of_this)
+        let is_same_call = headers.remove(CALL).is_none_or(|answered| Some(&answered) == call);
+        Some(is_intact && is_same_call)
     }
 }
 
 /// Adds the checksum of a call's headers to them.
 pub(super) fn seal_headers(path: &str, headers: &mut HeaderMap) {
-    let sum = sum_of(path, headers);
+    let sum = header_checksum(path, headers);
     headers.insert(HEADERS, sum);
 }
 
 /// Whether path and headers of a call are intact. An older node sends no checksum of them.
-pub(super) fn are_whole(path: &str, headers: &mut HeaderMap) -> bool {
-    headers.remove(HEADERS).is_none_or(|told| told == sum_of(path, headers))
+pub(super) fn verify_headers(path: &str, headers: &mut HeaderMap) -> bool {
+    headers.remove(HEADERS).is_none_or(|expected| expected == header_checksum(path, headers))
 }
 
-fn sum_of(path: &str, headers: &HeaderMap) -> HeaderValue {
-    let said = headers.iter().filter(|(name, _)| name.as_str().starts_with(OF_CALLER) || *name == FORWARDED);
-    let mut said: Vec<_> = said.map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
+fn header_checksum(path: &str, headers: &HeaderMap) -> HeaderValue {
+    let covered = headers.iter().filter(|(name, _)| name.as_str().starts_with(CALLER_PREFIX) || *name == FORWARDED);
+    let mut covered: Vec<_> = covered.map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
     // Headers may arrive in another order.
-    said.sort_unstable();
+    covered.sort_unstable();
     let mut sum = Checksum::default();
     sum.add(path.as_bytes());
-    for part in said.into_iter().flat_map(|(name, value)| [b"\n", name.as_bytes(), b":", value]) {
+    for part in covered.into_iter().flat_map(|(name, value)| [b"\n", name.as_bytes(), b":", value]) {
         sum.add(part);
     }
     HeaderValue::from(sum.0)
 }
 
 /// Whether headers contain a status. Then no message follows.
-pub(super) fn have_status(headers: &HeaderMap) -> bool {
+pub(super) fn has_status(headers: &HeaderMap) -> bool {
     headers.contains_key(STATUS[0])
 }
 
 /// The message of a forwarded call; reading it fails if it was damaged. It is held until it is verified, unless it is a large
 /// one. Otherwise a decoder of damaged bytes might answer that the caller sent an invalid request.
-pub struct Checked<B> {
+pub struct VerifiedBody<B> {
     inner: B,
     /// `None` for a message that is not verified.
     check: Option<Check>,
@@ -121,28 +121,28 @@ pub struct Checked<B> {
 struct Check {
     sum: Checksum,
     /// The most bytes that the message may have.
-    most: usize,
+    max: usize,
     taken: usize,
     /// The message so far. `None` if its parts are passed on as they come, because all of it may be too much for memory. Then
     /// only the end says whether it was intact.
-    held: Option<BytesMut>,
+    buffer: Option<BytesMut>,
 }
 
-impl<B> Checked<B> {
+impl<B> VerifiedBody<B> {
     /// A message that is not verified.
     pub(super) fn plain(inner: B) -> Self {
         Self { inner, check: None, ended: false }
     }
 
-    /// A message of at most `most` bytes, whose checksum begins with `sum`. If `streamed`, it is passed on in parts instead of
+    /// A message of at most `max_bytes` bytes, whose checksum begins with `sum`. If `streamed`, it is passed on in parts instead of
     /// being held.
-    pub(super) fn new(inner: B, sum: Checksum, most: usize, streamed: bool) -> Self {
-        let check = Check { sum, most, taken: 0, held: (!streamed).then(BytesMut::new) };
+    pub(super) fn new(inner: B, sum: Checksum, max: usize, streamed: bool) -> Self {
+        let check = Check { sum, max, taken: 0, buffer: (!streamed).then(BytesMut::new) };
         Self { inner, check: Some(check), ended: false }
     }
 }
 
-impl<B> HttpBody for Checked<B>
+impl<B> HttpBody for VerifiedBody<B>
 where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: Into<BoxError>,
@@ -160,12 +160,12 @@ where
                 Some(Ok(data)) => {
                     check.sum.add(&data);
                     check.taken += data.len();
-                    if check.taken > check.most {
+                    if check.taken > check.max {
                         this.ended = true;
-                        return Poll::Ready(Some(Err(too_large(check.most).into())));
+                        return Poll::Ready(Some(Err(too_large(check.max).into())));
                     }
-                    let Some(held) = &mut check.held else { return Poll::Ready(Some(Ok(Frame::data(data)))) };
-                    held.extend_from_slice(&data);
+                    let Some(buffer) = &mut check.buffer else { return Poll::Ready(Some(Ok(Frame::data(data)))) };
+                    buffer.extend_from_slice(&data);
                 }
                 end => {
                     this.ended = true;
@@ -173,7 +173,7 @@ where
                     if trailers.and_then(|mut trailers| check.sum.take(&mut trailers, None)) != Some(true) {
                         return Poll::Ready(Some(Err(damaged().into())));
                     }
-                    return Poll::Ready(check.held.take().map(|held| Ok(Frame::data(held.freeze()))));
+                    return Poll::Ready(check.buffer.take().map(|buffer| Ok(Frame::data(buffer.freeze()))));
                 }
             }
         }
@@ -204,13 +204,13 @@ pub(super) fn was_damaged(headers: &mut HeaderMap) -> bool {
 }
 
 /// An answer with a checksum in its trailers.
-pub struct Summed<B> {
+pub struct ChecksummedBody<B> {
     inner: B,
     sum: Option<Checksum>,
     call: Option<HeaderValue>,
 }
 
-impl<B> Summed<B> {
+impl<B> ChecksummedBody<B> {
     /// An answer without a checksum.
     pub(super) fn plain(inner: B) -> Self {
         Self { inner, sum: None, call: None }
@@ -222,13 +222,13 @@ impl<B> Summed<B> {
     }
 }
 
-impl<B: Default> Default for Summed<B> {
+impl<B: Default> Default for ChecksummedBody<B> {
     fn default() -> Self {
         Self::plain(B::default())
     }
 }
 
-impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for Summed<B> {
+impl<B: HttpBody<Data = Bytes> + Unpin> HttpBody for ChecksummedBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 

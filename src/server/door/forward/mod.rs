@@ -38,8 +38,11 @@ use tonic::{Status, body::Body, transport::Channel};
 use tower::{Layer, Service, ServiceExt};
 
 use self::{
-    body::{Answer, Passed, Sent},
-    checksum::{CALL, Checked, Checksum, DETAILS, Summed, are_whole, damaged, have_status, seal_headers, was_damaged},
+    body::{RequestBody, ResponseBody, SendProgress},
+    checksum::{
+        CALL, Checksum, ChecksummedBody, DETAILS, VerifiedBody, damaged, has_status, seal_headers, verify_headers,
+        was_damaged,
+    },
 };
 use super::transaction::TRANSACTION;
 use crate::protocol::{
@@ -60,18 +63,18 @@ pub struct Forwarded {
 const FORWARDED: HeaderName = HeaderName::from_static("x-meshstore-forwarded");
 
 /// The only streaming call that is forwarded. Its data is passed on as it arrives.
-const LARGE: &str = "/meshstore.v1.Mesh/StoreLargeMessage";
-/// The most bytes in a call of [`LARGE`]: the content, and for each chunk its number, checksum and lengths.
+const LARGE_MESSAGE_PATH: &str = "/meshstore.v1.Mesh/StoreLargeMessage";
+/// The most bytes in a call of [`LARGE_MESSAGE_PATH`]: the content, and for each chunk its number, checksum and lengths.
 const LARGE_BYTES: usize = limits::LARGE_MESSAGE_BYTES + limits::MESSAGE_CHUNKS * 64 + limits::CLIENT_DECODE_BYTES;
 
 /// The most bytes in a call with this path.
-fn most_bytes(path: &str) -> usize {
-    if path == LARGE { LARGE_BYTES } else { limits::CLIENT_DECODE_BYTES + FRAME_BYTES }
+fn max_bytes(path: &str) -> usize {
+    if path == LARGE_MESSAGE_PATH { LARGE_BYTES } else { limits::CLIENT_DECODE_BYTES + FRAME_BYTES }
 }
 
-/// The answer to a call with more bytes; the same as without forwarding.
-fn too_large(most: usize) -> Status {
-    Status::out_of_range(format!("the request has more than {} bytes", most - FRAME_BYTES))
+/// The status for a request above the limit. It has the same code as without forwarding.
+fn too_large(max: usize) -> Status {
+    Status::out_of_range(format!("the request has more than {} bytes", max - FRAME_BYTES))
 }
 
 /// The leader, as this node knows it.
@@ -161,7 +164,7 @@ where
         {
             let forward = self.forward.clone();
             return Either::Right(Box::pin(async move {
-                let answer = forward.pass_on(id, &member, request).await;
+                let answer = forward.send_to_leader(id, &member, request).await;
                 Ok(answer.unwrap_or_else(|error| (forward.status)(&error).into_http()))
             }));
         }
@@ -172,7 +175,7 @@ where
 
 impl Forward {
     /// Forwards a call and its answer. An `Err` is this node's own answer.
-    async fn pass_on<B>(&self, id: NodeId, member: &Member, request: Request<B>) -> Result<Response<Body>, Error>
+    async fn send_to_leader<B>(&self, id: NodeId, member: &Member, request: Request<B>) -> Result<Response<Body>, Error>
     where
         B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,
@@ -187,39 +190,39 @@ impl Forward {
         // The extensions describe the connection to this node, and mean nothing on the next one.
         parts.extensions = Extensions::new();
         parts.version = Version::HTTP_2;
-        self.address(&mut parts.headers, id, member, &principal, time)?;
+        self.rewrite_headers(&mut parts.headers, id, member, &principal, time)?;
         seal_headers(parts.uri.path(), &mut parts.headers);
         let number = HeaderValue::from(self.peers.next_call());
         parts.headers.insert(CALL, number.clone());
-        let sent = Sent::default();
+        let sent = SendProgress::default();
         let sum = Checksum::of_call(parts.uri.path(), principal.as_bytes());
-        let most = most_bytes(parts.uri.path());
-        let body = Passed::new(body, most, sum, sent.clone());
+        let max = max_bytes(parts.uri.path());
+        let body = RequestBody::new(body, max, sum, sent.clone());
         let request = Request::from_parts(parts, Body::new(body));
 
         let channel = self.peers.channel(id, member, Lane::Forward).map_err(|error| unavailable(error.to_string()))?;
         let answer = tokio::time::timeout_at(deadline, call(channel, request)).await;
-        if sent.too_much() {
-            return Ok(too_large(most).into_http());
+        if sent.exceeded_limit() {
+            return Ok(too_large(max).into_http());
         }
         let error = match answer {
             Ok(Ok(mut response)) => {
                 let lost = Error::Unknown(format!("the answer of the leader, node {id}, was interrupted or damaged"));
-                if !have_status(response.headers()) {
+                if !has_status(response.headers()) {
                     let lost = (self.status)(&lost);
                     let peers = self.peers.clone();
-                    let doubt = Box::new(move || peers.let_go(id, Lane::Forward));
-                    return Ok(response.map(|body| Body::new(Answer::new(body, number, lost, doubt))));
+                    let discard = Box::new(move || peers.discard_connection(id, Lane::Forward));
+                    return Ok(response.map(|body| Body::new(ResponseBody::new(body, number, lost, discard))));
                 }
-                let whole = Checksum::default().take(response.headers_mut(), Some(&number));
-                if whole == Some(true) {
+                let is_intact = Checksum::default().take(response.headers_mut(), Some(&number));
+                if is_intact == Some(true) {
                     if was_damaged(response.headers_mut()) {
-                        self.peers.let_go(id, Lane::Forward);
+                        self.peers.discard_connection(id, Lane::Forward);
                     }
                     return Ok(response);
                 }
-                self.peers.let_go(id, Lane::Forward);
-                if whole == Some(false) {
+                self.peers.discard_connection(id, Lane::Forward);
+                if is_intact == Some(false) {
                     return Err(lost);
                 }
                 // There is no checksum. Either the leader refused the call before its forwarding layer saw it, or the checksum
@@ -244,7 +247,7 @@ impl Forward {
     }
 
     /// Replaces headers that only nodes may set by those of this node, and adds the principal.
-    fn address(
+    fn rewrite_headers(
         &self,
         headers: &mut HeaderMap,
         id: NodeId,
@@ -252,10 +255,10 @@ impl Forward {
         principal: &str,
         time: Duration,
     ) -> Result<(), Error> {
-        let from_strangers: Vec<_> =
+        let reserved: Vec<_> =
             headers.keys().filter(|name| name.as_str().starts_with(identity::PREFIX)).cloned().collect();
         // The caller's credentials are only for this node. The leader gets the principal instead.
-        for name in from_strangers.iter().chain(&[header::AUTHORIZATION, header::HOST, header::CONNECTION]) {
+        for name in reserved.iter().chain(&[header::AUTHORIZATION, header::HOST, header::CONNECTION]) {
             headers.remove(name);
         }
         self.peers.identity().introduce(id, Some(member.directory)).put(headers);
@@ -306,15 +309,15 @@ pub struct AcceptService<S>(S);
 
 impl<S, B, R> Service<Request<B>> for AcceptService<S>
 where
-    S: Service<Request<Checked<B>>, Response = Response<R>>,
+    S: Service<Request<VerifiedBody<B>>, Response = Response<R>>,
     S::Error: Send + 'static,
     S::Future: Send + 'static,
     R: Default + Send + 'static,
 {
-    type Response = Response<Summed<R>>;
+    type Response = Response<ChecksummedBody<R>>;
     type Error = S::Error;
     type Future = Either<
-        MapOk<S::Future, fn(Response<R>) -> Response<Summed<R>>>,
+        MapOk<S::Future, fn(Response<R>) -> Response<ChecksummedBody<R>>>,
         BoxFuture<'static, Result<Self::Response, S::Error>>,
     >;
 
@@ -324,17 +327,18 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         if request.uri().path().starts_with("/meshstore.v1.Peer/") {
-            let plain: fn(Response<R>) -> Response<Summed<R>> = |response| response.map(Summed::plain);
-            return Either::Left(self.0.call(request.map(Checked::plain)).map_ok(plain));
+            let plain: fn(Response<R>) -> Response<ChecksummedBody<R>> =
+                |response| response.map(ChecksummedBody::plain);
+            return Either::Left(self.0.call(request.map(VerifiedBody::plain)).map_ok(plain));
         }
         let number = request.headers_mut().remove(CALL);
         match accept(&mut request) {
             Ok(forwarded) => {
                 let sum = Checksum::of_call(request.uri().path(), forwarded.principal.to_string().as_bytes());
                 request.extensions_mut().insert(forwarded);
-                let most = most_bytes(request.uri().path());
-                let streamed = request.uri().path() == LARGE;
-                let answer = self.0.call(request.map(|body| Checked::new(body, sum, most, streamed)));
+                let max = max_bytes(request.uri().path());
+                let streamed = request.uri().path() == LARGE_MESSAGE_PATH;
+                let answer = self.0.call(request.map(|body| VerifiedBody::new(body, sum, max, streamed)));
                 Either::Right(Box::pin(answer.map_ok(move |response| sealed(response, number))))
             }
             Err(status) => Either::Right(Box::pin(ready(Ok(sealed(status.into_http(), number))))),
@@ -343,13 +347,13 @@ where
 }
 
 /// Adds a checksum to the answer of a forwarded call with this number.
-fn sealed<R>(response: Response<R>, number: Option<HeaderValue>) -> Response<Summed<R>> {
+fn sealed<R>(response: Response<R>, number: Option<HeaderValue>) -> Response<ChecksummedBody<R>> {
     let (mut parts, body) = response.into_parts();
-    if have_status(&parts.headers) {
+    if has_status(&parts.headers) {
         Checksum::default().put(&mut parts.headers, number);
-        return Response::from_parts(parts, Summed::plain(body));
+        return Response::from_parts(parts, ChecksummedBody::plain(body));
     }
-    Response::from_parts(parts, Summed::new(body, number))
+    Response::from_parts(parts, ChecksummedBody::new(body, number))
 }
 
 fn accept<B>(request: &mut Request<B>) -> Result<Forwarded, Status> {
@@ -358,7 +362,7 @@ fn accept<B>(request: &mut Request<B>) -> Result<Forwarded, Status> {
     }
     let path = request.uri().path().to_owned();
     // Proxies may shorten the remaining time, so the checksum does not cover it. But no node sends a malformed one.
-    if !are_whole(&path, request.headers_mut()) || time_allowed(request.headers()).is_err() {
+    if !verify_headers(&path, request.headers_mut()) || time_allowed(request.headers()).is_err() {
         return Err(damaged());
     }
     let Some(value) = request.headers_mut().remove(FORWARDED) else {

@@ -35,13 +35,13 @@ use tonic::{Code, metadata::MetadataMap, service::Routes, transport::Server};
 use super::*;
 
 /// The forwarded caller and the headers of a call.
-type Seen = (Option<Forwarded>, MetadataMap);
+type ReceivedCall = (Option<Forwarded>, MetadataMap);
 
 /// Serves sessions. Its name is the id of every session, and it records the calls.
 #[derive(Clone, Default)]
 struct Service {
     name: u64,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    received: Arc<Mutex<Vec<ReceivedCall>>>,
     /// Notified when a call has arrived that will never be answered.
     stuck: Arc<Notify>,
 }
@@ -53,7 +53,7 @@ impl Session for Service {
         request: tonic::Request<OpenSessionRequest>,
     ) -> Result<tonic::Response<OpenSessionResponse>, Status> {
         let forwarded = request.extensions().get::<Forwarded>().cloned();
-        self.seen.lock().unwrap().push((forwarded, request.metadata().clone()));
+        self.received.lock().unwrap().push((forwarded, request.metadata().clone()));
         Ok(tonic::Response::new(OpenSessionResponse { session: self.name, ttl_ms: request.get_ref().ttl_ms }))
     }
 
@@ -186,8 +186,8 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     let answer = follower.client().open_session(request).await.unwrap();
     assert_eq!(*answer.get_ref(), OpenSessionResponse { session: 2, ttl_ms: 5 });
 
-    let seen = service.seen.lock().unwrap().clone();
-    let [(forwarded, headers)] = &seen[..] else { panic!("{seen:?}") };
+    let received = service.received.lock().unwrap().clone();
+    let [(forwarded, headers)] = &received[..] else { panic!("{received:?}") };
     assert_eq!(*forwarded, Some(Forwarded { principal: Principal::Service("billing".into()) }));
     assert_eq!(headers.get("x-meshstore-from").unwrap(), "1");
     assert_eq!(headers.get("grpc-timeout").unwrap(), "77000m");
@@ -197,7 +197,7 @@ async fn a_write_is_served_by_the_leader_for_the_caller_that_the_follower_verifi
     for gone in ["authorization", "x-meshstore-anything", "x-meshstore-forwarded"] {
         assert!(headers.get(gone).is_none(), "{gone}");
     }
-    assert!(follower.service.seen.lock().unwrap().is_empty());
+    assert!(follower.service.received.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -294,7 +294,7 @@ async fn what_is_too_large_or_malformed_never_reaches_the_leader() {
     let status = post(&follower, &[], vec![0; limits::CLIENT_DECODE_BYTES + FRAME_BYTES + 1].into()).await;
     assert_eq!(status.code(), Code::OutOfRange, "{status}");
     assert!(status.message().contains(&format!("more than {} bytes", limits::CLIENT_DECODE_BYTES)), "{status}");
-    assert!(service.seen.lock().unwrap().is_empty());
+    assert!(service.received.lock().unwrap().is_empty());
 }
 
 #[test]
@@ -328,7 +328,7 @@ async fn only_peers_pass_calls_on() {
     let mut client = SessionClient::with_interceptor(channel, introduction);
     let error = client.open_session(OpenSessionRequest { ttl_ms: 1 }).await.unwrap_err();
     assert!(error.message().contains("clients call the client address"), "{error}");
-    assert!(service.seen.lock().unwrap().is_empty());
+    assert!(service.received.lock().unwrap().is_empty());
 }
 
 /// Sends a call to the peer listener as node 1. Returns the status of the answer.
@@ -349,28 +349,28 @@ async fn no_more_is_held_of_a_call_than_it_may_take() {
     let message = vec![0; limits::CLIENT_DECODE_BYTES + FRAME_BYTES + 1].leak();
     let status = passed_on(&service, message, HeaderMap::new()).await;
     assert_eq!(status.code(), Code::OutOfRange, "{status}");
-    assert!(service.seen.lock().unwrap().is_empty());
+    assert!(service.received.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn a_call_that_was_damaged_on_its_way_is_not_executed() {
     let service = Service::default();
-    let whole = b"\0\0\0\0\x02\x08\x05";
+    let intact = b"\0\0\0\0\x02\x08\x05";
     let mut sum = Checksum::of_call("/meshstore.v1.Session/OpenSession", b"service/billing");
-    sum.add(whole);
+    sum.add(intact);
     let mut trailers = HeaderMap::new();
     sum.put(&mut trailers, None);
     let of_another = passed_on(&service, b"\0\0\0\0\x02\x08\x04", trailers.clone()).await;
-    let without = passed_on(&service, whole, HeaderMap::new()).await;
+    let without = passed_on(&service, intact, HeaderMap::new()).await;
     // Its length alone would have it refused as too large, as if the caller had sent that.
     let of_another_length = passed_on(&service, b"\0\xFF\0\0\x02\x08\x05", trailers.clone()).await;
     for status in [of_another, without, of_another_length] {
         assert!(matches!(Error::from(status.clone()), Error::Unavailable { .. }), "{status}");
         assert!(status.message().contains("was damaged in transit between two nodes"), "{status}");
     }
-    assert!(service.seen.lock().unwrap().is_empty());
-    assert_eq!(passed_on(&service, whole, trailers).await.code(), Code::Ok);
-    assert_eq!(service.seen.lock().unwrap().len(), 1);
+    assert!(service.received.lock().unwrap().is_empty());
+    assert_eq!(passed_on(&service, intact, trailers).await.code(), Code::Ok);
+    assert_eq!(service.received.lock().unwrap().len(), 1);
 }
 
 /// Headers are used before the message is verified. A call that lost its fence would be executed unconditionally, and one with a
@@ -416,7 +416,7 @@ fn a_call_whose_headers_were_damaged_is_not_executed() {
 async fn a_large_message_that_breaks_off_has_not_ended() {
     let frames = [Ok(Frame::data(Bytes::from_static(b"\0\0\0\0\0"))), Err(Status::cancelled("reset"))];
     let body = StreamBody::new(futures_util::stream::iter(frames));
-    let mut body = Checked::new(body, Checksum::default(), LARGE_BYTES, true);
+    let mut body = VerifiedBody::new(body, Checksum::default(), LARGE_BYTES, true);
     assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap().len(), 5, "it need not fit into memory");
     let error = body.frame().await.unwrap().unwrap_err();
     assert_eq!(error.downcast::<Status>().unwrap().code(), Code::Unavailable);
@@ -439,7 +439,7 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
     let mut damaged = trailers.clone();
     damaged.insert("grpc-status", HeaderValue::from_static("1"));
     let lost = (Code::Unknown, "lost".to_owned());
-    for (frames, told) in [
+    for (frames, expected) in [
         (vec![data(), Err(Status::internal("connection reset"))], &lost),
         (vec![data()], &lost),
         (vec![data(), Ok(Frame::trailers(unsummed))], &lost),
@@ -451,14 +451,14 @@ async fn an_answer_that_is_not_what_was_sent_says_that_the_outcome_is_unknown() 
         (vec![data(), Ok(Frame::trailers(trailers))], &(Code::Ok, String::new())),
     ] {
         let body = StreamBody::new(futures_util::stream::iter(frames));
-        let answer = Answer::new(Body::new(body), HeaderValue::from(7), Status::unknown("lost"), Box::new(|| ()))
+        let answer = ResponseBody::new(Body::new(body), HeaderValue::from(7), Status::unknown("lost"), Box::new(|| ()))
             .collect()
             .await
             .unwrap();
         let status = Status::from_header_map(answer.trailers().unwrap()).unwrap();
-        assert_eq!(&(status.code(), status.message().to_owned()), told);
+        assert_eq!(&(status.code(), status.message().to_owned()), expected);
         // Damaged bytes must not be passed on.
-        let handed_on: &[u8] = if told == &lost { b"" } else { b"\0\0\0" };
+        let handed_on: &[u8] = if expected == &lost { b"" } else { b"\0\0\0" };
         assert_eq!(answer.to_bytes(), handed_on);
     }
 }

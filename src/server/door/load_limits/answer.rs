@@ -19,37 +19,37 @@ use meshstore_api::{Error, Result, limits};
 use meshstore_platform::unread::Unread;
 use tonic::{Status, body::Body};
 
-use super::{Memory, Part, Pressure};
+use super::{LoadLimits, Memory, Part};
 
 type Polled = Poll<Option<Result<Frame<Bytes>, Status>>>;
 
 /// An answer that is handed out in pieces.
-pub(super) struct Pieces {
+pub(super) struct ChunkedBody {
     inner: Body,
-    pressure: Arc<Pressure>,
+    load_limits: Arc<LoadLimits>,
     memory: Memory,
     unread: Arc<Unread>,
     /// The part of the inner body's last frame that was not handed out yet.
     rest: Bytes,
-    handed: Option<Handed>,
+    handed: Option<LastPiece>,
 }
 
 /// The last piece that was handed out.
-struct Handed {
+struct LastPiece {
     number: u64,
     bytes: usize,
 }
 
-impl Pieces {
-    pub(super) fn new(inner: Body, pressure: Arc<Pressure>, memory: Memory, unread: Arc<Unread>) -> Self {
-        Self { inner, pressure, memory, unread, rest: Bytes::new(), handed: None }
+impl ChunkedBody {
+    pub(super) fn new(inner: Body, load_limits: Arc<LoadLimits>, memory: Memory, unread: Arc<Unread>) -> Self {
+        Self { inner, load_limits, memory, unread, rest: Bytes::new(), handed: None }
     }
 
     /// Notes that the last piece was taken, because the connection asks for the next.
     fn taken(&mut self) {
-        let Some(Handed { number, bytes }) = self.handed.take() else { return };
+        let Some(LastPiece { number, bytes }) = self.handed.take() else { return };
         self.unread.taken(number);
-        self.pressure.unread.fetch_sub(bytes, Relaxed);
+        self.load_limits.unread.fetch_sub(bytes, Relaxed);
         if self.rest.is_empty() {
             // Even an empty rest keeps the frame's buffer alive.
             self.rest = Bytes::new();
@@ -59,12 +59,12 @@ impl Pieces {
 
     fn hand_out(&mut self) -> Frame<Bytes> {
         let piece = self.rest.split_to(limits::PIECE_BYTES.min(self.rest.len()));
-        self.handed = Some(Handed { number: self.unread.handed(), bytes: piece.len() });
+        self.handed = Some(LastPiece { number: self.unread.handed(), bytes: piece.len() });
         Frame::data(piece)
     }
 }
 
-impl HttpBody for Pieces {
+impl HttpBody for ChunkedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -77,7 +77,7 @@ impl HttpBody for Pieces {
                 Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
                 None => return Poll::Ready(None),
             };
-            self.pressure.unread.fetch_add(self.rest.len(), Relaxed);
+            self.load_limits.unread.fetch_add(self.rest.len(), Relaxed);
             self.memory.count(Part::Answer, self.rest.len());
         }
         Poll::Ready(Some(Ok(self.hand_out())))
@@ -93,15 +93,15 @@ impl HttpBody for Pieces {
     }
 }
 
-impl Drop for Pieces {
+impl Drop for ChunkedBody {
     fn drop(&mut self) {
         self.taken();
-        self.pressure.unread.fetch_sub(self.rest.len(), Relaxed);
+        self.load_limits.unread.fetch_sub(self.rest.len(), Relaxed);
     }
 }
 
 /// A gRPC stream whose next message is made only when there is memory for it, and which can be ended from outside.
-pub(super) struct Metered {
+pub(super) struct MeteredStream {
     /// `None` once the stream was ended.
     inner: Option<Body>,
     memory: Memory,
@@ -109,7 +109,7 @@ pub(super) struct Metered {
     end: BoxFuture<'static, Status>,
 }
 
-impl Metered {
+impl MeteredStream {
     /// The stream ends with the status of `end`, if that comes first. The frames of `inner` must be whole messages.
     pub(super) fn new(inner: Body, memory: Memory, end: BoxFuture<'static, Status>) -> Self {
         Self { inner: Some(inner), memory, room: None, end }
@@ -130,13 +130,14 @@ impl Metered {
     }
 
     fn end_with(&mut self, status: &Status) -> Polled {
-        (self.inner, self.room) = (None, None);
+        self.inner = None;
+        self.room = None;
         let mut trailers = HeaderMap::new();
         Poll::Ready(Some(status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
     }
 }
 
-impl HttpBody for Metered {
+impl HttpBody for MeteredStream {
     type Data = Bytes;
     type Error = Status;
 

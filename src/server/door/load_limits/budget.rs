@@ -35,7 +35,7 @@ const SMALL_BYTES: usize = 1 << 20;
 /// A call up to this size has room for any answer but a range of etcd.
 const MEDIUM_BYTES: usize = 2 * limits::ANSWER_BYTES;
 /// How often a call tries again that waits behind another.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whose share a call uses.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -85,7 +85,7 @@ pub(super) struct Budget {
 
 #[derive(Default)]
 struct Ledger {
-    held: usize,
+    reserved: usize,
     /// Only owners that hold something.
     accounts: HashMap<Owner, Account>,
 }
@@ -94,15 +94,15 @@ struct Ledger {
 struct Account {
     calls: usize,
     /// What its calls hold, but for the one that overdraws.
-    held: usize,
+    reserved: usize,
     is_overdrawn: bool,
-    /// Only the first call in it tries again whenever memory is freed.
+    /// The calls that wait for memory. Only the first retries whenever some is freed.
     queue: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
 /// What one call holds.
 #[derive(Clone, Copy, Default)]
-struct Held {
+struct Usage {
     request: usize,
     answer: usize,
     state: usize,
@@ -110,7 +110,7 @@ struct Held {
     overdraws: bool,
 }
 
-impl Held {
+impl Usage {
     fn with(self, part: Part, bytes: usize) -> Self {
         match part {
             Part::Request => Self { request: bytes, ..self },
@@ -125,7 +125,7 @@ impl Held {
     }
 
     /// Whether the call is large without what a stream keeps, which may last for ever.
-    fn needs_much_for_a_while(self) -> bool {
+    fn is_temporarily_large(self) -> bool {
         self.request + self.answer > SMALL_BYTES
     }
 }
@@ -136,17 +136,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Account {
-    fn add(&mut self, held: Held) {
-        match held.overdraws {
+    fn add(&mut self, reserved: Usage) {
+        match reserved.overdraws {
             true => self.is_overdrawn = true,
-            false => self.held += held.bytes(),
+            false => self.reserved += reserved.bytes(),
         }
     }
 
-    fn remove(&mut self, held: Held) {
-        match held.overdraws {
+    fn remove(&mut self, reserved: Usage) {
+        match reserved.overdraws {
             true => self.is_overdrawn = false,
-            false => self.held -= held.bytes(),
+            false => self.reserved -= reserved.bytes(),
         }
     }
 }
@@ -157,8 +157,8 @@ impl Budget {
     }
 
     /// Bytes that all calls have reserved.
-    pub(super) fn held(&self) -> usize {
-        lock(&self.ledger).held
+    pub(super) fn reserved(&self) -> usize {
+        lock(&self.ledger).reserved
     }
 
     /// The number of calls under way.
@@ -169,7 +169,7 @@ impl Budget {
     /// Admits a call. Errors: `ResourceExhausted`.
     pub(super) fn admit(self: &Arc<Self>, owner: Owner, stage: Stage) -> Result<Memory> {
         let mut ledger = lock(&self.ledger);
-        let Ledger { held: total, accounts } = &mut *ledger;
+        let Ledger { reserved: total, accounts } = &mut *ledger;
         let account = accounts.entry(owner.clone()).or_default();
         let refusal = if stage == Stage::Handler && account.calls >= self.calls_per_principal {
             let reason = format!("{owner} has {} calls in progress on this node, which is the limit", account.calls);
@@ -182,35 +182,41 @@ impl Budget {
             return Err(refusal);
         }
         account.calls += usize::from(stage == Stage::Handler);
-        account.held += CALL_BYTES;
+        account.reserved += CALL_BYTES;
         *total += CALL_BYTES;
         let is_counted = AtomicBool::new(stage == Stage::Handler);
-        Ok(Memory(Some(Arc::new(Reservation { budget: Arc::clone(self), owner, is_counted, held: Mutex::default() }))))
+        Ok(Memory(Some(Arc::new(Reservation {
+            budget: Arc::clone(self),
+            owner,
+            is_counted,
+            reserved: Mutex::default(),
+        }))))
     }
 
     /// Whether a call may hold `bytes`, if the account and the `total` of the node do not include it yet.
     fn is_within_share(&self, owner: &Owner, account: &Account, total: usize, bytes: usize) -> bool {
         if matches!(owner, Owner::Stranger(_)) {
-            return account.held + bytes <= limits::STRANGER_BYTES;
+            return account.reserved + bytes <= limits::STRANGER_BYTES;
         }
-        let times = match bytes {
+        let factor = match bytes {
             _ if bytes <= SMALL_BYTES => 1,
             _ if bytes <= MEDIUM_BYTES => 2,
             _ => 3,
         };
-        (account.held + bytes) * times <= self.bytes.saturating_sub(total + bytes)
+        (account.reserved + bytes) * factor <= self.bytes.saturating_sub(total + bytes)
     }
 
-    /// The same for a call that would overdraw. It must leave room for the small calls of its principal, and for other principals.
+    /// Whether a call may exceed its principal's share. It must leave room for the small calls of its principal, and for other
+    /// principals.
     fn may_overdraw(&self, owner: &Owner, account: &Account, total: usize, bytes: usize) -> bool {
         !account.is_overdrawn
-            && total + bytes <= self.most(owner)
-            && total + bytes + account.held <= self.bytes
+            && total + bytes <= self.max_bytes(owner)
+            && total + bytes + account.reserved <= self.bytes
             && matches!(owner, Owner::Principal(_))
     }
 
     /// The most that one call can ever hold.
-    fn most(&self, owner: &Owner) -> usize {
+    fn max_bytes(&self, owner: &Owner) -> usize {
         match owner {
             Owner::Principal(_) => self.bytes - self.bytes / 8,
             Owner::Stranger(_) => limits::STRANGER_BYTES,
@@ -234,7 +240,7 @@ impl Budget {
                 "the call needs {} MiB of this node's memory, and one call may have {} MiB: send less at once, or raise \
                  [limits] memory_mib",
                 bytes.div_ceil(1 << 20),
-                self.most(owner) >> 20
+                self.max_bytes(owner) >> 20
             ),
             Owner::Stranger(_) => format!(
                 "the request is too large: without credentials it may take {} KiB of this node's memory",
@@ -246,7 +252,7 @@ impl Budget {
 
 impl Ledger {
     fn forget_if_empty(&mut self, owner: &Owner) {
-        if self.accounts.get(owner).is_some_and(|account| account.held == 0 && !account.is_overdrawn) {
+        if self.accounts.get(owner).is_some_and(|account| account.reserved == 0 && !account.is_overdrawn) {
             self.accounts.remove(owner);
         }
     }
@@ -261,7 +267,7 @@ struct Reservation {
     owner: Owner,
     /// Whether it counts as a call under way.
     is_counted: AtomicBool,
-    held: Mutex<Held>,
+    reserved: Mutex<Usage>,
 }
 
 /// Whether a change of a reservation may be refused.
@@ -279,7 +285,8 @@ impl Memory {
         self.0.as_ref().map_or(Ok(()), |reservation| reservation.change(part, bytes, Need::Planned))
     }
 
-    /// Sets what a part holds already. Beyond the share this keeps the principal's other calls from growing.
+    /// Records memory that is already allocated. It is never refused, but beyond the share it keeps the principal's other calls
+    /// from growing.
     pub(crate) fn count(&self, part: Part, bytes: usize) {
         if let Some(reservation) = &self.0 {
             // What is allocated is never refused.
@@ -300,14 +307,14 @@ impl Memory {
         }
     }
 
-    /// The same without a deadline.
+    /// Reserves memory, and waits for it without a deadline.
     pub(super) async fn wait_for(&self, part: Part, bytes: usize) -> Result<()> {
         let Some(reservation) = &self.0 else { return Ok(()) };
         let queue = reservation.queue();
         let mut turn = pin!(queue.lock());
         // The first in the queue may need more than this call, may wait for it, or may not be running since its caller reads nothing.
         let _first = loop {
-            if let Ok(first) = timeout(LOOK_AGAIN, &mut turn).await {
+            if let Ok(first) = timeout(RETRY_INTERVAL, &mut turn).await {
                 break first;
             }
             match self.reserve(part, bytes) {
@@ -335,47 +342,47 @@ impl Memory {
     }
 
     /// The most that this call can ever hold.
-    pub(crate) fn most(&self) -> usize {
-        self.0.as_ref().map_or(usize::MAX, |reservation| reservation.budget.most(&reservation.owner))
+    pub(crate) fn max_bytes(&self) -> usize {
+        self.0.as_ref().map_or(usize::MAX, |reservation| reservation.budget.max_bytes(&reservation.owner))
     }
 }
 
 impl Reservation {
     fn change(&self, part: Part, bytes: usize, need: Need) -> Result<()> {
         let Self { budget, owner, .. } = self;
-        let mut held = lock(&self.held);
-        let before = *held;
-        let mut after = held.with(part, bytes);
+        let mut reserved = lock(&self.reserved);
+        let before = *reserved;
+        let mut after = reserved.with(part, bytes);
         if after.bytes() == before.bytes() {
-            *held = after;
+            *reserved = after;
             return Ok(());
         }
         let may_be_refused = need == Need::Planned && after.bytes() > before.bytes();
-        if may_be_refused && after.bytes() > budget.most(owner) {
+        if may_be_refused && after.bytes() > budget.max_bytes(owner) {
             return Err(budget.too_large(owner, after.bytes()));
         }
         let mut ledger = lock(&budget.ledger);
-        let Ledger { held: total, accounts } = &mut *ledger;
+        let Ledger { reserved: total, accounts } = &mut *ledger;
         // The account exists for as long as this reservation does.
         let Some(account) = accounts.get_mut(owner) else { return Ok(()) };
         let others = *total - before.bytes();
         account.remove(before);
         let is_within_share = budget.is_within_share(owner, account, others, after.bytes());
-        let may_overdraw = after.needs_much_for_a_while() && budget.may_overdraw(owner, account, others, after.bytes());
+        let may_overdraw = after.is_temporarily_large() && budget.may_overdraw(owner, account, others, after.bytes());
         let is_granted = match part {
             // A stream grows while it has room for its next answer, which it will give back. Its state must fit without that.
             Part::State => budget.is_within_share(owner, account, others, after.with(Part::Answer, 0).bytes()),
             Part::Request | Part::Answer | Part::Buffer => is_within_share || may_overdraw,
         };
         // A large call that has overdrawn goes on doing so, even if others have taken the room since.
-        after.overdraws = !is_within_share && (may_overdraw || before.overdraws && after.needs_much_for_a_while());
+        after.overdraws = !is_within_share && (may_overdraw || before.overdraws && after.is_temporarily_large());
         if may_be_refused && !is_granted {
             account.add(before);
             return Err(budget.exhausted(owner));
         }
         account.add(after);
         *total = others + after.bytes();
-        *held = after;
+        *reserved = after;
         drop(ledger);
         if after.bytes() < before.bytes() {
             budget.freed.notify_waiters();
@@ -392,11 +399,11 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let held = *lock(&self.held);
+        let reserved = *lock(&self.reserved);
         let mut ledger = lock(&self.budget.ledger);
-        ledger.held -= held.bytes();
+        ledger.reserved -= reserved.bytes();
         if let Some(account) = ledger.accounts.get_mut(&self.owner) {
-            account.remove(held);
+            account.remove(reserved);
             account.calls -= usize::from(*self.is_counted.get_mut());
         }
         ledger.forget_if_empty(&self.owner);
@@ -434,17 +441,17 @@ mod tests {
         let large = fill(&budget, "greedy", 16 * MIB);
         assert_eq!(large.len(), 17, "a quarter of the budget, and one call that overdraws");
         let small = fill(&budget, "greedy", MIB);
-        assert!(!small.is_empty() && budget.held() <= 528 * MIB, "{} MiB", budget.held() / MIB);
+        assert!(!small.is_empty() && budget.reserved() <= 528 * MIB, "{} MiB", budget.reserved() / MIB);
         call(&budget, "modest").reserve(Part::Request, 100 * MIB).unwrap();
         drop((large, small));
-        assert_eq!((budget.held(), budget.calls(), lock(&budget.ledger).accounts.len()), (0, 0, 0));
+        assert_eq!((budget.reserved(), budget.calls(), lock(&budget.ledger).accounts.len()), (0, 0, 0));
     }
 
     #[test]
     fn many_greedy_principals_stay_within_the_budget_and_a_stranger_is_still_heard() {
         let budget = budget();
-        let held: Vec<_> = (0..50).map(|number| fill(&budget, &number.to_string(), 10 * MIB)).collect();
-        assert!(budget.held() <= 1_024 * MIB && !held[0].is_empty());
+        let reserved: Vec<_> = (0..50).map(|number| fill(&budget, &number.to_string(), 10 * MIB)).collect();
+        assert!(budget.reserved() <= 1_024 * MIB && !reserved[0].is_empty());
         call(&budget, "modest").reserve(Part::Answer, MIB).unwrap();
         let stranger = budget.admit(Owner::Stranger(1), Stage::Handler).unwrap();
         stranger.reserve(Part::Request, limits::STRANGER_BYTES).unwrap();

@@ -37,14 +37,14 @@ pub(crate) fn to_json_bytes(kind: &MessageDescriptor, message: &[u8]) -> usize {
 fn part_bytes(kind: &MessageDescriptor, message: &[u8], message_bytes: usize, depth: usize) -> usize {
     let mut bytes = 0;
     for field in fields(message) {
-        let (Some(content), Some(known)) = (field.content, kind.get_field(field.number)) else {
+        let Some((content, descriptor)) = field.content.zip(kind.get_field(field.number)) else {
             bytes += NUMBER_BYTES;
             continue;
         };
-        bytes += match known.kind() {
+        bytes += match descriptor.kind() {
             Kind::Message(_) if depth == DEPTH => 0,
             Kind::Message(inner) => message_bytes + part_bytes(&inner, content, message_bytes, depth + 1),
-            Kind::String if known.name().ends_with("json") => VALUE_BYTES + JsonParts::of(content).bytes(),
+            Kind::String if descriptor.name().ends_with("json") => VALUE_BYTES + JsonParts::of(content).bytes(),
             Kind::String | Kind::Bytes => VALUE_BYTES,
             _ => NUMBER_BYTES * content.len(),
         };

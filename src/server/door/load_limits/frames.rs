@@ -49,8 +49,8 @@ pub(crate) async fn next_bytes(body: &mut Body) -> Result<Option<Bytes>, Status>
     Ok(None)
 }
 
-/// The same for a request that is not complete. Errors: also `DeadlineExceeded`, if the caller stays silent.
-pub(crate) async fn missing_bytes(body: &mut Body) -> Result<Option<Bytes>, Status> {
+/// The next bytes of an incomplete request. Errors: those of [`next_bytes`]; `DeadlineExceeded` if the caller stays silent.
+pub(crate) async fn next_bytes_in_time(body: &mut Body) -> Result<Option<Bytes>, Status> {
     let next = tokio::time::timeout(SILENCE, next_bytes(body)).await;
     next.unwrap_or_else(|_| Err(exceeded(SILENCE, "the next bytes of the request", false).into()))
 }
@@ -84,7 +84,7 @@ impl Frames {
         Ok(Some(Frame { flags, message: encoded }))
     }
 
-    /// The same, as it was sent.
+    /// The next frame with its flags and length still in front; `None` after the last one.
     pub(crate) async fn next_encoded(&mut self) -> Result<Option<Bytes>, Status> {
         while self.read.is_empty() {
             let Some(bytes) = next_bytes(&mut self.body).await? else { return Ok(None) };
@@ -106,14 +106,14 @@ impl Frames {
 
     /// Reads a request with one message to its end, and returns the frame as it was sent.
     pub(crate) async fn only(&mut self) -> Result<Option<Bytes>, Status> {
-        if let Some(first) = missing_bytes(&mut self.body).await? {
+        if let Some(first) = next_bytes_in_time(&mut self.body).await? {
             self.read.extend_from_slice(&first);
         } else {
             return Ok(None);
         }
         let frame = self.next_encoded().await?;
         while self.read.is_empty() {
-            let Some(more) = missing_bytes(&mut self.body).await? else { return Ok(frame) };
+            let Some(more) = next_bytes_in_time(&mut self.body).await? else { return Ok(frame) };
             self.read.extend_from_slice(&more);
         }
         Err(Error::invalid("request", "", "must have one message, since this call takes no stream").into())
@@ -122,7 +122,7 @@ impl Frames {
     async fn read_until(&mut self, length: usize) -> Result<(), Status> {
         while self.read.len() < length {
             let cut_short = || Error::invalid("request", "", "must not end in the middle of a message");
-            self.read.extend_from_slice(&missing_bytes(&mut self.body).await?.ok_or_else(cut_short)?);
+            self.read.extend_from_slice(&next_bytes_in_time(&mut self.body).await?.ok_or_else(cut_short)?);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Limits the load that callers can put on a node: the calls that one principal has under way, the memory that calls hold, and
 //! the time that they take. A call beyond a limit waits, or is refused at little cost, with a time after which to retry.
 //!
-//! Every call passes [`Bound`], whichever door it came through, and gets its `Memory` from the node's one `budget`. The layer
+//! Every call passes [`LimitLayer`], whichever edge it came through, and gets its `Memory` from the node's one `budget`. The layer
 //! reserves for the `request`, by an `estimate` of what it becomes, and counts the `answer` until it is read. A handler reserves
 //! for what it builds. An edge has a `Memory` of its own from the same budget, for what it converts.
 
@@ -34,32 +34,32 @@ use tower::{BoxError, Layer, Service};
 
 pub(crate) use self::budget::{Memory, Part};
 use self::{
-    answer::{Metered, Pieces},
+    answer::{ChunkedBody, MeteredStream},
     budget::{Budget, Owner, Stage},
     link::Link,
 };
 use super::{authenticate::Credentials, forward::Forwarded, principal_of};
 use crate::protocol::{
-    Answered, Asked,
-    methods::{self, HEALTH_PREFIX, MULTIPLEX_PATH, goes_on},
+    DirectRequest, DirectResponse,
+    methods::{self, HEALTH_PREFIX, MULTIPLEX_PATH, is_endless},
     shape::Shape,
     timeout::Timeout,
 };
 
-/// The calls under way on a node.
-pub struct Pressure {
+/// The limits on the calls of a node, and what those in progress use of them.
+pub struct LoadLimits {
     budget: Arc<Budget>,
     /// Bytes of answers that were not read yet.
     unread: AtomicUsize,
 }
 
-impl Pressure {
-    /// No calls are under way yet. `calls_per_principal` is the limit for each principal.
+impl LoadLimits {
+    /// Creates the limits with the default memory budget.
     pub fn new(calls_per_principal: usize) -> Self {
         Self::with_memory(calls_per_principal, limits::MEMORY_BYTES)
     }
 
-    /// The same with another budget for the memory of all calls.
+    /// Creates the limits with a budget of `memory_bytes` for all calls together.
     pub fn with_memory(calls_per_principal: usize, memory_bytes: usize) -> Self {
         Self { budget: Arc::new(Budget::new(memory_bytes, calls_per_principal)), unread: AtomicUsize::new(0) }
     }
@@ -71,7 +71,7 @@ impl Pressure {
 
     /// Bytes that calls have reserved.
     pub(crate) fn reserved_bytes(&self) -> usize {
-        self.budget.held()
+        self.budget.reserved()
     }
 
     /// Bytes of answers that were not read yet.
@@ -88,11 +88,11 @@ impl Pressure {
 
     /// Hands out an answer in pieces, and counts what is not read of it.
     pub(crate) fn in_pieces(self: &Arc<Self>, answer: Body, memory: Memory, unread: Arc<Unread>) -> Body {
-        Body::new(Pieces::new(answer, Arc::clone(self), memory, unread))
+        Body::new(ChunkedBody::new(answer, Arc::clone(self), memory, unread))
     }
 }
 
-/// Whose share a call uses. The connection of an authenticated caller is no stranger's from then on.
+/// The owner of a call's memory. Marks the connection as authenticated if there is a principal.
 fn owner(principal: Option<Principal>, extensions: &Extensions) -> Owner {
     let link = extensions.get::<Link>();
     let Some(principal) = principal else { return Owner::Stranger(link.map_or(0, Link::number)) };
@@ -104,24 +104,24 @@ fn owner(principal: Option<Principal>, extensions: &Extensions) -> Owner {
 
 /// The layer that enforces the limits. It must come after the layers that authenticate the caller.
 #[derive(Clone)]
-pub struct Bound(pub Arc<Pressure>);
+pub struct LimitLayer(pub Arc<LoadLimits>);
 
-impl<S> Layer<S> for Bound {
-    type Service = Bounded<S>;
+impl<S> Layer<S> for LimitLayer {
+    type Service = LimitService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Bounded { pressure: Arc::clone(&self.0), inner }
+        LimitService { load_limits: Arc::clone(&self.0), inner }
     }
 }
 
 /// A service whose calls are limited.
 #[derive(Clone)]
-pub struct Bounded<S> {
-    pressure: Arc<Pressure>,
+pub struct LimitService<S> {
+    load_limits: Arc<LoadLimits>,
     inner: S,
 }
 
-impl<S, B, R> Service<Request<B>> for Bounded<S>
+impl<S, B, R> Service<Request<B>> for LimitService<S>
 where
     S: Service<Request<Body>, Response = Response<R>, Future: Send + 'static, Error: Send> + Clone + Send + 'static,
     B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
@@ -141,11 +141,11 @@ where
             // Raft must never wait for clients.
             return self.inner.call(request).map(|answer| Ok(answer?.map(Body::new))).boxed();
         }
-        let call = match Admitted::new(&self.pressure, &mut request) {
+        let call = match AdmittedCall::new(&self.load_limits, &mut request) {
             Ok(call) => call,
             Err(status) => return ready(Ok(status.into_http())).boxed(),
         };
-        if request.extensions().get::<Asked>().is_some() {
+        if request.extensions().get::<DirectRequest>().is_some() {
             return self.inner.call(request).map(move |answer| Ok(call.answer(answer?.map(Body::new)))).boxed();
         }
         let clone = self.inner.clone();
@@ -154,26 +154,26 @@ where
 }
 
 /// A call that has its memory.
-struct Admitted {
-    pressure: Arc<Pressure>,
+struct AdmittedCall {
+    load_limits: Arc<LoadLimits>,
     memory: Memory,
     shape: &'static Shape,
     /// Whether it lasts for as long as the caller wants.
-    goes_on: bool,
+    is_endless: bool,
     unread: Arc<Unread>,
     /// What ends its stream of answers early; `None` if this layer neither ends nor holds back its answers.
     end: Option<BoxFuture<'static, Status>>,
 }
 
-impl Admitted {
-    fn new(pressure: &Arc<Pressure>, request: &mut Request<Body>) -> Result<Self, Status> {
+impl AdmittedCall {
+    fn new(load_limits: &Arc<LoadLimits>, request: &mut Request<Body>) -> Result<Self, Status> {
         let path = request.uri().path();
         let extensions = request.extensions();
         // Health is not authenticated, and must be answered whatever the principals hold.
         let principal = (!path.starts_with(HEALTH_PREFIX)).then(|| principal_of(extensions));
-        let memory = pressure.budget.admit(owner(principal, extensions), Stage::Handler)?;
+        let memory = load_limits.budget.admit(owner(principal, extensions), Stage::Handler)?;
         let shape = Shape::of(path);
-        if let Some(Asked(message)) = extensions.get() {
+        if let Some(DirectRequest(message)) = extensions.get() {
             request::reserve(&memory, shape, message)?;
         }
         // The connection from another node is shared by its callers, so one slow reader must not cost it.
@@ -181,9 +181,9 @@ impl Admitted {
         let unread = connection.map(|connection| Arc::clone(&connection.unread)).unwrap_or_default();
         // The calls in a multiplexed stream have limits of their own, and must be answered before it ends.
         let end = (shape.streams_answers && path != MULTIPLEX_PATH).then(|| end_of_stream(request));
-        let goes_on = goes_on(path);
+        let is_endless = is_endless(path);
         request.extensions_mut().insert(memory.clone());
-        Ok(Self { pressure: Arc::clone(pressure), memory, shape, goes_on, unread, end })
+        Ok(Self { load_limits: Arc::clone(load_limits), memory, shape, is_endless, unread, end })
     }
 
     /// Reads the request and makes the call, within the caller's timeout.
@@ -203,7 +203,7 @@ impl Admitted {
                 Err(status) => return Ok(status.into_http()),
             }
         };
-        timeout.put_rest(&mut head.headers);
+        timeout.put_remaining(&mut head.headers);
         let writes = methods::method(head.uri.path()).is_some_and(|method| method.is_leaders);
         // Handlers answer by the deadline themselves, and say more. This is for one that hangs.
         Ok(match timeout_at(timeout.deadline(), inner.call(Request::from_parts(head, body))).await {
@@ -213,12 +213,12 @@ impl Admitted {
     }
 
     fn answer(self, answer: Response<Body>) -> Response<Body> {
-        let Self { pressure, memory, shape, goes_on, unread, end } = self;
-        if answer.extensions().get::<Answered>().is_some() {
+        let Self { load_limits, memory, shape, is_endless, unread, end } = self;
+        if answer.extensions().get::<DirectResponse>().is_some() {
             // It becomes part of another answer, which is counted itself.
             return answer;
         }
-        if goes_on {
+        if is_endless {
             // Watches and streams of calls have limits of their own.
             memory.stop_counting_call();
         }
@@ -229,11 +229,11 @@ impl Admitted {
             let body = match end {
                 // An answer without a body has its status in the headers.
                 Some(end) if !http_body::Body::is_end_stream(&body) => {
-                    Body::new(Metered::new(body, memory.clone(), end))
+                    Body::new(MeteredStream::new(body, memory.clone(), end))
                 }
                 _ => body,
             };
-            pressure.in_pieces(body, memory, unread)
+            load_limits.in_pieces(body, memory, unread)
         })
     }
 }
@@ -251,7 +251,7 @@ fn revoked(extensions: &Extensions) -> BoxFuture<'static, Status> {
 fn end_of_stream(request: &Request<Body>) -> BoxFuture<'static, Status> {
     let revoked = revoked(request.extensions());
     let timeout = Timeout::start(request.headers());
-    let Some(deadline) = timeout.of_stream().filter(|_| goes_on(request.uri().path())) else { return revoked };
+    let Some(deadline) = timeout.stream_deadline().filter(|_| is_endless(request.uri().path())) else { return revoked };
     let end = async move {
         tokio::select! {
             biased;

@@ -13,7 +13,7 @@ use http::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::execution::apart;
+use crate::execution::blocking;
 
 struct File {
     path: &'static str,
@@ -36,7 +36,7 @@ const fn file(path: &'static str, content_type: &'static str, content: &'static 
 }
 
 /// The answer to a `GET` with these headers.
-pub(super) fn answer(path: &str, asked: &HeaderMap) -> Response {
+pub(super) fn answer(path: &str, request: &HeaderMap) -> Response {
     let Some(file) = FILES.iter().find(|file| file.path == path) else {
         let known = "not found; this address serves the console at /, and /livez, /readyz and /metrics\n";
         return (StatusCode::NOT_FOUND, known).into_response();
@@ -44,10 +44,10 @@ pub(super) fn answer(path: &str, asked: &HeaderMap) -> Response {
     let tag = format!("W/\"{:016x}\"", xxh3_64(file.content));
     let headers =
         [(CONTENT_TYPE, file.content_type), (ETAG, &tag), (CACHE_CONTROL, "no-cache"), (VARY, "accept-encoding")];
-    if asked.get(IF_NONE_MATCH).is_some_and(|known| *known == tag) {
+    if request.get(IF_NONE_MATCH).is_some_and(|known| *known == tag) {
         return (StatusCode::NOT_MODIFIED, headers).into_response();
     }
-    let encodings = asked.get(ACCEPT_ENCODING).and_then(|names| names.to_str().ok()).unwrap_or_default();
+    let encodings = request.get(ACCEPT_ENCODING).and_then(|names| names.to_str().ok()).unwrap_or_default();
     match encodings.split(',').any(|name| name.trim() == "gzip").then(|| file.compressed()).flatten() {
         Some(compressed) => (headers, [(CONTENT_ENCODING, "gzip")], compressed).into_response(),
         None => (headers, file.content).into_response(),
@@ -61,6 +61,6 @@ impl File {
             GzEncoder::new(self.content, Compression::default()).read_to_end(&mut compressed).ok()?;
             Some(compressed)
         };
-        apart(|| self.compressed.get_or_init(compress)).as_deref()
+        blocking(|| self.compressed.get_or_init(compress)).as_deref()
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Login {
 }
 
 #[derive(Deserialize)]
-struct Given {
+struct LoginRequest {
     token: String,
 }
 
@@ -55,14 +55,14 @@ impl Login {
         }
     }
 
-    /// Errors: `InvalidArgument`; `Unauthenticated`.
+    /// Checks the token in the body, and sets the cookie. Errors: `InvalidArgument`; `Unauthenticated`.
     pub(super) async fn log_in(&self, request: Request) -> Result<Response> {
         if !self.has_tokens {
             return Err(Error::Unauthenticated("this cluster has no tokens; add [auth] to cluster.toml".into()));
         }
         let (head, body) = request.into_parts();
         let body = to_bytes(body, REQUEST_BYTES).await.unwrap_or_default();
-        let Given { token } = serde_json::from_slice(&body)
+        let LoginRequest { token } = serde_json::from_slice(&body)
             .map_err(|_| Error::invalid("request", "", "must be JSON with a short string \"token\""))?;
         let authorization = bearer(&token)
             .ok_or_else(|| Error::Unauthenticated("a token consists of letters, digits, _ and -".into()))?;
@@ -70,7 +70,7 @@ impl Login {
         Ok(self.set_cookie(&token, &self.attributes(&head.headers, &body)?))
     }
 
-    /// Errors: `InvalidArgument`.
+    /// Deletes the cookie. Errors: `InvalidArgument`.
     pub(super) async fn log_out(&self, request: Request) -> Result<Response> {
         let (head, body) = request.into_parts();
         let body = to_bytes(body, REQUEST_BYTES).await.unwrap_or_default();

@@ -43,18 +43,18 @@ use crate::protocol::methods;
 /// The header in which the page sends the token against forged requests.
 const REQUEST_TOKEN: &str = "x-request-token";
 /// How often the list of consoles is compared with the members. This also asks a new member again if it has not answered.
-const FOLLOW: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a request to log in may take to arrive.
 const LOGIN_TIME: Duration = Duration::from_millis(limits::SILENCE_MS);
 
 /// The console of a node.
 pub(crate) struct Console {
     /// Why this node serves none.
-    off: Option<&'static str>,
+    disabled_reason: Option<&'static str>,
     node_id: u64,
     cluster: String,
     read_only: bool,
-    /// Only pages that may call can read it.
+    /// The CSRF token. Only pages of an allowed origin can read it.
     request_token: String,
     sites: Sites,
     /// `None` if the node does not authenticate callers.
@@ -63,13 +63,13 @@ pub(crate) struct Console {
 }
 
 impl Console {
-    /// Nobody must be able to guess `secret`.
+    /// Creates the console. `secret` becomes the CSRF token, and must be unguessable.
     pub(crate) fn new(config: &Config, api: Api, security: Option<Arc<Security>>, secret: u128) -> Self {
         if let Some(url) = config.console_url(&config.node) {
             tracing::info!(%url, "serving the console");
         }
         Self {
-            off: config.console_is_off(&config.node),
+            disabled_reason: config.console_is_off(&config.node),
             node_id: config.node.id,
             cluster: config.cluster.name.clone(),
             read_only: config.console.read_only,
@@ -82,8 +82,8 @@ impl Console {
 
     /// Learns the consoles of members that are not in the configuration, and forgets those of removed ones.
     pub(crate) async fn follow_members(self: Arc<Self>, node: Node) {
-        while self.off.is_none() {
-            tokio::time::sleep(FOLLOW).await;
+        while self.disabled_reason.is_none() {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
             self.sites.replace(node.consoles(self.sites.consoles()).await);
         }
     }
@@ -95,13 +95,13 @@ impl Console {
 
     /// Answers a request that came over `connection`.
     pub(crate) async fn answer(&self, request: Request, connection: Connection) -> Response {
-        if let Some(why) = self.off {
+        if let Some(why) = self.disabled_reason {
             return (StatusCode::NOT_FOUND, format!("this node serves no console: {why}\n")).into_response();
         }
         let origin = request.headers().get(ORIGIN).cloned();
         let answered = match self.sites.admit(request.headers()) {
             Ok(members) => self.route(request, connection, &members).await.map(|mut answer| {
-                sites::protect(&members, answer.headers_mut());
+                sites::add_security_headers(&members, answer.headers_mut());
                 answer
             }),
             Err(error) => Err(error),
@@ -120,7 +120,7 @@ impl Console {
         let headers = request.headers();
         match *request.method() {
             Method::OPTIONS => return Ok(sites::preflight(headers)),
-            Method::GET | Method::HEAD if path == "/console/node" => return Ok(self.described(headers, members)),
+            Method::GET | Method::HEAD if path == "/console/node" => return Ok(self.node_info(headers, members)),
             Method::GET | Method::HEAD => return Ok(files::answer(path, headers)),
             Method::POST => {}
             _ => return Ok(StatusCode::METHOD_NOT_ALLOWED.into_response()),
@@ -138,7 +138,7 @@ impl Console {
     }
 
     /// What the page needs to know before its first call.
-    fn described(&self, headers: &HeaderMap, members: &[(u64, String)]) -> Response {
+    fn node_info(&self, headers: &HeaderMap, members: &[(u64, String)]) -> Response {
         let consoles = members.iter().map(|(id, url)| json!({ "nodeId": id.to_string(), "url": url }));
         Json(json!({
             "nodeId": self.node_id.to_string(),

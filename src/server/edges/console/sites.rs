@@ -94,16 +94,16 @@ fn as_origin(url: &str) -> &str {
     url.strip_suffix(if url.starts_with("https:") { ":443" } else { ":80" }).unwrap_or(url)
 }
 
-/// The answer to a browser that asks before it calls from another member's page.
-pub(super) fn preflight(asked: &HeaderMap) -> Response {
+/// The response to a CORS preflight request from another member's page.
+pub(super) fn preflight(request: &HeaderMap) -> Response {
     let mut headers = HeaderMap::from_iter([(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(600))]);
     headers
-        .extend(asked.get(ACCESS_CONTROL_REQUEST_HEADERS).map(|names| (ACCESS_CONTROL_ALLOW_HEADERS, names.clone())));
+        .extend(request.get(ACCESS_CONTROL_REQUEST_HEADERS).map(|names| (ACCESS_CONTROL_ALLOW_HEADERS, names.clone())));
     (StatusCode::NO_CONTENT, headers).into_response()
 }
 
 /// Adds the headers that keep the page to its own script and the members' consoles, and out of frames.
-pub(super) fn protect(members: &[(u64, String)], answer: &mut HeaderMap) {
+pub(super) fn add_security_headers(members: &[(u64, String)], answer: &mut HeaderMap) {
     // A policy cannot name an IPv6 address, only its port.
     let source = |(_, url): &(u64, String)| match (url.split_once('['), url.rsplit_once(']')) {
         (Some((scheme, _)), Some((_, port))) => format!(" {scheme}*{port}"),

@@ -46,14 +46,14 @@ use crate::{
     },
     edges::multiplex::{self, Framed},
     protocol::{
-        Alone, Asked, methods,
+        DirectRequest, UnlimitedResponse, methods,
         timeout::{self, Timeout, time_allowed},
     },
     services::etcd::header,
 };
 
 /// The pause before a call is repeated. It is short beside an election, so that the call reaches a new leader soon.
-const PAUSE: Duration = Duration::from_millis(25);
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// The time for one attempt to keep a lease alive, so that a frozen leader does not cost the lease.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// A stream that requires a leader ends after so many checks in a row, a second apart, have found none.
@@ -66,11 +66,11 @@ pub(super) enum Answer {
     Many(Messages),
 }
 
-/// See the module's text.
+/// An admitted client of etcd, with what is needed to call the handlers on its behalf.
 #[derive(Clone)]
 pub(super) struct Caller {
     shared: Arc<Shared>,
-    /// For each call of a handler.
+    /// The headers that are sent with each call of a handler.
     headers: HeaderMap,
     connection: Connection,
     /// The time that the client allows.
@@ -83,11 +83,11 @@ pub(super) struct Caller {
 }
 
 /// The status for a client of etcd. One without details is not ours, or is translated already.
-pub(super) fn translated(status: Status) -> Status {
+pub(super) fn to_etcd_status(status: Status) -> Status {
     if status.details().is_empty() { status } else { errors::status(&error_from_status(&status)) }
 }
 
-pub(super) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
@@ -96,13 +96,13 @@ fn bearer(token: &[u8]) -> Option<HeaderValue> {
 }
 
 impl Caller {
-    /// Who makes the call with this gRPC path. Errors: the caller is unknown, so nothing of the request is to be read.
-    pub(super) fn of(shared: Arc<Shared>, head: &Parts, path: &str) -> Result<Self, Status> {
-        let given = |names: [&str; 2]| names.into_iter().find_map(|name| head.headers.get(name));
+    /// Authenticates the client and reserves memory for its call. After an error nothing of the request may be read.
+    pub(super) fn admit(shared: Arc<Shared>, head: &Parts, path: &str) -> Result<Self, Status> {
+        let header = |names: [&str; 2]| names.into_iter().find_map(|name| head.headers.get(name));
         let mut headers = HeaderMap::with_capacity(6);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
         headers.insert(TE, HeaderValue::from_static("trailers"));
-        let token = given(["token", AUTHORIZATION.as_str()]).filter(|token| !token.is_empty());
+        let token = header(["token", AUTHORIZATION.as_str()]).filter(|token| !token.is_empty());
         headers.extend(token.and_then(|token| bearer(token.as_bytes())).map(|token| (AUTHORIZATION, token)));
         for name in [TRACEPARENT, TRACESTATE] {
             for field in head.headers.get_all(name) {
@@ -116,22 +116,22 @@ impl Caller {
             time: time_allowed(&head.headers).map_err(|error| errors::status(&error))?,
             timeout: Timeout::start(&head.headers),
             memory: Memory::default(),
-            requires_leader: given(["hasleader", "grpc-metadata-hasleader"]).is_some_and(|wanted| wanted == "true"),
+            requires_leader: header(["hasleader", "grpc-metadata-hasleader"]).is_some_and(|value| value == "true"),
         };
         let principal = (path != path::AUTHENTICATE).then(|| caller.authenticate(&caller.headers));
         let principal = principal.transpose().map_err(|error| match error {
             Error::Unauthenticated(_) if token.is_none() => USER_EMPTY.into(),
             error => errors::status(&error),
         })?;
-        let memory = caller.shared.pressure.admit_to_edge(principal, &head.extensions);
+        let memory = caller.shared.load_limits.admit_to_edge(principal, &head.extensions);
         caller.memory = memory.map_err(|error| errors::status(&error))?;
         if caller.lacks_leader() { Err(NO_LEADER.into()) } else { Ok(caller) }
     }
 
-    /// Makes any call.
+    /// Dispatches a call by its gRPC path.
     pub(super) async fn call(&self, path: &str, mut requests: Messages) -> Result<Answer, Status> {
         if path == path::WATCH {
-            return Ok(Answer::Many(self.lasting(Box::pin(self.watch(requests)).await?)));
+            return Ok(Answer::Many(self.with_stream_end(Box::pin(self.watch(requests)).await?)));
         }
         if path == path::KEEP_ALIVE {
             let caller = self.clone();
@@ -139,27 +139,27 @@ impl Caller {
                 let caller = caller.clone();
                 async move { caller.unary(path::KEEP_ALIVE, request, caller.time).await }
             };
-            return Ok(Answer::Many(self.lasting(requests.and_then(keep).boxed())));
+            return Ok(Answer::Many(self.with_stream_end(requests.and_then(keep).boxed())));
         }
         let request =
             requests.try_next().await?.ok_or_else(|| Status::invalid_argument("the request has no message"))?;
         match methods::method(path) {
             Some(method) => self.unary(method.path, request, self.time).await.map(Answer::One),
             None if path.starts_with("/etcdserverpb.") => {
-                self.of_edge(path, request).map(|one| Answer::One(one.into()))
+                self.answer_locally(path, request).map(|one| Answer::One(one.into()))
             }
             None => Box::pin(locks::call(self, path, request)).await,
         }
     }
 
     /// Makes a unary call as a step of another.
-    pub(super) async fn ask<A: Message + Default>(
+    pub(super) async fn subcall<A: Message + Default>(
         &self,
         path: &'static str,
         request: impl Message,
     ) -> Result<A, Status> {
         let time = Duration::from_millis(limits::DEADLINE_DEFAULT_MS);
-        decoded(self.unary(path, request.encode_to_vec().into(), time).await?)
+        decode(self.unary(path, request.encode_to_vec().into(), time).await?)
     }
 
     /// Opens a stream of watches.
@@ -168,13 +168,13 @@ impl Caller {
         let request = self.request(path::WATCH, Body::new(StreamBody::new(frames)));
         let Ok(answer) = self.shared.api.clone().oneshot(request).await;
         match Status::from_header_map(answer.headers()) {
-            Some(refused) => Err(translated(refused)),
+            Some(refused) => Err(to_etcd_status(refused)),
             None => Ok(messages(Frames::of_answer(answer.into_body()), Memory::default())),
         }
     }
 
-    /// The same messages, but with an error when the stream must end.
-    pub(super) fn lasting(&self, messages: Messages) -> Messages {
+    /// Ends a stream with an error when the credentials are revoked, the timeout passes, or the node cannot go on.
+    pub(super) fn with_stream_end(&self, messages: Messages) -> Messages {
         let ended = self.clone().end_of_stream().map(|status| Some(Err(status)));
         // `None` marks the end of the messages.
         let both = select(messages.map(Some).chain(stream::iter([None])), stream::once(ended));
@@ -190,7 +190,7 @@ impl Caller {
         tokio::select! {
             biased;
             refusal = revoked => errors::status(&refusal),
-            Some(()) = OptionFuture::from(self.timeout.of_stream().map(sleep_until)) => TIMED_OUT.into(),
+            Some(()) = OptionFuture::from(self.timeout.stream_deadline().map(sleep_until)) => TIMED_OUT.into(),
             status = self.until_node_fails() => status,
         }
     }
@@ -210,7 +210,7 @@ impl Caller {
 
     /// Counts the unread parts of an answer against the node's limit.
     pub(super) fn in_pieces(&self, answer: Body) -> Body {
-        self.shared.pressure.in_pieces(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
+        self.shared.load_limits.in_pieces(answer, self.memory.clone(), Arc::clone(&self.connection.unread))
     }
 
     fn lacks_leader(&self) -> bool {
@@ -233,57 +233,63 @@ impl Caller {
             let allowed = if path == path::KEEP_ALIVE { left.min(KEEP_ALIVE) } else { left };
             let mut request = self.request(path, Body::new(Framed::new(message.clone())));
             timeout::put(request.headers_mut(), allowed.max(Duration::from_millis(1)));
-            request.extensions_mut().insert(Asked(message.clone()));
-            request.extensions_mut().insert(Alone);
+            request.extensions_mut().insert(DirectRequest(message.clone()));
+            request.extensions_mut().insert(UnlimitedResponse);
             let Ok(answer) = self.shared.api.clone().oneshot(request).await;
             let status = match multiplex::read(answer).await {
                 Ok(answer) => {
                     self.memory.count(Part::Answer, answer.len());
-                    return Ok(self.noted(path, answer));
+                    return Ok(self.record_revision(path, answer));
                 }
                 Err(status) if status.details().is_empty() => return Err(status),
                 Err(status) => status,
             };
             let error = error_from_status(&status);
-            let passes = match error {
+            let is_transient = match error {
                 Error::Unavailable { .. } => true,
                 Error::Unknown(_) | Error::DeadlineExceeded { .. } => is_repeatable,
                 _ => false,
             };
-            if !passes || Instant::now() + 2 * PAUSE >= deadline || *self.shared.drain.borrow() || self.lacks_leader() {
+            if !is_transient
+                || Instant::now() + 2 * RETRY_PAUSE >= deadline
+                || *self.shared.drain.borrow()
+                || self.lacks_leader()
+            {
                 return Err(errors::status(&error));
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Notes the revision of an answer that may have come from the leader.
-    fn noted(&self, path: &str, answer: Bytes) -> Bytes {
+    fn record_revision(&self, path: &str, answer: Bytes) -> Bytes {
         if path != path::RANGE
             && let Ok(wire::Done { header: Some(header) }) = wire::Done::decode(answer.clone())
         {
-            self.shared.kept.note_answered(header.revision.cast_unsigned());
+            self.shared.state.record_acknowledged(header.revision.cast_unsigned());
         }
         answer
     }
 
     fn request(&self, path: &'static str, body: Body) -> Request<Body> {
         let mut request = Request::new(body);
-        (*request.method_mut(), *request.uri_mut()) = (Method::POST, Uri::from_static(path));
-        (*request.version_mut(), *request.headers_mut()) = (Version::HTTP_2, self.headers.clone());
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = Uri::from_static(path);
+        *request.version_mut() = Version::HTTP_2;
+        *request.headers_mut() = self.headers.clone();
         request.extensions_mut().insert(self.connection.clone());
         request
     }
 
     /// Answers the calls that have no handler. A principal logs in with its name, and with its token as the password.
-    fn of_edge(&self, path: &str, request: Bytes) -> Result<Vec<u8>, Status> {
+    fn answer_locally(&self, path: &str, request: Bytes) -> Result<Vec<u8>, Status> {
         let header = Some(header(&self.shared.node, self.shared.node.revision()));
         let enabled = self.shared.security.is_some();
         match path {
             path::AUTH_STATUS => Ok(wire::AuthStatusResponse { header, enabled, auth_revision: 1 }.encode_to_vec()),
             path::AUTH_DISABLE if !enabled => Ok(wire::Done { header }.encode_to_vec()),
             path::AUTHENTICATE if enabled => {
-                let wire::AuthenticateRequest { name, password } = decoded(request)?;
+                let wire::AuthenticateRequest { name, password } = decode(request)?;
                 let headers = HeaderMap::from_iter([(AUTHORIZATION, bearer(password.as_bytes()).ok_or(AUTH_FAILED)?)]);
                 let principal = self.authenticate(&headers).map_err(|_| AUTH_FAILED)?.to_string();
                 if principal != name && principal.split_once('/').is_none_or(|(_, short)| short != name) {

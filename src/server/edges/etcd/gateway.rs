@@ -18,7 +18,7 @@ use tonic::{Status, body::Body};
 use super::{
     Shared,
     caller::{Answer, Caller},
-    json::{range_in_parts, requests, written},
+    json::{range_in_parts, requests, to_json},
 };
 use crate::{
     edges::web::http_status,
@@ -46,7 +46,7 @@ fn grpc_path(path: &str) -> Option<&'static str> {
 }
 
 pub(super) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
-    let whole = |status, said: Value| respond(status, Body::new(Full::from(Bytes::from(said.to_string()))));
+    let whole = |status, body: Value| respond(status, Body::new(Full::from(Bytes::from(body.to_string()))));
     let refused = |http, status: &Status| {
         whole(http, json!({ "error": status.message(), "code": i32::from(status.code()), "message": status.message() }))
     };
@@ -81,7 +81,7 @@ fn respond(status: StatusCode, body: Body) -> Response<Body> {
 
 async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -> Result<Body, Status> {
     let (head, body) = request.into_parts();
-    let caller = Caller::of(shared, &head, path)?;
+    let caller = Caller::admit(shared, &head, path)?;
     let (service, name) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
     let method = descriptors()
         .get_service_by_name(service)
@@ -106,13 +106,13 @@ async fn call(shared: Arc<Shared>, path: &'static str, request: Request<Body>) -
             let parts = range_in_parts(&kind, message, &caller.memory)?.map_ok(http_body::Frame::data);
             return Ok(caller.in_pieces(Body::new(StreamBody::new(parts))));
         }
-        let json = written(&kind, message, &caller.memory)?;
+        let json = to_json(&kind, message, &caller.memory)?;
         let is_short = json.len() < limits::PIECE_BYTES;
         let body = Body::new(Full::from(Bytes::from(json)));
         return Ok(if is_short { body } else { caller.in_pieces(body) });
     }
     let memory = caller.memory.clone();
-    let answers = answers.map(move |message| written(&kind, message?, &memory)).boxed();
+    let answers = answers.map(move |message| to_json(&kind, message?, &memory)).boxed();
     // The stream ends with its first error.
     let lines = stream::unfold(Some(answers), |open| async move {
         let mut answers = open?;

@@ -14,20 +14,20 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 use tonic::{Status, body::Body};
 
-use super::{Messages, caller::translated};
+use super::{Messages, caller::to_etcd_status};
 use crate::{
     door::load_limits::{
         Memory, Part,
         estimate::{JsonParts, to_json_bytes},
-        frames::{missing_bytes, next_bytes},
+        frames::{next_bytes, next_bytes_in_time},
     },
-    execution::apart,
+    execution::blocking,
     protocol::{etcd::check_length, protobuf::fields},
 };
 
 /// Most bytes of a request in JSON. Base64 adds a third.
 const JSON_BYTES: usize = 2 * limits::ETCD_REQUEST_BYTES;
-/// Most commas in it.
+/// Most values in the JSON of a request, counted by its commas.
 const JSON_VALUES: usize = 50_000;
 /// The conversion of a longer answer would hold up other calls.
 const SHORT_BYTES: usize = 64 << 10;
@@ -38,7 +38,7 @@ pub(super) fn requests(body: Body, method: &MethodDescriptor, memory: Memory) ->
     let is_stream = method.is_client_streaming();
     let requests = Requests { body, read: BytesMut::new(), kind, is_stream, memory };
     let next = |mut requests: Requests| async move { Ok(requests.next().await?.map(|request| (request, requests))) };
-    stream::try_unfold(requests, next).map_err(translated).fuse().boxed()
+    stream::try_unfold(requests, next).map_err(to_etcd_status).fuse().boxed()
 }
 
 struct Requests {
@@ -68,12 +68,12 @@ impl Requests {
         }
     }
 
-    /// Returns whether there was more.
+    /// Appends the next bytes of the body to the buffer. Returns false at its end.
     async fn read_more(&mut self) -> Result<bool, Status> {
         let is_between_requests = self.is_stream && self.read.trim_ascii().is_empty();
         let more = match is_between_requests {
             true => next_bytes(&mut self.body).await?,
-            false => missing_bytes(&mut self.body).await?,
+            false => next_bytes_in_time(&mut self.body).await?,
         };
         let Some(more) = more else { return Ok(false) };
         let length = self.read.len() + more.len();
@@ -113,7 +113,8 @@ fn malformed(error: &serde_json::Error) -> Status {
     Status::invalid_argument(format!("the request is not valid JSON for this call: {error}"))
 }
 
-/// The deserializer can ignore them, too; but then it takes an unknown name in an enum for 0, and a misspelled compare for another.
+/// Removes unknown fields. The deserializer has an option for that, but it also reads an unknown enum name as 0, which would turn
+/// a misspelled compare into another.
 fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
     match json {
         Value::Array(items) => items.iter_mut().for_each(|item| drop_unknown_fields(kind, item)),
@@ -129,7 +130,7 @@ fn drop_unknown_fields(kind: &MessageDescriptor, json: &mut Value) {
 }
 
 /// An answer as JSON. It is not refused for lack of memory, since a write that it answers was made.
-pub(super) fn written(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Vec<u8>, Status> {
+pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes, memory: &Memory) -> Result<Vec<u8>, Status> {
     memory.count(Part::Answer, to_json_bytes(kind, &message));
     let is_short = message.len() < SHORT_BYTES;
     let write = || {
@@ -141,7 +142,7 @@ pub(super) fn written(kind: &MessageDescriptor, message: Bytes, memory: &Memory)
         message.serialize_with_options(&mut json, &options).map_err(|error| unreadable(&error))?;
         Ok::<_, Status>(json.into_inner())
     };
-    let json = if is_short { write() } else { apart(write) }?;
+    let json = if is_short { write() } else { blocking(write) }?;
     memory.count(Part::Answer, json.len());
     Ok(json)
 }
@@ -153,7 +154,7 @@ pub(super) fn range_in_parts(kind: &MessageDescriptor, message: Bytes, memory: &
     let Some((number, Kind::Message(key_kind))) = keys else { return Err(Status::internal("a range has no keys")) };
     memory.count(Part::State, message.len());
     let others = fields(&message).filter(|field| field.number != number).flat_map(|field| field.encoded);
-    let mut beginning = written(kind, others.copied().collect(), memory)?;
+    let mut beginning = to_json(kind, others.copied().collect(), memory)?;
     // The header is always there, so the list follows a member.
     beginning.pop();
     beginning.extend_from_slice(b",\"kvs\":[");
@@ -182,7 +183,7 @@ impl RangeKeys {
             let length = field.encoded.len();
             if let Some(key) = field.content.filter(|_| field.number == self.number) {
                 part.extend((!std::mem::take(&mut self.is_first)).then_some(b','));
-                part.append(&mut written(&self.kind, self.rest.slice_ref(key), &self.memory)?);
+                part.append(&mut to_json(&self.kind, self.rest.slice_ref(key), &self.memory)?);
             }
             self.rest.advance(length);
         }

@@ -27,11 +27,11 @@ use meshstore_etcd::{
 use prost::Message;
 use tonic::Status;
 
-use super::caller::{Answer, Caller, decoded, translated};
+use super::caller::{Answer, Caller, decode, to_etcd_status};
 use crate::door::load_limits::Part;
 
 /// The life of the lease that a candidate without one gets, in seconds.
-const OWN_LEASE: i64 = 60;
+const DEFAULT_LEASE_S: i64 = 60;
 
 fn encoded(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
@@ -40,40 +40,40 @@ fn encoded(message: &impl Message) -> Bytes {
 /// Makes a call of these services.
 pub(super) async fn call(caller: &Caller, path: &str, request: Bytes) -> Result<Answer, Status> {
     let own = caller.clone();
-    let later = |answer: BoxStream<'static, _>| Ok(Answer::Many(caller.lasting(answer)));
+    let later = |answer: BoxStream<'static, _>| Ok(Answer::Many(caller.with_stream_end(answer)));
     let answer = match path {
         path::LOCK => {
-            let wire::LockRequest { name, lease } = decoded(request)?;
-            let held = stream::once(campaign(own, wire::CampaignRequest { name, lease, value: Bytes::new() }));
+            let wire::LockRequest { name, lease } = decode(request)?;
+            let acquired = stream::once(campaign(own, wire::CampaignRequest { name, lease, value: Bytes::new() }));
             return later(
-                held.map_ok(|(header, LeaderKey { key, .. })| encoded(&wire::LockResponse { header, key })).boxed(),
+                acquired.map_ok(|(header, LeaderKey { key, .. })| encoded(&wire::LockResponse { header, key })).boxed(),
             );
         }
         path::CAMPAIGN => {
-            let won = stream::once(campaign(own, decoded(request)?));
+            let won = stream::once(campaign(own, decode(request)?));
             return later(
                 won.map_ok(|(header, key)| encoded(&wire::CampaignResponse { header, leader: Some(key) })).boxed(),
             );
         }
-        path::OBSERVE => return later(observe(own, decoded::<wire::LeaderRequest>(request)?.name).await?),
+        path::OBSERVE => return later(observe(own, decode::<wire::LeaderRequest>(request)?.name).await?),
         path::UNLOCK => {
-            let delete = DeleteRangeRequest { key: decoded::<wire::UnlockRequest>(request)?.key, ..Default::default() };
-            let deleted: wire::DeleteRangeResponse = caller.ask(path::DELETE_RANGE, delete).await?;
+            let delete = DeleteRangeRequest { key: decode::<wire::UnlockRequest>(request)?.key, ..Default::default() };
+            let deleted: wire::DeleteRangeResponse = caller.subcall(path::DELETE_RANGE, delete).await?;
             encoded(&Done { header: deleted.header })
         }
         path::PROCLAIM => {
-            let wire::ProclaimRequest { leader, value } = decoded(request)?;
+            let wire::ProclaimRequest { leader, value } = decode(request)?;
             let leader = leader.ok_or(LEADER_KEY_MISSING)?;
             let done = if_created(caller, &leader, put(&leader, value)).await?;
             done.succeeded.then(|| encoded(&Done { header: done.header })).ok_or(NOT_ELECTED)?
         }
         path::RESIGN => {
-            let leader = decoded::<wire::ResignRequest>(request)?.leader.ok_or(LEADER_KEY_MISSING)?;
+            let leader = decode::<wire::ResignRequest>(request)?.leader.ok_or(LEADER_KEY_MISSING)?;
             encoded(&Done { header: resign(caller, &leader).await?.header })
         }
         path::LEADER => {
-            let oldest = RangeRequest { limit: 1, ..candidates(&decoded::<wire::LeaderRequest>(request)?.name) };
-            let RangeResponse { header, mut kvs, .. } = caller.ask(path::RANGE, oldest).await?;
+            let oldest = RangeRequest { limit: 1, ..candidates(&decode::<wire::LeaderRequest>(request)?.name) };
+            let RangeResponse { header, mut kvs, .. } = caller.subcall(path::RANGE, oldest).await?;
             encoded(&LeaderResponse { header, kv: Some(kvs.pop().ok_or(NOBODY_ELECTED)?) })
         }
         _ => return Err(Status::unimplemented(format!("meshstore does not serve {path}"))),
@@ -105,7 +105,7 @@ async fn if_created(caller: &Caller, candidate: &LeaderKey, operation: RequestOp
         target_union: Some(TargetUnion::CreateRevision(candidate.rev)),
         ..Compare::default()
     };
-    caller.ask(path::TXN, TxnRequest { compare: vec![compare], success: vec![operation], failure: vec![] }).await
+    caller.subcall(path::TXN, TxnRequest { compare: vec![compare], success: vec![operation], failure: vec![] }).await
 }
 
 async fn resign(caller: &Caller, candidate: &LeaderKey) -> Result<TxnResponse, Status> {
@@ -114,16 +114,18 @@ async fn resign(caller: &Caller, candidate: &LeaderKey) -> Result<TxnResponse, S
 
 async fn own_key(caller: &Caller, candidate: &LeaderKey) -> Result<(Option<ResponseHeader>, KeyValue), Status> {
     let own = RangeRequest { key: candidate.key.clone(), ..RangeRequest::default() };
-    let RangeResponse { header, mut kvs, .. } = caller.ask(path::RANGE, own).await?;
+    let RangeResponse { header, mut kvs, .. } = caller.subcall(path::RANGE, own).await?;
     Ok((header, kvs.pop().ok_or(SESSION_EXPIRED)?))
 }
 
-/// A candidate that leaves the queue if its call is given up, or fails.
-struct Waiting(Option<(Caller, LeaderKey)>);
+/// Removes a candidate from the queue if its call is cancelled or fails.
+struct ResignOnDrop(Option<(Caller, LeaderKey)>);
 
-impl Drop for Waiting {
+impl Drop for ResignOnDrop {
     fn drop(&mut self) {
-        if let (Some((caller, candidate)), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
+        if let Some((caller, candidate)) = self.0.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
             // If this fails, the key ends with its lease.
             runtime.spawn(async move { resign(&caller, &candidate).await });
         }
@@ -138,7 +140,7 @@ async fn campaign(
     let wire::CampaignRequest { name, mut lease, value } = request;
     if lease == 0 {
         let granted: wire::LeaseGrantResponse =
-            caller.ask(path::GRANT, wire::LeaseGrantRequest { ttl: OWN_LEASE, id: 0 }).await?;
+            caller.subcall(path::GRANT, wire::LeaseGrantRequest { ttl: DEFAULT_LEASE_S, id: 0 }).await?;
         lease = granted.id;
     }
     let all = candidates(&name);
@@ -154,11 +156,11 @@ async fn campaign(
         }
     }
     // A key from an earlier call may hold the lock, which the failure of this call must not release.
-    let mut waiting = Waiting(joined.succeeded.then(|| (caller.clone(), candidate.clone())));
+    let mut waiting = ResignOnDrop(joined.succeeded.then(|| (caller.clone(), candidate.clone())));
     let before =
         RangeRequest { limit: 1, sort_order: SortOrder::Descend.into(), max_create_revision: candidate.rev - 1, ..all };
     loop {
-        let RangeResponse { header, mut kvs, .. } = caller.ask(path::RANGE, before.clone()).await?;
+        let RangeResponse { header, mut kvs, .. } = caller.subcall(path::RANGE, before.clone()).await?;
         let Some(KeyValue { key, .. }) = kvs.pop() else { break };
         waiting.0.get_or_insert_with(|| (caller.clone(), candidate.clone()));
         // Any change of that key, or the end of the watch, is a reason to look again.
@@ -178,7 +180,7 @@ async fn changes(
     let watch = WatchCreateRequest { start_revision: after.map_or(0, |header| header.revision) + 1, ..watch };
     let request = wire::WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch)) };
     let messages = caller.watch(stream::iter([Ok(encoded(&request))]).boxed()).await?;
-    let messages = messages.and_then(|message| ready(decoded::<WatchResponse>(message)));
+    let messages = messages.and_then(|message| ready(decode::<WatchResponse>(message)));
     let changes = messages.try_filter_map(|message| {
         ready(match (message.created, message.canceled) {
             // The node has no memory for the watch.
@@ -194,11 +196,11 @@ async fn changes(
 async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Result<Bytes, Status>>, Status> {
     let all = candidates(&name);
     let watch = WatchCreateRequest { key: all.key.clone(), range_end: all.range_end.clone(), ..Default::default() };
-    let RangeResponse { header, kvs, .. } = caller.ask(path::RANGE, all).await?;
+    let RangeResponse { header, kvs, .. } = caller.subcall(path::RANGE, all).await?;
     let events = kvs.into_iter().map(|kv| wire::Event { kv: Some(kv), ..wire::Event::default() }).collect();
     let present = stream::iter([Ok(WatchResponse { header, events, ..WatchResponse::default() })]);
     let mut known = BTreeMap::new();
-    let mut told = None;
+    let mut last_sent = None;
     let memory = caller.memory.clone();
     let elected = move |message: WatchResponse| {
         for event in message.events {
@@ -208,11 +210,11 @@ async fn observe(caller: Caller, name: Bytes) -> Result<BoxStream<'static, Resul
             };
         }
         if let Err(refusal) = memory.reserve(Part::State, known.values().map(KeyValue::encoded_len).sum()) {
-            return ready(Err(translated(refusal.into())));
+            return ready(Err(to_etcd_status(refusal.into())));
         }
         let now = known.values().min_by_key(|kv| kv.create_revision).cloned();
-        let kv = now.clone().filter(|_| now != told);
-        told = now;
+        let kv = now.clone().filter(|_| now != last_sent);
+        last_sent = now;
         let answer = kv.map(|kv| encoded(&LeaderResponse { header: message.header, kv: Some(kv) }));
         ready(if message.canceled { Err(COMPACTED.into()) } else { Ok(answer) })
     };

@@ -35,18 +35,18 @@ use tokio::{sync::watch, time::timeout_at};
 use tonic::{Status, body::Body};
 use tower::{Layer, Service, service_fn};
 
-use self::caller::{Answer, Caller, translated};
+use self::caller::{Answer, Caller, to_etcd_status};
 use super::{
     Api,
     web::{self, read_to_end},
 };
 use crate::{
     door::load_limits::{
-        Memory, Part, Pressure,
+        LoadLimits, Memory, Part,
         frames::{Frame, Frames},
     },
     protocol::{etcd::check_length, timeout::Timeout},
-    services::etcd::Kept,
+    services::etcd::EtcdState,
 };
 
 const GRPC: &str = "application/grpc";
@@ -60,10 +60,10 @@ pub struct Edge(Arc<Shared>);
 
 struct Shared {
     node: Node,
-    kept: Kept,
+    state: EtcdState,
     api: Api,
     security: Option<Arc<Security>>,
-    pressure: Arc<Pressure>,
+    load_limits: Arc<LoadLimits>,
     /// Becomes true when the node stops.
     drain: watch::Receiver<bool>,
 }
@@ -72,32 +72,32 @@ impl Edge {
     /// `api` must begin with authentication by `security`.
     pub(crate) fn new(
         node: &Node,
-        kept: Kept,
+        state: EtcdState,
         api: Api,
         security: Option<Arc<Security>>,
-        pressure: &Arc<Pressure>,
+        load_limits: &Arc<LoadLimits>,
         drain: watch::Receiver<bool>,
     ) -> Self {
-        Self(Arc::new(Shared { node: node.clone(), kept, api, security, pressure: Arc::clone(pressure), drain }))
+        Self(Arc::new(Shared { node: node.clone(), state, api, security, load_limits: Arc::clone(load_limits), drain }))
     }
 }
 
 impl<S> Layer<S> for Edge {
-    type Service = Edged<S>;
+    type Service = EdgeService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Edged { shared: Arc::clone(&self.0), inner }
+        EdgeService { shared: Arc::clone(&self.0), inner }
     }
 }
 
 /// A service in front of which clients of etcd are served.
 #[derive(Clone)]
-pub struct Edged<S> {
+pub struct EdgeService<S> {
     shared: Arc<Shared>,
     inner: S,
 }
 
-impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Service<Request<Body>> for Edged<S> {
+impl<S: Service<Request<Body>, Response = Response<Body>, Error: 'static>> Service<Request<Body>> for EdgeService<S> {
     type Response = Response<Body>;
     type Error = S::Error;
     type Future = Either<S::Future, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
@@ -135,7 +135,7 @@ async fn grpc(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
 
 async fn grpc_call(shared: Arc<Shared>, request: Request<Body>) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
-    let caller = Caller::of(shared, &head, head.uri.path())?;
+    let caller = Caller::admit(shared, &head, head.uri.path())?;
     let frames = Frames::of_request(body, check_length, caller.memory.clone());
     let body = match caller.call(head.uri.path(), messages(frames, caller.memory.clone())).await? {
         Answer::One(message) => {
@@ -164,7 +164,7 @@ fn messages(frames: Frames, memory: Memory) -> Messages {
             None => Ok(None),
         }
     };
-    stream::try_unfold((frames, memory), next).map_err(translated).boxed()
+    stream::try_unfold((frames, memory), next).map_err(to_etcd_status).boxed()
 }
 
 /// A gRPC body with these messages, and their first error or success as its status.

@@ -13,25 +13,25 @@ use tonic_health::{
 use crate::protocol::methods;
 
 /// Longest request, which holds the name of a service.
-const QUESTION_BYTES: usize = 1 << 10;
+const MAX_REQUEST_BYTES: usize = 1 << 10;
 /// How often the node is checked, and so the longest delay until watchers learn of a change.
-const EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The service, and a future that updates it for as long as it is polled.
 pub fn service(node: Node) -> (HealthServer<impl Health>, impl Future<Output = ()> + Send) {
     let (reporter, server) = tonic_health::server::health_reporter();
-    let keep = async move {
+    let update = async move {
         loop {
             let ready = node.check_ready().is_ok();
-            tell(&reporter, if ready { ServingStatus::Serving } else { ServingStatus::NotServing }).await;
-            tokio::time::sleep(EVERY).await;
+            set_status(&reporter, if ready { ServingStatus::Serving } else { ServingStatus::NotServing }).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     };
     // Unauthenticated callers can use this service, so requests must be small.
-    (server.max_decoding_message_size(QUESTION_BYTES), keep)
+    (server.max_decoding_message_size(MAX_REQUEST_BYTES), update)
 }
 
-async fn tell(reporter: &HealthReporter, status: ServingStatus) {
+async fn set_status(reporter: &HealthReporter, status: ServingStatus) {
     for service in std::iter::once("").chain(methods::services()) {
         // Watchers are notified only of changes.
         reporter.set_service_status(service, status).await;

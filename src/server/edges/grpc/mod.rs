@@ -13,28 +13,29 @@ use crate::{
     door::{
         authorise::Authorise,
         forward::AcceptForwarded,
-        load_limits::{Bound, Pressure},
+        load_limits::{LimitLayer, LoadLimits},
         trace::Trace,
-        transaction::Belongs,
+        transaction::TransactionLayer,
     },
     execution::permissions::Authority,
-    services::{Kept, handlers},
+    services::{ServiceState, handlers},
 };
 
 /// The services for the peer listener, which serve calls that other nodes forward.
-pub fn forwarded_routes(node: &Arc<Node>, kept: Kept, authority: Option<Arc<Authority>>) -> Routes {
-    forwarded_routes_within(node, kept, authority, &Arc::new(Pressure::new(limits::CALLS_PER_PRINCIPAL)))
+pub fn forwarded_routes(node: &Arc<Node>, state: ServiceState, authority: Option<Arc<Authority>>) -> Routes {
+    limited_forwarded_routes(node, state, authority, &Arc::new(LoadLimits::new(limits::CALLS_PER_PRINCIPAL)))
 }
 
-/// The same within the limits of the node's other calls.
-pub(crate) fn forwarded_routes_within(
+/// The routes for forwarded calls, which share their limits with the node's other calls.
+pub(crate) fn limited_forwarded_routes(
     node: &Arc<Node>,
-    kept: Kept,
+    state: ServiceState,
     authority: Option<Arc<Authority>>,
-    pressure: &Arc<Pressure>,
+    load_limits: &Arc<LoadLimits>,
 ) -> Routes {
-    let transactions = kept.transactions.clone();
-    let routes = handlers(node, kept).routes().into_axum_router();
-    let routes = routes.layer(Belongs::to(transactions)).layer(Trace).layer(Bound(Arc::clone(pressure)));
+    let transactions = state.transactions.clone();
+    let routes = handlers(node, state).routes().into_axum_router();
+    let routes =
+        routes.layer(TransactionLayer::new(transactions)).layer(Trace).layer(LimitLayer(Arc::clone(load_limits)));
     Routes::from(routes.layer(Authorise::new(authority)).layer(AcceptForwarded))
 }

@@ -10,8 +10,8 @@ pub fn service() -> Result<v1::ServerReflectionServer<impl v1::ServerReflection>
     builder().build_v1().map_err(unreadable)
 }
 
-/// The same service under its original name, which most tools use. Errors: like [`service`].
-pub fn first_service() -> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Fault> {
+/// The reflection service under its original name, which most tools use. Errors: like [`service`].
+pub fn v1alpha_service() -> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Fault> {
     builder().build_v1alpha().map_err(unreadable)
 }
 

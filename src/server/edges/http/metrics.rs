@@ -4,21 +4,21 @@
 use meshstore_node::{Counts, Node, Status, WatchCounts};
 use meshstore_platform::metrics::{Text, resident_bytes};
 
-use super::Shown;
-use crate::{backup::Backups, execution::apart};
+use super::MetricSources;
+use crate::{backup::Backups, execution::blocking};
 
 /// The text of `/metrics`.
-pub(super) fn text(node: &Node, Shown { calls, backups }: &Shown) -> String {
-    let status = apart(|| node.status(false));
+pub(super) fn text(node: &Node, MetricSources { calls, backups }: &MetricSources) -> String {
+    let status = blocking(|| node.status(false));
     let counts = node.counts();
     let mut text = Text::default();
-    of_node(node, &status, &mut text);
-    of_storage(node, &status, &counts, &mut text);
-    of_log(node, &status, &counts, &mut text);
-    of_members(&status, &mut text);
-    of_reads(node, &counts, &mut text);
-    of_watches(node, &mut text);
-    of_backups(node, backups, &mut text);
+    write_node(node, &status, &mut text);
+    write_storage(node, &status, &counts, &mut text);
+    write_log(node, &status, &counts, &mut text);
+    write_members(&status, &mut text);
+    write_reads(node, &counts, &mut text);
+    write_watches(node, &mut text);
+    write_backups(node, backups, &mut text);
     if let Some(bytes) = resident_bytes() {
         gauges(&mut text, [("memory_bytes", "Resident memory of the process.", bytes)]);
     }
@@ -38,7 +38,7 @@ fn counters<const N: usize>(text: &mut Text, counters: [(&str, &str, u64); N]) {
     }
 }
 
-fn of_node(node: &Node, status: &Status, text: &mut Text) {
+fn write_node(node: &Node, status: &Status, text: &mut Text) {
     let disk = status.disk.unwrap_or_default();
     let own = [
         ("disk_free_bytes", "Free bytes on the file system of the data.", disk.free),
@@ -68,7 +68,7 @@ fn of_node(node: &Node, status: &Status, text: &mut Text) {
     }
 }
 
-fn of_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
+fn write_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     let storage = node.storage_status();
     let unflushed = status.applied_index.saturating_sub(status.flushed_index);
     let gauged = [
@@ -88,7 +88,7 @@ fn of_storage(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     text.seconds("flush_age_seconds", flushed, counts.since_flush_ms);
 }
 
-fn of_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
+fn write_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     let log = node.log_statistics();
     let unapplied = status.committed_index.saturating_sub(status.applied_index);
     let gauged = [
@@ -132,7 +132,7 @@ fn of_log(node: &Node, status: &Status, counts: &Counts, text: &mut Text) {
     }
 }
 
-fn of_backups(node: &Node, backups: &Backups, text: &mut Text) {
+fn write_backups(node: &Node, backups: &Backups, text: &mut Text) {
     let Some(ledger) = backups.ledger(node) else { return };
     let newest_ms = ledger.last.as_ref().map_or(ledger.since_ms, |last| last.at_ms);
     let age = "How old the last backup is that the cluster made of itself.";
@@ -157,7 +157,7 @@ fn of_backups(node: &Node, backups: &Backups, text: &mut Text) {
     gauges(text, gauged);
 }
 
-fn of_watches(node: &Node, text: &mut Text) {
+fn write_watches(node: &Node, text: &mut Text) {
     let WatchCounts { watchers, ring_bytes, oldest_revision, told, overtaken } = node.watch_counts();
     let gauged = [
         ("watchers", "Watches that are served.", watchers),
@@ -172,7 +172,7 @@ fn of_watches(node: &Node, text: &mut Text) {
     counters(text, counted);
 }
 
-fn of_members(status: &Status, text: &mut Text) {
+fn write_members(status: &Status, text: &mut Text) {
     text.head(
         "member_lag_entries",
         "gauge",
@@ -186,7 +186,7 @@ fn of_members(status: &Status, text: &mut Text) {
     }
 }
 
-fn of_reads(node: &Node, counts: &Counts, text: &mut Text) {
+fn write_reads(node: &Node, counts: &Counts, text: &mut Text) {
     let Counts { linearizable, at_least, stale, .. } = *counts;
     text.head("reads_total", "counter", "Reads, by how fresh they had to be.");
     for (mode, count) in [("linearizable", linearizable), ("at_least", at_least), ("stale", stale)] {

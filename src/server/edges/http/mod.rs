@@ -1,4 +1,4 @@
-//! The HTTP listener: `/livez`, `/readyz` and `/metrics` for monitoring. All other paths belong to the [console](crate::console).
+//! The HTTP listener: `/livez`, `/readyz` and `/metrics` for monitoring. All other paths belong to the [console](super::console).
 //!
 //! `/livez` says that the process serves; `/readyz` whether calls will be answered, and if not, why; `/metrics` uses Prometheus'
 //! text format. All of them are in plain text unless configured otherwise: they expose no data, and monitoring seldom has
@@ -27,16 +27,16 @@ use tonic::body::Body;
 use tower::ServiceExt;
 
 use super::{Api, console::Console, listener};
-use crate::{backup::Backups, door::call_metrics::Calls};
+use crate::{backup::Backups, door::call_metrics::CallMetrics};
 
 /// Most requests for metrics that are served at once.
-const LOOKS: usize = 4;
+const MAX_SCRAPES: usize = 4;
 
 /// Sources of metrics besides the node.
 #[derive(Clone)]
-pub struct Shown {
+pub struct MetricSources {
     /// The calls of clients.
-    pub calls: Arc<Calls>,
+    pub calls: Arc<CallMetrics>,
     /// The results of scheduled backups.
     pub backups: Backups,
 }
@@ -47,9 +47,9 @@ enum Phase {
     Starting,
     Serving {
         node: Node,
-        shown: Shown,
+        sources: MetricSources,
         /// Permits for requests for metrics.
-        looks: Arc<Semaphore>,
+        scrapes: Arc<Semaphore>,
         console: Arc<Console>,
     },
     Stopping,
@@ -108,8 +108,8 @@ impl Http {
         let router = Router::new()
             .route("/livez", get(|| async { "ok\n" }))
             .route("/readyz", get(ready))
-            .route("/metrics", get(show))
-            .route_layer(from_fn_with_state(watch.clone(), for_consoles))
+            .route("/metrics", get(serve_metrics))
+            .route_layer(from_fn_with_state(watch.clone(), allow_consoles))
             .fallback(console)
             .with_state(watch);
         let api = ServiceExt::<Request<Body>>::map_response(router, |answer: Response| answer.map(Body::new));
@@ -119,13 +119,13 @@ impl Http {
     }
 
     /// Switches to the state of a node that serves calls.
-    pub(crate) fn serves(&self, node: &Node, shown: Shown, console: Arc<Console>) {
-        let looks = Arc::new(Semaphore::new(LOOKS));
-        self.phase.send_replace(Phase::Serving { node: node.clone(), shown, looks, console });
+    pub(crate) fn set_serving(&self, node: &Node, sources: MetricSources, console: Arc<Console>) {
+        let scrapes = Arc::new(Semaphore::new(MAX_SCRAPES));
+        self.phase.send_replace(Phase::Serving { node: node.clone(), sources, scrapes, console });
     }
 
     /// Switches to the state of a node that is stopping.
-    pub fn stops(&self) {
+    pub fn set_stopping(&self) {
         self.phase.send_replace(Phase::Stopping);
     }
 }
@@ -140,17 +140,17 @@ async fn ready(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, Stri
     }
 }
 
-async fn show(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, String) {
+async fn serve_metrics(State(phase): State<watch::Receiver<Phase>>) -> (StatusCode, String) {
     let phase = phase.borrow().clone();
     let unavailable = |reason: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("# {reason}\n"));
-    let Phase::Serving { node, shown, looks, .. } = phase else { return unavailable("the node does not serve") };
+    let Phase::Serving { node, sources, scrapes, .. } = phase else { return unavailable("the node does not serve") };
     // Metrics wait for the log entry that is being applied. If that hangs, the threads that answer `/livez` and `/readyz` must
     // not hang, too, and the number of threads that do must be limited.
-    let Ok(look) = looks.try_acquire_owned() else { return unavailable("earlier requests have not finished") };
-    let of = node.clone();
+    let Ok(permit) = scrapes.try_acquire_owned() else { return unavailable("earlier requests have not finished") };
+    let scraped_node = node.clone();
     let text = move || {
-        let _until_it_ends = look;
-        metrics::text(&of, &shown)
+        let _permit = permit;
+        metrics::text(&scraped_node, &sources)
     };
     match node.run_blocking("metrics", text).await {
         Ok(text) => (StatusCode::OK, text),
@@ -175,10 +175,12 @@ async fn console(
 }
 
 /// Lets the consoles of other members read health and metrics.
-async fn for_consoles(State(phase): State<watch::Receiver<Phase>>, request: Request, next: Next) -> Response {
+async fn allow_consoles(State(phase): State<watch::Receiver<Phase>>, request: Request, next: Next) -> Response {
     let origin = request.headers().get(ORIGIN).cloned();
     let mut answer = next.run(request).await;
-    if let (Some(origin), Phase::Serving { console, .. }) = (origin, &*phase.borrow()) {
+    if let Some(origin) = origin
+        && let Phase::Serving { console, .. } = &*phase.borrow()
+    {
         console.share(origin, answer.headers_mut());
     }
     answer

@@ -26,27 +26,27 @@ const NAME: &[u8] = b":authority";
 const AUTHORITY: usize = 1;
 
 /// Wraps a client's connection so that its calls may name a list of servers.
-pub fn understood(connection: Io) -> Io {
+pub fn accept_address_lists(connection: Io) -> Io {
     let local = connection.local_address();
     let remote = connection.remote_address();
     let proof = connection.proof().clone();
-    Io::new(Understood { connection, frames: Some(Frames::default()) }, local, remote).with_proof(proof)
+    Io::new(AuthorityRewriter { connection, frames: Some(FrameParser::default()) }, local, remote).with_proof(proof)
 }
 
-struct Understood {
+struct AuthorityRewriter {
     connection: Io,
     /// `None` once it is known that nothing has to be changed.
-    frames: Option<Frames>,
+    frames: Option<FrameParser>,
 }
 
-impl AsyncRead for Understood {
+impl AsyncRead for AuthorityRewriter {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.connection).poll_read(cx, buffer);
         if let Some(frames) = &mut self.frames {
             let new = buffer.filled_mut().get_mut(before..).unwrap_or_default();
-            new.iter_mut().for_each(|byte| frames.pass(byte));
-            if frames.is_fine {
+            new.iter_mut().for_each(|byte| frames.feed(byte));
+            if frames.is_done {
                 self.frames = None;
             }
         }
@@ -54,7 +54,7 @@ impl AsyncRead for Understood {
     }
 }
 
-impl AsyncWrite for Understood {
+impl AsyncWrite for AuthorityRewriter {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.connection).poll_write(cx, bytes)
     }
@@ -81,15 +81,15 @@ impl AsyncWrite for Understood {
 }
 
 /// A parser of the frames of a connection.
-struct Frames {
-    at: Place,
-    fields: Fields,
+struct FrameParser {
+    at: FrameState,
+    fields: HeaderBlock,
     /// Whether a call has named a list, and whether nothing has to be changed on this connection.
-    lists: bool,
-    is_fine: bool,
+    has_list: bool,
+    is_done: bool,
 }
 
-enum Place {
+enum FrameState {
     /// The rest of the preface.
     Preface(&'static [u8]),
     /// Bytes to skip.
@@ -98,22 +98,22 @@ enum Place {
     Head(Vec<u8>),
     /// A frame with header fields: bytes before the fields, bytes left, whether a padding length comes first, and whether it is
     /// the last frame with fields of a call.
-    Fields { before: usize, left: usize, padded: bool, last: bool },
+    HeaderBlock { before: usize, left: usize, padded: bool, last: bool },
 }
 
-impl Default for Frames {
+impl Default for FrameParser {
     fn default() -> Self {
-        Self { at: Place::Preface(PREFACE), fields: Fields::default(), lists: false, is_fine: false }
+        Self { at: FrameState::Preface(PREFACE), fields: HeaderBlock::default(), has_list: false, is_done: false }
     }
 }
 
-impl Frames {
-    fn pass(&mut self, byte: &mut u8) {
+impl FrameParser {
+    fn feed(&mut self, byte: &mut u8) {
         match &mut self.at {
-            _ if self.is_fine => {}
-            Place::Preface(rest) => self.is_fine = rest.split_off_first() != Some(byte),
-            Place::Skip(left) => *left -= 1,
-            Place::Head(head) => {
+            _ if self.is_done => {}
+            FrameState::Preface(rest) => self.is_done = rest.split_off_first() != Some(byte),
+            FrameState::Skip(left) => *left -= 1,
+            FrameState::Head(head) => {
                 head.push(*byte);
                 if let [a, b, c, kind, flags, ..] = head.as_slice()
                     && head.len() == 9
@@ -126,16 +126,21 @@ impl Frames {
                             let priority = if priority && *kind == HEADERS { 5 } else { 0 };
                             let padded = padded && *kind == HEADERS;
                             let last = flags & END_HEADERS != 0;
-                            Place::Fields { before: usize::from(padded) + priority, left: length, padded, last }
+                            FrameState::HeaderBlock {
+                                before: usize::from(padded) + priority,
+                                left: length,
+                                padded,
+                                last,
+                            }
                         }
-                        _ => Place::Skip(length),
+                        _ => FrameState::Skip(length),
                     };
                 }
             }
-            Place::Fields { before, left, padded, .. } => {
+            FrameState::HeaderBlock { before, left, padded, .. } => {
                 *left -= 1;
                 match before {
-                    0 => self.fields.pass(byte),
+                    0 => self.fields.feed(byte),
                     _ => {
                         if std::mem::take(padded) {
                             self.fields.padding = usize::from(*byte);
@@ -151,14 +156,14 @@ impl Frames {
     /// Goes to the next part if the current one is at its end.
     fn step(&mut self) {
         match self.at {
-            Place::Preface([]) | Place::Skip(0) => self.at = Place::Head(Vec::with_capacity(9)),
-            Place::Fields { left, last, .. } if left <= self.fields.padding => {
+            FrameState::Preface([]) | FrameState::Skip(0) => self.at = FrameState::Head(Vec::with_capacity(9)),
+            FrameState::HeaderBlock { left, last, .. } if left <= self.fields.padding => {
                 self.fields.padding = 0;
                 if last {
-                    self.lists |= std::mem::take(&mut self.fields).lists;
-                    self.is_fine = !self.lists;
+                    self.has_list |= std::mem::take(&mut self.fields).has_list;
+                    self.is_done = !self.has_list;
                 }
-                self.at = if left == 0 { Place::Head(Vec::with_capacity(9)) } else { Place::Skip(left) };
+                self.at = if left == 0 { FrameState::Head(Vec::with_capacity(9)) } else { FrameState::Skip(left) };
             }
             _ => {}
         }
@@ -167,17 +172,17 @@ impl Frames {
 
 /// A parser of HPACK-encoded header fields.
 #[derive(Default)]
-struct Fields {
-    at: Part,
+struct HeaderBlock {
+    at: FieldState,
     /// Bytes of padding after the fields.
     padding: usize,
     /// Whether the name of the server is a list.
-    lists: bool,
+    has_list: bool,
 }
 
 /// What the next byte of the fields belongs to.
 #[derive(Clone, Copy, Default)]
-enum Part {
+enum FieldState {
     #[default]
     Field,
     /// The continuation of a number: its value and shift so far, and its meaning.
@@ -193,7 +198,7 @@ enum Part {
 #[derive(Clone, Copy)]
 enum Number {
     /// Stands for a whole field, or does not matter.
-    Alone,
+    UnlimitedResponse,
     /// The index of a name in the table.
     Index,
     /// The length of a name, and whether it is uncompressed.
@@ -201,62 +206,64 @@ enum Number {
     ValueLength(bool),
 }
 
-impl Fields {
-    fn pass(&mut self, byte: &mut u8) {
+impl HeaderBlock {
+    fn feed(&mut self, byte: &mut u8) {
         self.at = match self.at {
-            Part::Field => match *byte {
-                field @ 0x80.. => Self::number(field, 0x7F, Number::Alone),
+            FieldState::Field => match *byte {
+                field @ 0x80.. => Self::number(field, 0x7F, Number::UnlimitedResponse),
                 field @ 0x40.. => Self::number(field, 0x3F, Number::Index),
-                field @ 0x20.. => Self::number(field, 0x1F, Number::Alone),
+                field @ 0x20.. => Self::number(field, 0x1F, Number::UnlimitedResponse),
                 field => Self::number(field, 0x0F, Number::Index),
             },
-            Part::Number(value, shift, what) => {
+            FieldState::Number(value, shift, meaning) => {
                 let value = value.saturating_add(usize::from(*byte & 0x7F).checked_shl(shift).unwrap_or(usize::MAX));
                 if *byte & 0x80 == 0 {
-                    Self::counted(value, what)
+                    Self::after_number(value, meaning)
                 } else {
-                    Part::Number(value, shift.saturating_add(7), what)
+                    FieldState::Number(value, shift.saturating_add(7), meaning)
                 }
             }
-            Part::NameLength => Self::number(*byte, 0x7F, Number::NameLength(*byte & 0x80 == 0)),
-            Part::Name(read, length, same) => {
+            FieldState::NameLength => Self::number(*byte, 0x7F, Number::NameLength(*byte & 0x80 == 0)),
+            FieldState::Name(read, length, same) => {
                 let same = same && NAME.get(read).is_some_and(|expected| *expected == *byte);
-                if read + 1 == length { Part::Length(same) } else { Part::Name(read + 1, length, same) }
+                if read + 1 == length { FieldState::Length(same) } else { FieldState::Name(read + 1, length, same) }
             }
             // A compressed value cannot be corrected.
-            Part::Length(names) => Self::number(*byte, 0x7F, Number::ValueLength(names && *byte & 0x80 == 0)),
-            Part::Value(left, names) => {
-                if names {
-                    self.mend(byte);
+            FieldState::Length(is_authority) => {
+                Self::number(*byte, 0x7F, Number::ValueLength(is_authority && *byte & 0x80 == 0))
+            }
+            FieldState::Value(left, is_authority) => {
+                if is_authority {
+                    self.rewrite(byte);
                 }
-                if left == 1 { Part::Field } else { Part::Value(left - 1, names) }
+                if left == 1 { FieldState::Field } else { FieldState::Value(left - 1, is_authority) }
             }
         };
     }
 
-    fn mend(&mut self, byte: &mut u8) {
+    fn rewrite(&mut self, byte: &mut u8) {
         match *byte {
-            b',' => self.lists = true,
-            b':' | b'[' | b']' if self.lists => *byte = b'.',
+            b',' => self.has_list = true,
+            b':' | b'[' | b']' if self.has_list => *byte = b'.',
             _ => {}
         }
     }
 
     /// A number that begins in the lowest bits of a byte.
-    fn number(byte: u8, bits: u8, what: Number) -> Part {
+    fn number(byte: u8, bits: u8, meaning: Number) -> FieldState {
         let value = usize::from(byte & bits);
-        if byte & bits == bits { Part::Number(value, 0, what) } else { Self::counted(value, what) }
+        if byte & bits == bits { FieldState::Number(value, 0, meaning) } else { Self::after_number(value, meaning) }
     }
 
-    fn counted(value: usize, what: Number) -> Part {
-        match what {
-            Number::Alone => Part::Field,
-            Number::Index if value == 0 => Part::NameLength,
-            Number::Index => Part::Length(value == AUTHORITY),
-            Number::NameLength(_) if value == 0 => Part::Length(false),
-            Number::NameLength(plain) => Part::Name(0, value, plain && value == NAME.len()),
-            Number::ValueLength(_) if value == 0 => Part::Field,
-            Number::ValueLength(names) => Part::Value(value, names),
+    fn after_number(value: usize, meaning: Number) -> FieldState {
+        match meaning {
+            Number::UnlimitedResponse => FieldState::Field,
+            Number::Index if value == 0 => FieldState::NameLength,
+            Number::Index => FieldState::Length(value == AUTHORITY),
+            Number::NameLength(_) if value == 0 => FieldState::Length(false),
+            Number::NameLength(plain) => FieldState::Name(0, value, plain && value == NAME.len()),
+            Number::ValueLength(_) if value == 0 => FieldState::Field,
+            Number::ValueLength(is_authority) => FieldState::Value(value, is_authority),
         }
     }
 }
@@ -284,10 +291,10 @@ mod tests {
     }
 
     fn passed(bytes: &[u8]) -> (Vec<u8>, bool) {
-        let mut frames = Frames::default();
+        let mut frames = FrameParser::default();
         let mut bytes = bytes.to_vec();
-        bytes.iter_mut().for_each(|byte| frames.pass(byte));
-        (bytes, frames.is_fine)
+        bytes.iter_mut().for_each(|byte| frames.feed(byte));
+        (bytes, frames.is_done)
     }
 
     #[test]

@@ -13,57 +13,57 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-/// The most bytes that wait.
-const KEPT_BYTES: usize = 4 << 10;
+/// Capacity of the write buffer.
+const BUFFER_BYTES: usize = 4 << 10;
 
-/// See the module's documentation.
+/// A connection that buffers short writes until the next long one, or the flush.
 pub(crate) struct JoinedWrites<C> {
     connection: C,
-    kept: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl<C> JoinedWrites<C> {
     pub(crate) fn new(connection: C) -> Self {
-        Self { connection, kept: Vec::new() }
+        Self { connection, buffer: Vec::new() }
     }
 }
 
 impl<C: AsyncWrite + Unpin> JoinedWrites<C> {
-    /// Writes all that is kept. Returns how many bytes of `more` went with it.
-    fn poll_kept(&mut self, cx: &mut Context<'_>, more: &[u8]) -> Poll<io::Result<usize>> {
-        let mut of_more = 0;
-        while !self.kept.is_empty() {
-            let parts = [IoSlice::new(&self.kept), IoSlice::new(more)];
+    /// Writes the whole buffer. Returns how many bytes of `more` went with it.
+    fn poll_write_buffer(&mut self, cx: &mut Context<'_>, more: &[u8]) -> Poll<io::Result<usize>> {
+        let mut written_of_more = 0;
+        while !self.buffer.is_empty() {
+            let parts = [IoSlice::new(&self.buffer), IoSlice::new(more)];
             let written = ready!(Pin::new(&mut self.connection).poll_write_vectored(cx, &parts))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            of_more = written.saturating_sub(self.kept.len());
-            self.kept.drain(..written - of_more);
+            written_of_more = written.saturating_sub(self.buffer.len());
+            self.buffer.drain(..written - written_of_more);
         }
-        Poll::Ready(Ok(of_more))
+        Poll::Ready(Ok(written_of_more))
     }
 }
 
 impl<C: AsyncWrite + Unpin> AsyncWrite for JoinedWrites<C> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if self.kept.len() + bytes.len() <= KEPT_BYTES {
-            self.kept.extend_from_slice(bytes);
+        if self.buffer.len() + bytes.len() <= BUFFER_BYTES {
+            self.buffer.extend_from_slice(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }
-        match ready!(self.poll_kept(cx, bytes))? {
+        match ready!(self.poll_write_buffer(cx, bytes))? {
             0 => Pin::new(&mut self.connection).poll_write(cx, bytes),
             written => Poll::Ready(Ok(written)),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_kept(cx, &[]))?;
+        ready!(self.poll_write_buffer(cx, &[]))?;
         Pin::new(&mut self.connection).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_kept(cx, &[]))?;
+        ready!(self.poll_write_buffer(cx, &[]))?;
         Pin::new(&mut self.connection).poll_shutdown(cx)
     }
 }
@@ -90,9 +90,9 @@ mod tests {
 
     #[tokio::test]
     async fn all_bytes_arrive_in_order_however_few_the_connection_takes() {
-        let lengths = [9, 1_024, 40_000, 1, KEPT_BYTES - 1, 1, KEPT_BYTES, KEPT_BYTES + 1, 7];
+        let lengths = [9, 1_024, 40_000, 1, BUFFER_BYTES - 1, 1, BUFFER_BYTES, BUFFER_BYTES + 1, 7];
         let parts: Vec<Vec<u8>> = lengths.map(|length| (0..length).map(|at| (at % 251) as u8).collect()).into();
-        for room in [1, 100, 1_033, KEPT_BYTES, 1 << 20] {
+        for room in [1, 100, 1_033, BUFFER_BYTES, 1 << 20] {
             let (near, mut far) = duplex(room);
             let mut arrived = Vec::new();
             let write = async {

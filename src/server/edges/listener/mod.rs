@@ -42,13 +42,13 @@ use self::joined_writes::JoinedWrites;
 use super::Api;
 use crate::door::load_limits::link::Link;
 
-/// An idle HTTP/2 connection is pinged after this time, and closed if the answer takes longer than [`PING_ANSWER`].
-const PING: Duration = Duration::from_secs(10);
-const PING_ANSWER: Duration = Duration::from_secs(5);
+/// An idle HTTP/2 connection is pinged after this time, and closed if the answer takes longer than [`PING_TIMEOUT`].
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Where there are no pings, a connection is closed if the head of a request has not arrived after the same time.
-const HEAD: Duration = PING.saturating_add(PING_ANSWER);
+const HEADER_TIMEOUT: Duration = PING_INTERVAL.saturating_add(PING_TIMEOUT);
 /// How often a connection is checked.
-const CHECK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The bytes by which HTTP/2 is recognised. Until they have come, none of the library's timers runs.
 const PREFACE_BYTES: u64 = 24;
 /// The buffers of an HTTP/1.1 connection, and so the longest head of a request.
@@ -60,9 +60,9 @@ struct Stranger {
     task: AbortHandle,
 }
 
-/// Serves `api` until `stop` resolves, and then until the open calls have ended. It keeps at most `most_strangers` connections on
+/// Serves `api` until `stop` resolves, and then until the open calls have ended. It keeps at most `max_strangers` connections on
 /// which nobody has authenticated.
-pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, most_strangers: usize, stop: impl Future) {
+pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, max_strangers: usize, stop: impl Future) {
     let protocols = Arc::new(protocols());
     let draining = watch::Sender::new(false);
     let mut connections = JoinSet::new();
@@ -73,40 +73,40 @@ pub(crate) async fn serve(mut listener: Box<dyn Listener>, api: Api, most_strang
             biased;
             _ = &mut stop => break,
             Some(_) = connections.join_next() => continue,
-            io = next_connection(&mut *listener) => authority_header::understood(io),
+            io = next_connection(&mut *listener) => authority_header::accept_address_lists(io),
         };
         let connection = io.connect_info();
         let link = Link::new(&connection);
-        let entry = Entry { api: api.clone(), connection, link: link.clone() };
-        let task = connections.spawn(serve_connection(io, entry, Arc::clone(&protocols), draining.subscribe()));
+        let service = ConnectionService { api: api.clone(), connection, link: link.clone() };
+        let task = connections.spawn(serve_connection(io, service, Arc::clone(&protocols), draining.subscribe()));
         strangers.push_back(Stranger { link, task });
-        close_oldest(&mut strangers, most_strangers);
+        close_oldest(&mut strangers, max_strangers);
     }
     drop(listener);
     draining.send_replace(true);
     while connections.join_next().await.is_some() {}
 }
 
-fn close_oldest(strangers: &mut VecDeque<Stranger>, most: usize) {
-    if strangers.len() > limits::STRANGERS.min(most) {
+fn close_oldest(strangers: &mut VecDeque<Stranger>, max: usize) {
+    if strangers.len() > limits::STRANGERS.min(max) {
         strangers.retain(|Stranger { link, task }| !link.is_authenticated() && !task.is_finished());
     }
-    if strangers.len() > most
+    if strangers.len() > max
         && let Some(oldest) = strangers.pop_front()
     {
-        tracing::debug!(most, "closing the oldest connection on which nobody has authenticated");
+        tracing::debug!(most = max, "closing the oldest connection on which nobody has authenticated");
         oldest.task.abort();
     }
 }
 
 fn protocols() -> Builder<TokioExecutor> {
     let mut protocols = Builder::new(TokioExecutor::new());
-    protocols.http1().timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HTTP_1_BUFFER_BYTES);
+    protocols.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HTTP_1_BUFFER_BYTES);
     protocols
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING)
-        .keep_alive_timeout(PING_ANSWER)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
         // The rest of a refused request counts as such an error, and refusals must not cost a busy client its connection.
         .max_local_error_reset_streams(None);
@@ -115,14 +115,14 @@ fn protocols() -> Builder<TokioExecutor> {
 
 async fn serve_connection(
     io: Io,
-    entry: Entry,
+    service: ConnectionService,
     protocols: Arc<Builder<TokioExecutor>>,
     mut draining: watch::Receiver<bool>,
 ) {
     let remote = io.remote_address();
-    let mut useless = pin!(until_useless(entry.connection.clone(), io.bytes_read()));
+    let mut close_reason = pin!(watch_for_stall(service.connection.clone(), io.bytes_read()));
     let io = TokioIo::new(JoinedWrites::new(io));
-    let mut serving = pin!(protocols.serve_connection(io, TowerToHyperService::new(entry)));
+    let mut serving = pin!(protocols.serve_connection(io, TowerToHyperService::new(service)));
     loop {
         tokio::select! {
             biased;
@@ -132,10 +132,10 @@ async fn serve_connection(
                 }
                 return;
             }
-            why = &mut useless => {
-                match why {
-                    Useless::Silent => tracing::debug!(?remote, "closing a connection on which nothing arrives"),
-                    Useless::Unread => tracing::warn!(?remote, "closing a connection: the client does not read its answers"),
+            reason = &mut close_reason => {
+                match reason {
+                    CloseReason::Silent => tracing::debug!(?remote, "closing a connection on which nothing arrives"),
+                    CloseReason::Unread => tracing::warn!(?remote, "closing a connection: the client does not read its answers"),
                 }
                 return;
             }
@@ -144,33 +144,35 @@ async fn serve_connection(
     }
 }
 
-enum Useless {
+enum CloseReason {
     Silent,
     Unread,
 }
 
-async fn until_useless(connection: Connection, bytes_read: Arc<AtomicU64>) -> Useless {
+async fn watch_for_stall(connection: Connection, bytes_read: Arc<AtomicU64>) -> CloseReason {
     let opened = Instant::now();
     loop {
-        sleep(CHECK).await;
-        if bytes_read.load(Relaxed) < PREFACE_BYTES && opened.elapsed() >= HEAD {
-            return Useless::Silent;
+        sleep(CHECK_INTERVAL).await;
+        if bytes_read.load(Relaxed) < PREFACE_BYTES && opened.elapsed() >= HEADER_TIMEOUT {
+            return CloseReason::Silent;
         }
         if connection.unread.is_stuck() {
-            return Useless::Unread;
+            return CloseReason::Unread;
         }
     }
 }
 
-/// Tells each request of a connection what is known about that.
+/// Adds what is known about a connection to the extensions of its requests.
 #[derive(Clone)]
-struct Entry {
+struct ConnectionService {
     api: Api,
     connection: Connection,
     link: Link,
 }
 
-impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>> for Entry {
+impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> Service<Request<B>>
+    for ConnectionService
+{
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -190,3 +192,6 @@ impl<B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static> S
         answer.map_ok(|answer| link.limit(answer)).boxed()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,7 +16,7 @@ use tonic::{Request, Status, body::Body, metadata::MetadataMap, service::Routes}
 use tower::Service;
 
 use crate::{
-    protocol::{Alone, Answered, Asked, shape::check_size},
+    protocol::{DirectRequest, DirectResponse, UnlimitedResponse, shape::check_size},
     services::handlers::{Handlers, Reply},
 };
 
@@ -36,12 +36,12 @@ impl Direct {
     }
 }
 
-fn encoded(answer: &dyn Reply, alone: Option<Alone>) -> Result<http::Response<Body>, Status> {
-    if alone.is_none() {
+fn encoded(answer: &dyn Reply, unlimited: Option<UnlimitedResponse>) -> Result<http::Response<Body>, Status> {
+    if unlimited.is_none() {
         check_size("answer", answer.bytes())?;
     }
     let mut response = http::Response::new(Body::empty());
-    response.extensions_mut().insert(Answered(answer.to_bytes()));
+    response.extensions_mut().insert(DirectResponse(answer.to_bytes()));
     Ok(response)
 }
 
@@ -55,16 +55,16 @@ impl Service<http::Request<Body>> for Direct {
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        if self.handlers.takes_whole(request.uri().path())
-            && let Some(Asked(message)) = request.extensions_mut().remove()
+        if self.handlers.is_unary(request.uri().path())
+            && let Some(DirectRequest(message)) = request.extensions_mut().remove()
         {
             let (mut parts, _) = request.into_parts();
-            let alone = parts.extensions.remove();
+            let unlimited = parts.extensions.remove();
             let path = parts.uri;
             let metadata = MetadataMap::from_headers(parts.headers);
             let answer = self.handlers.call(path.path(), Request::from_parts(metadata, parts.extensions, message));
             let answer = answer.map(|answer| {
-                let answer = answer.and_then(|answer| encoded(answer.into_inner().as_ref(), alone));
+                let answer = answer.and_then(|answer| encoded(answer.into_inner().as_ref(), unlimited));
                 Ok(answer.unwrap_or_else(Status::into_http))
             });
             return Either::Left(answer.boxed());

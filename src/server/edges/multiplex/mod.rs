@@ -1,15 +1,16 @@
 //! Many calls over one stream: the service `Calls`.
 //!
 //! An HTTP/2 stream for each small call is most of what the call costs client and server. So small calls share one, and save its
-//! tasks, frames and headers ([`super::direct`] saves more for some). Each call still goes through the same layers and handlers
+//! tasks, frames and headers ([`direct`] saves more for some). Each call still goes through the same layers and handlers
 //! as a separate one. A message type for each operation would have been an alternative, but then every new call would have to be
 //! added twice.
 //!
 //! The calls of a stream are processed concurrently in the task of the stream, and all answers that are ready are sent in one
 //! message. If nobody reads the answers, no calls are processed and no more are accepted.
 //!
-//! The caller is authenticated when the stream is opened, and again after a second or new tokens. A node that stops says so in the stream and
-//! finishes the calls that still arrive until the client ends it. The client makes its next calls on another connection.
+//! The caller is authenticated when the stream is opened, and again after a second or new tokens. A node that stops says so in
+//! the stream and finishes the calls that still arrive until the client ends it. The client makes its next calls on another
+//! connection.
 
 pub mod direct;
 #[cfg(test)]
@@ -52,23 +53,23 @@ use tower::{Service, util::BoxCloneSyncService};
 
 use crate::{
     door::authenticate::Credentials,
-    protocol::{Answered, Asked, FRAME_BYTES, frame_head, methods::MULTIPLEX_PATH},
+    protocol::{DirectRequest, DirectResponse, FRAME_BYTES, frame_head, methods::MULTIPLEX_PATH},
     services::handlers,
 };
 
 /// Answers are sent when they have this many bytes together, or when no more are ready.
-const ANSWERS_BYTES: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 /// Most bytes of a call's method and headers, counted as HTTP/2 counts them for a separate call.
 const HEAD_BYTES: usize = 16 << 10;
 /// What HTTP/2 counts for each header beside its name and value.
 const HEADER_BYTES: usize = 32;
 /// How long an authentication is valid.
-const KNOWN_FOR: Duration = Duration::from_secs(1);
+const AUTHENTICATION_TTL: Duration = Duration::from_secs(1);
 
 /// Handles a call with all layers that a separate call passes.
 pub type Handlers = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
 
-/// The service.
+/// The `Calls` service, which runs multiplexed calls.
 pub struct Multiplex {
     handlers: Handlers,
     /// True once the node stops.
@@ -99,7 +100,7 @@ impl calls_server::Calls for Multiplex {
             calls: Some(calls),
             queued: Vec::new().into_iter(),
             last: 0,
-            under_way: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             given_up: BTreeMap::new(),
             stopping: Some(stopping.boxed()),
             failed: None,
@@ -128,7 +129,7 @@ impl Caller {
     /// Authenticates the caller again if the answer may have changed. Errors: `Unauthenticated`.
     fn check(&mut self) -> Result<(), Error> {
         if let Some(credentials) = &mut self.credentials
-            && (credentials.take_news() || self.since.elapsed() >= KNOWN_FOR)
+            && (credentials.take_token_change() || self.since.elapsed() >= AUTHENTICATION_TTL)
         {
             self.principal = Some(credentials.authenticate()?);
             self.since = Instant::now();
@@ -149,30 +150,30 @@ impl Caller {
         // Request and values are copied. As parts of the stream's message they would keep all of it in memory, uncounted.
         let request = Bytes::copy_from_slice(&request);
         let path = |_| Error::invalid("method", "", "must be like /meshstore.v1.Mesh/PutState");
-        let mut made = http::Request::new(Body::new(Framed::new(request.clone())));
-        made.extensions_mut().insert(Asked(request));
-        *made.uri_mut() = Uri::try_from(method).map_err(path)?;
-        *made.method_mut() = Method::POST;
-        *made.version_mut() = Version::HTTP_2;
-        self.describe(made.extensions_mut());
-        let into = made.headers_mut();
-        into.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        into.insert(header::TE, HeaderValue::from_static("trailers"));
+        let mut http_request = http::Request::new(Body::new(Framed::new(request.clone())));
+        http_request.extensions_mut().insert(DirectRequest(request));
+        *http_request.uri_mut() = Uri::try_from(method).map_err(path)?;
+        *http_request.method_mut() = Method::POST;
+        *http_request.version_mut() = Version::HTTP_2;
+        self.add_extensions(http_request.extensions_mut());
+        let metadata = http_request.headers_mut();
+        metadata.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        metadata.insert(header::TE, HeaderValue::from_static("trailers"));
         for v1::CallHeader { name, value } in headers {
             let invalid = || Error::invalid("headers", &name, "must be valid gRPC metadata");
-            let known = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
+            let header_name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
             let value = match name.ends_with("-bin") {
                 true => tonic::metadata::BinaryMetadataValue::from_bytes(&value).as_encoded_bytes().to_vec().into(),
                 false => Bytes::copy_from_slice(&value),
             };
-            into.append(known, HeaderValue::from_maybe_shared(value).map_err(|_| invalid())?);
+            metadata.append(header_name, HeaderValue::from_maybe_shared(value).map_err(|_| invalid())?);
         }
         // The caller is authenticated for the whole stream.
-        into.remove(header::AUTHORIZATION);
-        Ok(made)
+        metadata.remove(header::AUTHORIZATION);
+        Ok(http_request)
     }
 
-    fn describe(&self, extensions: &mut Extensions) {
+    fn add_extensions(&self, extensions: &mut Extensions) {
         if let Some(principal) = &self.principal {
             extensions.insert(principal.clone());
         }
@@ -192,7 +193,7 @@ pub struct Exchange {
     queued: vec::IntoIter<MultiplexedCall>,
     /// The number of the last call.
     last: u64,
-    under_way: FuturesUnordered<BoxFuture<'static, MultiplexedAnswer>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, MultiplexedAnswer>>,
     /// By the number of each call under way: dropping the sender cancels the call.
     given_up: BTreeMap<u64, oneshot::Sender<Infallible>>,
     /// Completes when the node stops; `None` once the client was told that the stream closes.
@@ -204,7 +205,7 @@ pub struct Exchange {
 impl Exchange {
     /// Accepts calls while there are some and there is room.
     fn take(&mut self, cx: &mut Context<'_>) {
-        while self.under_way.len() < limits::MULTIPLEXED_CALLS {
+        while self.in_flight.len() < limits::MULTIPLEXED_CALLS {
             let taken = match (self.queued.next(), &mut self.calls) {
                 (Some(call), _) => self.begin(call),
                 (None, None) => return,
@@ -219,7 +220,8 @@ impl Exchange {
                 },
             };
             if let Err(status) = taken {
-                (self.calls, self.queued) = (None, Vec::new().into_iter());
+                self.calls = None;
+                self.queued = Vec::new().into_iter();
                 self.failed = Some(status);
             }
         }
@@ -249,12 +251,12 @@ impl Exchange {
         match self.caller.request(call) {
             Ok(request) => {
                 let answer = self.handlers.call(request);
-                self.under_way.push(answered(number, answer, given_up).boxed());
+                self.in_flight.push(await_answer(number, answer, given_up).boxed());
             }
             Err(error) => {
-                let status = Some(told(&error.into()));
+                let status = Some(call_status(&error.into()));
                 let answer = MultiplexedAnswer { number, response: Bytes::new(), status };
-                self.under_way.push(std::future::ready(answer).boxed());
+                self.in_flight.push(std::future::ready(answer).boxed());
             }
         }
         Ok(())
@@ -263,8 +265,8 @@ impl Exchange {
     fn answers(&mut self, cx: &mut Context<'_>) -> Vec<MultiplexedAnswer> {
         let mut answers = Vec::new();
         let mut bytes = 0;
-        while bytes < ANSWERS_BYTES
-            && let Poll::Ready(Some(answer)) = self.under_way.poll_next_unpin(cx)
+        while bytes < BATCH_BYTES
+            && let Poll::Ready(Some(answer)) = self.in_flight.poll_next_unpin(cx)
         {
             bytes += answer.response.len();
             // Calls that were given up are not answered.
@@ -283,10 +285,10 @@ impl Stream for Exchange {
         let this = &mut *self;
         loop {
             this.take(cx);
-            let before = this.under_way.len();
+            let before = this.in_flight.len();
             let answers = this.answers(cx);
             // A failure is told only after the last answer. Until then the client must not send further calls here.
-            let fails_later = this.failed.is_some() && !this.under_way.is_empty();
+            let fails_later = this.failed.is_some() && !this.in_flight.is_empty();
             let closing =
                 this.stopping.as_mut().is_some_and(|stopping| fails_later || stopping.poll_unpin(cx).is_ready());
             if closing {
@@ -295,11 +297,11 @@ impl Stream for Exchange {
             if closing || !answers.is_empty() {
                 return Poll::Ready(Some(Ok(MultiplexResponse { answers, closing })));
             }
-            if this.calls.is_none() && this.under_way.is_empty() {
+            if this.calls.is_none() && this.in_flight.is_empty() {
                 return Poll::Ready(this.failed.take().map(Err));
             }
             // Calls that were given up have made room, and no other event would wake this task to use it.
-            if this.under_way.len() == before {
+            if this.in_flight.len() == before {
                 return Poll::Pending;
             }
         }
@@ -307,7 +309,7 @@ impl Stream for Exchange {
 }
 
 /// Waits for the answer of a call, or until it is given up.
-async fn answered(
+async fn await_answer(
     number: u64,
     answer: impl Future<Output = Result<http::Response<Body>, Infallible>> + Send,
     given_up: oneshot::Receiver<Infallible>,
@@ -324,11 +326,11 @@ async fn answered(
     };
     match read {
         Ok(response) => MultiplexedAnswer { number, response, status: None },
-        Err(status) => MultiplexedAnswer { number, response: Bytes::new(), status: Some(told(&status)) },
+        Err(status) => MultiplexedAnswer { number, response: Bytes::new(), status: Some(call_status(&status)) },
     }
 }
 
-fn told(status: &Status) -> CallStatus {
+fn call_status(status: &Status) -> CallStatus {
     CallStatus {
         code: status.code().into(),
         message: status.message().to_owned(),
@@ -339,7 +341,7 @@ fn told(status: &Status) -> CallStatus {
 /// Reads the single message of an answer. Errors: its status.
 pub(crate) async fn read(answer: http::Response<Body>) -> Result<Bytes, Status> {
     let (mut head, mut body) = answer.into_parts();
-    if let Some(Answered(message)) = head.extensions.remove() {
+    if let Some(DirectResponse(message)) = head.extensions.remove() {
         return Ok(message);
     }
     // An error without a body has its status in the headers.
@@ -381,13 +383,13 @@ fn has_more(answer: &[u8]) -> bool {
 
 /// The body of a unary call: the header of the message, then the message.
 pub(crate) struct Framed {
-    headed: bool,
+    is_head_sent: bool,
     message: Bytes,
 }
 
 impl Framed {
     pub(crate) fn new(message: Bytes) -> Self {
-        Self { headed: false, message }
+        Self { is_head_sent: false, message }
     }
 
     fn head(&self) -> Bytes {
@@ -404,17 +406,17 @@ impl http_body::Body for Framed {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<http_body::Frame<Bytes>, Status>>> {
-        let next = if self.headed { std::mem::take(&mut self.message) } else { self.head() };
-        self.headed = true;
+        let next = if self.is_head_sent { std::mem::take(&mut self.message) } else { self.head() };
+        self.is_head_sent = true;
         Poll::Ready((!next.is_empty()).then(|| Ok(http_body::Frame::data(next))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.headed && self.message.is_empty()
+        self.is_head_sent && self.message.is_empty()
     }
 
     fn size_hint(&self) -> http_body::SizeHint {
-        let head = if self.headed { 0 } else { FRAME_BYTES };
+        let head = if self.is_head_sent { 0 } else { FRAME_BYTES };
         http_body::SizeHint::with_exact((head + self.message.len()) as u64)
     }
 }
@@ -428,7 +430,7 @@ pub(crate) fn with_multiplexed(routes: Routes, handlers: Handlers, drain: watch:
     Routes::from(routes.into_axum_router().route_service(MULTIPLEX_PATH, stream))
 }
 
-/// The same stream as a service for a server of tonic.
+/// The `Calls` service for a tonic server.
 pub fn multiplexed(handlers: Handlers, drain: watch::Receiver<bool>) -> CallsServer<Multiplex> {
     CallsServer::new(Multiplex::new(handlers, drain))
         .max_decoding_message_size(limits::CLIENT_DECODE_BYTES)

@@ -157,10 +157,10 @@ async fn what_is_no_call_is_refused_and_disturbs_no_other() {
 #[tokio::test]
 async fn no_more_calls_are_taken_than_may_be_under_way() {
     let bench = Bench::open().await;
-    let most = limits::MULTIPLEXED_CALLS as u64;
+    let max = limits::MULTIPLEXED_CALLS as u64;
     // The limit also holds for calls in one message.
-    bench.send((1..=most + 10).map(|number| call(number, "/Hang"))).await;
-    bench.send([call(most + 11, "/Hang")]).await;
+    bench.send((1..=max + 10).map(|number| call(number, "/Hang"))).await;
+    bench.send([call(max + 11, "/Hang")]).await;
     while bench.under_way.load(SeqCst) < limits::MULTIPLEXED_CALLS {
         tokio::task::yield_now().await;
     }

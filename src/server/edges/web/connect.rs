@@ -1,8 +1,8 @@
 //! Translates the [Connect protocol](https://connectrpc.com/docs/protocol) to gRPC and back.
 //!
 //! A unary call is a POST whose body is the message, as JSON or protobuf. Its answer is the same, or an error in JSON. A stream
-//! carries its messages in [frames](super::frames), and ends with one that holds the error, if there is one. Requests may be
-//! compressed with gzip, which some clients do by default; answers are not.
+//! carries its messages in [frames](crate::door::load_limits::frames), and ends with one that holds the error, if there is one.
+//! Requests may be compressed with gzip, which some clients do by default; answers are not.
 
 use std::{io::Read as _, time::Duration};
 
@@ -23,17 +23,16 @@ use serde_json::json;
 use tonic::{Code, Status, body::Body};
 
 use super::{
-    GRPC, content_type,
-    errors::{described, refusal},
-    of_the_call,
+    GRPC, call_headers, content_type,
+    errors::{error_json, refusal},
 };
 use crate::{
     door::load_limits::{
         Memory, Part,
         estimate::{JsonParts, to_json_bytes},
-        frames::{Frame, Frames, missing_bytes},
+        frames::{Frame, Frames, next_bytes_in_time},
     },
-    execution::apart,
+    execution::blocking,
     protocol::timeout::{self, Timeout},
 };
 
@@ -83,7 +82,7 @@ impl Connect {
         Ok(Self { method, content_type, codec })
     }
 
-    /// The same call as a gRPC request. Without `with_body` its messages are left out, unread.
+    /// Translates the call to a gRPC request. Without `with_body` its messages are left out, unread.
     ///
     /// Errors: `InvalidArgument`; `Unimplemented` for an unknown compression; `DeadlineExceeded`; those of the `memory`.
     pub(super) async fn request(
@@ -95,7 +94,8 @@ impl Connect {
         let (mut parts, body) = request.into_parts();
         let is_gzip = self.is_gzip(&parts.headers)?;
         let time = parts.headers.get(TIMEOUT).map(time_allowed).transpose()?;
-        (parts.version, parts.headers) = (Version::HTTP_2, of_the_call(&parts.headers, &[]));
+        parts.version = Version::HTTP_2;
+        parts.headers = call_headers(&parts.headers, &[]);
         parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static(GRPC));
         parts.headers.insert(TE, HeaderValue::from_static("trailers"));
         if let Some(time) = time {
@@ -105,8 +105,8 @@ impl Connect {
             (false, _) => Body::empty(),
             (true, false) => {
                 let timeout = Timeout::start(&parts.headers);
-                let frame = self.request_frame(timeout.receive(whole(body, memory)).await?, is_gzip, memory)?;
-                timeout.put_rest(&mut parts.headers);
+                let frame = self.request_frame(timeout.receive(read_body(body, memory)).await?, is_gzip, memory)?;
+                timeout.put_remaining(&mut parts.headers);
                 Body::new(Full::new(frame))
             }
             (true, true) => self.clone().request_stream(body, is_gzip, memory.clone()),
@@ -129,7 +129,7 @@ impl Connect {
     fn request_frame(&self, mut message: Bytes, is_gzip: bool, memory: &Memory) -> Result<Bytes, Status> {
         if is_gzip && !message.is_empty() {
             memory.reserve(Part::Request, message.len() + 2 * limits::HTTP_MESSAGE_BYTES)?;
-            message = unpacked(&message)?;
+            message = gunzip(&message)?;
         }
         if self.codec == Codec::Json {
             let parts = JsonParts::of(&message);
@@ -137,9 +137,9 @@ impl Connect {
                 let rule = format!("must have at most {JSON_VALUES} JSON values; use protobuf");
                 return Err(Error::invalid("request", "", rule).into());
             }
-            // As text, parsed and encoded.
+            // Three copies exist at once: the text, the parsed message and its encoding.
             memory.reserve(Part::Request, 3 * message.len() + parts.bytes())?;
-            message = by_size(message.len(), || json::to_protobuf(self.method.input(), &message))?;
+            message = run_by_size(message.len(), || json::to_protobuf(self.method.input(), &message))?;
         }
         memory.count(Part::Request, message.len());
         Ok(Frame::of(message).encoded())
@@ -185,7 +185,7 @@ impl Connect {
         if self.codec == Codec::Json {
             // Not refused, since a write that it answers was made. While it is counted, the caller's next answers wait.
             memory.count(Part::Answer, to_json_bytes(&self.method.output(), &message));
-            message = by_size(message.len(), || json::from_protobuf(self.method.output(), message))?.into();
+            message = run_by_size(message.len(), || json::from_protobuf(self.method.output(), message))?.into();
         }
         memory.count(Part::Answer, message.len());
         Ok(Some(message))
@@ -208,11 +208,11 @@ impl Connect {
                 Ok(frames) => open.call.next_message(frames, &open.memory).await,
                 Err(status) => Err(status.clone()),
             };
-            let end = |said: serde_json::Value| Frame { flags: END, message: said.to_string().into() };
+            let end = |json: serde_json::Value| Frame { flags: END, message: json.to_string().into() };
             let (frame, open) = match next {
                 Ok(Some(message)) => (Frame::of(message), Some(open)),
                 Ok(None) => (end(json!({})), None),
-                Err(status) => (end(json!({ "error": described(&status) })), None),
+                Err(status) => (end(json!({ "error": error_json(&status) })), None),
             };
             Some((Ok::<_, Status>(http_body::Frame::data(frame.encoded())), open))
         };
@@ -232,12 +232,12 @@ fn streams(method: &MethodDescriptor) -> bool {
 }
 
 /// Reads the body of a unary call. One that is announced as too large is refused unread.
-async fn whole(mut body: Body, memory: &Memory) -> Result<Bytes, Status> {
+async fn read_body(mut body: Body, memory: &Memory) -> Result<Bytes, Status> {
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     check_length(announced)?;
     memory.reserve(Part::Request, announced)?;
     let mut read = BytesMut::with_capacity(announced);
-    while let Some(bytes) = missing_bytes(&mut body).await? {
+    while let Some(bytes) = next_bytes_in_time(&mut body).await? {
         let length = read.len() + bytes.len();
         if length > announced {
             check_length(length)?;
@@ -258,16 +258,16 @@ fn check_length(bytes: usize) -> Result<(), Status> {
 }
 
 /// Converts a message of so many bytes. A large one does not hold up the other calls of this thread.
-fn by_size<T>(bytes: usize, convert: impl FnOnce() -> T) -> T {
-    if bytes > limits::PIECE_BYTES { apart(convert) } else { convert() }
+fn run_by_size<T>(bytes: usize, convert: impl FnOnce() -> T) -> T {
+    if bytes > limits::PIECE_BYTES { blocking(convert) } else { convert() }
 }
 
 /// Decompresses all members of a gzip file, but no more than a message may have.
-fn unpacked(message: &[u8]) -> Result<Bytes, Status> {
-    let mut unpacked = Vec::new();
-    let read = MultiGzDecoder::new(message).take(limits::HTTP_MESSAGE_BYTES as u64 + 1).read_to_end(&mut unpacked);
+fn gunzip(message: &[u8]) -> Result<Bytes, Status> {
+    let mut plain = Vec::new();
+    let read = MultiGzDecoder::new(message).take(limits::HTTP_MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain);
     let length = read.map_err(|error| Error::invalid("request", "", format!("must be gzip, as it says: {error}")))?;
-    check_length(length).map(|()| unpacked.into())
+    check_length(length).map(|()| plain.into())
 }
 
 /// The time in Connect's timeout header.

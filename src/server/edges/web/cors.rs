@@ -15,7 +15,7 @@ use meshstore_api::{Error, Result};
 use tonic::body::Body;
 
 /// For how long a browser may remember that a page may call, in seconds.
-const REMEMBERED_S: u32 = 600;
+const PREFLIGHT_MAX_AGE_S: u32 = 600;
 /// The headers of an answer that a page may read. gRPC-Web sends errors in them.
 const EXPOSED: &str = "grpc-status, grpc-message, grpc-status-details-bin, retry-after";
 
@@ -39,14 +39,14 @@ impl Origins {
 }
 
 impl Page {
-    /// The answer to a browser that asks before a call.
-    pub(super) fn preflight(&self, asked: &HeaderMap) -> Response<Body> {
+    /// The response to a CORS preflight request.
+    pub(super) fn preflight(&self, request: &HeaderMap) -> Response<Body> {
         let mut answer = Response::new(Body::empty());
         *answer.status_mut() = StatusCode::NO_CONTENT;
         let headers = answer.headers_mut();
         headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST"));
-        headers.insert(ACCESS_CONTROL_MAX_AGE, REMEMBERED_S.into());
-        if let Some(names) = asked.get(ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(ACCESS_CONTROL_MAX_AGE, PREFLIGHT_MAX_AGE_S.into());
+        if let Some(names) = request.get(ACCESS_CONTROL_REQUEST_HEADERS) {
             headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
         }
         answer

@@ -15,17 +15,17 @@ use http_body_util::{BodyExt as _, Limited};
 use tonic::{Status, body::Body};
 
 /// For how long, and for how many bytes, the rest is awaited.
-const TIME: Duration = Duration::from_secs(2);
-const BYTES: usize = meshstore_api::limits::HTTP_MESSAGE_BYTES;
+const MAX_TIME: Duration = Duration::from_secs(2);
+const MAX_BYTES: usize = meshstore_api::limits::HTTP_MESSAGE_BYTES;
 
-/// The same body, whose rest is read if it is dropped early.
+/// Wraps a body so that its rest is read and discarded if it is dropped early.
 pub(crate) fn read_to_end(body: Body) -> Body {
-    Body::new(Unread(body))
+    Body::new(DrainOnDrop(body))
 }
 
-struct Unread(Body);
+struct DrainOnDrop(Body);
 
-impl http_body::Body for Unread {
+impl http_body::Body for DrainOnDrop {
     type Data = Bytes;
     type Error = Status;
 
@@ -46,12 +46,14 @@ impl http_body::Body for Unread {
     }
 }
 
-impl Drop for Unread {
+impl Drop for DrainOnDrop {
     fn drop(&mut self) {
-        if let (false, Ok(runtime)) = (self.0.is_end_stream(), tokio::runtime::Handle::try_current()) {
-            let mut rest = Limited::new(std::mem::take(&mut self.0), BYTES);
+        if !self.0.is_end_stream()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let mut rest = Limited::new(std::mem::take(&mut self.0), MAX_BYTES);
             runtime.spawn(async move {
-                tokio::time::timeout(TIME, async { while let Some(Ok(_)) = rest.frame().await {} }).await
+                tokio::time::timeout(MAX_TIME, async { while let Some(Ok(_)) = rest.frame().await {} }).await
             });
         }
     }

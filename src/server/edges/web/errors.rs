@@ -16,7 +16,7 @@ use tonic_types::pb;
 /// The answer to a unary call that has failed. Without `http`, the HTTP status follows from the code.
 pub(crate) fn refusal(http: Option<StatusCode>, status: &Status) -> Response<Body> {
     let mut answer = Response::new(Body::new(Full::<bytes::Bytes>::from(
-        serde_json::to_vec(&described(status)).unwrap_or_default(),
+        serde_json::to_vec(&error_json(status)).unwrap_or_default(),
     )));
     *answer.status_mut() = http.unwrap_or(http_status(status.code()));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -30,14 +30,14 @@ pub(crate) fn refusal(http: Option<StatusCode>, status: &Status) -> Response<Bod
 
 /// An error as JSON, with the message before the details, since people read it.
 #[derive(Serialize)]
-pub(super) struct Described<'s> {
+pub(super) struct ErrorJson<'s> {
     code: &'static str,
     message: &'s str,
     details: Vec<Value>,
 }
 
 /// Describes an error. Details are encoded, as the protocol demands; `ErrorInfo` is also spelled out, for callers without protobuf.
-pub(super) fn described(status: &Status) -> Described<'_> {
+pub(super) fn error_json(status: &Status) -> ErrorJson<'_> {
     let details = pb::Status::decode(status.details()).unwrap_or_default().details;
     let details = details.iter().map(|detail| {
         let kind = detail.type_url.rsplit('/').next().unwrap_or_default();
@@ -50,7 +50,7 @@ pub(super) fn described(status: &Status) -> Described<'_> {
             _ => json!({ "type": kind, "value": value }),
         }
     });
-    Described { code: names(status.code()).0, message: status.message(), details: details.collect() }
+    ErrorJson { code: names(status.code()).0, message: status.message(), details: details.collect() }
 }
 
 /// The HTTP status for a code.

@@ -3,7 +3,7 @@
 //! This is the outermost layer of the client listener. It turns such a request into a gRPC request, and the answer back. So
 //! these calls pass the same checks and reach the same handlers as all others, and nothing behind this layer knows of them.
 //! The content type chooses the protocol: [`connect`] translates Connect, `tonic-web` translates gRPC-Web, and gRPC passes as it
-//! is. [`origins`] decides which web pages may call at all.
+//! is. [`cors`] decides which web pages may call at all.
 //!
 //! The crate `connectrpc` is not used: it generates services and messages of its own, which would be a second door.
 
@@ -41,7 +41,7 @@ pub(crate) use self::{
 use crate::door::{
     authenticate::Authenticate,
     gate::Gate as _,
-    load_limits::{Memory, Part, Pressure},
+    load_limits::{LoadLimits, Memory, Part},
     principal_of,
 };
 
@@ -55,13 +55,13 @@ pub struct Web(Arc<Edge>);
 struct Edge {
     origins: Origins,
     authenticate: Authenticate,
-    pressure: Arc<Pressure>,
+    load_limits: Arc<LoadLimits>,
 }
 
 impl Web {
-    /// `authenticate` and `pressure` must be those of the layers behind this one.
-    pub fn new(origins: Origins, authenticate: Authenticate, pressure: Arc<Pressure>) -> Self {
-        Self(Arc::new(Edge { origins, authenticate, pressure }))
+    /// `authenticate` and `load_limits` must be those of the layers behind this one.
+    pub fn new(origins: Origins, authenticate: Authenticate, load_limits: Arc<LoadLimits>) -> Self {
+        Self(Arc::new(Edge { origins, authenticate, load_limits }))
     }
 }
 
@@ -152,7 +152,7 @@ impl Edge {
         // Nothing of an unknown caller is read or parsed. The layers behind this one refuse and count the call.
         let is_known = self.authenticate.check(&mut request).is_ok();
         let principal = is_known.then(|| principal_of(request.extensions()));
-        let memory = match self.pressure.admit_to_edge(principal, request.extensions()) {
+        let memory = match self.load_limits.admit_to_edge(principal, request.extensions()) {
             Ok(memory) => memory,
             Err(error) => return Ok(connect.answer(Status::from(error).into_http(), Memory::default()).await),
         };
@@ -162,13 +162,13 @@ impl Edge {
         };
         memory.count(Part::Request, 0);
         let answer = connect.answer(answer, memory.clone()).await;
-        Ok(answer.map(|body| self.pressure.in_pieces(body, memory, connection.unread)))
+        Ok(answer.map(|body| self.load_limits.in_pieces(body, memory, connection.unread)))
     }
 }
 
 /// Makes a call of gRPC-Web as one of gRPC.
 pub(crate) async fn from_grpc_web<S: Grpc>(mut request: Request<Body>, inner: S) -> Result<Response<Body>, S::Error> {
-    *request.headers_mut() = of_the_call(request.headers(), &[CONTENT_TYPE.as_str(), ACCEPT.as_str()]);
+    *request.headers_mut() = call_headers(request.headers(), &[CONTENT_TYPE.as_str(), ACCEPT.as_str()]);
     GrpcWebLayer::new().layer(inner).oneshot(request).await
 }
 
@@ -189,19 +189,19 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     kind.starts_with(GRPC) && !kind.starts_with(GRPC_WEB)
 }
 
-/// Whether it is gRPC-Web.
+/// Whether a request is gRPC-Web.
 pub(crate) fn is_grpc_web(headers: &HeaderMap) -> bool {
     matches!(content_type(headers).strip_prefix(GRPC_WEB), Some("" | "+proto" | "-text" | "-text+proto"))
 }
 
 /// The headers that belong to the call, and those named in `more`. The others describe the HTTP request (its length, cookies,
 /// the connection), and must not be forwarded to the leader.
-fn of_the_call(headers: &HeaderMap, more: &[&str]) -> HeaderMap {
+fn call_headers(headers: &HeaderMap, more: &[&str]) -> HeaderMap {
     let belongs = |name: &str| {
         ["meshstore-", "grpc-"].iter().any(|prefix| name.starts_with(prefix))
             || [AUTHORIZATION.as_str(), TRACEPARENT, TRACESTATE].contains(&name)
             || more.contains(&name)
     };
-    let kept = headers.iter().filter(|(name, _)| belongs(name.as_str()));
-    kept.map(|(name, value)| (name.clone(), value.clone())).collect()
+    let selected = headers.iter().filter(|(name, _)| belongs(name.as_str()));
+    selected.map(|(name, value)| (name.clone(), value.clone())).collect()
 }

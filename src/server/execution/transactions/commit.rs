@@ -14,11 +14,11 @@ use meshstore_core::{pending::Ground, view::Source};
 use meshstore_domain::{Meaning, lock as fences, transaction};
 use meshstore_node::Request;
 
-use super::{Ending, Found, Home, Phase, Slot, Transactions, finished, lock};
-use crate::execution::{Caller, permissions::relied_on};
+use super::{CallId, Ending, Home, Lookup, OpenTransaction, Phase, Transactions, finished, lock};
+use crate::execution::{Caller, permissions::proposal_permit};
 
 /// How often a commit is proposed again if it raced although no guard fails. Then the permissions have changed.
-const PROPOSED: usize = 4;
+const MAX_PROPOSALS: usize = 4;
 
 impl Transactions {
     /// Commits a transaction. Returns the revision that contains its writes, or the one that it read if it wrote nothing.
@@ -30,12 +30,18 @@ impl Transactions {
     ///   not set; then it stays open.
     /// * `InvalidArgument`: there is no such transaction, or it is finished.
     /// * Others as of any write: it stays open, and the commit may be repeated.
-    pub async fn commit<H: Home>(&self, home: &H, caller: Caller, (id, despite_refusals): (&str, bool)) -> Result<u64> {
+    pub async fn commit_transaction<H: Home>(
+        &self,
+        home: &H,
+        caller: Caller,
+        id: &str,
+        despite_refusals: bool,
+    ) -> Result<u64> {
         let found = self.find(home, id, &caller.principal)?;
-        let Found::Open(slot) = found else { return self.earlier(home, &caller, found, id).await };
+        let Lookup::Open(slot) = found else { return self.answer_repeated_commit(home, &caller, found, id).await };
         let _turn = self.turn(&slot, caller.deadline).await?;
         let phase = lock(&slot.phase).clone();
-        let place = place_of(&caller);
+        let call = call_id(&caller);
         match phase {
             Phase::Open => {
                 if let Some(refused) = lock(&slot.refused).as_ref().filter(|_| !despite_refusals) {
@@ -46,15 +52,15 @@ impl Transactions {
                     return Err(Error::Refused(text));
                 }
             }
-            Phase::Doubtful(before) if before.is_some() && before == place => {}
-            Phase::Doubtful(_) => {
+            Phase::InDoubt(before) if before.is_some() && before == call => {}
+            Phase::InDoubt(_) => {
                 let text =
                     "a commit of this transaction was already sent; repeat it in the same session to learn its outcome";
                 return Err(Error::Unknown(text.into()));
             }
             Phase::Ended => {
                 let found = self.find(home, id, &caller.principal)?;
-                return self.earlier(home, &caller, found, id).await;
+                return self.answer_repeated_commit(home, &caller, found, id).await;
             }
         }
         let (revision, read_only) = {
@@ -73,12 +79,18 @@ impl Transactions {
         self.propose(home, &caller, &slot, phase != Phase::Open).await
     }
 
-    async fn propose<H: Home>(&self, home: &H, caller: &Caller, slot: &Arc<Slot>, mut doubtful: bool) -> Result<u64> {
+    async fn propose<H: Home>(
+        &self,
+        home: &H,
+        caller: &Caller,
+        slot: &Arc<OpenTransaction>,
+        mut is_in_doubt: bool,
+    ) -> Result<u64> {
         let Caller { principal, attempt, deadline, fence, .. } = caller.clone();
         let (mut guards, transaction) = lock(&slot.transaction).commit();
         guards.extend(fence.as_ref().map(fences::guard));
         let session = attempt.map(|attempt| attempt.session);
-        for _ in 0..PROPOSED {
+        for _ in 0..MAX_PROPOSALS {
             let compares = Guards { compares: guards.clone(), ..Guards::default() };
             let principal = principal.clone();
             let transaction = transaction.clone();
@@ -87,19 +99,19 @@ impl Transactions {
                 attempt,
                 guards: compares,
                 transaction,
-                permit: relied_on(lock(&slot.permit).as_ref()),
+                permit: proposal_permit(lock(&slot.permit).as_ref()),
             };
             // This is set before anything is sent, so that it is right if the caller gives up while waiting.
-            *lock(&slot.phase) = Phase::Doubtful(place_of(caller));
+            *lock(&slot.phase) = Phase::InDoubt(call_id(caller));
             let outcome = match home.propose(request, deadline).await {
                 Ok(outcome) => outcome,
                 // A permission that the transaction relied on has been revoked.
                 Err(error @ Error::PermissionDenied(_)) => {
-                    return self.raced(home, caller, slot, (error, doubtful)).await;
+                    return self.abort_after_race(home, caller, slot, error, is_in_doubt).await;
                 }
                 Err(error) => {
-                    doubtful |= error.may_have_applied();
-                    if !doubtful {
+                    is_in_doubt |= error.may_have_applied();
+                    if !is_in_doubt {
                         *lock(&slot.phase) = Phase::Open;
                     }
                     return Err(error);
@@ -109,7 +121,7 @@ impl Transactions {
                 Outcome::Raced
                 | Outcome::SessionExpired
                 | Outcome::Refused { refusal: Refusal::NumberUsed { .. }, .. }
-                    if !doubtful =>
+                    if !is_in_doubt =>
                 {
                     *lock(&slot.phase) = Phase::Open;
                 }
@@ -118,28 +130,29 @@ impl Transactions {
             match outcome {
                 Outcome::Raced => {}
                 Outcome::SessionExpired | Outcome::Refused { refusal: Refusal::NumberUsed { .. }, .. } => {
-                    return Meaning::default().of(outcome, session).map(|decided| decided.revision);
+                    return Meaning::default().translate(outcome, session).map(|decided| decided.revision);
                 }
-                outcome => return self.ended(home, slot, &guards, outcome),
+                outcome => return self.finish_commit(home, slot, &guards, outcome),
             }
             if let Some(error) = self.conflict(home, slot, &guards, caller).await? {
-                return self.raced(home, caller, slot, (error, doubtful)).await;
+                return self.abort_after_race(home, caller, slot, error, is_in_doubt).await;
             }
         }
         let error = aborted("the permissions were changed repeatedly during the commit");
-        self.raced(home, caller, slot, (error, doubtful)).await
+        self.abort_after_race(home, caller, slot, error, is_in_doubt).await
     }
 
     /// Ends a transaction that lost a race. If an earlier attempt may have been executed, the call is closed in the log first. If
     /// that attempt was executed, its outcome is the answer.
-    async fn raced<H: Home>(
+    async fn abort_after_race<H: Home>(
         &self,
         home: &H,
         caller: &Caller,
-        slot: &Arc<Slot>,
-        (error, doubtful): (Error, bool),
+        slot: &Arc<OpenTransaction>,
+        error: Error,
+        is_in_doubt: bool,
     ) -> Result<u64> {
-        if doubtful && caller.attempt.is_some() {
+        if is_in_doubt && caller.attempt.is_some() {
             let answer = self.close(home, caller, error).await;
             if let Some(ending) = ending_of(&answer) {
                 self.end(slot, ending);
@@ -154,15 +167,21 @@ impl Transactions {
     }
 
     /// Ends a transaction whose commit was applied or refused by the core.
-    fn ended<H: Home>(&self, home: &H, slot: &Slot, guards: &[Compare], outcome: Outcome) -> Result<u64> {
+    fn finish_commit<H: Home>(
+        &self,
+        home: &H,
+        slot: &OpenTransaction,
+        guards: &[Compare],
+        outcome: Outcome,
+    ) -> Result<u64> {
         let answer = match &outcome {
             Outcome::Refused { refusal, .. } => {
                 let refused =
-                    home.at_hand().and_then(|view| transaction::refused((&view, &slot.principal), guards, refusal));
+                    home.at_hand().and_then(|view| transaction::commit_error(&view, &slot.principal, guards, refusal));
                 let text = "its writes conflict with what others have written";
                 Err(refused.unwrap_or_else(|_| Error::Refused(text.into())))
             }
-            _ => Meaning::default().of(outcome, None),
+            _ => Meaning::default().translate(outcome, None),
         };
         match answer {
             Ok(done) => {
@@ -180,7 +199,7 @@ impl Transactions {
     async fn conflict<H: Home>(
         &self,
         home: &H,
-        slot: &Slot,
+        slot: &OpenTransaction,
         guards: &[Compare],
         caller: &Caller,
     ) -> Result<Option<Error>> {
@@ -193,20 +212,20 @@ impl Transactions {
             }
         }
         let since = lock(&slot.transaction).revision();
-        let scopes = |wanted: &[ScopeId]| home.scopes(wanted);
-        let ground = Ground { source: &view as &dyn Source, scopes: &scopes, wall_ms: 0 };
-        Ok(transaction::conflict(&ground, (&view, &slot.principal), guards, since)?.map(|why| aborted(&why)))
+        let scopes = |requested: &[ScopeId]| home.scopes(requested);
+        let base = Ground { source: &view as &dyn Source, scopes: &scopes, wall_ms: 0 };
+        Ok(transaction::describe_conflict(&base, &view, &slot.principal, guards, since)?.map(|why| aborted(&why)))
     }
 
     /// Answers a commit of a transaction that is not open. If an earlier attempt may have committed it, only the log can tell.
-    async fn earlier<H: Home>(&self, home: &H, caller: &Caller, found: Found, id: &str) -> Result<u64> {
+    async fn answer_repeated_commit<H: Home>(&self, home: &H, caller: &Caller, found: Lookup, id: &str) -> Result<u64> {
         let repeated = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
         match &found {
-            Found::Ended(Ending::Committed { revision, proposed: false }) if repeated => Ok(*revision),
-            Found::Ended(Ending::Unknown(call)) if repeated && *call == place_of(caller) => {
+            Lookup::Ended(Ending::Committed { revision, proposed: false }) if repeated => Ok(*revision),
+            Lookup::Ended(Ending::Unknown(call)) if repeated && *call == call_id(caller) => {
                 let answer = self.close(home, caller, aborted("it timed out before its commit was finished")).await;
                 if let Some(ending) = ending_of(&answer) {
-                    self.known(id, ending);
+                    self.set_ending(id, ending);
                 }
                 answer
             }
@@ -221,18 +240,18 @@ impl Transactions {
         let Some(attempt) = attempt else { return Err(error) };
         match home.refuse(principal, attempt, error.to_string(), deadline).await? {
             Outcome::Refused { refusal: Refusal::Layer(_), .. } => Err(error),
-            outcome => Ok(Meaning::default().of(outcome, Some(attempt.session))?.revision),
+            outcome => Ok(Meaning::default().translate(outcome, Some(attempt.session))?.revision),
         }
     }
 
     /// Ends a transaction without writing anything. Rolling back twice is no error.
     ///
-    /// Errors: those of [`enter`](Self::enter); also `InvalidArgument` if its commit was sent.
+    /// Errors: those of [`begin_call`](Self::enter); also `InvalidArgument` if its commit was sent.
     pub async fn rollback<H: Home>(&self, home: &H, caller: Caller, id: &str) -> Result<()> {
         let found = self.find(home, id, &caller.principal)?;
-        let Found::Open(slot) = found else {
+        let Lookup::Open(slot) = found else {
             return match found {
-                Found::Ended(Ending::RolledBack) => Ok(()),
+                Lookup::Ended(Ending::RolledBack) => Ok(()),
                 found => Err(found.error(id)),
             };
         };
@@ -243,9 +262,9 @@ impl Transactions {
                 self.end(&slot, Ending::RolledBack);
                 Ok(())
             }
-            Phase::Doubtful(call) => Err(finished(id, &Ending::Unknown(call))),
+            Phase::InDoubt(call) => Err(finished(id, &Ending::Unknown(call))),
             Phase::Ended => match self.find(home, id, &caller.principal)? {
-                Found::Ended(Ending::RolledBack) => Ok(()),
+                Lookup::Ended(Ending::RolledBack) => Ok(()),
                 found => Err(found.error(id)),
             },
         }
@@ -253,8 +272,8 @@ impl Transactions {
 }
 
 /// Identifies a call by its session and sequence number.
-fn place_of(caller: &Caller) -> Option<(u64, u64)> {
-    caller.attempt.map(|attempt| (attempt.session, attempt.sequence))
+fn call_id(caller: &Caller) -> Option<CallId> {
+    caller.attempt.map(|attempt| CallId { session: attempt.session, sequence: attempt.sequence })
 }
 
 fn aborted(why: &str) -> Error {

@@ -8,17 +8,17 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Ending, Home, Phase, Slot, Transactions, id::Id, lock};
+use super::{Ending, Home, OpenTransaction, Phase, Transactions, id::Id, lock};
 
 /// How many ended transactions are remembered.
-const REMEMBERED: usize = 10_000;
+const MAX_ENDED: usize = 10_000;
 /// How often expired transactions are looked for.
-pub(super) const SWEEP: Duration = Duration::from_secs(1);
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 impl Transactions {
     /// Ends expired transactions at regular intervals, for as long as the future is polled.
-    pub async fn keep<H: Home>(self, home: H) {
+    pub async fn run<H: Home>(self, home: H) {
         loop {
-            tokio::time::sleep(SWEEP).await;
+            tokio::time::sleep(SWEEP_INTERVAL).await;
             self.sweep(home.leads());
         }
     }
@@ -26,20 +26,20 @@ impl Transactions {
     /// Returns a task that ends expired transactions until none is open or all handles are dropped; `None` if such a task runs
     /// already.
     pub fn sweeping(&self, term: Option<u64>) -> Option<impl Future<Output = ()> + Send + use<>> {
-        if self.shared.swept.swap(true, Ordering::SeqCst) {
+        if self.shared.has_sweeper.swap(true, Ordering::SeqCst) {
             return None;
         }
         let shared = Arc::downgrade(&self.shared);
         Some(async move {
             loop {
-                tokio::time::sleep(SWEEP).await;
+                tokio::time::sleep(SWEEP_INTERVAL).await;
                 let Some(shared) = shared.upgrade() else { return };
                 let transactions = Self { shared };
                 transactions.sweep(term);
                 if transactions.open() == 0 {
-                    transactions.shared.swept.store(false, Ordering::SeqCst);
+                    transactions.shared.has_sweeper.store(false, Ordering::SeqCst);
                     // A transaction may have begun in between, and have found the flag still set.
-                    if transactions.open() == 0 || transactions.shared.swept.swap(true, Ordering::SeqCst) {
+                    if transactions.open() == 0 || transactions.shared.has_sweeper.swap(true, Ordering::SeqCst) {
                         return;
                     }
                 }
@@ -49,7 +49,7 @@ impl Transactions {
 
     /// Ends all transactions, because the store is being closed.
     pub fn end_all(&self) {
-        let open: Vec<Arc<Slot>> = lock(&self.shared.kept).open.values().cloned().collect();
+        let open: Vec<Arc<OpenTransaction>> = lock(&self.shared.table).open.values().cloned().collect();
         for slot in open {
             self.end(&slot, Ending::Aborted("the store was closed; nothing of it was written".into()));
         }
@@ -59,7 +59,7 @@ impl Transactions {
     /// left for the next sweep.
     pub(super) fn sweep(&self, term: Option<u64>) {
         let now = Instant::now();
-        let slots: Vec<Arc<Slot>> = lock(&self.shared.kept).open.values().cloned().collect();
+        let slots: Vec<Arc<OpenTransaction>> = lock(&self.shared.table).open.values().cloned().collect();
         for slot in slots {
             let lost = term.is_some_and(|term| term != slot.id.term);
             if !lost && now < slot.deadline {
@@ -68,56 +68,56 @@ impl Transactions {
             let Ok(_turn) = Arc::clone(&slot.turn).try_lock_owned() else { continue };
             if lost {
                 if *lock(&slot.phase) == Phase::Open {
-                    slot.undone();
+                    slot.audit_as_failed();
                 }
                 *lock(&slot.phase) = Phase::Ended;
-                lock(&self.shared.kept).open.remove(&slot.id);
+                lock(&self.shared.table).open.remove(&slot.id);
             } else {
                 self.time_out(&slot);
             }
         }
     }
 
-    pub(super) fn time_out(&self, slot: &Slot) {
+    pub(super) fn time_out(&self, slot: &OpenTransaction) {
         let phase = lock(&slot.phase).clone();
         let ending = match phase {
-            Phase::Doubtful(call) => Ending::Unknown(call),
+            Phase::InDoubt(call) => Ending::Unknown(call),
             _ => Ending::Aborted(timed_out(slot.timeout)),
         };
         self.end(slot, ending);
     }
 
     /// Corrects the ending of a transaction whose outcome was unknown.
-    pub(super) fn known(&self, id: &str, ending: Ending) {
+    pub(super) fn set_ending(&self, id: &str, ending: Ending) {
         let Ok(id) = id.parse::<Id>() else { return };
-        if let Some((_, there)) = lock(&self.shared.kept).ended.get_mut(&id) {
-            *there = ending;
+        if let Some((_, stored)) = lock(&self.shared.table).ended.get_mut(&id) {
+            *stored = ending;
         }
     }
 
     /// Ends a transaction and remembers how.
-    pub(super) fn end(&self, slot: &Slot, ending: Ending) {
+    pub(super) fn end(&self, slot: &OpenTransaction, ending: Ending) {
         *lock(&slot.phase) = Phase::Ended;
         if matches!(ending, Ending::RolledBack | Ending::Aborted(_)) {
-            slot.undone();
+            slot.audit_as_failed();
         }
-        let mut kept = lock(&self.shared.kept);
-        if kept.open.remove(&slot.id).is_some() {
-            kept.ended.insert(slot.id, (slot.principal.clone(), ending));
-            kept.order.push_back(slot.id);
+        let mut table = lock(&self.shared.table);
+        if table.open.remove(&slot.id).is_some() {
+            table.ended.insert(slot.id, (slot.principal.clone(), ending));
+            table.order.push_back(slot.id);
         }
-        while kept.order.len() > REMEMBERED {
-            if let Some(oldest) = kept.order.pop_front() {
-                kept.ended.remove(&oldest);
+        while table.order.len() > MAX_ENDED {
+            if let Some(oldest) = table.order.pop_front() {
+                table.ended.remove(&oldest);
             }
         }
     }
 }
 
-impl Slot {
+impl OpenTransaction {
     /// Writes its calls to the audit trail as failed. They changed nothing, but may have shown something.
-    fn undone(&self) {
-        lock(&self.slips).drain(..).for_each(|slip| slip.undone());
+    fn audit_as_failed(&self) {
+        lock(&self.audit_entries).drain(..).for_each(|slip| slip.audit_as_failed());
     }
 }
 

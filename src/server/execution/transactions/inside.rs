@@ -27,18 +27,18 @@ use meshstore_domain::{
 use meshstore_node::Request;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
-use super::{Ending, Home, Slot, Transactions, full, lock};
-use crate::execution::{Core, audit::Slip, permissions::Permit};
+use super::{Ending, Home, OpenTransaction, Transactions, full, lock};
+use crate::execution::{Core, audit::PendingEntry, permissions::Permit};
 
 /// A call inside a transaction.
 pub struct Inside<'a, H: Home> {
     home: &'a H,
     transactions: Transactions,
-    slot: Arc<Slot>,
+    slot: Arc<OpenTransaction>,
     /// A lock that must still be held when this call's writes are committed.
     fence: Option<Fence>,
     /// Reads since the last write.
-    noted: std::sync::Mutex<Vec<Noted>>,
+    reads: std::sync::Mutex<Vec<Noted>>,
     /// Whether these reads count even if a write is decided on them; see [`Core::counts_reads`].
     counts_reads: AtomicBool,
     /// Set if the revision that the transaction reads is no longer kept, which ends the transaction.
@@ -49,14 +49,15 @@ pub struct Inside<'a, H: Home> {
 impl<'a, H: Home> Inside<'a, H> {
     pub(super) fn new(
         home: &'a H,
-        (transactions, slot): (Transactions, Arc<Slot>),
+        transactions: Transactions,
+        slot: Arc<OpenTransaction>,
         fence: Option<Fence>,
         turn: OwnedMutexGuard<()>,
     ) -> Self {
-        let noted = std::sync::Mutex::default();
+        let reads = std::sync::Mutex::default();
         let unreadable = Arc::default();
         let counts_reads = AtomicBool::new(false);
-        Self { home, transactions, slot, fence, noted, counts_reads, unreadable, _turn: turn }
+        Self { home, transactions, slot, fence, reads, counts_reads, unreadable, _turn: turn }
     }
 
     /// The revision that all reads show; `None` if each shows the newest state.
@@ -74,52 +75,52 @@ impl<'a, H: Home> Inside<'a, H> {
     }
 
     /// The committed state that the next call reads, unless it asks for a fresher one.
-    fn ground(&self) -> Result<Arc<View>> {
-        match &self.slot.ground {
-            Some(kept) => Ok(Arc::clone(kept)),
+    fn base(&self) -> Result<Arc<View>> {
+        match &self.slot.base {
+            Some(snapshot) => Ok(Arc::clone(snapshot)),
             None => Ok(Arc::new(self.home.at_hand()?)),
         }
     }
 
     /// The view of a call: the committed state with the transaction's writes over it.
-    fn show(&self, ground: Arc<View>) -> Result<View> {
+    fn overlay(&self, base: Arc<View>) -> Result<View> {
         let mut transaction = lock(&self.slot.transaction);
-        self.lay_over(&mut transaction, &ground)?;
-        let left = limits::OPEN_TRANSACTIONS_BYTES.saturating_sub(self.waiting());
-        let (view, noted) = transaction.show(self.readable(ground), left);
-        lock(&self.noted).extend(noted);
+        self.rebase(&mut transaction, &base)?;
+        let left = limits::OPEN_TRANSACTIONS_BYTES.saturating_sub(self.pending_bytes());
+        let (view, reads) = transaction.view(self.readable(base), left);
+        lock(&self.reads).extend(reads);
         Ok(view)
     }
 
     /// Wraps the committed state of a serializable transaction, so that the transaction ends if its revision is no longer kept.
-    fn readable(&self, ground: Arc<View>) -> Arc<dyn Source> {
-        match &self.slot.ground {
-            Some(_) => Arc::new(Readable { ground, unreadable: Arc::clone(&self.unreadable) }),
-            None => ground,
+    fn readable(&self, base: Arc<View>) -> Arc<dyn Source> {
+        match &self.slot.base {
+            Some(_) => Arc::new(SnapshotSource { base, unreadable: Arc::clone(&self.unreadable) }),
+            None => base,
         }
     }
 
     /// Memory used by all open transactions, in bytes.
-    fn waiting(&self) -> usize {
+    fn pending_bytes(&self) -> usize {
         self.transactions.shared.bytes.load(Ordering::Relaxed)
     }
 
-    fn lay_over(&self, transaction: &mut Transaction, ground: &Arc<View>) -> Result<()> {
-        let laid = self.over(ground, |over| transaction.lay_over(over, ground.revision()));
-        self.ended_by(laid)
+    fn rebase(&self, transaction: &mut Transaction, base: &Arc<View>) -> Result<()> {
+        let result = self.with_committed(base, |over| transaction.rebase(over, base.revision()));
+        self.abort_on_error(result)
     }
 
     /// Calls `with` with the committed state in the form that pending writes need.
-    fn over<T>(&self, ground: &Arc<View>, with: impl FnOnce(&Ground<'_>) -> T) -> T {
-        let scopes = |wanted: &[ScopeId]| self.home.scopes(wanted);
-        with(&Ground { source: ground.as_ref() as &dyn Source, scopes: &scopes, wall_ms: self.home.id_parts().0 })
+    fn with_committed<T>(&self, base: &Arc<View>, with: impl FnOnce(&Ground<'_>) -> T) -> T {
+        let scopes = |requested: &[ScopeId]| self.home.scopes(requested);
+        with(&Ground { source: base.as_ref() as &dyn Source, scopes: &scopes, wall_ms: self.home.id_parts().0 })
     }
 
     /// Ends the transaction if the answer says that it cannot go on.
-    fn ended_by<T>(&self, answer: Result<T>) -> Result<T> {
+    fn abort_on_error<T>(&self, answer: Result<T>) -> Result<T> {
         match answer {
             Err(Error::TransactionAborted(why)) => Err(self.abort(why)),
-            Err(Error::ViewTooOld { revision, .. }) if self.slot.ground.is_some() => Err(self.abort(too_old(revision))),
+            Err(Error::ViewTooOld { revision, .. }) if self.slot.base.is_some() => Err(self.abort(too_old(revision))),
             answer => answer,
         }
     }
@@ -130,37 +131,37 @@ impl<'a, H: Home> Inside<'a, H> {
         Error::TransactionAborted(why)
     }
 
-    fn take(&self, request: &Request) -> Result<Outcome> {
-        let Request { attempt, guards, transaction: wanted, .. } = request;
+    fn stage(&self, request: &Request) -> Result<Outcome> {
+        let Request { attempt, guards, transaction: requested, .. } = request;
         let mut transaction = lock(&self.slot.transaction);
-        if let Some(outcome) = transaction.answered(*attempt) {
+        if let Some(outcome) = transaction.earlier_outcome(*attempt) {
             return Ok(outcome);
         }
-        let ground = self.ground()?;
-        self.lay_over(&mut transaction, &ground)?;
+        let base = self.base()?;
+        self.rebase(&mut transaction, &base)?;
         if self.counts_reads.load(Ordering::Relaxed) {
-            self.note(&mut transaction);
+            self.add_reads(&mut transaction);
         }
-        self.check_room(wanted)?;
-        let taken = self.over(&ground, |over| {
-            let outcome = transaction.take(over, (&guards.compares, wanted), *attempt)?;
+        self.check_room(requested)?;
+        let result = self.with_committed(&base, |over| {
+            let outcome = transaction.stage(over, &guards.compares, requested, *attempt)?;
             self.rely_on_fence(&mut transaction)?;
             Ok(outcome)
         });
-        let outcome = self.ended_by(taken)?;
-        self.slot.count(transaction.held_bytes());
+        let outcome = self.abort_on_error(result)?;
+        self.slot.count(transaction.memory_bytes());
         // A write's own guards cover what it was decided on, and other reads of its layer do not matter. But a refused write
         // leaves no guards, and its answer reveals something, so the reads behind it are kept.
         if !matches!(outcome, Outcome::Refused { .. }) {
-            lock(&self.noted).clear();
+            lock(&self.reads).clear();
         }
         Ok(outcome)
     }
 
     /// Makes the commit depend on the reads of this call.
-    fn note(&self, transaction: &mut Transaction) {
-        for noted in lock(&self.noted).drain(..) {
-            transaction.note(&mut lock(&noted));
+    fn add_reads(&self, transaction: &mut Transaction) {
+        for reads in lock(&self.reads).drain(..) {
+            transaction.add_reads(&mut lock(&reads));
         }
     }
 
@@ -171,19 +172,21 @@ impl<'a, H: Home> Inside<'a, H> {
         if fences.contains(fence) {
             return Ok(());
         }
-        transaction.rely(rules::guard(fence))?;
+        transaction.add_guard(rules::guard(fence))?;
         fences.push(fence.clone());
         Ok(())
     }
 
-    fn check_room(&self, wanted: &core::Transaction) -> Result<()> {
-        let bytes = bytes_of(&wanted.then);
-        let waiting = self.waiting();
-        if waiting + bytes <= limits::OPEN_TRANSACTIONS_BYTES {
+    fn check_room(&self, requested: &core::Transaction) -> Result<()> {
+        let bytes = bytes_of(&requested.then);
+        let pending_bytes = self.pending_bytes();
+        if pending_bytes + bytes <= limits::OPEN_TRANSACTIONS_BYTES {
             return Ok(());
         }
-        let most = limits::OPEN_TRANSACTIONS_BYTES;
-        Err(full(format!("the open transactions hold {waiting} bytes that are not committed; the limit is {most}")))
+        let max = limits::OPEN_TRANSACTIONS_BYTES;
+        Err(full(format!(
+            "the open transactions hold {pending_bytes} bytes that are not committed; the limit is {max}"
+        )))
     }
 }
 
@@ -193,12 +196,12 @@ fn too_old(revision: u64) -> String {
 
 /// The committed state that a serializable transaction reads. If its revision is no longer kept the error is
 /// `TransactionAborted`, not the `ViewTooOld` by which a caller would begin a list again.
-struct Readable {
-    ground: Arc<View>,
+struct SnapshotSource {
+    base: Arc<View>,
     unreadable: Arc<OnceLock<String>>,
 }
 
-impl Readable {
+impl SnapshotSource {
     fn read<T>(&self, read: Result<T>) -> Result<T> {
         read.map_err(|error| match error {
             Error::ViewTooOld { revision, .. } => {
@@ -210,27 +213,27 @@ impl Readable {
     }
 }
 
-impl Source for Readable {
+impl Source for SnapshotSource {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.read(self.ground.get(key))
+        self.read(self.base.get(key))
     }
 
     fn range(&self, start: &[u8], end: Option<&[u8]>, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
-        self.read(self.ground.range(start, end, limit))
+        self.read(self.base.range(start, end, limit))
     }
 
     fn fault(&self, fault: Fault) -> Error {
-        Source::fault(self.ground.as_ref(), fault)
+        Source::fault(self.base.as_ref(), fault)
     }
 
     fn check(&self) -> Result<()> {
-        Source::check(self.ground.as_ref())
+        Source::check(self.base.as_ref())
     }
 }
 
 impl<H: Home> Core for Inside<'_, H> {
     fn at_hand(&self) -> Result<View> {
-        self.show(self.ground()?)
+        self.overlay(self.base()?)
     }
 
     /// Always true: the transaction began with a linearizable read, and ends with the leader's term.
@@ -256,20 +259,22 @@ impl<H: Home> Core for Inside<'_, H> {
             };
             return Err(Error::invalid("read.mode", "", rule));
         }
-        let (ground, stamp) = match began {
+        let (base, stamp) = match began {
             Some(began) if revision.is_some_and(|revision| revision != began) => {
                 let rule = format!("must be {began}, the revision that the transaction reads, or left out");
                 return Err(Error::invalid("read.revision", revision.unwrap_or_default().to_string(), rule));
             }
             // The view that is kept has no deadline. While it is open, another one of the same revision can always be opened.
-            Some(began) => self.ended_by(self.home.read(ReadMode::AtLeast(began), Some(began), deadline).await)?,
+            Some(began) => {
+                self.abort_on_error(self.home.read(ReadMode::AtLeast(began), Some(began), deadline).await)?
+            }
             None => self.home.read(mode, revision, deadline).await?,
         };
-        Ok((self.show(Arc::new(ground))?, stamp))
+        Ok((self.overlay(Arc::new(base))?, stamp))
     }
 
     async fn propose(&self, request: Request, _deadline: Instant) -> Result<Outcome> {
-        self.take(&request)
+        self.stage(&request)
     }
 
     async fn refuse(
@@ -281,13 +286,13 @@ impl<H: Home> Core for Inside<'_, H> {
     ) -> Result<Outcome> {
         let mut transaction = lock(&self.slot.transaction);
         let refused = Outcome::Refused { revision: transaction.revision(), refusal: Refusal::Layer(reason) };
-        Ok(transaction.answered(Some(attempt)).unwrap_or(refused))
+        Ok(transaction.earlier_outcome(Some(attempt)).unwrap_or(refused))
     }
 
-    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
-        let (revision, mut accounts) = self.home.accounts(wanted);
+    fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+        let (revision, mut accounts) = self.home.accounts(requested);
         let transaction = lock(&self.slot.transaction);
-        for (scope, account) in wanted.iter().zip(&mut accounts) {
+        for (scope, account) in requested.iter().zip(&mut accounts) {
             if let Some(Scope { account: pending, .. }) = transaction.pending().scope(*scope) {
                 *account = Some(*pending);
             }
@@ -307,9 +312,9 @@ impl<H: Home> Core for Inside<'_, H> {
         self.counts_reads.store(true, Ordering::Relaxed);
     }
 
-    fn written_down(&self, slip: &Slip) {
-        slip.written();
-        lock(&self.slot.slips).push(slip.clone());
+    fn written_down(&self, slip: &PendingEntry) {
+        slip.mark_written();
+        lock(&self.slot.audit_entries).push(slip.clone());
     }
 
     fn is_healthy(&self) -> bool {
@@ -324,8 +329,8 @@ impl<H: Home> Core for Inside<'_, H> {
 impl<H: Home> Drop for Inside<'_, H> {
     fn drop(&mut self) {
         let mut transaction = lock(&self.slot.transaction);
-        self.note(&mut transaction);
-        self.slot.count(transaction.held_bytes());
+        self.add_reads(&mut transaction);
+        self.slot.count(transaction.memory_bytes());
         drop(transaction);
         if let Some(why) = self.unreadable.get() {
             self.transactions.end(&self.slot, Ending::Aborted(why.clone()));

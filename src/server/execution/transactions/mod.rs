@@ -1,4 +1,4 @@
-//! Transactions that the leader keeps open between the calls of a client.
+//! Interactive transactions, which the leader keeps open between the calls of a client.
 //!
 //! A client that begins a transaction gets an id, and sends it with each call that belongs to the transaction.
 //! [`meshstore_domain::transaction`] knows what the transaction sees, has written and relies on. This module stores it, for a
@@ -51,8 +51,8 @@ use meshstore_node::Node;
 use tokio::time::Instant;
 
 use self::id::{Id, invalid};
-pub use self::{inside::Inside, target::Place};
-use super::{Core, audit::Slip, permissions::Permit};
+pub use self::{inside::Inside, target::Target};
+use super::{Core, audit::PendingEntry, permissions::Permit};
 
 /// When a caller should try again who found too many transactions open, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
@@ -66,7 +66,7 @@ pub trait Home: Core {
     /// The time in milliseconds since 1970, and a random number.
     fn id_parts(&self) -> (u64, u128);
     /// The largest scope number in use, and the given scopes in the newest state at hand.
-    fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>);
+    fn scopes(&self, requested: &[ScopeId]) -> (u32, Vec<Option<Scope>>);
 }
 
 impl Home for Node {
@@ -82,8 +82,8 @@ impl Home for Node {
         Self::id_parts(self)
     }
 
-    fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
-        Self::scopes(self, wanted)
+    fn scopes(&self, requested: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
+        Self::scopes(self, requested)
     }
 }
 
@@ -95,16 +95,16 @@ pub struct Transactions {
 
 #[derive(Default)]
 struct Shared {
-    kept: Mutex<Kept>,
+    table: Mutex<Table>,
     /// Memory used by the pending writes and recorded reads of all transactions, in bytes.
     bytes: AtomicUsize,
     /// Whether a task is ending expired transactions.
-    swept: AtomicBool,
+    has_sweeper: AtomicBool,
 }
 
 #[derive(Default)]
-struct Kept {
-    open: BTreeMap<Id, Arc<Slot>>,
+struct Table {
+    open: BTreeMap<Id, Arc<OpenTransaction>>,
     /// Ended transactions, with their owners.
     ended: BTreeMap<Id, (String, Ending)>,
     order: VecDeque<Id>,
@@ -120,23 +120,30 @@ enum Ending {
     /// It was aborted for this reason, and nothing of it was written.
     Aborted(String),
     /// The commit was proposed, as this call of a session, and the transaction expired before anybody asked for the outcome.
-    Unknown(Option<(u64, u64)>),
+    Unknown(Option<CallId>),
+}
+
+/// Identifies a call of a session across its attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct CallId {
+    session: u64,
+    sequence: u64,
 }
 
 /// An open transaction.
-struct Slot {
+struct OpenTransaction {
     id: Id,
     principal: String,
     deadline: Instant,
     timeout: Duration,
     /// The view that a serializable transaction reads. Holding it keeps its revision readable.
-    ground: Option<Arc<View>>,
+    base: Option<Arc<View>>,
     /// Locks that must still be held at the commit.
     fences: Mutex<Vec<Fence>>,
     /// The permissions that its calls relied on; `None` if none was needed.
     permit: Mutex<Option<Permit>>,
     /// Entries for the audit trail, which the commit will write.
-    slips: Mutex<Vec<Slip>>,
+    audit_entries: Mutex<Vec<PendingEntry>>,
     /// Locked by the call that is being executed.
     turn: Arc<tokio::sync::Mutex<()>>,
     transaction: Mutex<Transaction>,
@@ -153,7 +160,7 @@ struct Slot {
 enum Phase {
     Open,
     /// The commit was proposed, as this call of a session, and its outcome is not known here.
-    Doubtful(Option<(u64, u64)>),
+    InDoubt(Option<CallId>),
     Ended,
 }
 
@@ -172,8 +179,8 @@ pub struct Options {
 }
 
 /// The result of looking up a transaction by its id.
-enum Found {
-    Open(Arc<Slot>),
+enum Lookup {
+    Open(Arc<OpenTransaction>),
     Ended(Ending),
     /// It was kept by another leader, or in an earlier term.
     Lost,
@@ -202,19 +209,19 @@ impl Transactions {
         // This makes sure that the transaction sees everything acknowledged before. That view has a deadline, so another one is
         // opened.
         home.read(ReadMode::Linearizable, None, deadline).await?;
-        let ground = home.at_hand()?;
-        let revision = ground.revision();
+        let base = home.at_hand()?;
+        let revision = base.revision();
         let timeout = Duration::from_millis(timeout_ms);
         let id = Id { node: home.id(), term: home.leads().ok_or_else(not_leading)?, number: home.id_parts().1 };
-        let slot = Slot {
+        let slot = OpenTransaction {
             id,
             principal: principal.to_owned(),
             deadline: Instant::now() + timeout,
             timeout,
-            ground: (isolation == Isolation::Serializable).then(|| Arc::new(ground)),
+            base: (isolation == Isolation::Serializable).then(|| Arc::new(base)),
             fences: Mutex::default(),
             permit: Mutex::default(),
-            slips: Mutex::default(),
+            audit_entries: Mutex::default(),
             turn: Arc::default(),
             transaction: Mutex::new(Transaction::begin(isolation, revision)),
             refused: Mutex::default(),
@@ -223,19 +230,19 @@ impl Transactions {
             counted: AtomicUsize::default(),
         };
         self.sweep(home.leads());
-        let mut kept = lock(&self.shared.kept);
-        let of_principal = kept.open.values().filter(|slot| slot.principal == principal).count();
-        if kept.open.len() >= limits::OPEN_TRANSACTIONS || of_principal >= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL {
+        let mut table = lock(&self.shared.table);
+        let of_principal = table.open.values().filter(|slot| slot.principal == principal).count();
+        if table.open.len() >= limits::OPEN_TRANSACTIONS || of_principal >= limits::OPEN_TRANSACTIONS_PER_PRINCIPAL {
             let all = limits::OPEN_TRANSACTIONS;
             let one = limits::OPEN_TRANSACTIONS_PER_PRINCIPAL;
             return Err(full(format!(
                 "too many transactions are open: at most {one} transactions for each principal, and {all} in total"
             )));
         }
-        kept.open.insert(id, Arc::new(slot));
+        table.open.insert(id, Arc::new(slot));
         if home.leads().is_none() {
             // The node lost the leadership in between.
-            kept.open.remove(&id);
+            table.open.remove(&id);
             return Err(not_leading());
         }
         Ok(Begun { id: id.to_string(), revision, expires_in: timeout })
@@ -245,7 +252,7 @@ impl Transactions {
     /// commit. Errors after which clients repeat the call do not count.
     pub fn refused(&self, id: &str, call: &str, error: &Error) {
         let Ok(id) = id.parse::<Id>() else { return };
-        let slot = lock(&self.shared.kept).open.get(&id).cloned();
+        let slot = lock(&self.shared.table).open.get(&id).cloned();
         let is_repeated = error.is_retryable() && !error.is_full() || matches!(error, Error::SessionExpired { .. });
         if let Some(slot) = slot.filter(|_| !is_repeated) {
             lock(&slot.refused).get_or_insert_with(|| format!("{call}: {error}"));
@@ -254,26 +261,26 @@ impl Transactions {
 
     /// The number of open transactions.
     pub fn open(&self) -> usize {
-        lock(&self.shared.kept).open.len()
+        lock(&self.shared.table).open.len()
     }
 
     /// Looks up a transaction. Errors: `InvalidArgument` if `id` is not an id; `Unavailable` if this node does not lead.
-    fn find<H: Home>(&self, home: &H, id: &str, principal: &str) -> Result<Found> {
+    fn find<H: Home>(&self, home: &H, id: &str, principal: &str) -> Result<Lookup> {
         let name: Id = id.parse()?;
         let term = home.leads().ok_or_else(not_leading)?;
         if (name.node, name.term) != (home.id(), term) {
-            return Ok(Found::Lost);
+            return Ok(Lookup::Lost);
         }
-        let kept = lock(&self.shared.kept);
-        if let Some(slot) = kept.open.get(&name).filter(|slot| slot.principal == principal) {
-            return Ok(Found::Open(Arc::clone(slot)));
+        let table = lock(&self.shared.table);
+        if let Some(slot) = table.open.get(&name).filter(|slot| slot.principal == principal) {
+            return Ok(Lookup::Open(Arc::clone(slot)));
         }
-        let ended = kept.ended.get(&name).filter(|(whose, _)| whose == principal);
-        Ok(ended.map_or(Found::Unknown, |(_, ending)| Found::Ended(ending.clone())))
+        let ended = table.ended.get(&name).filter(|(owner, _)| owner == principal);
+        Ok(ended.map_or(Lookup::Unknown, |(_, ending)| Lookup::Ended(ending.clone())))
     }
 
     /// Waits until no other call of the transaction is under way. Errors: `DeadlineExceeded`.
-    async fn turn(&self, slot: &Arc<Slot>, deadline: Instant) -> Result<tokio::sync::OwnedMutexGuard<()>> {
+    async fn turn(&self, slot: &Arc<OpenTransaction>, deadline: Instant) -> Result<tokio::sync::OwnedMutexGuard<()>> {
         let began = Instant::now();
         let turn = tokio::time::timeout_at(deadline, Arc::clone(&slot.turn).lock_owned()).await;
         let turn = turn.map_err(|_| Error::DeadlineExceeded {
@@ -293,11 +300,13 @@ impl Transactions {
     ///
     /// Errors: `InvalidArgument` if there is no such transaction, or it is finished; `TransactionAborted` if it ended without
     /// being committed; `DeadlineExceeded` if another call takes too long; `Fenced`.
-    pub async fn enter<'a, H: Home>(
+    pub async fn begin_call<'a, H: Home>(
         &self,
         home: &'a H,
         id: &str,
-        (principal, fence, deadline): (&str, Option<&Fence>, Instant),
+        principal: &str,
+        fence: Option<&Fence>,
+        deadline: Instant,
     ) -> Result<Inside<'a, H>> {
         if let Some(fence) = fence
             && fences::check_fence(&home.at_hand()?, fence).is_err()
@@ -305,12 +314,12 @@ impl Transactions {
             fences::check_fence(&home.read(ReadMode::Linearizable, None, deadline).await?.0, fence)?;
         }
         match self.find(home, id, principal)? {
-            Found::Open(slot) => {
+            Lookup::Open(slot) => {
                 let turn = self.turn(&slot, deadline).await?;
                 let phase = lock(&slot.phase).clone();
                 match phase {
-                    Phase::Open => Ok(Inside::new(home, (self.clone(), slot), fence.cloned(), turn)),
-                    Phase::Doubtful(call) => Err(finished(id, &Ending::Unknown(call))),
+                    Phase::Open => Ok(Inside::new(home, self.clone(), slot, fence.cloned(), turn)),
+                    Phase::InDoubt(call) => Err(finished(id, &Ending::Unknown(call))),
                     Phase::Ended => Err(self.find(home, id, principal)?.error(id)),
                 }
             }
@@ -319,7 +328,7 @@ impl Transactions {
     }
 }
 
-impl Found {
+impl Lookup {
     /// The error for a call in a transaction that is not open.
     fn error(&self, id: &str) -> Error {
         match self {
@@ -359,7 +368,7 @@ fn full(reason: String) -> Error {
     Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
-impl Slot {
+impl OpenTransaction {
     /// Updates the memory counters to the transaction's current size.
     fn count(&self, bytes: usize) {
         let before = self.counted.swap(bytes, Ordering::Relaxed);
@@ -370,7 +379,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for OpenTransaction {
     fn drop(&mut self) {
         self.count(0);
     }

@@ -9,35 +9,39 @@ use meshstore_node::Request;
 use tokio::time::Instant;
 
 use super::{Home, Inside, Transactions};
-use crate::execution::{Core, audit::Slip};
+use crate::execution::{Core, audit::PendingEntry};
 
 /// The store or transaction on which a call is executed.
-pub enum Place<'a, H: Home> {
+pub enum Target<'a, H: Home> {
     /// Directly on the store.
     Store(&'a H),
     /// Inside a transaction.
     Inside(Inside<'a, H>),
 }
 
-impl<'a, H: Home> Place<'a, H> {
+impl<'a, H: Home> Target<'a, H> {
     /// The transaction with the given id, or the store if there is none. Other calls of the transaction wait until the result is
     /// dropped.
     ///
     /// Errors: those of entering a transaction.
-    pub async fn of(
+    pub async fn open(
         home: &'a H,
         transaction: Option<(&Transactions, &str)>,
-        who: (&str, Option<&Fence>, Instant),
+        principal: &str,
+        fence: Option<&Fence>,
+        deadline: Instant,
     ) -> Result<Self> {
         match transaction {
             None => Ok(Self::Store(home)),
-            Some((transactions, id)) => Ok(Self::Inside(Box::pin(transactions.enter(home, id, who)).await?)),
+            Some((transactions, id)) => {
+                Ok(Self::Inside(Box::pin(transactions.begin_call(home, id, principal, fence, deadline)).await?))
+            }
         }
     }
 }
 
-// Futures of what is rare are boxed. The future of every call would otherwise have room for them, and it is copied several times.
-impl<H: Home> Core for Place<'_, H> {
+// The futures of rare paths are boxed. Otherwise they would enlarge the future of every call, which is copied several times.
+impl<H: Home> Core for Target<'_, H> {
     fn at_hand(&self) -> Result<View> {
         match self {
             Self::Store(home) => home.at_hand(),
@@ -92,10 +96,10 @@ impl<H: Home> Core for Place<'_, H> {
         }
     }
 
-    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+    fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
         match self {
-            Self::Store(home) => home.accounts(wanted),
-            Self::Inside(inside) => inside.accounts(wanted),
+            Self::Store(home) => home.accounts(requested),
+            Self::Inside(inside) => inside.accounts(requested),
         }
     }
 
@@ -124,7 +128,7 @@ impl<H: Home> Core for Place<'_, H> {
         }
     }
 
-    fn written_down(&self, slip: &Slip) {
+    fn written_down(&self, slip: &PendingEntry) {
         match self {
             Self::Store(home) => home.written_down(slip),
             Self::Inside(inside) => inside.written_down(slip),

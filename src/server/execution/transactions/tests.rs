@@ -11,11 +11,11 @@ use meshstore_api::{
         session::Attempt,
     },
 };
-use meshstore_core::{self as state, Base, scope::Account, view::Source};
+use meshstore_core::{Base, State, scope::Account, view::Source};
 use meshstore_domain::mesh::state as values;
 use meshstore_node::Request;
 
-use super::{expiry::SWEEP, *};
+use super::{expiry::SWEEP_INTERVAL, *};
 use crate::execution::{Caller, Decision, change};
 
 #[derive(Clone, Default)]
@@ -70,7 +70,7 @@ enum Fate {
 }
 
 struct Store {
-    state: state::State,
+    state: State,
     pairs: Pairs,
     term: u64,
     numbers: u128,
@@ -81,11 +81,11 @@ struct Store {
 }
 
 /// A cluster of one node.
-struct One(Mutex<Store>);
+struct SingleNode(Mutex<Store>);
 
-impl One {
+impl SingleNode {
     fn new() -> Self {
-        let state = state::State::default();
+        let state = State::default();
         let pairs = Pairs::default();
         let fates = VecDeque::new();
         let delayed = vec![];
@@ -129,7 +129,7 @@ fn unknown() -> Error {
     Error::Unknown("nobody answered".into())
 }
 
-impl Core for One {
+impl Core for SingleNode {
     fn at_hand(&self) -> Result<View> {
         let store = lock(&self.0);
         let newest = || (store.state.meta().revision, store.pairs.clone());
@@ -174,8 +174,8 @@ impl Core for One {
         Ok(self.apply(proposal(Some(attempt), Guards::default(), Action::Refuse { reason })))
     }
 
-    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
-        (0, vec![None; wanted.len()])
+    fn accounts(&self, requested: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
+        (0, vec![None; requested.len()])
     }
 
     fn keep_for_pages(&self, _view: &View) {}
@@ -189,7 +189,7 @@ impl Core for One {
     }
 }
 
-impl Home for One {
+impl Home for SingleNode {
     fn id(&self) -> u64 {
         7
     }
@@ -204,10 +204,10 @@ impl Home for One {
         (0, store.numbers)
     }
 
-    fn scopes(&self, wanted: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
+    fn scopes(&self, requested: &[ScopeId]) -> (u32, Vec<Option<Scope>>) {
         let store = lock(&self.0);
         let meta = store.state.meta();
-        (meta.last_scope, wanted.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
+        (meta.last_scope, requested.iter().map(|scope| meta.scopes.get(scope).copied()).collect())
     }
 }
 
@@ -224,16 +224,16 @@ fn without_session() -> Caller {
     Caller { attempt: None, ..caller(1, 1) }
 }
 
-async fn put(all: &Transactions, home: &One, id: &str, key: &str, value: &str) -> Result<Outcome> {
+async fn put(all: &Transactions, home: &SingleNode, id: &str, key: &str, value: &str) -> Result<Outcome> {
     let write = values::put(key, value.to_owned().into()).unwrap();
     let principal = "ada".into();
     let guards = Guards::default();
     let request = Request { principal, attempt: None, guards, transaction: write.transaction, permit: None };
-    all.enter(home, id, ("ada", None, soon())).await?.propose(request, soon()).await
+    all.begin_call(home, id, "ada", None, soon()).await?.propose(request, soon()).await
 }
 
 /// Begins a transaction that writes `key`.
-async fn begun(all: &Transactions, home: &One, key: &str) -> String {
+async fn begun(all: &Transactions, home: &SingleNode, key: &str) -> String {
     let id = all.begin(home, "ada", Options::default(), soon()).await.unwrap().id;
     put(all, home, &id, key, "written").await.unwrap();
     id
@@ -250,16 +250,16 @@ fn aborted<T: std::fmt::Debug>(answer: Result<T>) -> String {
 async fn a_commit_whose_answer_was_lost_is_answered_when_it_is_repeated() {
     for leads_anew in [false, true] {
         let all = Transactions::default();
-        let home = One::new();
+        let home = SingleNode::new();
         let id = begun(&all, &home, "key").await;
         home.next(Fate::Unanswered);
-        assert_eq!(all.commit(&home, caller(1, 1), (&id, false)).await, Err(unknown()));
+        assert_eq!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(unknown()));
         home.put("key", "overwritten");
         if leads_anew {
             home.leads_anew();
         }
-        assert_eq!(all.commit(&home, caller(1, 2), (&id, false)).await, Ok(2));
-        assert_eq!(all.commit(&home, caller(1, 3), (&id, false)).await, Ok(2));
+        assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Ok(2));
+        assert_eq!(all.commit_transaction(&home, caller(1, 3), &id, false).await, Ok(2));
         assert_eq!(home.value("key").unwrap(), "overwritten", "it was not done again");
     }
 }
@@ -269,16 +269,20 @@ async fn a_commit_that_may_come_later_is_made_by_who_keeps_it_and_closed_by_anot
     for leads_anew in [false, true] {
         for fate in [Fate::Delayed, Fate::Abandoned] {
             let all = Transactions::default();
-            let home = One::new();
+            let home = SingleNode::new();
             let id = begun(&all, &home, "key").await;
             home.next(fate);
-            let first = tokio::time::timeout(Duration::ZERO, all.commit(&home, caller(1, 1), (&id, false))).await;
+            let first =
+                tokio::time::timeout(Duration::ZERO, all.commit_transaction(&home, caller(1, 1), &id, false)).await;
             assert!(matches!(first, Err(_) | Ok(Err(Error::Unknown(_)))), "{first:?}");
             if leads_anew {
                 home.leads_anew();
-                assert!(aborted(all.commit(&home, caller(1, 2), (&id, false)).await).contains("lost with its leader"));
+                assert!(
+                    aborted(all.commit_transaction(&home, caller(1, 2), &id, false).await)
+                        .contains("lost with its leader")
+                );
             } else {
-                assert_eq!(all.commit(&home, caller(1, 2), (&id, false)).await, Ok(2));
+                assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Ok(2));
             }
             let late = lock(&home.0).delayed.remove(0);
             let late = home.apply(late);
@@ -294,93 +298,103 @@ async fn a_commit_that_may_come_later_is_made_by_who_keeps_it_and_closed_by_anot
 #[tokio::test]
 async fn one_that_was_overtaken_after_an_attempt_in_doubt_never_comes_later() {
     let all = Transactions::default();
-    let home = One::new();
+    let home = SingleNode::new();
     home.put("key", "0");
     let id = all.begin(&home, "ada", Options::default(), soon()).await.unwrap().id;
-    let inside = all.enter(&home, &id, ("ada", None, soon())).await.unwrap();
+    let inside = all.begin_call(&home, &id, "ada", None, soon()).await.unwrap();
     values::get(&inside.at_hand().unwrap(), "key").unwrap();
     drop(inside);
     put(&all, &home, &id, "key", "1").await.unwrap();
     home.next(Fate::Delayed);
-    assert_eq!(all.commit(&home, caller(1, 1), (&id, false)).await, Err(unknown()));
+    assert_eq!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(unknown()));
     home.put("key", "2");
-    let why = aborted(all.commit(&home, caller(1, 2), (&id, false)).await);
+    let why = aborted(all.commit_transaction(&home, caller(1, 2), &id, false).await);
     assert!(why.contains("state key was changed by others"), "{why}");
     let late = lock(&home.0).delayed.remove(0);
     assert!(matches!(home.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }));
-    assert_eq!(aborted(all.commit(&home, caller(1, 3), (&id, false)).await), why);
+    assert_eq!(aborted(all.commit_transaction(&home, caller(1, 3), &id, false).await), why);
     assert_eq!(home.value("key").unwrap(), "2");
 }
 
 #[tokio::test]
 async fn without_a_session_nobody_claims_to_know() {
     let all = Transactions::default();
-    let home = One::new();
+    let home = SingleNode::new();
     let id = begun(&all, &home, "key").await;
     home.next(Fate::Unanswered);
-    assert_eq!(all.commit(&home, without_session(), (&id, false)).await, Err(unknown()));
-    for answer in
-        [all.commit(&home, without_session(), (&id, false)).await, all.commit(&home, caller(1, 1), (&id, false)).await]
-    {
+    assert_eq!(all.commit_transaction(&home, without_session(), &id, false).await, Err(unknown()));
+    for answer in [
+        all.commit_transaction(&home, without_session(), &id, false).await,
+        all.commit_transaction(&home, caller(1, 1), &id, false).await,
+    ] {
         assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
     }
     assert!(matches!(all.rollback(&home, caller(1, 1), &id).await, Err(Error::InvalidArgument { .. })));
     assert!(put(&all, &home, &id, "key", "again").await.is_err());
     home.leads_anew();
-    assert!(aborted(all.commit(&home, without_session(), (&id, false)).await).contains("unless another commit"));
+    assert!(
+        aborted(all.commit_transaction(&home, without_session(), &id, false).await).contains("unless another commit")
+    );
 }
 
 #[tokio::test]
 async fn what_was_refused_for_sure_is_still_open() {
     let all = Transactions::default();
-    let home = One::new();
+    let home = SingleNode::new();
     let id = begun(&all, &home, "key").await;
     home.next(Fate::Refused);
-    assert!(matches!(all.commit(&home, caller(1, 1), (&id, false)).await, Err(Error::Unavailable { .. })));
+    assert!(matches!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(Error::Unavailable { .. })));
     put(&all, &home, &id, "other", "written").await.unwrap();
     let of_no_session = Caller { attempt: caller(1, 1).attempt.map(|a| Attempt { session: 99, ..a }), ..caller(1, 1) };
-    assert_eq!(all.commit(&home, of_no_session, (&id, false)).await, Err(Error::SessionExpired { session: 99 }));
-    assert_eq!(all.commit(&home, caller(1, 2), (&id, false)).await, Ok(2));
+    assert_eq!(
+        all.commit_transaction(&home, of_no_session, &id, false).await,
+        Err(Error::SessionExpired { session: 99 })
+    );
+    assert_eq!(all.commit_transaction(&home, caller(1, 2), &id, false).await, Ok(2));
     assert!(home.value("other").is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn those_whose_time_is_over_are_let_go_also_if_nobody_calls() {
     let all = Transactions::default();
-    let home = One::new();
+    let home = SingleNode::new();
     let id = begun(&all, &home, "key").await;
     let in_doubt = begun(&all, &home, "doubt").await;
     home.next(Fate::Unanswered);
-    assert_eq!(all.commit(&home, caller(1, 1), (&in_doubt, false)).await, Err(unknown()));
+    assert_eq!(all.commit_transaction(&home, caller(1, 1), &in_doubt, false).await, Err(unknown()));
     assert!(all.open() == 2 && all.shared.bytes.load(Ordering::Relaxed) > 0);
-    let keeping = all.clone().keep(One::new());
+    let keeping = all.clone().run(SingleNode::new());
     let half = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS / 2);
     tokio::time::timeout(half, keeping).await.unwrap_err();
     assert_eq!(all.open(), 2);
-    let keeping = all.clone().keep(One::new());
-    tokio::time::timeout(half + 2 * SWEEP, keeping).await.unwrap_err();
+    let keeping = all.clone().run(SingleNode::new());
+    tokio::time::timeout(half + 2 * SWEEP_INTERVAL, keeping).await.unwrap_err();
     assert_eq!((all.open(), all.shared.bytes.load(Ordering::Relaxed)), (0, 0));
     let timed_out = "it timed out after 30000 ms; nothing of it was written";
     assert_eq!(aborted(put(&all, &home, &id, "key", "late").await), timed_out);
-    assert_eq!(aborted(all.commit(&home, caller(2, 1), (&id, false)).await), timed_out);
-    assert_eq!(all.commit(&home, caller(1, 2), (&in_doubt, false)).await, Ok(2), "the state knows what became of it");
+    assert_eq!(aborted(all.commit_transaction(&home, caller(2, 1), &id, false).await), timed_out);
+    assert_eq!(
+        all.commit_transaction(&home, caller(1, 2), &in_doubt, false).await,
+        Ok(2),
+        "the state knows what became of it"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_commit_that_was_never_sent_is_known_as_that_when_its_time_is_over() {
     let all = Transactions::default();
-    let home = One::new();
+    let home = SingleNode::new();
     let id = begun(&all, &home, "key").await;
     home.next(Fate::Delayed);
-    assert_eq!(all.commit(&home, caller(1, 1), (&id, false)).await, Err(unknown()));
-    let keeping = all.clone().keep(One::new());
-    let time = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS) + 2 * SWEEP;
+    assert_eq!(all.commit_transaction(&home, caller(1, 1), &id, false).await, Err(unknown()));
+    let keeping = all.clone().run(SingleNode::new());
+    let time = Duration::from_millis(limits::TRANSACTION_TIMEOUT_DEFAULT_MS) + 2 * SWEEP_INTERVAL;
     tokio::time::timeout(time, keeping).await.unwrap_err();
     assert!(
-        matches!(all.commit(&home, caller(2, 1), (&id, false)).await, Err(Error::InvalidArgument { .. })),
+        matches!(all.commit_transaction(&home, caller(2, 1), &id, false).await, Err(Error::InvalidArgument { .. })),
         "not its own call"
     );
-    let why = aborted(all.commit(&home, caller(1, 2), (&id, false)).await);
+    let why = aborted(all.commit_transaction(&home, caller(1, 2), &id, false).await);
     assert!(why.contains("it timed out before its commit was finished; nothing of it was written"), "{why}");
     let late = lock(&home.0).delayed.remove(0);
     assert!(matches!(home.apply(late), Outcome::Refused { refusal: Refusal::Layer(_), .. }), "and never will be");
@@ -391,18 +405,18 @@ async fn a_commit_that_was_never_sent_is_known_as_that_when_its_time_is_over() {
 #[tokio::test]
 async fn a_call_waits_for_the_one_before_until_its_deadline() {
     let all = Transactions::default();
-    let home = One::new();
+    let home = SingleNode::new();
     let id = begun(&all, &home, "key").await;
-    let first = all.enter(&home, &id, ("ada", None, soon())).await.unwrap();
-    let second = all.enter(&home, &id, ("ada", None, Instant::now())).await;
+    let first = all.begin_call(&home, &id, "ada", None, soon()).await.unwrap();
+    let second = all.begin_call(&home, &id, "ada", None, Instant::now()).await;
     assert!(matches!(second.map(drop), Err(Error::DeadlineExceeded { may_have_applied: false, .. })));
     drop(first);
-    all.enter(&home, &id, ("ada", None, soon())).await.unwrap();
+    all.begin_call(&home, &id, "ada", None, soon()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_new_leader_decides_nothing_before_it_has_what_was_acknowledged() {
-    let one = One::new();
+    let one = SingleNode::new();
     one.put("a", "1");
     let revision = one.at_hand().unwrap().revision();
     let pairs = lock(&one.0).pairs.clone();
@@ -419,7 +433,7 @@ async fn a_new_leader_decides_nothing_before_it_has_what_was_acknowledged() {
 
 #[tokio::test]
 async fn a_later_attempt_that_cannot_be_decided_yet_ends_nothing() {
-    let home = One::new();
+    let home = SingleNode::new();
     let write = || values::put("key", "value".into()).map(|write| Decision { write: Some(write), found: () });
     let busy = || Error::ResourceExhausted { reason: "an index is being built".into(), retry_after_ms: 200 };
     let first = change(&home, caller(1, 2), |_| Err::<Decision<()>, _>(busy())).await;

@@ -22,22 +22,19 @@ use meshstore_domain::{
         collection::{self, Declared},
         manifest::{self, Manifest},
         read, usage,
-        write::{self, Inserts},
+        write::{self, Inserts, Replacement},
     },
-    policy::quota,
+    policy::quota::{self, Usage},
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::{
-    execution::{Caller, Core, Decision, DependsOn, Done, apart, change, change_depending, made_but},
-    services::kv::compat::Freshness,
-};
+use crate::execution::{Caller, Core, Decision, DependsOn, Done, blocking, change, change_depending, result_lost};
 
 /// How long a declaration waits to find out which feature level all members know.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The feature level that all members need to read this declaration.
-fn level_of(declaration: &Declaration) -> u32 {
+fn required_level(declaration: &Declaration) -> u32 {
     let has_text = |indexes: &Vec<IndexSpec>| indexes.iter().any(|index| index.text.is_some());
     match declaration {
         Declaration { schema: Some(schema), .. } if !schema.is_empty() => features::SCHEMAS,
@@ -47,7 +44,7 @@ fn level_of(declaration: &Declaration) -> u32 {
 }
 
 /// Whether the declaration would profit from indexes on moments (points in time), which need a higher feature level.
-fn wants_moments<C: Core>(core: &C, name: &str, declaration: &Declaration) -> bool {
+fn needs_datetime_indexes<C: Core>(core: &C, name: &str, declaration: &Declaration) -> bool {
     let declares = declaration.schema.as_ref().is_some_and(|schema| schema.contains("datetime"));
     let is_partial = declaration.indexes.iter().flatten().any(|index| !index.filter.is_empty());
     let holds = || core.at_hand().and_then(|view| collection::holds_moments(&view, name)).unwrap_or_default();
@@ -57,8 +54,8 @@ fn wants_moments<C: Core>(core: &C, name: &str, declaration: &Declaration) -> bo
 /// Tries to raise the cluster to the feature level of indexes on moments, and returns whether all members know it. If that takes
 /// long, indexes are made in the older form, and made anew when their collection is declared again. So no declaration is refused
 /// or held up because a member is old or down.
-pub(crate) async fn bring_moments<C: Core>(core: &C, caller: &Caller) -> bool {
-    match timeout(PATIENCE, core.require(features::MOMENTS, caller.deadline)).await {
+pub(crate) async fn enable_datetime_indexes<C: Core>(core: &C, caller: &Caller) -> bool {
+    match timeout(LEVEL_TIMEOUT, core.require(features::MOMENTS, caller.deadline)).await {
         Ok(Ok(())) => return true,
         Ok(Err(error)) => tracing::debug!(%error, "using the older storage format, which all members can read"),
         Err(_) => tracing::debug!("using the older storage format: some members do not answer"),
@@ -66,19 +63,22 @@ pub(crate) async fn bring_moments<C: Core>(core: &C, caller: &Caller) -> bool {
     false
 }
 
-/// Creates or changes a collection. Returns the revision and the result. Errors: those of [`collection::declare`] and of a write.
+/// Creates or changes a collection. Returns the revision and the result. Errors: those of [`collection::declare_collection`] and
+/// of a write.
 pub async fn declare<C: Core>(
     core: &C,
     caller: Caller,
-    (actor, name): (&Actor, &str),
-    (declaration, exactly): (&Declaration, bool),
+    actor: &Actor,
+    name: &str,
+    declaration: &Declaration,
+    exactly: bool,
 ) -> Result<(u64, Declared)> {
-    core.require(level_of(declaration), caller.deadline).await?;
-    if wants_moments(core, &actor.full_name(name)?, declaration) {
-        bring_moments(core, &caller).await;
+    core.require(required_level(declaration), caller.deadline).await?;
+    if needs_datetime_indexes(core, &actor.full_name(name)?, declaration) {
+        enable_datetime_indexes(core, &caller).await;
     }
     let done = change(core, caller, |view| {
-        let (write, found) = collection::declare(view, actor, (name, declaration, exactly))?;
+        let (write, found) = collection::declare_collection(view, actor, name, declaration, exactly)?;
         Ok(Decision { write, found })
     })
     .await?;
@@ -92,16 +92,17 @@ pub async fn apply_manifest<C: Core>(
     core: &C,
     caller: Caller,
     actor: &Actor,
-    (manifest, dry_run): (&Manifest, bool),
+    manifest: &Manifest,
+    dry_run: bool,
 ) -> Result<(u64, AppliedManifest)> {
     if dry_run {
         let (view, _) = core.read(ReadMode::Linearizable, None, caller.deadline).await?;
         return Ok((view.revision(), manifest::apply(&view, actor, manifest)?.1));
     }
-    let level = manifest.declarations().map(level_of).max().unwrap_or(features::DOCUMENTS);
+    let level = manifest.declarations().map(required_level).max().unwrap_or(features::DOCUMENTS);
     core.require(level, caller.deadline).await?;
-    if manifest.declarations().any(|declaration| wants_moments(core, "", declaration)) {
-        bring_moments(core, &caller).await;
+    if manifest.declarations().any(|declaration| needs_datetime_indexes(core, "", declaration)) {
+        enable_datetime_indexes(core, &caller).await;
     }
     let done = change(core, caller, |view| {
         let (write, found) = manifest::apply(view, actor, manifest)?;
@@ -113,16 +114,16 @@ pub async fn apply_manifest<C: Core>(
         // An earlier attempt did the work. Its result is what the manifest finds now.
         None => {
             let now = core.at_hand().and_then(|view| manifest::apply(&view, actor, manifest));
-            now.map(|(_, found)| (done.revision, found)).map_err(|error| made_but(done.revision, &error))
+            now.map(|(_, found)| (done.revision, found)).map_err(|error| result_lost(done.revision, &error))
         }
     }
 }
 
-/// Takes apart the result of a change. What the layer found is left out for a repeated attempt: the outcome is then that of the
-/// first one, which may have found something else.
+/// Checks the result of a change. What the layer found is left out for a repeated attempt: the outcome is then that of the first
+/// one, which may have found something else.
 ///
 /// Errors: `Unexpected` if an earlier attempt was executed, but its results were too large to be kept.
-fn told<T>(done: Done<T>, repeated: bool) -> Result<(u64, Option<T>, Option<Outcome>)> {
+fn check_result<T>(done: Done<T>, repeated: bool) -> Result<Done<T>> {
     let Done { revision, outcome, found } = done;
     if matches!(outcome, Some(Outcome::AppliedEarlier { .. })) {
         return Err(Error::Unexpected(format!(
@@ -131,7 +132,7 @@ fn told<T>(done: Done<T>, repeated: bool) -> Result<(u64, Option<T>, Option<Outc
         )));
     }
     let found = found.filter(|_| outcome.is_none() || !repeated);
-    Ok((revision, found, outcome))
+    Ok(Done { revision, outcome, found })
 }
 
 fn is_repeated(caller: &Caller) -> bool {
@@ -143,7 +144,8 @@ fn is_repeated(caller: &Caller) -> bool {
 fn within_quota<C: Core>(
     core: &C,
     view: &View,
-    (actor, name): (&Actor, &str),
+    actor: &Actor,
+    name: &str,
     write: Option<Write>,
 ) -> Result<Option<Write>> {
     let Some(write) = write else { return Ok(None) };
@@ -153,35 +155,40 @@ fn within_quota<C: Core>(
     let Some(quota) = quota::of(view, &Principal::Service(owner.into()))?.filter(bounds) else {
         return Ok(Some(write));
     };
-    let added = usage::added(view, &write)?;
-    if added != (0, 0) {
+    let (documents, bytes) = usage::added(view, &write)?;
+    if documents != 0 || bytes != 0 {
         let (_, accounts) = core.accounts(&usage::documents_of(view, owner)?);
-        let held = accounts.into_iter().flatten();
-        let held = held.fold((0, 0), |(count, bytes), one| (count + one.count, bytes + one.bytes));
-        quota::check_room(&quota, owner, held, added)?;
+        let mut used = Usage { documents: 0, bytes: 0 };
+        for account in accounts.into_iter().flatten() {
+            used.documents += account.count;
+            used.bytes += account.bytes;
+        }
+        quota::check_capacity(&quota, owner, used, Usage { documents, bytes })?;
     }
     Ok(Some(write))
 }
 
 /// Inserts documents. `each`: insert those that can be, even if others cannot. Returns the revision and the result for each
-/// document. Errors: those of [`write::insert`] and of a write; with `each` also `Refused`, if another write was faster with a
-/// unique value.
+/// document. Errors: those of [`write::insert_documents`] and of a write; with `each` also `Refused`, if another write was faster
+/// with a unique value.
 pub async fn insert<C: Core>(
     core: &C,
     caller: Caller,
-    (actor, name): (&Actor, &str),
-    (documents, each): (&[NewDocument], bool),
+    actor: &Actor,
+    name: &str,
+    documents: &[NewDocument],
+    each: bool,
 ) -> Result<(u64, Vec<Inserted>)> {
     let repeated = is_repeated(&caller);
     // Documents that are refused one by one leave no guard.
     let depends_on = if each { DependsOn::View } else { DependsOn::Guards };
     let done = change_depending(core, caller, depends_on, |view| {
-        let mut found = write::insert(view, actor, name, (documents, each))?;
+        let mut found = write::insert_documents(view, actor, name, documents, each)?;
         if found.refuses_some() {
             // Refusing a document reveals what is stored.
             core.counts_reads();
         }
-        Ok(Decision { write: within_quota(core, view, (actor, name), found.write.take())?, found })
+        Ok(Decision { write: within_quota(core, view, actor, name, found.write.take())?, found })
     })
     .await
     .map_err(|error| match error {
@@ -193,7 +200,7 @@ pub async fn insert<C: Core>(
     })?;
     // The first attempt may never have arrived. If the outcome fits what was found, this attempt was executed.
     let own = done.found.as_ref().is_some_and(|found| found.is_of(done.outcome.as_ref()));
-    let (revision, found, outcome) = told(done, repeated && !own)?;
+    let Done { revision, outcome, found } = check_result(done, repeated && !own)?;
     Ok((revision, Inserts::results(found, documents, outcome.as_ref())))
 }
 
@@ -201,17 +208,18 @@ pub async fn insert<C: Core>(
 pub async fn update<C: Core>(
     core: &C,
     caller: Caller,
-    (actor, name): (&Actor, &str),
+    actor: &Actor,
+    name: &str,
     modification: &Modification,
 ) -> Result<(u64, Modified)> {
     let repeated = is_repeated(&caller);
     core.counts_reads();
     let done = change(core, caller, |view| {
-        let (write, found) = apart(|| write::update(view, actor, name, modification))?;
-        Ok(Decision { write: within_quota(core, view, (actor, name), write)?, found })
+        let (write, found) = blocking(|| write::update(view, actor, name, modification))?;
+        Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;
-    let (revision, found, outcome) = told(done, repeated)?;
+    let Done { revision, outcome, found } = check_result(done, repeated)?;
     Ok((revision, found.unwrap_or_else(|| write::modified_before(outcome.as_ref()))))
 }
 
@@ -220,64 +228,69 @@ pub async fn update<C: Core>(
 pub async fn find_and_update<C: Core>(
     core: &C,
     caller: Caller,
-    (actor, name): (&Actor, &str),
-    (wanted, projection): (&FindAndUpdate, (&[String], &[String])),
+    actor: &Actor,
+    name: &str,
+    update: &FindAndUpdate,
+    include: &[String],
+    exclude: &[String],
 ) -> Result<(u64, Modified, Option<Document>)> {
     // Checks the projection before anything is changed.
-    write::answered(&core.at_hand()?, (actor, name), None, projection)?;
+    write::returned_document(&core.at_hand()?, actor, name, None, include, exclude)?;
     let repeated = is_repeated(&caller);
     core.counts_reads();
     let done = change(core, caller, |view| {
-        let (write, found) = apart(|| write::find_and_update(view, actor, name, wanted))?;
-        Ok(Decision { write: within_quota(core, view, (actor, name), write)?, found })
+        let (write, found) = blocking(|| write::find_and_update(view, actor, name, update))?;
+        Ok(Decision { write: within_quota(core, view, actor, name, write)?, found })
     })
     .await?;
-    let (revision, found, outcome) = told(done, repeated)?;
-    let document = write::answered(&core.at_hand()?, (actor, name), outcome.as_ref(), projection)?;
+    let Done { revision, outcome, found } = check_result(done, repeated)?;
+    let document = write::returned_document(&core.at_hand()?, actor, name, outcome.as_ref(), include, exclude)?;
     Ok((revision, found.unwrap_or_else(|| write::modified_before(outcome.as_ref())), document))
 }
 
-/// Replaces a document. Returns the revision. Errors: those of [`write::replace`] and of a write.
+/// Replaces a document. Returns the revision. Errors: those of [`write::replace_document`] and of a write.
 pub async fn replace<C: Core>(
     core: &C,
     caller: Caller,
-    (actor, name, id): (&Actor, &str, &str),
-    what: (&str, Option<u64>, bool),
+    actor: &Actor,
+    name: &str,
+    replacement: &Replacement<'_>,
 ) -> Result<u64> {
     let done = change(core, caller, |view| {
-        let write = write::replace(view, actor, (name, id), what)?;
-        Ok(Decision { write: within_quota(core, view, (actor, name), Some(write))?, found: () })
+        let write = write::replace_document(view, actor, name, replacement)?;
+        Ok(Decision { write: within_quota(core, view, actor, name, Some(write))?, found: () })
     });
     Ok(done.await?.revision)
 }
 
-/// Deletes documents. Returns the revision and how many were deleted. Errors: those of [`write::delete`] and of a write.
+/// Deletes documents. Returns the revision and how many were deleted. Errors: those of [`write::delete_documents`] and of a write.
 pub async fn delete<C: Core>(
     core: &C,
     caller: Caller,
-    (actor, name): (&Actor, &str),
-    which: (&str, u64, Option<u64>),
+    actor: &Actor,
+    name: &str,
+    filter: &str,
+    limit: u64,
+    if_revision: Option<u64>,
 ) -> Result<(u64, u64)> {
     let repeated = is_repeated(&caller);
     core.counts_reads();
     let done = change(core, caller, |view| {
-        let (write, found) = apart(|| write::delete(view, actor, name, which))?;
+        let (write, found) = blocking(|| write::delete_documents(view, actor, name, filter, limit, if_revision))?;
         Ok(Decision { write, found })
     })
     .await?;
-    let (revision, hidden, outcome) = told(done, repeated)?;
-    // How many deleted documents an earlier attempt hid from the caller is not known. But if the collection hides none from him,
-    // it is 0.
+    let Done { revision, outcome, found: hidden } = check_result(done, repeated)?;
+    // It is unknown how many documents an earlier attempt deleted that the caller may not see, unless there can be none.
     let hides = || core.at_hand().and_then(|view| write::hides(&view, actor, name)).unwrap_or(true);
     let hidden = hidden.or_else(|| (!hides()).then_some(0));
     Ok((revision, write::deleted(outcome.as_ref(), hidden)))
 }
 
-/// Checks on the newest state at hand that the caller may still read a collection, however old the state is that he is shown.
-/// Called after the read, with the relations that the read followed, since these lead to other collections. Errors: `NotFound`,
-/// `PermissionDenied`, `Unavailable`.
-pub fn may_read<C: Core>(core: &C, actor: &Actor, shown: &View, read: (&str, &[String])) -> Result<()> {
-    read::check_still((&core.at_hand()?, shown), actor, read)
+/// Checks on the newest local state that the actor may still read a collection, however old `snapshot` is. `related` are the
+/// relations that the read follows into other collections. Errors: `NotFound`, `PermissionDenied`, `Unavailable`.
+pub fn may_read<C: Core>(core: &C, actor: &Actor, snapshot: &View, name: &str, related: &[String]) -> Result<()> {
+    read::recheck_access(&core.at_hand()?, snapshot, actor, name, related)
 }
 
 /// The number of documents in a collection, taken from the core's account of the newest state, without reading them. `None` if
@@ -286,8 +299,11 @@ pub fn may_read<C: Core>(core: &C, actor: &Actor, shown: &View, read: (&str, &[S
 /// Errors: those of [`read::documents_of`] and of a read.
 pub async fn count_all<C: Core>(
     core: &C,
-    (actor, name): (&Actor, &str),
-    (mode, revision, deadline): Freshness,
+    actor: &Actor,
+    name: &str,
+    mode: ReadMode,
+    revision: Option<u64>,
+    deadline: Instant,
 ) -> Result<Option<(u64, ReadStamp)>> {
     loop {
         let (view, stamp) = core.read(mode, revision, deadline).await?;
@@ -304,8 +320,8 @@ pub async fn count_all<C: Core>(
 }
 
 /// Adds the number and size of the documents to collections. Those without a scope have them already.
-pub fn measured<C: Core>(core: &C, shown: Vec<(Collection, Option<ScopeId>)>) -> Vec<Collection> {
-    let scopes: Vec<ScopeId> = shown.iter().filter_map(|(_, scope)| *scope).collect();
+pub fn with_sizes<C: Core>(core: &C, collections: Vec<(Collection, Option<ScopeId>)>) -> Vec<Collection> {
+    let scopes: Vec<ScopeId> = collections.iter().filter_map(|(_, scope)| *scope).collect();
     let mut accounts = core.accounts(&scopes).1.into_iter();
     let measure = |(collection, scope): (Collection, Option<ScopeId>)| match scope {
         None => collection,
@@ -314,5 +330,5 @@ pub fn measured<C: Core>(core: &C, shown: Vec<(Collection, Option<ScopeId>)>) ->
             Collection { documents, bytes, ..collection }
         }
     };
-    shown.into_iter().map(measure).collect()
+    collections.into_iter().map(measure).collect()
 }

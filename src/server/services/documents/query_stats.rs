@@ -17,47 +17,40 @@ use http::HeaderValue;
 use meshstore_api::{
     Result,
     error::{Error, Fault},
-    limits,
     model::{
-        Outcome, ReadMode, ReadStamp, ScopeId,
+        ScopeId,
         insight::{IndexUse, Queries, Shape, ShapeUse},
         query::{Access, Explanation, SortField},
-        session::Attempt,
         trace::TRACEPARENT,
     },
 };
-use meshstore_core::{View, cache::ScopeCache, scope::Account, view::Source};
-use meshstore_domain::documents::{query_shape, write};
-use meshstore_node as node;
+use meshstore_core::{View, cache::ScopeCache, view::Source};
+use meshstore_domain::documents::query_shape;
 use tokio::time::Instant;
 use tonic::Request;
 
 use crate::{
-    door::{
-        call_metrics::About,
-        load_limits::{Memory, Part},
-        trace,
-    },
-    execution::{Core, audit::Slip, searches::Search},
+    door::{call_metrics::SlowQuery, trace},
+    execution::intercept::Interceptor,
 };
 
 /// Most shapes that are remembered, which take about half a megabyte.
-const SHAPES: usize = 256;
+const MAX_SHAPES: usize = 256;
 /// Most indexes whose use is counted.
-const INDEXES: usize = 4_096;
+const MAX_INDEXES: usize = 4_096;
 
 /// The statistics of a node. Cheap to clone; clones share them.
 #[derive(Clone)]
-pub struct Remembered(Arc<Shared>);
+pub struct QueryStats(Arc<Shared>);
 
 struct Shared {
     since_ms: u64,
     slow: Duration,
-    seen: Mutex<Seen>,
+    counters: Mutex<Counters>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct Counters {
     /// The statistics of each shape, with the value of `calls` when it was used last.
     shapes: HashMap<Shape, (ShapeUse, u64)>,
     /// The number of queries that used each index, by collection and index.
@@ -66,176 +59,175 @@ struct Seen {
     forgotten: u64,
 }
 
-impl Remembered {
+impl QueryStats {
     /// Empty statistics that begin now. Queries that take `slow` or longer are logged with their shape.
     pub fn new(now_ms: u64, slow: Duration) -> Self {
-        Self(Arc::new(Shared { since_ms: now_ms, slow, seen: Mutex::default() }))
+        Self(Arc::new(Shared { since_ms: now_ms, slow, counters: Mutex::default() }))
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn counters(&self) -> MutexGuard<'_, Counters> {
         // No code panics while it holds this lock.
-        self.0.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.counters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The statistics of the collections for which `may` returns true.
-    pub(crate) fn told(&self, may: impl Fn(&str) -> bool) -> Queries {
-        let (shapes, indexes, forgotten): (Vec<ShapeUse>, Vec<IndexUse>, u64) = {
-            let seen = self.seen();
-            let index = |((collection, index), calls): (&(String, String), &u64)| IndexUse {
-                collection: collection.clone(),
-                index: index.clone(),
-                calls: *calls,
-            };
-            let shapes = seen.shapes.values().map(|(one, _)| one.clone()).collect();
-            (shapes, seen.indexes.iter().map(index).collect(), seen.forgotten)
+    /// The statistics of the collections for which `is_visible` returns true.
+    pub(crate) fn snapshot(&self, is_visible: impl Fn(&str) -> bool) -> Queries {
+        let counters = self.counters();
+        let index = |((collection, index), calls): (&(String, String), &u64)| IndexUse {
+            collection: collection.clone(),
+            index: index.clone(),
+            calls: *calls,
         };
-        let shapes = shapes.into_iter().filter(|one| may(&one.shape.collection)).collect();
-        let indexes = indexes.into_iter().filter(|one| may(&one.collection)).collect();
+        let shapes: Vec<ShapeUse> = counters.shapes.values().map(|(usage, _)| usage.clone()).collect();
+        let indexes: Vec<IndexUse> = counters.indexes.iter().map(index).collect();
+        let forgotten = counters.forgotten;
+        drop(counters);
+        let shapes = shapes.into_iter().filter(|usage| is_visible(&usage.shape.collection)).collect();
+        let indexes = indexes.into_iter().filter(|usage| is_visible(&usage.collection)).collect();
         Queries::merged([Queries { since_ms: self.0.since_ms, shapes, indexes, forgotten }])
     }
 
     /// Begins to measure a call that searches.
-    pub(super) fn listen<T>(&self, request: &Request<T>, operation: &'static str) -> Listening {
-        Listening {
-            remembered: self.clone(),
+    pub(super) fn recorder<T>(&self, request: &Request<T>, operation: &'static str) -> QueryRecorder {
+        QueryRecorder {
+            stats: self.clone(),
             operation,
-            asked: Asked::default(),
+            query: Query::default(),
             began: Instant::now(),
-            heard: Heard::default(),
-            about: request.extensions().get().cloned(),
-            name: request.metadata().as_ref().get(TRACEPARENT).cloned(),
+            sink: PlanSink::default(),
+            slow_query: request.extensions().get().cloned(),
+            trace_header: request.metadata().as_ref().get(TRACEPARENT).cloned(),
         }
     }
 }
 
-impl Seen {
-    fn note(&mut self, shape: Shape, how: &Explanation, (took_us, wanted): (u64, impl FnOnce() -> Vec<SortField>)) {
+impl Counters {
+    fn note(&mut self, shape: Shape, plan: &Explanation, took_us: u64, suggest_index: impl FnOnce() -> Vec<SortField>) {
         self.calls += 1;
-        let index = match &how.access {
+        let index = match &plan.access {
             Access::Index { name, .. } => name.as_str(),
             Access::Scan | Access::Keys => "",
         };
         if !index.is_empty() {
             let used = (shape.collection.clone(), index.to_owned());
-            if self.indexes.len() < INDEXES || self.indexes.contains_key(&used) {
+            if self.indexes.len() < MAX_INDEXES || self.indexes.contains_key(&used) {
                 *self.indexes.entry(used).or_default() += 1;
             }
         }
-        if !self.shapes.contains_key(&shape) && self.shapes.len() >= SHAPES {
+        if !self.shapes.contains_key(&shape) && self.shapes.len() >= MAX_SHAPES {
             // Removes the shape with the fewest calls; of several, the one that was used longest ago.
-            let least = self.shapes.iter().min_by_key(|(_, (one, last))| (one.times.calls(), *last));
+            let least = self.shapes.iter().min_by_key(|(_, (usage, last))| (usage.times.calls(), *last));
             if let Some(least) = least.map(|(shape, _)| shape.clone()) {
                 self.shapes.remove(&least);
                 self.forgotten += 1;
             }
         }
-        let (one, last) = self.shapes.entry(shape).or_insert_with_key(|shape| {
-            (ShapeUse { shape: shape.clone(), wanted: wanted(), ..ShapeUse::default() }, 0)
+        let (usage, last) = self.shapes.entry(shape).or_insert_with_key(|shape| {
+            (ShapeUse { shape: shape.clone(), wanted: suggest_index(), ..ShapeUse::default() }, 0)
         });
         *last = self.calls;
-        one.times.note(took_us);
-        one.examined += how.values_examined;
-        one.returned += how.returned;
-        one.scans += u64::from(how.access == Access::Scan);
-        one.index.clear();
-        one.index.push_str(index);
+        usage.times.note(took_us);
+        usage.examined += plan.values_examined;
+        usage.returned += plan.returned;
+        usage.scans += u64::from(plan.access == Access::Scan);
+        usage.index.clear();
+        usage.index.push_str(index);
     }
 }
 
-/// The last report of a search: the collection, and how it was searched.
+/// Receives the plan of a search, with the name of its collection.
 #[derive(Clone, Default)]
-struct Heard(Arc<Mutex<Option<(String, Explanation)>>>);
+pub(super) struct PlanSink(Arc<Mutex<Option<(String, Explanation)>>>);
 
-impl Heard {
+impl PlanSink {
     fn lock(&self) -> MutexGuard<'_, Option<(String, Explanation)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Default)]
-struct Asked {
+struct Query {
     filter: String,
     sort: Vec<SortField>,
 }
 
 /// Measures a call that searches. The statistics are updated when it is dropped, even if the call was given up.
-pub(super) struct Listening {
-    remembered: Remembered,
+pub(super) struct QueryRecorder {
+    stats: QueryStats,
     operation: &'static str,
-    asked: Asked,
+    query: Query,
     began: Instant,
-    heard: Heard,
+    sink: PlanSink,
     /// Receives the description of a slow call for the log. `None` for a call from another node, which logs it itself.
-    about: Option<About>,
+    slow_query: Option<SlowQuery>,
     /// The trace id of the call.
-    name: Option<HeaderValue>,
+    trace_header: Option<HeaderValue>,
 }
 
-impl Listening {
+impl QueryRecorder {
     /// Sets the query.
-    pub(super) fn asks(&mut self, filter: &str, sort: impl IntoIterator<Item = SortField>) {
-        self.asked = Asked { filter: filter.into(), sort: sort.into_iter().collect() };
+    pub(super) fn set_query(&mut self, filter: &str, sort: impl IntoIterator<Item = SortField>) {
+        self.query = Query { filter: filter.into(), sort: sort.into_iter().collect() };
     }
 
-    /// Wraps a view so that its searches are reported here.
-    pub(super) fn to(&self, view: View) -> View {
-        self.heard.to(view)
-    }
-
-    /// Wraps a store so that searches in its views are reported here. The views take turns with other searches as `search` says.
-    /// `memory` must hold [`DECISION_BYTES`] for the first decision.
-    pub(super) fn over<'n, C: Core>(&self, core: &'n C, search: &'n Search, memory: Memory) -> Overheard<'n, C> {
-        Overheard { core, heard: self.heard.clone(), search, memory }
+    /// The interceptor for the views in which the query searches.
+    pub(super) fn plan_sink(&self) -> PlanSink {
+        self.sink.clone()
     }
 }
 
-impl Drop for Listening {
+impl Drop for QueryRecorder {
     fn drop(&mut self) {
         // A call that was refused before it searched is not counted.
-        let Some((collection, how)) = self.heard.lock().take() else { return };
+        let Some((collection, plan)) = self.sink.lock().take() else { return };
         let took = self.began.elapsed();
-        let Asked { filter, sort } = &self.asked;
+        let Query { filter, sort } = &self.query;
         let operation = self.operation;
         let filter_shape = query_shape::of_filter(filter);
         let sort_shape = query_shape::of_sort(sort);
-        if took >= self.remembered.0.slow {
-            let index = match &how.access {
+        if took >= self.stats.0.slow {
+            let index = match &plan.access {
                 Access::Scan => "all documents".into(),
                 Access::Keys => "a range of ids".into(),
                 Access::Index { name, .. } => format!("the index {name}"),
             };
-            let examined = how.values_examined;
-            let returned = how.returned;
-            let query = format!(
+            let examined = plan.values_examined;
+            let returned = plan.returned;
+            let text = format!(
                 "{operation} {collection} {filter_shape} sort={sort_shape}: {examined} examined for {returned}, by {index}"
             );
-            match &self.about {
-                Some(about) => about.say(query),
+            match &self.slow_query {
+                Some(slow_query) => slow_query.set(text),
                 None => {
                     let ms = took.as_millis();
-                    tracing::warn!(query, ms, trace = trace::id(self.name.as_ref()), "a slow query for another node");
+                    tracing::warn!(
+                        query = text,
+                        ms,
+                        trace = trace::id(self.trace_header.as_ref()),
+                        "a slow query for another node"
+                    );
                 }
             }
         }
         let shape = Shape { collection, operation: operation.into(), filter: filter_shape, sort: sort_shape };
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.remembered.seen().note(shape, &how, (took_us, || query_shape::wanted(filter, sort)));
+        self.stats.counters().note(shape, &plan, took_us, || query_shape::wanted(filter, sort));
     }
 }
 
-impl Heard {
-    fn to(&self, view: View) -> View {
-        View::new(view.revision(), Box::new(Ear { view, heard: self.clone() }))
+impl Interceptor for PlanSink {
+    fn wrap_view(&self, view: View) -> View {
+        View::new(view.revision(), Box::new(ReportingView { view, sink: self.clone() }))
     }
 }
 
 /// A view that receives reports of its searches.
-struct Ear {
+struct ReportingView {
     view: View,
-    heard: Heard,
+    sink: PlanSink,
 }
 
-impl Source for Ear {
+impl Source for ReportingView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         Source::get(&self.view, key)
     }
@@ -260,96 +252,13 @@ impl Source for Ear {
         Source::committed(&self.view)
     }
 
-    fn searched(&self, collection: &str, how: &Explanation) {
+    fn searched(&self, collection: &str, plan: &Explanation) {
         // A search may be repeated on another thread, or because of a conflict. The last report counts.
-        *self.heard.lock() = Some((collection.into(), how.clone()));
+        *self.sink.lock() = Some((collection.into(), plan.clone()));
     }
 
     fn cache(&self, scope: ScopeId) -> Option<ScopeCache> {
         self.view.cache(scope)
-    }
-}
-
-/// The memory that a change by a filter takes while it is decided: the documents that match, and the transaction.
-pub(super) const DECISION_BYTES: usize = write::CHANGED_BYTES + limits::TRANSACTION_BYTES;
-
-/// A store, or a transaction in it, whose views report their searches.
-pub(super) struct Overheard<'n, C> {
-    core: &'n C,
-    heard: Heard,
-    search: &'n Search,
-    /// Holds only the transaction while that is replicated, and [`DECISION_BYTES`] again if the change is decided anew.
-    memory: Memory,
-}
-
-impl<C> Overheard<'_, C> {
-    fn shown(&self, view: View) -> View {
-        self.search.view(self.heard.to(view))
-    }
-}
-
-impl<C: Core> Core for Overheard<'_, C> {
-    fn at_hand(&self) -> Result<View> {
-        self.core.at_hand().map(|view| self.shown(view))
-    }
-
-    fn at_hand_until(&self, deadline: Instant) -> Result<View> {
-        self.core.at_hand_until(deadline).map(|view| self.shown(view))
-    }
-
-    fn is_current(&self) -> bool {
-        self.core.is_current()
-    }
-
-    async fn catch_up(&self, deadline: Instant) -> Result<Option<u64>> {
-        self.core.catch_up(deadline).await
-    }
-
-    async fn read(&self, mode: ReadMode, revision: Option<u64>, deadline: Instant) -> Result<(View, ReadStamp)> {
-        self.memory.reserve_by(Part::Answer, DECISION_BYTES, deadline).await?;
-        let (view, stamp) = self.core.read(mode, revision, deadline).await?;
-        Ok((self.shown(view), stamp))
-    }
-
-    async fn propose(&self, request: node::Request, deadline: Instant) -> Result<Outcome> {
-        self.core.propose(request, deadline).await
-    }
-
-    async fn propose_in(&self, term: Option<u64>, request: node::Request, deadline: Instant) -> Result<Outcome> {
-        self.memory.count(Part::Answer, limits::TRANSACTION_BYTES);
-        self.core.propose_in(term, request, deadline).await
-    }
-
-    async fn refuse(&self, principal: String, attempt: Attempt, reason: String, deadline: Instant) -> Result<Outcome> {
-        self.core.refuse(principal, attempt, reason, deadline).await
-    }
-
-    fn accounts(&self, wanted: &[ScopeId]) -> (u64, Vec<Option<Account>>) {
-        self.core.accounts(wanted)
-    }
-
-    fn accounts_are_shown(&self) -> bool {
-        self.core.accounts_are_shown()
-    }
-
-    fn is_healthy(&self) -> bool {
-        self.core.is_healthy()
-    }
-
-    async fn require(&self, level: u32, deadline: Instant) -> Result<()> {
-        self.core.require(level, deadline).await
-    }
-
-    fn keep_for_pages(&self, view: &View) {
-        self.core.keep_for_pages(view);
-    }
-
-    fn counts_reads(&self) {
-        self.core.counts_reads();
-    }
-
-    fn written_down(&self, slip: &Slip) {
-        self.core.written_down(slip);
     }
 }
 
@@ -363,30 +272,30 @@ mod tests {
 
     #[test]
     fn the_least_used_shapes_go() {
-        let remembered = Remembered::new(7, Duration::MAX);
-        let note = |number| remembered.seen().note(shape(number), &Explanation::default(), (10, Vec::new));
+        let stats = QueryStats::new(7, Duration::MAX);
+        let note = |number| stats.counters().note(shape(number), &Explanation::default(), 10, Vec::new);
         (0..2).for_each(|_| note(0));
-        (1..SHAPES + 10).for_each(note);
-        note(SHAPES + 9);
-        let told = remembered.told(|_| true);
-        assert_eq!((told.shapes.len(), told.forgotten, told.since_ms), (SHAPES, 10, 7));
-        let has = |number: usize| told.shapes.iter().any(|one| one.shape == shape(number));
-        assert!(has(0) && !has(1) && !has(10) && has(11) && has(SHAPES + 9));
-        assert!(remembered.told(|collection| collection != "shop.orders").shapes.is_empty());
+        (1..MAX_SHAPES + 10).for_each(note);
+        note(MAX_SHAPES + 9);
+        let snapshot = stats.snapshot(|_| true);
+        assert_eq!((snapshot.shapes.len(), snapshot.forgotten, snapshot.since_ms), (MAX_SHAPES, 10, 7));
+        let has = |number: usize| snapshot.shapes.iter().any(|usage| usage.shape == shape(number));
+        assert!(has(0) && !has(1) && !has(10) && has(11) && has(MAX_SHAPES + 9));
+        assert!(stats.snapshot(|collection| collection != "shop.orders").shapes.is_empty());
     }
 
     #[test]
     fn what_was_gone_through_is_added_up() {
-        let remembered = Remembered::new(7, Duration::MAX);
+        let stats = QueryStats::new(7, Duration::MAX);
         let by = |name: &str| Access::Index { name: name.into(), fields: 1, ranges: 1, ordered: false };
         for access in [Access::Scan, by("item_1"), Access::Keys, by("item_1")] {
-            let how = Explanation { access, values_examined: 5, returned: 2, ..Explanation::default() };
-            remembered.seen().note(shape(1), &how, (10, || vec![SortField::ascending("item")]));
+            let plan = Explanation { access, values_examined: 5, returned: 2, ..Explanation::default() };
+            stats.counters().note(shape(1), &plan, 10, || vec![SortField::ascending("item")]);
         }
-        let told = remembered.told(|_| true);
-        let [one] = told.shapes.as_slice() else { panic!("{told:?}") };
-        assert_eq!((one.times.calls(), one.examined, one.returned, one.scans), (4, 20, 8, 1));
-        assert_eq!((one.index.as_str(), one.wanted.len()), ("item_1", 1));
-        assert_eq!(told.indexes, [IndexUse { collection: "shop.orders".into(), index: "item_1".into(), calls: 2 }]);
+        let snapshot = stats.snapshot(|_| true);
+        let [usage] = snapshot.shapes.as_slice() else { panic!("{snapshot:?}") };
+        assert_eq!((usage.times.calls(), usage.examined, usage.returned, usage.scans), (4, 20, 8, 1));
+        assert_eq!((usage.index.as_str(), usage.wanted.len()), ("item_1", 1));
+        assert_eq!(snapshot.indexes, [IndexUse { collection: "shop.orders".into(), index: "item_1".into(), calls: 2 }]);
     }
 }

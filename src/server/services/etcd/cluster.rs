@@ -14,12 +14,12 @@ use tonic::{Request, Response};
 use super::Etcd;
 use crate::{
     door::call::Call,
-    execution::{apart, permissions::relied_on},
+    execution::{blocking, permissions::proposal_permit},
     services::handlers::Answer,
 };
 
-fn asked(call: Call) -> Asked {
-    Asked { permit: relied_on(call.permit.as_ref()), by: call.principal, request: 0, deadline: call.deadline }
+fn change_context(call: Call) -> Asked {
+    Asked { permit: proposal_permit(call.permit.as_ref()), by: call.principal, request: 0, deadline: call.deadline }
 }
 
 /// A node has one address for its peers.
@@ -53,7 +53,7 @@ impl Etcd {
             return Err(Error::from(PEER_URLS_EXIST).into());
         }
         let id = self.node.id_at(address).await?;
-        self.node.add_member(asked(call), id, address, is_learner).await?;
+        self.node.add_member(change_context(call), id, address, is_learner).await?;
         let MembersResponse { header, members } = self.members();
         let listed = members.iter().find(|member| member.id == id).cloned();
         let member = listed.unwrap_or(Member { id, peer_ur_ls, is_learner, ..Member::default() });
@@ -66,7 +66,7 @@ impl Etcd {
     ) -> Answer<MembersResponse> {
         let (call, wire::MemberRequest { id }) = Call::open(request).await?;
         self.member(id).ok_or(Error::from(MEMBER_NOT_FOUND))?;
-        self.node.remove_member(asked(call), id).await?;
+        self.node.remove_member(change_context(call), id).await?;
         Ok(Response::new(self.members()))
     }
 
@@ -76,7 +76,7 @@ impl Etcd {
     ) -> Answer<MembersResponse> {
         let (call, wire::MemberUpdateRequest { id, peer_ur_ls }) = Call::open(request).await?;
         let to = NewAddresses { peer: Some(peer_address(&peer_ur_ls)?.into()), client: None };
-        self.node.update_member(asked(call), id, to).await?;
+        self.node.update_member(change_context(call), id, to).await?;
         Ok(Response::new(self.members()))
     }
 
@@ -88,21 +88,21 @@ impl Etcd {
         if !self.member(id).ok_or(Error::from(MEMBER_NOT_FOUND))?.is_learner {
             return Err(Error::from(NOT_A_LEARNER).into());
         }
-        self.node.promote_member(asked(call), id).await?;
+        self.node.promote_member(change_context(call), id).await?;
         Ok(Response::new(self.members()))
     }
 
     pub(super) async fn move_leader(self: Arc<Self>, request: Request<wire::MoveLeaderRequest>) -> Answer<wire::Done> {
         let (call, wire::MoveLeaderRequest { target_id }) = Call::open(request).await?;
         self.member(target_id).filter(|member| !member.is_learner).ok_or(Error::from(BAD_TRANSFEREE))?;
-        self.node.transfer_leadership(asked(call), target_id).await?;
+        self.node.transfer_leadership(change_context(call), target_id).await?;
         // etcd sends no header here, or for `Defragment`.
         Ok(Response::new(wire::Done::default()))
     }
 
     /// Alarms end with their cause. So there is none to disarm, and the answer to that lists none.
     pub(super) async fn alarm(self: Arc<Self>, request: Request<wire::AlarmRequest>) -> Answer<wire::AlarmResponse> {
-        let status = apart(|| self.node.status(false));
+        let status = blocking(|| self.node.status(false));
         let of_member = |(kind, _): (AlarmType, _)| AlarmMember { member_id: status.node_id, alarm: kind.into() };
         let alarms = match request.get_ref().action() {
             AlarmAction::Get => alarms(&status).map(of_member).collect(),
@@ -113,7 +113,7 @@ impl Etcd {
     }
 
     pub(super) async fn status(self: Arc<Self>, _: Request<wire::Empty>) -> Answer<wire::StatusResponse> {
-        let status = apart(|| self.node.status(false));
+        let status = blocking(|| self.node.status(false));
         let bytes = status.keyspaces.iter().map(|(_, _, bytes)| bytes).sum::<u64>().cast_signed();
         Ok(Response::new(wire::StatusResponse {
             header: self.header(status.revision),
@@ -139,8 +139,8 @@ impl Etcd {
     }
 
     fn members(&self) -> MembersResponse {
-        let Status { members, revision, .. } = apart(|| self.node.status(false));
-        let urls = |address| vec![format!("{}://{address}", if self.kept.has_tls { "https" } else { "http" })];
+        let Status { members, revision, .. } = blocking(|| self.node.status(false));
+        let urls = |address| vec![format!("{}://{address}", if self.state.has_tls { "https" } else { "http" })];
         let member = |MemberStatus { node_id, client_address, peer_address, voter, .. }| Member {
             id: node_id,
             name: format!("node-{node_id}"),

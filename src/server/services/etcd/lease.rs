@@ -18,12 +18,12 @@ use tonic::{Request, Response};
 use super::Etcd;
 use crate::{
     door::call::Call,
-    execution::{self, Decision, apart},
+    execution::{self, Decision, blocking},
     services::{handlers::Answer, lease::operations},
 };
 
 /// etcd grants no shorter lease, in seconds.
-const SHORTEST: i64 = 2;
+const MIN_TTL_S: i64 = 2;
 
 fn seconds(milliseconds: u64) -> i64 {
     (milliseconds / 1_000).cast_signed()
@@ -35,12 +35,14 @@ impl Etcd {
         request: Request<wire::LeaseGrantRequest>,
     ) -> Answer<wire::LeaseGrantResponse> {
         let (call, wire::LeaseGrantRequest { ttl, id }) = Call::open(request).await?;
-        let ttl = ttl.max(SHORTEST);
+        let ttl = ttl.max(MIN_TTL_S);
         if ttl > seconds(limits::LEASE_TTL_MAX_MS) {
             return Err(Error::from(TTL_TOO_LARGE).into());
         }
-        let id = (Some(id.cast_unsigned()).filter(|id| *id != 0), || self.node.id_parts().1);
-        let granted = operations::grant(self.node.as_ref(), call.caller(None)?, id, ttl.cast_unsigned() * 1_000);
+        let id = Some(id.cast_unsigned()).filter(|id| *id != 0);
+        let random = || self.node.id_parts().1;
+        let granted =
+            operations::grant(self.node.as_ref(), call.caller(None)?, id, random, ttl.cast_unsigned() * 1_000);
         let (revision, id) = granted.await?;
         Ok(Response::new(wire::LeaseGrantResponse { header: self.header(revision), id: id.cast_signed(), ttl }))
     }
@@ -61,9 +63,9 @@ impl Etcd {
         request: Request<wire::LeaseKeepAliveRequest>,
     ) -> Answer<wire::LeaseKeepAliveResponse> {
         let (call, wire::LeaseKeepAliveRequest { id }) = Call::open(request).await?;
-        let kept = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &[id.cast_unsigned()]).await;
-        let (revision, ttl) = match kept {
-            Ok((revision, kept)) => (revision, kept.kept.first().map_or(0, |(_, ttl_ms)| seconds(*ttl_ms))),
+        let renewal = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &[id.cast_unsigned()]).await;
+        let (revision, ttl) = match renewal {
+            Ok((revision, renewal)) => (revision, renewal.kept.first().map_or(0, |(_, ttl_ms)| seconds(*ttl_ms))),
             Err(Error::NotFound { .. } | Error::InvalidArgument { .. }) => (self.node.revision(), 0),
             Err(error) => return Err(error.into()),
         };
@@ -83,7 +85,8 @@ impl Etcd {
             if let Some(permit) = call.permit.filter(|permit| !permit.is_of(&found.principal)) {
                 permit.check_lease(found.id, &found.principal)?;
             }
-            (answer.ttl, answer.granted_ttl) = (seconds(found.remaining_ms), seconds(found.ttl_ms));
+            answer.ttl = seconds(found.remaining_ms);
+            answer.granted_ttl = seconds(found.ttl_ms);
             if keys {
                 let scope = raw::scope(&view, NAMESPACE)?;
                 let attached = lease::keys(&view, found.id)?.into_iter().filter(|key| Some(key.scope()) == scope);
@@ -97,17 +100,17 @@ impl Etcd {
         let (call, _) = Call::open(request).await?;
         let view = self.view(&call, false).await?;
         let is_restricted = call.permit.as_ref().is_some_and(|permit| !permit.administers(Surface::Leases));
-        let leases = apart(|| all(&view, is_restricted.then_some(&call.principal)))?;
+        let leases = blocking(|| list_leases(&view, is_restricted.then_some(&call.principal)))?;
         Ok(Response::new(wire::LeaseLeasesResponse { header: self.header(view.revision()), leases }))
     }
 }
 
 /// The leases of a principal, or of everybody.
-fn all(view: &View, of: Option<&str>) -> Result<Vec<wire::LeaseStatus>> {
+fn list_leases(view: &View, owner: Option<&str>) -> Result<Vec<wire::LeaseStatus>> {
     let mut all = Vec::new();
     let mut page = PageRequest::default();
     loop {
-        let read = lease::list(&page)?.read(view, 0, of)?;
+        let read = lease::list(&page)?.read(view, 0, owner)?;
         all.extend(read.items.iter().map(|lease| wire::LeaseStatus { id: lease.id.cast_signed() }));
         if read.next_cursor.is_empty() {
             return Ok(all);

@@ -1,12 +1,15 @@
 //! Serves etcd's v3 API at the client address. What its calls mean for the data is in the crate `meshstore_etcd`.
 //!
 //! There are two parts. The handlers here ([`kv`], [`lease`], [`cluster`], [`watch`]) stand behind the same checks as all others,
-//! and answer with our own errors. The [`Edge`] stands in front of these checks, and behaves as clients of etcd expect: it gives
-//! errors their codes and texts, waits for a leader, speaks JSON, and builds locks and elections from the other calls.
+//! and answer with our own errors. The [edge](crate::edges::etcd) stands in front of these checks, and behaves as clients of etcd
+//! expect: it gives errors their codes and texts, waits for a leader, speaks JSON, and builds locks and elections from the other
+//! calls.
 //!
 //! A caller needs the permissions for the namespace `etcd`, and for leases and the cluster those that our own calls need.
 
+mod audited;
 mod cluster;
+mod transaction;
 
 mod kv;
 mod lease;
@@ -34,43 +37,43 @@ use tokio::sync::RwLock;
 use tonic::Streaming;
 
 use super::handlers::Handlers;
-use crate::door::{audit::Auditor, required_permissions::Needs};
+use crate::door::{audit::Auditor, required_permissions::RequiredPermissions};
 
 /// How long a read or a watch waits for this node to apply what it has acknowledged: several heartbeats.
 const CATCH_UP: Duration = Duration::from_millis(500);
 
 /// What the handlers of a node share, however they are reached.
 #[derive(Clone, Default)]
-pub struct Kept {
-    /// Shared by writes under way. One that keeps losing races takes it for itself.
-    turns: Arc<RwLock<()>>,
+pub struct EtcdState {
+    /// Writes take it shared. One that keeps losing races takes it exclusively.
+    write_lock: Arc<RwLock<()>>,
     /// The highest revision that the edge has given to a client. The answer to a forwarded write may come before this node has
     /// applied it, but a member of etcd never shows less than it has acknowledged.
-    answered: Arc<AtomicU64>,
+    acknowledged: Arc<AtomicU64>,
     has_tls: bool,
     /// Whether the audit trail records calls on etcd's keys.
     pub(super) is_audited: bool,
 }
 
-impl Kept {
+impl EtcdState {
     /// For a node with this configuration.
     pub fn new(config: &Config) -> Self {
         Self { has_tls: config.tls.is_some(), is_audited: config.audits_etcd, ..Self::default() }
     }
 
-    fn answered(&self) -> u64 {
-        self.answered.load(SeqCst)
+    fn acknowledged(&self) -> u64 {
+        self.acknowledged.load(SeqCst)
     }
 
-    pub(crate) fn note_answered(&self, revision: u64) {
-        self.answered.fetch_max(revision, SeqCst);
+    pub(crate) fn record_acknowledged(&self, revision: u64) {
+        self.acknowledged.fetch_max(revision, SeqCst);
     }
 
     /// Waits until the node has applied what it has acknowledged, but only a moment: a node that is cut off answers anyway.
     async fn catch_up(&self, node: &Node) {
-        let answered = self.answered();
-        if answered > node.revision().max(FIRST_REVISION) {
-            let _ = tokio::time::timeout(CATCH_UP, node.changed_since(answered - 1)).await;
+        let acknowledged = self.acknowledged();
+        if acknowledged > node.revision().max(FIRST_REVISION) {
+            let _ = tokio::time::timeout(CATCH_UP, node.changed_since(acknowledged - 1)).await;
         }
     }
 }
@@ -79,16 +82,16 @@ impl Kept {
 struct Etcd {
     node: Arc<Node>,
     auditor: Auditor,
-    kept: Kept,
+    state: EtcdState,
 }
 
-/// Enters the handlers.
-pub(super) fn enter(handlers: &mut Handlers, node: Arc<Node>, auditor: Auditor, kept: Kept) {
-    let etcd = &Arc::new(Etcd { node, auditor, kept });
-    handlers.unary(path::RANGE, etcd, Etcd::range);
-    handlers.unary(path::PUT, etcd, Etcd::put);
-    handlers.unary(path::DELETE_RANGE, etcd, Etcd::delete_range);
-    handlers.unary(path::TXN, etcd, Etcd::txn);
+/// Registers the handlers of etcd's methods.
+pub(super) fn register(handlers: &mut Handlers, node: Arc<Node>, auditor: Auditor, state: EtcdState) {
+    let etcd = &Arc::new(Etcd { node, auditor, state });
+    handlers.unary(path::RANGE, etcd, |etcd, request| etcd.audited(request, Etcd::range));
+    handlers.unary(path::PUT, etcd, |etcd, request| etcd.audited(request, Etcd::put));
+    handlers.unary(path::DELETE_RANGE, etcd, |etcd, request| etcd.audited(request, Etcd::delete_range));
+    handlers.unary(path::TXN, etcd, |etcd, request| etcd.audited(request, Etcd::txn));
     handlers.unary(path::COMPACT, etcd, Etcd::compact);
     handlers.exchange(path::WATCH, etcd, Etcd::watch);
     handlers.unary(path::GRANT, etcd, Etcd::grant);
@@ -128,23 +131,23 @@ impl Etcd {
     }
 }
 
-fn of_keys(permission: Permission) -> Rule {
+fn keys_rule(permission: Permission) -> Rule {
     Rule { permission, resource: Resource::one(Surface::Namespaces, NAMESPACE) }
 }
 
 /// These calls have no sessions, so they need no hash of the request.
 macro_rules! needs {
     ($($request:ty),*) => {$(
-        impl Needs for $request {
-            fn needs(&self, access: Access) -> Vec<Rule> {
+        impl RequiredPermissions for $request {
+            fn required_rules(&self, access: Access) -> Vec<Rule> {
                 match access {
-                    Access::Of(permission, Surface::Namespaces) => vec![of_keys(permission)],
+                    Access::Of(permission, Surface::Namespaces) => vec![keys_rule(permission)],
                     Access::Of(permission, surface) => vec![Rule { permission, resource: Resource::all(surface) }],
                     Access::Known | Access::Each(_) | Access::Peer => vec![],
                 }
             }
 
-            fn sum(&self) -> Option<u64> {
+            fn request_hash(&self) -> Option<u64> {
                 None
             }
         }
@@ -156,12 +159,12 @@ needs!(wire::LeaseGrantRequest, wire::LeaseRevokeRequest, wire::LeaseKeepAliveRe
 needs!(wire::MemberAddRequest, wire::MemberRequest, wire::MemberUpdateRequest, wire::MemberListRequest);
 needs!(wire::MoveLeaderRequest, wire::Empty, Streaming<wire::WatchRequest>);
 
-impl Needs for wire::TxnRequest {
-    fn needs(&self, _: Access) -> Vec<Rule> {
-        vec![of_keys(if txn::writes(self) { Write } else { Read })]
+impl RequiredPermissions for wire::TxnRequest {
+    fn required_rules(&self, _: Access) -> Vec<Rule> {
+        vec![keys_rule(if txn::writes(self) { Write } else { Read })]
     }
 
-    fn sum(&self) -> Option<u64> {
+    fn request_hash(&self) -> Option<u64> {
         None
     }
 }

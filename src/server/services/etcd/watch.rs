@@ -21,7 +21,7 @@ use meshstore_node::{Group, Look, Node, Watcher};
 use tokio::{task::coop::consume_budget, time::Instant};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Etcd, Kept, header, kv::Ring};
+use super::{Etcd, EtcdState, header, transaction::WatchHistory};
 use crate::{
     door::{
         call::Call,
@@ -32,9 +32,9 @@ use crate::{
 };
 
 /// How often an idle watch that has asked for it is told of progress.
-const PROGRESS: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a stream that owes a report of progress looks whether the node has come far enough.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Etcd {
     pub(super) async fn watch(
@@ -44,64 +44,66 @@ impl Etcd {
         let principal = principal_of(request.extensions());
         let credentials = request.extensions().get().cloned();
         let (call, requests) = Call::open(request).await?;
-        let served = Served {
+        let watch_stream = WatchStream {
             watcher: self.node.watches().watcher()?,
             node: Arc::clone(&self.node),
-            kept: self.kept.clone(),
-            blind: self.node.blind(),
+            state: self.state.clone(),
+            empty_view: self.node.empty_view(),
             reader: Reader { principal, credentials, permit: call.permit },
             // Watches go on when the client has no more requests.
             requests: requests.chain(stream::pending()).boxed(),
             watches: Watches::default(),
             memory: call.memory,
-            held_bytes: 0,
-            place: None,
-            checked: false,
+            reserved_bytes: 0,
+            cursor: None,
+            is_scope_checked: false,
             values: None,
             owed_progress: None,
-            next_progress: Instant::now() + PROGRESS,
+            next_progress: Instant::now() + PROGRESS_INTERVAL,
         };
-        let messages = stream::try_unfold(served, |mut served| async move { Ok(Some((served.next().await?, served))) });
+        let messages = stream::try_unfold(watch_stream, |mut watch_stream| async move {
+            Ok(Some((watch_stream.next().await?, watch_stream)))
+        });
         Ok(Response::new(messages.boxed()))
     }
 }
 
 /// A position in a group of commits.
-struct Place {
+struct Cursor {
     group: Arc<Group>,
     commit: usize,
     /// The scope of the keys.
     values: Option<ScopeId>,
 }
 
-struct Served {
+struct WatchStream {
     node: Arc<Node>,
-    kept: Kept,
+    state: EtcdState,
     watcher: Watcher,
     /// A view without records, to which faults are reported.
-    blind: View,
+    empty_view: View,
     reader: Reader,
     requests: BoxStream<'static, Result<WatchRequest, Status>>,
     watches: Watches,
     memory: Memory,
     /// What the watches and their messages took when they were last measured, and what was reserved since.
-    held_bytes: usize,
-    place: Option<Place>,
+    reserved_bytes: usize,
+    cursor: Option<Cursor>,
     /// The scope of the keys when it was last looked up.
     values: Option<ScopeId>,
     /// Whether the keys are known to have been in that scope since the position of every watch.
-    checked: bool,
-    /// The revision at which the client has asked for progress, until it is told.
+    is_scope_checked: bool,
+    /// The revision at which the client requested progress, until the response is sent.
     owed_progress: Option<u64>,
     next_progress: Instant,
 }
 
-impl Served {
+impl WatchStream {
     async fn next(&mut self) -> Result<WatchResponse, Status> {
-        let told = |error: Error| errors::status(&error);
+        let to_status = |error: Error| errors::status(&error);
         loop {
             if let Some(message) = self.watches.outbox.pop_front() {
-                self.reader.may_go_on().map_err(told)?;
+                self.reader.reauthorise().map_err(to_status)?;
                 let header =
                     message.header.map(|own| ResponseHeader { revision: own.revision, ..header(&self.node, 0) });
                 return Ok(WatchResponse { header, ..message });
@@ -109,8 +111,9 @@ impl Served {
             consume_budget().await;
             // Requests go first, so that a busy watch can be cancelled.
             let mut request = self.requests.next().now_or_never().flatten();
-            if request.is_none() && !self.measured_step().map_err(told)? && self.watches.outbox.is_empty() {
-                let until = if self.owed_progress.is_some() { Instant::now() + LOOK_AGAIN } else { self.next_progress };
+            if request.is_none() && !self.measured_step().map_err(to_status)? && self.watches.outbox.is_empty() {
+                let until =
+                    if self.owed_progress.is_some() { Instant::now() + POLL_INTERVAL } else { self.next_progress };
                 tokio::select! {
                     next = self.requests.next() => request = next,
                     () = self.watcher.woken() => {}
@@ -118,27 +121,28 @@ impl Served {
                 }
             }
             if let Some(request) = request.transpose()?.and_then(|request| request.request_union) {
-                self.take(request).await.map_err(told)?;
+                self.handle_request(request).await.map_err(to_status)?;
             }
         }
     }
 
-    async fn take(&mut self, request: RequestUnion) -> Result<()> {
+    async fn handle_request(&mut self, request: RequestUnion) -> Result<()> {
         if matches!(&request, RequestUnion::CreateRequest(create) if create.start_revision > 0) {
             // A compaction that this node has acknowledged may have removed the start.
-            self.kept.catch_up(&self.node).await;
+            self.state.catch_up(&self.node).await;
         }
-        let now = self.node.revision().max(self.kept.answered()).max(FIRST_REVISION);
+        let now = self.node.revision().max(self.state.acknowledged()).max(FIRST_REVISION);
         match request {
             RequestUnion::CreateRequest(create) => {
-                if let Err(refusal) = self.memory.reserve(Part::State, self.held_bytes + WATCH_BYTES) {
+                if let Err(refusal) = self.memory.reserve(Part::State, self.reserved_bytes + WATCH_BYTES) {
                     self.watches.refuse(&refusal.to_string(), now);
                     return Ok(());
                 }
-                self.held_bytes += WATCH_BYTES;
+                self.reserved_bytes += WATCH_BYTES;
                 // The new watch may begin earlier.
-                (self.place, self.checked) = (None, false);
-                self.watches.create(&self.node.view_at_hand()?, now, &create)?;
+                self.cursor = None;
+                self.is_scope_checked = false;
+                self.watches.create(&self.node.local_view()?, now, &create)?;
             }
             RequestUnion::CancelRequest(cancel) => self.watches.cancel(cancel.watch_id, now),
             RequestUnion::ProgressRequest(_) => self.owed_progress = Some(now),
@@ -149,67 +153,69 @@ impl Served {
     /// Makes a step, and counts what the stream holds after it. The stream is polled only while there is room for that.
     fn measured_step(&mut self) -> Result<bool> {
         let may_be_more = self.step()?;
-        self.held_bytes = self.watches.bytes();
-        self.memory.count(Part::State, self.held_bytes);
+        self.reserved_bytes = self.watches.bytes();
+        self.memory.count(Part::State, self.reserved_bytes);
         Ok(may_be_more)
     }
 
     /// Looks at the next commit. Returns whether there may be more.
     fn step(&mut self) -> Result<bool> {
-        if let Some(Place { group, commit, values }) = &mut self.place
+        if let Some(Cursor { group, commit, values }) = &mut self.cursor
             && let Some(next) = group.commits().get(*commit)
         {
-            *commit += usize::from(self.watches.tell(&self.blind, next, values)?);
+            *commit += usize::from(self.watches.dispatch(&self.empty_view, next, values)?);
             return Ok(true);
         }
-        self.place = None;
+        self.cursor = None;
         self.watcher.check_open()?;
-        let view = self.node.view_at_hand()?;
+        let view = self.node.local_view()?;
         let position = self.watches.position().unwrap_or(view.revision());
-        let look = match self.look(&view, position) {
+        let batch = match self.changes_after(&view, position) {
             Err(Error::NoLongerCovered { oldest, .. }) => {
                 // A position from before a restored backup is older than all that is kept, whatever its number.
-                let kept_after = if oldest > position { oldest } else { self.node.revision() };
-                self.watches.end_before(oldest.max(position + 1), kept_after + 1);
+                let retained_after = if oldest > position { oldest } else { self.node.revision() };
+                self.watches.end_before(oldest.max(position + 1), retained_after + 1);
                 return Ok(true);
             }
-            look => look?,
+            batch => batch?,
         };
-        self.watches.advance(look.until);
-        if let Some(group) = look.group {
-            let commit = group.commits().partition_point(|commit| commit.revision <= look.until);
-            self.place = Some(Place { group, commit, values: self.values });
-        } else if look.newest {
-            self.report(look.until.min(self.node.revision()).max(FIRST_REVISION));
+        self.watches.advance(batch.until);
+        if let Some(group) = batch.group {
+            let commit = group.commits().partition_point(|commit| commit.revision <= batch.until);
+            self.cursor = Some(Cursor { group, commit, values: self.values });
+        } else if batch.newest {
+            self.report(batch.until.min(self.node.revision()).max(FIRST_REVISION));
             return Ok(false);
         }
         Ok(true)
     }
 
-    /// What follows a revision in the scope in which the keys are now. Errors: `NoLongerCovered`, also if they were elsewhere.
-    fn look(&mut self, view: &View, position: u64) -> Result<Look> {
+    /// The changes after `position` in the scope that holds the keys now. Errors: `NoLongerCovered`, also if the keys have moved
+    /// to another scope since.
+    fn changes_after(&mut self, view: &View, position: u64) -> Result<Look> {
         let values = raw::scope(view, NAMESPACE)?;
         self.watcher.follow(past::scopes(values));
-        let look = self.watcher.look(position);
-        if !self.checked || values != self.values {
-            let kept =
-                if let Err(Error::NoLongerCovered { oldest, .. }) = look { oldest.max(position) } else { position };
-            if let Some(oldest) = past::last_replacement(view, &Ring(&self.node), kept)? {
+        let batch = self.watcher.changes_after(position);
+        if !self.is_scope_checked || values != self.values {
+            let retained_after =
+                if let Err(Error::NoLongerCovered { oldest, .. }) = batch { oldest.max(position) } else { position };
+            if let Some(oldest) = past::last_replacement(view, &WatchHistory(&self.node), retained_after)? {
                 return Err(Error::NoLongerCovered { revision: position, oldest });
             }
-            (self.values, self.checked) = (values, true);
+            self.values = values;
+            self.is_scope_checked = true;
         }
-        look
+        batch
     }
 
-    /// Reports that everything up to `seen` was told, as far as that is asked for.
-    fn report(&mut self, seen: u64) {
-        if self.owed_progress.take_if(|asked_at| *asked_at <= seen).is_some() {
-            self.watches.report(seen);
+    /// Sends the progress notifications that are due. All changes up to `revision` have been sent.
+    fn report(&mut self, revision: u64) {
+        if self.owed_progress.take_if(|requested_at| *requested_at <= revision).is_some() {
+            self.watches.report_progress(revision);
         }
         if Instant::now() >= self.next_progress {
-            self.next_progress = Instant::now() + PROGRESS;
-            self.watches.notify(seen);
+            self.next_progress = Instant::now() + PROGRESS_INTERVAL;
+            self.watches.notify_idle(revision);
         }
     }
 }

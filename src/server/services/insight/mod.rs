@@ -9,7 +9,9 @@ use meshstore_api::{
     model::{
         ReadStamp,
         document::Permission,
-        features, kind,
+        features,
+        insight::CollectionSize,
+        kind,
         mesh::{Page, PageRequest},
     },
     proto::{convert::read_header, v1},
@@ -24,14 +26,14 @@ use serde_json::json;
 use tonic::{Request, Response};
 
 use super::{
-    documents::{open, operations, query_stats::Remembered},
+    documents::{actor::open, operations, query_stats::QueryStats},
     handlers::{self, Answer},
 };
 use crate::{
-    backup::{Archives, archive::Of},
+    backup::{Archives, archive::Series},
     door::{
-        audit::{About, Audited, Shown, audited},
-        call::page_header,
+        audit::{Audited, Subject, Summary, audited},
+        call::{Call, page_header},
     },
     execution::searches::Searches,
 };
@@ -41,9 +43,9 @@ const PART_BYTES: u64 = 1 << 20;
 
 /// What the service needs besides the node.
 #[derive(Clone)]
-pub struct Kept {
+pub struct InsightState {
     /// Statistics of queries.
-    pub queries: Remembered,
+    pub queries: QueryStats,
     /// The archives; `None` if the cluster has no place for them.
     pub archives: Option<Archives>,
 }
@@ -52,17 +54,42 @@ pub struct Kept {
 pub(super) struct Insight {
     node: Arc<Node>,
     searches: Searches,
-    kept: Kept,
+    state: InsightState,
 }
 
 impl Insight {
-    pub(super) fn new(node: Arc<Node>, searches: Searches, kept: Kept) -> Self {
-        Self { node, searches, kept }
+    pub(super) fn new(node: Arc<Node>, searches: Searches, state: InsightState) -> Self {
+        Self { node, searches, state }
+    }
+
+    /// One page of the sizes of collections, with their growth.
+    async fn sizes(
+        &self,
+        call: &Call,
+        actor: &Actor,
+        options: Option<v1::ReadOptions>,
+        owner: &str,
+        page_request: &PageRequest,
+    ) -> Result<(v1::ReadHeader, Page<CollectionSize>)> {
+        let list = collection::list(actor, owner, page_request)?;
+        let now_ms = self.node.wall_ms();
+        let target = call.enter(self.node.as_ref()).await?;
+        let (view, stamp) = call.view(&target, options, list.revision()).await?;
+        let read = move |view: &View| list.read(view);
+        let page = call.search_page(&self.node, &self.searches, view.clone(), read, |page| &page.next_cursor).await?;
+        let Page { items, next_cursor, revision } = page;
+        // The growth of a collection is shown only to those who may see all of its documents.
+        let sees_all: Vec<bool> = items.iter().map(|(_, documents)| documents.is_some()).collect();
+        let collections = operations::with_sizes(self.node.as_ref(), items).into_iter().zip(sees_all).collect();
+        let page = Page { items: growth::sized(&view, now_ms, collections)?, next_cursor, revision };
+        let header =
+            page_header(read_header(stamp, self.node.id()), page.items.len(), page_request.limit, &page.next_cursor);
+        Ok((header, page))
     }
 
     /// The archives. Errors: `Refused` if there is no place for them.
     fn archives(&self) -> Result<&Archives> {
-        self.kept.archives.as_ref().ok_or_else(|| {
+        self.state.archives.as_ref().ok_or_else(|| {
             let why = "archives are kept where the cluster keeps its backups, but no such place is configured: add \
                        [backup] to cluster.toml on all nodes and restart them, or turn off the archive";
             Error::Refused(why.into())
@@ -70,20 +97,26 @@ impl Insight {
     }
 
     /// The state at hand, and the header of an answer about archives that is based on it.
-    fn at_hand(&self) -> Result<(View, Option<v1::ReadHeader>)> {
+    fn local_view(&self) -> Result<(View, Option<v1::ReadHeader>)> {
         // The age is taken first, so that the view is no older.
         let age_ms = self.node.age_ms();
-        let view = self.node.view_at_hand()?;
+        let view = self.node.local_view()?;
         let header = read_header(ReadStamp { revision: view.revision(), age_ms }, self.node.id());
         Ok((view, Some(header)))
     }
 
     /// Checks that the actor may see the archives of a collection. Returns the cluster and the full name of the collection.
-    fn archived(&self, view: &View, actor: &Actor, (collection, cluster): (&str, &str)) -> Result<(String, String)> {
+    fn authorise_archives(
+        &self,
+        view: &View,
+        actor: &Actor,
+        collection: &str,
+        cluster: &str,
+    ) -> Result<(String, String)> {
         let collection = retention::archived_of(view, actor, collection)?;
-        let own = self.node.status(false).cluster.unwrap_or_default() >> 96;
+        let own_cluster = self.node.status(false).cluster.unwrap_or_default() >> 96;
         if cluster.is_empty() {
-            return Ok((format!("{own:08x}"), collection));
+            return Ok((format!("{own_cluster:08x}"), collection));
         }
         if cluster.len() != 8 || !cluster.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
             return Err(Error::invalid("cluster", cluster, "must be the first eight hex digits of a cluster's id"));
@@ -103,31 +136,19 @@ impl handlers::Insight for Insight {
         request: Request<v1::ShowQueriesRequest>,
     ) -> Answer<v1::ShowQueriesResponse> {
         let (_, actor, request) = open(request).await?;
-        let view = self.node.view_at_hand()?;
+        let view = self.node.local_view()?;
         let owner = request.owner;
-        let is_of = |collection: &str| owner.is_empty() || collection.split('.').next() == Some(owner.as_str());
-        let may = |collection: &str| is_of(collection) && access::may(&view, &actor, collection, Permission::Admin);
-        let told = self.kept.queries.told(may);
-        Ok(Response::new((self.node.id(), told).into()))
+        let is_owned = |collection: &str| owner.is_empty() || collection.split('.').next() == Some(owner.as_str());
+        let is_visible =
+            |collection: &str| is_owned(collection) && access::may(&view, &actor, collection, Permission::Admin);
+        let snapshot = self.state.queries.snapshot(is_visible);
+        Ok(Response::new((self.node.id(), snapshot).into()))
     }
 
     async fn list_sizes(self: Arc<Self>, request: Request<v1::ListSizesRequest>) -> Answer<v1::ListSizesResponse> {
         let (call, actor, request) = open(request).await?;
-        let wanted = PageRequest::from(request.page);
-        let list = collection::list(&actor, &request.owner, &wanted)?;
-        let now_ms = self.node.wall_ms();
-        let place = call.place(&self.node).await?;
-        let (view, stamp) = call.view((&place, &self.node), request.read, list.revision()).await?;
-        let read = move |view: &View| list.read(view);
-        let page = call.search_page(&self.node, (view.clone(), &self.searches), read, |page| &page.next_cursor).await?;
-        let Page { items, next_cursor, revision } = page;
-        // The growth of a collection is shown only to those who may see all of its documents.
-        let all: Vec<bool> = items.iter().map(|(_, documents)| documents.is_some()).collect();
-        let collections = operations::measured(self.node.as_ref(), items).into_iter().zip(all).collect();
-        let page = Page { items: growth::sized(&view, now_ms, collections)?, next_cursor, revision };
-        let header =
-            page_header(read_header(stamp, self.node.id()), (page.items.len(), wanted.limit), &page.next_cursor);
-        Ok(Response::new((header, page).into()))
+        let page_request = PageRequest::from(request.page);
+        Ok(Response::new(self.sizes(&call, &actor, request.read, &request.owner, &page_request).await?.into()))
     }
 
     async fn set_document_retention(
@@ -135,12 +156,12 @@ impl handlers::Insight for Insight {
         request: Request<v1::SetDocumentRetentionRequest>,
     ) -> Answer<v1::WriteResponse> {
         let (call, actor, request) = open(request).await?;
-        let said = request.said()?;
-        if said.archive {
+        let settings = request.said()?;
+        if settings.archive {
             self.archives()?;
         }
         self.node.require(features::DATA_LAYER, call.deadline).await?;
-        let decide = |view: &View| retention::set(view, &actor, &request.collection, &said);
+        let decide = |view: &View| retention::set(view, &actor, &request.collection, &settings);
         call.change(&self.node, request.attempt, decide).await
     }
 
@@ -167,10 +188,10 @@ impl handlers::Insight for Insight {
         request: Request<v1::ListArchivesRequest>,
     ) -> Answer<v1::ListArchivesResponse> {
         let (_, actor, request) = open(request).await?;
-        let (view, header) = self.at_hand()?;
-        let (cluster, collection) = self.archived(&view, &actor, (&request.collection, &request.cluster))?;
-        let of = Of { cluster: &cluster, collection: &collection };
-        let archives = self.archives()?.list(of, &request.behind).await?.into_iter().map(Into::into).collect();
+        let (view, header) = self.local_view()?;
+        let (cluster, collection) = self.authorise_archives(&view, &actor, &request.collection, &request.cluster)?;
+        let series = Series { cluster: &cluster, collection: &collection };
+        let archives = self.archives()?.list(series, &request.behind).await?.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::ListArchivesResponse { header, archives }))
     }
 
@@ -179,11 +200,11 @@ impl handlers::Insight for Insight {
         request: Request<v1::ReadArchiveRequest>,
     ) -> Answer<v1::ReadArchiveResponse> {
         let (_, actor, request) = open(request).await?;
-        let (view, header) = self.at_hand()?;
-        let (cluster, collection) = self.archived(&view, &actor, (&request.collection, &request.cluster))?;
-        let of = Of { cluster: &cluster, collection: &collection };
+        let (view, header) = self.local_view()?;
+        let (cluster, collection) = self.authorise_archives(&view, &actor, &request.collection, &request.cluster)?;
+        let series = Series { cluster: &cluster, collection: &collection };
         let name = &request.name;
-        let part = self.archives()?.read(of, name, (request.offset, PART_BYTES)).await?;
+        let part = self.archives()?.read_range(series, name, request.offset, PART_BYTES).await?;
         let missing = || Error::NotFound { kind: kind::ARCHIVE, name: format!("{name} of {collection}") };
         let (data, length) = part.ok_or_else(missing)?;
         Ok(Response::new(v1::ReadArchiveResponse { header, data, length }))
@@ -193,31 +214,31 @@ impl handlers::Insight for Insight {
 const _: () = assert!(PART_BYTES < limits::CLIENT_DECODE_BYTES as u64);
 
 /// What a call concerns.
-macro_rules! about {
-    ($asked:ident.$collection:ident, $named:expr) => {
-        About::of(&$asked.service, &$asked.$collection, &$named.to_string())
+macro_rules! subject {
+    ($request:ident.$collection:ident, $named:expr) => {
+        Subject::new(&$request.service, &$request.$collection, &$named.to_string())
     };
 }
 
 audited! {
     handlers::Insight, for Insight;
     changes {
-        set_document_retention(SetDocumentRetentionRequest) -> WriteResponse: "set-retention", |asked| {
-            let after_ms = asked.retention.as_ref().map(|retention| retention.after_ms);
-            about!(asked.collection, json!({ "after_ms": after_ms }))
+        set_document_retention(SetDocumentRetentionRequest) -> WriteResponse: "set-retention", |request| {
+            let after_ms = request.retention.as_ref().map(|retention| retention.after_ms);
+            subject!(request.collection, json!({ "after_ms": after_ms }))
         };
         clear_document_retention(ClearDocumentRetentionRequest) -> WriteResponse:
-            "clear-retention", |asked| about!(asked.collection, "");
+            "clear-retention", |request| subject!(request.collection, "");
     }
     reads {
         list_sizes(ListSizesRequest) -> ListSizesResponse:
-            "list-sizes", |asked| About::of(&asked.service, "", &asked.owner), |answer| answer.sizes.len();
+            "list-sizes", |request| Subject::new(&request.service, "", &request.owner), |answer| answer.sizes.len();
         show_document_retention(ShowDocumentRetentionRequest) -> ShowDocumentRetentionResponse:
-            "show-retention", |asked| about!(asked.collection, ""), |answer| 1;
+            "show-retention", |request| subject!(request.collection, ""), |answer| 1;
         list_archives(ListArchivesRequest) -> ListArchivesResponse:
-            "list-archives", |asked| about!(asked.collection, ""), |answer| answer.archives.len();
+            "list-archives", |request| subject!(request.collection, ""), |answer| answer.archives.len();
         read_archive(ReadArchiveRequest) -> ReadArchiveResponse:
-            "read-archive", |asked| about!(asked.collection, json!({ "archive": asked.name })), |answer| 1;
+            "read-archive", |request| subject!(request.collection, json!({ "archive": request.name })), |answer| 1;
     }
     others {
         show_queries(ShowQueriesRequest) -> ShowQueriesResponse;

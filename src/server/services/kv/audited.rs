@@ -8,7 +8,7 @@ use tonic::Request;
 
 use super::Storage;
 use crate::{
-    door::audit::{About, Audited, Shown, audited},
+    door::audit::{Audited, Subject, Summary, audited},
     services::handlers::{self, Answer},
 };
 
@@ -49,11 +49,11 @@ fn on_etcd(request: &impl OnNamespace) -> bool {
     request.is_on_etcd()
 }
 
-fn key(key: &str) -> About {
-    About::of_etcd_key(key.as_bytes())
+fn key(key: &str) -> Subject {
+    Subject::etcd_key(key.as_bytes())
 }
 
-fn first_key<'k>(keys: impl IntoIterator<Item = &'k String>) -> About {
+fn first_key<'k>(keys: impl IntoIterator<Item = &'k String>) -> Subject {
     key(keys.into_iter().next().map_or("", String::as_str))
 }
 

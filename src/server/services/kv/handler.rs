@@ -36,7 +36,7 @@ use crate::{
     execution::{
         Core,
         searches::Searches,
-        transactions::{Home, Options, Place, Transactions},
+        transactions::{Home, Options, Target, Transactions},
     },
 };
 
@@ -150,7 +150,7 @@ impl<H: Home> StorageService for Handler<'_, H> {
             self.call.check_permit()?;
             total
         } else {
-            let (view, stamp) = self.call.view_in(&target, read, None).await?;
+            let (view, stamp) = self.call.view(&target, read, None).await?;
             (self.search(view, move |view| query::count(view, &namespace, &filter)).await?, stamp)
         };
         Ok(v1::StorageCountResponse { header: Some(self.header(stamp)), count })
@@ -161,7 +161,7 @@ impl<H: Home> StorageService for Handler<'_, H> {
         let namespace = mem::take(&mut request.namespace);
         let search = query::search(&namespace, &request.open()?)?;
         let target = self.call.enter(self.store).await?;
-        let (view, stamp) = self.call.view_in(&target, read, search.revision()).await?;
+        let (view, stamp) = self.call.view(&target, read, search.revision()).await?;
         let found = self.search(view.clone(), move |view| search.read(view)).await?;
         let header = self.finish_page(&view, stamp, found.entries.len(), limit.unwrap_or_default(), &found.next_cursor);
         Ok((header, found, explain).into())
@@ -237,7 +237,7 @@ impl<H: Home> StorageService for Handler<'_, H> {
         let target = self.call.enter(self.store).await?;
         let page_request = PageRequest::from(request.page);
         let list = namespace::matching(&request.pattern, &page_request)?;
-        let (view, stamp) = self.call.view_in(&target, request.read, list.revision()).await?;
+        let (view, stamp) = self.call.view(&target, request.read, list.revision()).await?;
         let (page, count) = self.search(view.clone(), move |view| Ok((list.read(view)?, list.count(view)?))).await?;
         Ok(v1::MatchNamespacesResponse {
             header: Some(self.finish_page(&view, stamp, page.items.len(), page_request.limit, &page.next_cursor)),
@@ -311,7 +311,7 @@ impl<H: Home> StorageService for Handler<'_, H> {
     async fn commit(self, request: v1::CommitTransactionRequest) -> Result<v1::WriteResponse> {
         let v1::CommitTransactionRequest { attempt, transaction, despite_refusals } = request;
         let caller = self.call.caller(attempt)?;
-        let revision = self.transactions.commit(self.store, caller, (&transaction, despite_refusals)).await?;
+        let revision = self.transactions.commit_transaction(self.store, caller, &transaction, despite_refusals).await?;
         Ok(v1::WriteResponse { revision, leader_id: self.store.id() })
     }
 
@@ -329,7 +329,7 @@ impl<H: Home> Handler<'_, H> {
         read: impl FnOnce(&View) -> Result<T>,
     ) -> Result<(v1::ReadHeader, T)> {
         let target = self.call.enter(self.store).await?;
-        let (view, stamp) = self.call.view_in(&target, options, None).await?;
+        let (view, stamp) = self.call.view(&target, options, None).await?;
         self.call.reserve_answer(limits::ANSWER_BYTES).await?;
         Ok((self.header(stamp), read(&view)?))
     }
@@ -337,13 +337,13 @@ impl<H: Home> Handler<'_, H> {
     /// Reads one page of a list. `revision` is that of the previous pages, if any.
     async fn read_page<T>(
         &self,
-        target: &Place<'_, H>,
+        target: &Target<'_, H>,
         options: Option<v1::ReadOptions>,
         revision: Option<u64>,
         limit: u32,
         read: impl FnOnce(&View) -> Result<Page<T>>,
     ) -> Result<(v1::ReadHeader, Page<T>)> {
-        let (view, stamp) = self.call.view_in(target, options, revision).await?;
+        let (view, stamp) = self.call.view(target, options, revision).await?;
         self.call.reserve_answer(limits::ANSWER_BYTES).await?;
         let page = read(&view)?;
         Ok((self.finish_page(&view, stamp, page.items.len(), limit, &page.next_cursor), page))
@@ -361,7 +361,7 @@ impl<H: Home> Handler<'_, H> {
         if !next_cursor.is_empty() {
             self.store.keep_for_pages(view);
         }
-        page_header(self.header(stamp), (items, limit), next_cursor)
+        page_header(self.header(stamp), items, limit, next_cursor)
     }
 
     /// Runs a read that may examine much data, under the scheduler of searches.
@@ -370,7 +370,7 @@ impl<H: Home> Handler<'_, H> {
         view: View,
         search: impl Fn(&View) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.call.search_on(self.executor, self.searches, view, search).await
+        self.call.search(self.executor, self.searches, view, search).await
     }
 
     fn freshness(&self, options: Option<v1::ReadOptions>) -> Freshness {

@@ -34,15 +34,15 @@ impl handlers::Lease for Lease {
     async fn grant(self: Arc<Self>, request: Request<v1::GrantLeaseRequest>) -> Answer<v1::GrantLeaseResponse> {
         let (call, v1::GrantLeaseRequest { attempt, ttl_ms, id }) = Call::open(request).await?;
         let id = Some(id).filter(|id| *id > 0);
-        let chance = || self.node.id_parts().1;
-        let (revision, id) = operations::grant(self.node.as_ref(), call.caller(attempt)?, (id, chance), ttl_ms).await?;
+        let random = || self.node.id_parts().1;
+        let (revision, id) = operations::grant(self.node.as_ref(), call.caller(attempt)?, id, random, ttl_ms).await?;
         Ok(Response::new(v1::GrantLeaseResponse { revision, leader_id: self.node.id(), id }))
     }
 
     async fn keep_alive(self: Arc<Self>, request: Request<v1::KeepAliveRequest>) -> Answer<v1::KeepAliveResponse> {
         let (call, v1::KeepAliveRequest { ids }) = Call::open(request).await?;
-        let (revision, kept) = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &ids).await?;
-        Ok(Response::new(v1::KeepAliveResponse { revision, leader_id: self.node.id(), ..kept.into() }))
+        let (revision, renewal) = operations::keep_alive(self.node.as_ref(), call.caller(None)?, &ids).await?;
+        Ok(Response::new(v1::KeepAliveResponse { revision, leader_id: self.node.id(), ..renewal.into() }))
     }
 
     async fn revoke(self: Arc<Self>, request: Request<v1::RevokeLeaseRequest>) -> Answer<v1::WriteResponse> {
@@ -54,11 +54,11 @@ impl handlers::Lease for Lease {
         let (call, v1::ShowLeaseRequest { read, id }) = Call::open(request).await?;
         let permit = call.permit.clone();
         let show = |view: &View| {
-            let (shown, attached) = lease::show(view, id, self.node.log_time_ms())?;
-            if let Some(permit) = permit.filter(|permit| !permit.is_of(&shown.principal)) {
-                permit.check_lease(id, &shown.principal)?;
+            let (info, attached) = lease::show(view, id, self.node.log_time_ms())?;
+            if let Some(permit) = permit.filter(|permit| !permit.is_of(&info.principal)) {
+                permit.check_lease(id, &info.principal)?;
             }
-            Ok((shown, attached))
+            Ok((info, attached))
         };
         call.read(&self.node, read, None, show).await
     }
@@ -68,10 +68,11 @@ impl handlers::Lease for Lease {
         let page = PageRequest::from(page);
         let list = lease::list(&page)?;
         // Callers who may not see the leases of others get only their own.
-        let of =
+        let owner =
             call.permit.as_ref().filter(|permit| !permit.administers(Surface::Leases)).map(|_| call.principal.clone());
-        let read_page =
-            |view: &View| -> meshstore_api::Result<Page<_>> { list.read(view, self.node.log_time_ms(), of.as_deref()) };
-        call.list(&self.node, read, (list.revision(), page.limit), read_page).await
+        let read_page = |view: &View| -> meshstore_api::Result<Page<_>> {
+            list.read(view, self.node.log_time_ms(), owner.as_deref())
+        };
+        call.list(&self.node, read, list.revision(), page.limit, read_page).await
     }
 }

@@ -8,40 +8,41 @@ use meshstore_domain::lease;
 
 use crate::execution::{Caller, Core, Decision, change};
 
-/// Grants a lease. `id`: the one that the caller wants, if any; `chance`: a source of random numbers for another. Returns the
+/// Grants a lease. `id`: the one that the caller wants, if any; `random`: a source of random numbers for another. Returns the
 /// revision and the id.
 ///
-/// Errors: those of [`lease::grant`] and of a write.
+/// Errors: those of [`lease::create`] and of a write.
 pub async fn grant<C: Core>(
     core: &C,
     caller: Caller,
-    (id, chance): (Option<u64>, impl Fn() -> u128),
+    id: Option<u64>,
+    random: impl Fn() -> u128,
     ttl_ms: u64,
 ) -> Result<(u64, u64)> {
     core.require(features::LEASES, caller.deadline).await?;
     let principal = caller.principal.clone();
     let done = change(core, caller, |view| {
-        let new = id.map_or_else(|| (lease::id_from(chance()), false), |id| (id, true));
-        Ok(Decision { write: Some(lease::grant(view, &principal, new, ttl_ms)?), found: new.0 })
+        let new_id = id.unwrap_or_else(|| lease::id_from(random()));
+        Ok(Decision { write: Some(lease::create(view, &principal, new_id, id.is_some(), ttl_ms)?), found: new_id })
     })
     .await?;
     // The id of a repeated call is the one that its first attempt was given.
-    let made = match &done.outcome {
+    let granted = match &done.outcome {
         Some(Outcome::Applied { results, .. }) => results.iter().find_map(|result| match result {
             OperationResult::Put { key, .. } => lease::id_of_key(key),
             _ => None,
         }),
         _ => None,
     };
-    Ok((done.revision, made.or(id).or(done.found).unwrap_or_default()))
+    Ok((done.revision, granted.or(id).or(done.found).unwrap_or_default()))
 }
 
 /// Resets leases to their full time to live. Returns the revision, and which leases were renewed and which are missing. Errors:
 /// those of [`lease::keep_alive`] and of a write.
 pub async fn keep_alive<C: Core>(core: &C, caller: Caller, ids: &[u64]) -> Result<(u64, Kept)> {
     let done = change(core, caller, |view| {
-        let (write, kept) = lease::keep_alive(view, ids)?;
-        Ok(Decision { write: Some(write), found: kept })
+        let (write, renewal) = lease::keep_alive(view, ids)?;
+        Ok(Decision { write: Some(write), found: renewal })
     })
     .await?;
     Ok((done.revision, done.found.unwrap_or_default()))

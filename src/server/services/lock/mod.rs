@@ -48,9 +48,10 @@ impl handlers::Lock for Lock {
 
     async fn observe(self: Arc<Self>, request: Request<v1::ObserveLockRequest>) -> Answer<v1::ShowLockResponse> {
         let (call, v1::ObserveLockRequest { read, name, known_token }) = Call::open(request).await?;
-        let freshness = (ReadMode::from(read), call.deadline);
-        let (shown, stamp) = operations::observe(&self.node, (&name, known_token), freshness).await?;
+
+        let (status, stamp) =
+            operations::observe(&self.node, &name, known_token, ReadMode::from(read), call.deadline).await?;
         call.check_permit()?;
-        Ok(Response::new((read_header(stamp, self.node.id()), shown).into()))
+        Ok(Response::new((read_header(stamp, self.node.id()), status).into()))
     }
 }

@@ -22,16 +22,16 @@ use crate::execution::{Caller, Decision, change};
 
 /// How much time before its deadline a waiting call returns. If the answer is late, the caller reports a timeout, and not that
 /// the lock is held.
-const ANSWER: Duration = Duration::from_millis(250);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
 /// The longest time that a call waits.
-const LONGEST: Duration = Duration::from_secs(3);
+const MAX_WAIT: Duration = Duration::from_secs(3);
 
 /// When a call with this deadline stops waiting. If the deadline is near, the call still waits for half of the time that is
 /// left; otherwise its caller would ask in a busy loop.
-fn patience(deadline: Instant) -> Instant {
+fn wait_deadline(deadline: Instant) -> Instant {
     let now = Instant::now();
     let left = deadline.saturating_duration_since(now);
-    now + left.saturating_sub(ANSWER).max(left / 2).min(LONGEST)
+    now + left.saturating_sub(RESPONSE_MARGIN).max(left / 2).min(MAX_WAIT)
 }
 
 /// Waits until a lock changes. Returns false if none did in time. Errors: `Unavailable` when the node stops.
@@ -47,7 +47,7 @@ async fn changed(locks: &mut watch::Receiver<u64>, until: Instant) -> Result<boo
 ///
 /// Errors: those of [`lock::acquire`] and of a write.
 pub async fn acquire(node: &Node, caller: Caller, claim: &Claim) -> Result<(u64, Option<u64>)> {
-    let until = patience(caller.deadline);
+    let until = wait_deadline(caller.deadline);
     let principal = caller.principal.clone();
     let mut locks = node.locks();
     loop {
@@ -68,27 +68,29 @@ pub async fn acquire(node: &Node, caller: Caller, claim: &Claim) -> Result<(u64,
             if !changed(&mut locks, until).await? {
                 return Ok((done.revision, None));
             }
-            if lock::is_due(&node.view_at_hand()?, claim)? {
+            if lock::is_due(&node.local_view()?, claim)? {
                 break;
             }
         }
     }
 }
 
-/// The holder of a lock and the length of its queue. Returns as soon as the holder's token differs from `known` (0: nobody holds
+/// The holder of a lock and the length of its queue. Returns as soon as the holder's token differs from `known_token` (0: nobody holds
 /// it), or after some time. Errors: `InvalidArgument`; those of a read.
 pub async fn observe(
     node: &Node,
-    (name, known): (&str, Option<u64>),
-    (mut mode, deadline): (ReadMode, Instant),
+    name: &str,
+    known_token: Option<u64>,
+    mut mode: ReadMode,
+    deadline: Instant,
 ) -> Result<((Option<Holder>, u64), ReadStamp)> {
-    let until = patience(deadline);
+    let until = wait_deadline(deadline);
     let mut locks = node.locks();
     locks.borrow_and_update();
     // This reads the holder only. The queue is counted once, for the answer.
     let is_known = |view: &View| {
         let token = lock::holder(view, name)?.map_or(0, |holder| holder.token);
-        Ok::<_, Error>(known == Some(token))
+        Ok::<_, Error>(known_token == Some(token))
     };
     loop {
         let (view, stamp) = node.read(mode, None, deadline).await?;
@@ -110,7 +112,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_call_waits_for_a_while_and_leaves_time_to_answer() {
-        let waits_ms = |ms| (patience(Instant::now() + Duration::from_millis(ms)) - Instant::now()).as_millis();
+        let waits_ms = |ms| (wait_deadline(Instant::now() + Duration::from_millis(ms)) - Instant::now()).as_millis();
         assert_eq!([0, 200, 1_000, 10_000].map(waits_ms), [0, 100, 750, 3_000]);
     }
 }

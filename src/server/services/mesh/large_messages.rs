@@ -34,7 +34,7 @@ use meshstore_domain::{
         message,
     },
 };
-use meshstore_node::{self as node, Node};
+use meshstore_node::Node;
 use tokio::{
     sync::{Semaphore, TryAcquireError},
     task::JoinSet,
@@ -47,17 +47,17 @@ use crate::{
         call::{Call, exact_revision},
         required_permissions,
     },
-    execution::permissions::relied_on,
+    execution::permissions::proposal_permit,
 };
 
-/// A caller who sends nothing for so long is disconnected, because others wait for its place.
+/// A caller who sends nothing for so long is disconnected, because the number of uploads is limited.
 const SILENCE: Duration = Duration::from_millis(limits::SILENCE_MS);
 /// When a caller who was refused for lack of places should retry, in milliseconds.
 const RETRY_AFTER_MS: u64 = 200;
 /// If the queue asks for a longer delay than this, the disk is full, and waiting does not help.
 const LONGEST_WAIT_MS: u64 = 1_000;
 /// Time limit for abandoning an upload, and for reading a chunk.
-const STEP: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The frames of a message that is being read.
 pub(super) type Frames = BoxStream<'static, Result<ReadLargeMessageResponse, Status>>;
@@ -66,12 +66,12 @@ pub(super) type Frames = BoxStream<'static, Result<ReadLargeMessageResponse, Sta
 #[derive(Clone)]
 pub(super) struct Uploads {
     node: Arc<Node>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Uploads {
     pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { node, places: Arc::new(Semaphore::new(limits::UPLOADS)) }
+        Self { node, permits: Arc::new(Semaphore::new(limits::UPLOADS)) }
     }
 
     /// Stores a message from a stream.
@@ -85,16 +85,16 @@ impl Uploads {
             return Err(Error::invalid("header", "", "must be the first frame of the stream").into());
         };
         let attempt = header.attempt.take();
-        call.sum = required_permissions::sum("StoreLargeMessageRequest", &header);
+        call.request_hash = required_permissions::request_hash("StoreLargeMessageRequest", &header);
         let mut assembly = Assembly::begin(Announced::try_from(header)?)?;
-        let _place = Arc::clone(&self.places).try_acquire_owned().map_err(|error| match error {
+        let _permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|error| match error {
             TryAcquireError::NoPermits => Error::ResourceExhausted {
                 reason: format!("this node is storing {} large messages, which is the limit", limits::UPLOADS),
                 retry_after_ms: RETRY_AFTER_MS,
             },
             TryAcquireError::Closed => Error::Unavailable { reason: "the node is stopping".into(), leader: None },
         })?;
-        if assembly.keeps() {
+        if assembly.is_buffered() {
             while let Some(chunk) = frames.chunk().await? {
                 assembly.take(chunk)?;
             }
@@ -105,16 +105,16 @@ impl Uploads {
         }
         self.node.require(features::LARGE_MESSAGES, call.deadline).await?;
         let upload = Upload::begin(&self.node, &call, assembly.announced()).await?;
-        let mut on_their_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         while let Some(chunk) = frames.chunk().await? {
             let chunk = assembly.take(chunk)?;
-            if on_their_way.len() >= limits::UPLOAD_CHUNKS {
-                joined(on_their_way.join_next().await)?;
+            if in_flight.len() >= limits::UPLOAD_CHUNKS {
+                chunk_result(in_flight.join_next().await)?;
             }
-            on_their_way.spawn(upload.parts().put(chunk));
+            in_flight.spawn(upload.proposer().put(chunk));
         }
-        while !on_their_way.is_empty() {
-            joined(on_their_way.join_next().await)?;
+        while !in_flight.is_empty() {
+            chunk_result(in_flight.join_next().await)?;
         }
         match assembly.end()? {
             Assembled::Upload(message, content) => {
@@ -126,7 +126,7 @@ impl Uploads {
 }
 
 /// The result of storing a chunk.
-fn joined(put: Option<Result<Result<()>, tokio::task::JoinError>>) -> Result<()> {
+fn chunk_result(put: Option<Result<Result<()>, tokio::task::JoinError>>) -> Result<()> {
     match put {
         None => Ok(()),
         Some(Ok(put)) => put,
@@ -169,26 +169,26 @@ impl Incoming {
 
 /// What the proposals of an upload need.
 #[derive(Clone)]
-struct Parts {
+struct Proposer {
     node: Arc<Node>,
     principal: String,
-    permit: Option<Arc<dyn node::Permit>>,
+    permit: Option<Arc<dyn meshstore_node::Permit>>,
     deadline: Instant,
     id: UploadId,
 }
 
-impl Parts {
+impl Proposer {
     async fn propose(&self, write: Write, deadline: Instant) -> Result<()> {
         let Write { transaction, guards: compares, meaning, .. } = write;
         let guards = Guards { compares, ..Guards::default() };
-        let request = node::Request {
+        let request = meshstore_node::Request {
             principal: self.principal.clone(),
             attempt: None,
             guards,
             transaction,
             permit: self.permit.clone(),
         };
-        meaning.of(self.node.propose(request, deadline).await?, None).map(drop)
+        meaning.translate(self.node.propose(request, deadline).await?, None).map(drop)
     }
 
     /// Stores a chunk. While the proposal queue is full, it waits and tries again.
@@ -198,20 +198,20 @@ impl Parts {
                 Err(Error::ResourceExhausted { retry_after_ms, .. }) if retry_after_ms <= LONGEST_WAIT_MS => {
                     let again = Instant::now() + Duration::from_millis(retry_after_ms);
                     if again >= self.deadline {
-                        return Err(too_late());
+                        return Err(chunk_timeout());
                     }
                     tokio::time::sleep_until(again).await;
                 }
-                put => return put.map_err(certainly_not),
+                put => return put.map_err(not_applied),
             }
         }
     }
 }
 
 /// Even if it is unknown whether a chunk was stored, the message certainly was not. So the error is changed to one that says so.
-fn certainly_not(error: Error) -> Error {
+fn not_applied(error: Error) -> Error {
     match error {
-        Error::DeadlineExceeded { .. } => too_late(),
+        Error::DeadlineExceeded { .. } => chunk_timeout(),
         error if error.may_have_applied() => {
             Error::Unavailable { reason: format!("a chunk of the message was not stored: {error}"), leader: None }
         }
@@ -219,7 +219,7 @@ fn certainly_not(error: Error) -> Error {
     }
 }
 
-fn too_late() -> Error {
+fn chunk_timeout() -> Error {
     Error::DeadlineExceeded {
         deadline_ms: limits::DEADLINE_MAX_MS,
         waiting_for: "a chunk of the message to be stored".into(),
@@ -228,44 +228,44 @@ fn too_late() -> Error {
 }
 
 /// An upload that has begun. It is abandoned when dropped, unless it was completed.
-struct Upload(Parts);
+struct Upload(Proposer);
 
 impl Upload {
     async fn begin(node: &Arc<Node>, call: &Call, announced: &Announced) -> Result<Self> {
-        let (_, chance) = node.id_parts();
+        let (_, random) = node.id_parts();
         let node = Arc::clone(node);
         let principal = call.principal.clone();
         let deadline = call.deadline;
-        let permit = relied_on(call.permit.as_ref());
+        let permit = proposal_permit(call.permit.as_ref());
         // Created before the proposal, so that an upload is also abandoned if its beginning has an unknown outcome.
-        let upload = Self(Parts { node, principal, permit, deadline, id: UploadId(chance) });
-        upload.0.propose(large::begin(upload.0.id, announced), deadline).await.map_err(certainly_not)?;
+        let upload = Self(Proposer { node, principal, permit, deadline, id: UploadId(random) });
+        upload.0.propose(large::begin(upload.0.id, announced), deadline).await.map_err(not_applied)?;
         Ok(upload)
     }
 
-    fn parts(&self) -> Parts {
+    fn proposer(&self) -> Proposer {
         self.0.clone()
     }
 }
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        let parts = self.0.clone();
-        let give_up = async move {
-            let until = Instant::now() + STEP;
-            let open = match parts.node.read(ReadMode::AtLeast(0), None, until).await {
-                Ok((view, _)) => large::is_open(&view, parts.id),
+        let proposer = self.0.clone();
+        let abandon = async move {
+            let until = Instant::now() + STEP_TIMEOUT;
+            let open = match proposer.node.read(ReadMode::AtLeast(0), None, until).await {
+                Ok((view, _)) => large::is_open(&view, proposer.id),
                 Err(error) => Err(error),
             };
             if let Ok(true) = open
-                && let Err(error) = parts.propose(large::abandon(parts.id), until).await
+                && let Err(error) = proposer.propose(large::abandon(proposer.id), until).await
             {
                 tracing::debug!(%error, "an upload is left to expire");
             }
         };
         // Without a runtime, the node is stopping, and the upload will expire.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(give_up);
+            runtime.spawn(abandon);
         }
     }
 }
@@ -310,8 +310,8 @@ struct Reader {
 impl Reader {
     async fn chunk(&self, number: u32) -> Result<Chunk> {
         let at = ReadMode::AtLeast(self.revision);
-        let read = timeout(STEP, self.node.read(at, None, Instant::now() + STEP)).await;
-        let (view, _) = read.map_err(|_| too_late())??;
+        let read = timeout(STEP_TIMEOUT, self.node.read(at, None, Instant::now() + STEP_TIMEOUT)).await;
+        let (view, _) = read.map_err(|_| chunk_timeout())??;
         large::chunk_of(&view, &self.id, &self.content, number)
     }
 }

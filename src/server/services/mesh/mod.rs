@@ -59,7 +59,7 @@ impl handlers::Mesh for Mesh {
         let filter = MessageFilter::from(&request);
         let page = PageRequest::from(request.page);
         let list = message::list(&filter, &page)?;
-        call.list(&self.node, request.read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, request.read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn store_large_message(
@@ -102,7 +102,7 @@ impl handlers::Mesh for Mesh {
         let (call, v1::ListRetentionRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = retention::list(&page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn put_state(self: Arc<Self>, request: Request<v1::PutStateRequest>) -> Answer<v1::WriteResponse> {
@@ -124,7 +124,7 @@ impl handlers::Mesh for Mesh {
         let (call, v1::ListStateRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = state::list(&prefix, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn save_node_state(self: Arc<Self>, request: Request<v1::SaveNodeStateRequest>) -> Answer<v1::WriteResponse> {
@@ -155,7 +155,7 @@ impl handlers::Mesh for Mesh {
         let (call, v1::ListNodeStatesRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = node_state::list(&page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn save_route(self: Arc<Self>, request: Request<v1::SaveRouteRequest>) -> Answer<v1::WriteResponse> {
@@ -177,7 +177,7 @@ impl handlers::Mesh for Mesh {
         let (call, v1::ListRoutesRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = route::list(&prefix, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn save_config(self: Arc<Self>, request: Request<v1::SaveConfigRequest>) -> Answer<v1::WriteResponse> {
@@ -202,7 +202,7 @@ impl handlers::Mesh for Mesh {
         let (call, v1::ListConfigKeysRequest { read, prefix, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = config::list_keys(&prefix, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn transact(self: Arc<Self>, request: Request<v1::TransactRequest>) -> Answer<v1::TransactResponse> {

@@ -13,32 +13,34 @@ use tonic::{Request, Response};
 
 use self::operations::Begin;
 use super::{
-    documents::open,
+    documents::actor::open,
     handlers::{self, Answer},
 };
 use crate::door::{
-    audit::{About, Audited, Shown, audited},
+    audit::{Audited, Subject, Summary, audited},
     principal_of,
-    required_permissions::{Needs, Owned, Whose},
+    required_permissions::{CollectionRequest, Collections, RequiredPermissions},
 };
 
 /// The `Migrations` service.
 pub(super) struct Migrations(pub(super) Arc<Node>);
 
 impl Migrations {
-    async fn begin<T: Needs + Owned>(
+    async fn begin<T: RequiredPermissions + CollectionRequest>(
         &self,
         request: Request<T>,
-        what: impl FnOnce(T) -> (Option<v1::Attempt>, Begin, bool),
+        attempt: Option<v1::Attempt>,
+        dry_run: bool,
+        into_action: impl FnOnce(T) -> Begin,
     ) -> Answer<v1::BeginMigrationResponse> {
-        let by = principal_of(request.extensions()).to_string();
+        let author = principal_of(request.extensions()).to_string();
         let (call, actor, request) = open(request).await?;
-        let actor = actor.within(match request.owned().1 {
-            Whose::Owner(owner) | Whose::Collection(owner) => owner,
+        let actor = actor.within(match request.collections().1 {
+            Collections::Owner(owner) | Collections::Collection(owner) => owner,
         })?;
-        let (attempt, what, dry_run) = what(request);
+        let action = into_action(request);
         let caller = call.caller(attempt)?;
-        let (revision, changes) = operations::begin(self.0.as_ref(), caller, (&actor, &by), (&what, dry_run)).await?;
+        let (revision, changes) = operations::begin(self.0.as_ref(), caller, &actor, &author, &action, dry_run).await?;
         let changes = changes.into_iter().map(Into::into).collect();
         Ok(Response::new(v1::BeginMigrationResponse { revision, leader_id: self.0.id(), changes }))
     }
@@ -49,19 +51,16 @@ impl handlers::Migrations for Migrations {
         self: Arc<Self>,
         request: Request<v1::BeginMigrationRequest>,
     ) -> Answer<v1::BeginMigrationResponse> {
-        let new = |mut request: v1::BeginMigrationRequest| (request.attempt.take(), request.dry_run, request.into());
-        self.begin(request, |request| {
-            let (attempt, dry_run, new) = new(request);
-            (attempt, Begin::New(new), dry_run)
-        })
-        .await
+        let v1::BeginMigrationRequest { attempt, dry_run, .. } = *request.get_ref();
+        self.begin(request, attempt, dry_run, |request| Begin::New(request.into())).await
     }
 
     async fn undo_migration(
         self: Arc<Self>,
         request: Request<v1::UndoMigrationRequest>,
     ) -> Answer<v1::BeginMigrationResponse> {
-        self.begin(request, |request| (request.attempt, Begin::Undo(request.version), request.dry_run)).await
+        let v1::UndoMigrationRequest { attempt, dry_run, .. } = *request.get_ref();
+        self.begin(request, attempt, dry_run, |request| Begin::Undo(request.version)).await
     }
 
     async fn steer_migration(
@@ -82,7 +81,7 @@ impl handlers::Migrations for Migrations {
         let actor = actor.within(&request.service)?;
         let list = |view: &View| {
             let (found, more) = migration::list(view, &actor, request.behind)?;
-            Ok((operations::measured(self.0.as_ref(), view, &actor, found)?, more))
+            Ok((operations::with_sizes(self.0.as_ref(), view, &actor, found)?, more))
         };
         call.read(&self.0, request.read, None, list).await
     }
@@ -92,15 +91,15 @@ audited! {
     handlers::Migrations, for Migrations;
     changes {
         begin_migration(BeginMigrationRequest) -> BeginMigrationResponse:
-            "migrate", |asked| About::of(&asked.service, "", &json!({ "version": asked.version, "dry_run": asked.dry_run }).to_string());
+            "migrate", |request| Subject::new(&request.service, "", &json!({ "version": request.version, "dry_run": request.dry_run }).to_string());
         undo_migration(UndoMigrationRequest) -> BeginMigrationResponse:
-            "undo-migration", |asked| About::of(&asked.service, "", &json!({ "version": asked.version, "dry_run": asked.dry_run }).to_string());
+            "undo-migration", |request| Subject::new(&request.service, "", &json!({ "version": request.version, "dry_run": request.dry_run }).to_string());
         steer_migration(SteerMigrationRequest) -> WriteResponse:
-            "steer-migration", |asked| About::of(&asked.service, "", &json!({ "steer": asked.steer().as_str_name() }).to_string());
+            "steer-migration", |request| Subject::new(&request.service, "", &json!({ "steer": request.steer().as_str_name() }).to_string());
     }
     reads {
         list_migrations(ListMigrationsRequest) -> ListMigrationsResponse:
-            "list-migrations", |asked| About::of(&asked.service, "", ""), |answer| answer.migrations.len();
+            "list-migrations", |request| Subject::new(&request.service, "", ""), |answer| answer.migrations.len();
     }
     others {}
 }

@@ -16,26 +16,26 @@ use meshstore_domain::documents::{
 
 use crate::{
     execution::{Caller, Core, Decision, change},
-    services::documents::operations::bring_moments,
+    services::documents::operations::enable_datetime_indexes,
 };
 
 /// What to begin: a new migration, or the undoing of the one with this version.
 pub enum Begin {
-    /// See [`migration::begin`].
+    /// A new migration.
     New(NewMigration),
-    /// See [`migration::undo`].
+    /// The undoing of the migration with this version.
     Undo(u64),
 }
 
 /// The rules for the updates in a migration. Those of ordinary calls need members that can read steps which name their rules, and
 /// numbers of any length; otherwise the earlier rules apply.
-async fn rules_of<C: Core>(core: &C, caller: &Caller, (actor, what): (&Actor, &Begin)) -> Result<Rules> {
-    let text = match what {
+async fn rules_of<C: Core>(core: &C, caller: &Caller, actor: &Actor, action: &Begin) -> Result<Rules> {
+    let text = match action {
         Begin::New(new) => new.text.clone(),
         Begin::Undo(version) => migration::text(&core.at_hand()?, actor, *version).unwrap_or_default(),
     };
     let has_any = ["update", "value", "default"].iter().any(|word| text.contains(word));
-    Ok(if has_any && bring_moments(core, caller).await { Rules::MongoDb } else { Rules::Early })
+    Ok(if has_any && enable_datetime_indexes(core, caller).await { Rules::MongoDb } else { Rules::Early })
 }
 
 /// Begins a migration, or only reports what would be done. Returns the revision and the planned changes. Errors: those of the
@@ -43,11 +43,13 @@ async fn rules_of<C: Core>(core: &C, caller: &Caller, (actor, what): (&Actor, &B
 pub async fn begin<C: Core>(
     core: &C,
     caller: Caller,
-    (actor, by): (&Actor, &str),
-    (what, dry_run): (&Begin, bool),
+    actor: &Actor,
+    author: &str,
+    action: &Begin,
+    dry_run: bool,
 ) -> Result<(u64, Vec<Planned>)> {
-    let decide = |view: &View, rules| match what {
-        Begin::New(new) => migration::begin(view, actor, new, by, rules),
+    let decide = |view: &View, rules| match action {
+        Begin::New(new) => migration::begin(view, actor, new, author, rules),
         Begin::Undo(version) => {
             migration::undo(view, actor, *version, rules).map(|(write, planned)| (Some(write), planned))
         }
@@ -57,7 +59,7 @@ pub async fn begin<C: Core>(
         return Ok((view.revision(), decide(&view, Rules::MongoDb)?.1));
     }
     core.require(features::DATA_LAYER, caller.deadline).await?;
-    let rules = rules_of(core, &caller, (actor, what)).await?;
+    let rules = rules_of(core, &caller, actor, action).await?;
     let done = change(core, caller, |view| {
         let (write, found) = decide(view, rules)?;
         Ok(Decision { write, found })
@@ -67,7 +69,7 @@ pub async fn begin<C: Core>(
 }
 
 /// Adds to each migration the number of documents that it has to go through. Errors: those of a read.
-pub fn measured<C: Core>(core: &C, view: &View, actor: &Actor, found: Vec<Migration>) -> Result<Vec<Migration>> {
+pub fn with_sizes<C: Core>(core: &C, view: &View, actor: &Actor, found: Vec<Migration>) -> Result<Vec<Migration>> {
     let measure = |progress: Progress| {
         let scope = read::documents_of(view, actor, &progress.collection)?;
         let (_, accounts) = core.accounts(scope.as_slice());

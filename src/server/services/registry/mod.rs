@@ -5,7 +5,7 @@ pub mod operations;
 use std::sync::Arc;
 
 use meshstore_api::{
-    Result as Answered,
+    Result,
     model::{
         Principal,
         document::Permission,
@@ -26,10 +26,10 @@ use tonic::{Request, Response};
 use super::handlers::{self, Answer};
 use crate::{
     door::{
-        audit::{About, Audited, Shown, audited},
+        audit::{Audited, Subject, Summary, audited},
         call::Call,
         principal_of,
-        required_permissions::Needs,
+        required_permissions::RequiredPermissions,
     },
     execution::searches::Searches,
 };
@@ -50,18 +50,18 @@ fn name(principal: &Principal) -> String {
 }
 
 impl Call {
-    /// The name under which the call is made: the caller's own, or `named`. Another name requires that the caller administers the
+    /// The name under which the call is made: the caller's own, or `author`. Another name requires that the caller administers the
     /// registry, unless callers are not authenticated. Errors: `PermissionDenied`.
-    async fn made_by(&mut self, principal: &Principal, named: String) -> Answered<String> {
+    async fn authorise_author(&mut self, principal: &Principal, author: String) -> Result<String> {
         let own = name(principal);
-        if named.is_empty() || named == own {
+        if author.is_empty() || author == own {
             return Ok(own);
         }
         if let Some(permit) = self.permit.take() {
             let rule = Rule { permission: Permission::Admin, resource: Resource::all(Surface::Registry) };
             self.permit = Some(permit.and(rule, self.deadline).await?);
         }
-        Ok(named)
+        Ok(author)
     }
 }
 
@@ -70,59 +70,60 @@ impl Registry {
         Self { node, searches }
     }
 
-    async fn execute<T: Needs + Commands>(&self, request: Request<T>) -> Answer<v1::RegistryItem> {
+    async fn execute<T: RequiredPermissions + Commands>(&self, request: Request<T>) -> Answer<v1::RegistryItem> {
         let principal = principal_of(request.extensions());
         let (mut call, request) = Call::open(request).await?;
-        let (attempt, named, command) = request.command()?;
-        let by = call.made_by(&principal, named).await?;
-        let stamp = Stamp::new(self.node.id_parts(), by);
+        let (attempt, author, command) = request.command()?;
+        let by = call.authorise_author(&principal, author).await?;
+        let (now_ms, random) = self.node.id_parts();
+        let stamp = Stamp::from_parts(now_ms, random, by);
         let caller = call.caller(attempt)?;
         let (revision, item_json) = operations::execute(self.node.as_ref(), caller, &stamp, &command).await?;
         Ok(Response::new(v1::RegistryItem { revision, leader_id: self.node.id(), item_json }))
     }
 
-    async fn ask<T: Needs + Questions>(&self, request: Request<T>) -> Answer<v1::RegistryItems> {
+    async fn ask<T: RequiredPermissions + Questions>(&self, request: Request<T>) -> Answer<v1::RegistryItems> {
         let (call, request) = Call::open(request).await?;
         let (options, question) = request.question()?;
-        let place = call.place(&self.node).await?;
-        let (view, stamp) = call.view((&place, &self.node), options, None).await?;
+        let target = call.enter(self.node.as_ref()).await?;
+        let (view, stamp) = call.view(&target, options, None).await?;
         let now_ms = self.node.wall_ms();
         let answer = move |view: &View| operations::answer(view, now_ms, &question);
-        let items = call.search(&self.node, (view, &self.searches), answer).await?;
+        let items = call.search(self.node.executor(), &self.searches, view, answer).await?;
         Ok(Response::new((read_header(stamp, self.node.id()), items).into()))
     }
 }
 
 /// What a call concerns: a part of a repository.
-macro_rules! about {
+macro_rules! subject {
     ($repository:expr, $what:expr) => {
-        About::of("", &format!("registry.{}", $repository), &$what.to_string())
+        Subject::new("", &format!("registry.{}", $repository), &$what.to_string())
     };
 }
 
 audited! {
     handlers::Registry, for Registry;
     changes {
-        push_contract(PushContractRequest) -> RegistryItem: "push", |asked| about!("contracts", asked.how_json);
-        create_registry_item(CreateRegistryItemRequest) -> RegistryItem: "create", |asked| about!(asked.repository, "");
+        push_contract(PushContractRequest) -> RegistryItem: "push", |request| subject!("contracts", request.how_json);
+        create_registry_item(CreateRegistryItemRequest) -> RegistryItem: "create", |request| subject!(request.repository, "");
         act_on_registry_item(ActOnRegistryItemRequest) -> RegistryItem:
-            "act", |asked| about!(asked.repository, json!({ "id": asked.id, "action": asked.action_json }));
+            "act", |request| subject!(request.repository, json!({ "id": request.id, "action": request.action_json }));
         delete_registry_item(DeleteRegistryItemRequest) -> RegistryItem:
-            "delete", |asked| about!(asked.repository, json!({ "id": asked.id }));
-        configure_registry(ConfigureRegistryRequest) -> RegistryItem: "configure", |asked| about!("settings", asked.settings_json);
-        rebuild_catalog(RebuildCatalogRequest) -> RegistryItem: "rebuild", |_asked| about!("schemas", "");
+            "delete", |request| subject!(request.repository, json!({ "id": request.id }));
+        configure_registry(ConfigureRegistryRequest) -> RegistryItem: "configure", |request| subject!("settings", request.settings_json);
+        rebuild_catalog(RebuildCatalogRequest) -> RegistryItem: "rebuild", |_request| subject!("schemas", "");
     }
     reads {
         get_registry_item(GetRegistryItemRequest) -> RegistryItems:
-            "get", |asked| about!(asked.repository, json!({ "id": asked.id })), |answer| answer.items_json.len();
+            "get", |request| subject!(request.repository, json!({ "id": request.id })), |answer| answer.items_json.len();
         list_registry_items(ListRegistryItemsRequest) -> RegistryItems:
-            "find", |asked| about!(asked.repository, asked.filter_json), |answer| answer.items_json.len();
+            "find", |request| subject!(request.repository, request.filter_json), |answer| answer.items_json.len();
         search_contracts(SearchContractsRequest) -> RegistryItems:
-            "search", |asked| about!("contracts", json!({ "words": asked.words })), |answer| answer.items_json.len();
+            "search", |request| subject!("contracts", json!({ "words": request.words })), |answer| answer.items_json.len();
         diff_contract(DiffContractRequest) -> RegistryItems:
-            "diff", |asked| about!("versions", json!({ "id": asked.id })), |answer| answer.items_json.len();
+            "diff", |request| subject!("versions", json!({ "id": request.id })), |answer| answer.items_json.len();
         get_validation_statistics(GetValidationStatisticsRequest) -> RegistryItems:
-            "statistics", |asked| about!("validations", json!({ "id": asked.contract_id })), |answer| answer.items_json.len();
+            "statistics", |request| subject!("validations", json!({ "id": request.contract_id })), |answer| answer.items_json.len();
     }
     others {
         get_registry_settings(GetRegistrySettingsRequest) -> RegistryItems;
@@ -133,14 +134,14 @@ audited! {
 macro_rules! calls {
     (
         executes { $($command:ident($sent:ident);)* }
-        asks { $($question:ident($asked:ident);)* }
+        asks { $($question:ident($query:ident);)* }
     ) => {
         impl handlers::Registry for Registry {
             $(async fn $command(self: Arc<Self>, request: Request<v1::$sent>) -> Answer<v1::RegistryItem> {
                 self.execute(request).await
             })*
 
-            $(async fn $question(self: Arc<Self>, request: Request<v1::$asked>) -> Answer<v1::RegistryItems> {
+            $(async fn $question(self: Arc<Self>, request: Request<v1::$query>) -> Answer<v1::RegistryItems> {
                 self.ask(request).await
             })*
         }

@@ -18,7 +18,7 @@ use meshstore_domain::{
     },
 };
 
-use crate::execution::{Caller, Core, Decision, Done, apart, change, made_but};
+use crate::execution::{Caller, Core, Decision, Done, blocking, change, result_lost};
 
 /// The decision on a change: what to write, and the answer as JSON.
 type Decided = Result<(Option<Write>, String)>;
@@ -38,17 +38,17 @@ pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: 
             Command::Push { how, .. } => {
                 let contract =
                     contract.as_ref().ok_or_else(|| Error::Unexpected("a contract that was not read".into()))?;
-                let (write, pushed) = contract::push(view, stamp, (contract, how))?;
+                let (write, pushed) = contract::push_version(view, stamp, contract, how)?;
                 Ok((write, written(&pushed)?))
             }
-            Command::Create { repository, item } => entry::create(view, stamp, (*repository, item)),
+            Command::Create { repository, item } => entry::create_item(view, stamp, *repository, item),
             Command::Act { repository: Repository::Contracts, id, action } => {
                 let action = parsed("action", action)?;
-                let (write, contract) = act::act(view, stamp, (id, &action))?;
+                let (write, contract) = act::apply(view, stamp, id, &action)?;
                 Ok((write, written(&contract)?))
             }
-            Command::Act { repository, id, action } => entry::act(view, stamp, (*repository, id, action)),
-            Command::Delete { repository, id } => Ok((Some(entry::delete(view, (*repository, id))?), "null".into())),
+            Command::Act { repository, id, action } => entry::apply_action(view, stamp, *repository, id, action),
+            Command::Delete { repository, id } => Ok((Some(entry::delete_item(view, *repository, id)?), "null".into())),
             Command::Configure(settings) => Ok((Some(contract::set_settings(view, settings)?), written(settings)?)),
             Command::Rebuild | Command::SetDefaults(_) => {
                 Err(Error::Unexpected("a call that takes several transactions".into()))
@@ -63,7 +63,7 @@ pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: 
     let repeated = caller.attempt.is_some_and(|attempt| attempt.attempt > 1);
     let done = change(core, caller, |view| {
         // Comparing long contracts takes time.
-        let (write, found) = apart(|| decide(view))?;
+        let (write, found) = blocking(|| decide(view))?;
         Ok(Decision { write, found })
     });
     let Done { revision, outcome, found } = done.await?;
@@ -72,18 +72,23 @@ pub async fn execute<C: Core>(core: &C, caller: Caller, stamp: &Stamp, command: 
     match found {
         Some(found) => Ok((revision, found)),
         None => {
-            let before = |view: View| before(&view, command, (contract.as_ref(), outcome.as_ref()));
-            core.at_hand().and_then(before).map(|item| (revision, item)).map_err(|error| made_but(revision, &error))
+            let before = |view: View| replayed_result(&view, command, contract.as_ref(), outcome.as_ref());
+            core.at_hand().and_then(before).map(|item| (revision, item)).map_err(|error| result_lost(revision, &error))
         }
     }
 }
 
 /// The answer to a repeated command whose first attempt was executed: the item as it is now.
-fn before(view: &View, command: &Command, (contract, outcome): (Option<&Odcs>, Option<&Outcome>)) -> Result<String> {
+fn replayed_result(
+    view: &View,
+    command: &Command,
+    contract: Option<&Odcs>,
+    outcome: Option<&Outcome>,
+) -> Result<String> {
     match command {
         Command::Push { .. } => {
             let id = contract.map(Odcs::id).unwrap_or_default();
-            let now: Pushed = parsed("contract", &read::get(view, (Repository::Contracts, id))?)?;
+            let now: Pushed = parsed("contract", &read::get_item(view, Repository::Contracts, id)?)?;
             written(&Pushed {
                 changed: true,
                 findings: contract.map(|one| one.findings.clone()).unwrap_or_default(),
@@ -101,9 +106,9 @@ fn before(view: &View, command: &Command, (contract, outcome): (Option<&Odcs>, O
                 }
                 _ => None,
             });
-            read::get(view, (*repository, &id.unwrap_or_default()))
+            read::get_item(view, *repository, &id.unwrap_or_default())
         }
-        Command::Act { repository, id, .. } => read::get(view, (*repository, id)),
+        Command::Act { repository, id, .. } => read::get_item(view, *repository, id),
         Command::Configure(settings) => written(settings),
         Command::SetDefaults(defaults) => written(defaults),
         Command::Delete { .. } | Command::Rebuild => Ok("null".into()),
@@ -120,7 +125,7 @@ async fn prepare<C: Core>(core: &C, caller: &Caller) -> Result<()> {
 }
 
 /// Changes all contracts, with a transaction for each. Returns the last revision and the results.
-async fn each<C: Core, T>(
+async fn change_all_contracts<C: Core, T>(
     core: &C,
     caller: &Caller,
     decide: impl Fn(&View, &str) -> Result<(Option<Write>, T)>,
@@ -147,7 +152,7 @@ async fn each<C: Core, T>(
 
 /// Rebuilds the catalog from the contracts.
 async fn rebuild<C: Core>(core: &C, caller: &Caller) -> Result<(u64, String)> {
-    let (revision, counts) = each(core, caller, registry::rebuild).await?;
+    let (revision, counts) = change_all_contracts(core, caller, registry::rebuild).await?;
     Ok((revision, written(&counts.iter().sum::<u64>())?))
 }
 
@@ -155,15 +160,16 @@ async fn rebuild<C: Core>(core: &C, caller: &Caller) -> Result<(u64, String)> {
 /// defaults.
 async fn set_defaults<C: Core>(core: &C, caller: &Caller, defaults: Defaults) -> Result<(u64, String)> {
     let before = contract::defaults(&core.at_hand()?)?;
-    let follow = |view: &View, id: &str| contract::follow(view, id, (before, defaults));
+    let follow = |view: &View, id: &str| contract::adopt_defaults(view, id, before, defaults);
     // The new defaults are stored after the contracts are updated. So if this is interrupted and repeated, it finds the contracts
     // that are left. The second pass updates those created in between.
-    each(core, caller, follow).await?;
-    let said = Caller { attempt: None, ..caller.clone() };
-    let done =
-        change(core, said, |view| Ok(Decision { write: Some(contract::set_defaults(view, &defaults)?), found: () }));
+    change_all_contracts(core, caller, follow).await?;
+    let sessionless = Caller { attempt: None, ..caller.clone() };
+    let done = change(core, sessionless, |view| {
+        Ok(Decision { write: Some(contract::set_defaults(view, &defaults)?), found: () })
+    });
     let Done { revision, .. } = done.await?;
-    let (last, _) = each(core, caller, follow).await?;
+    let (last, _) = change_all_contracts(core, caller, follow).await?;
     Ok((last.max(revision), written(&defaults)?))
 }
 
@@ -171,15 +177,15 @@ async fn set_defaults<C: Core>(core: &C, caller: &Caller, defaults: Defaults) ->
 pub fn answer(view: &View, now_ms: u64, question: &Question) -> Result<Items> {
     let one = |item: String| Items { items: vec![item], total: 1 };
     match question {
-        Question::Get { repository, id } => read::get(view, (*repository, id)).map(one),
-        Question::List { repository, filter, part } => read::list(view, *repository, (filter, *part)),
+        Question::Get { repository, id } => read::get_item(view, *repository, id).map(one),
+        Question::List { repository, filter, part } => read::list_items(view, *repository, filter, *part),
         Question::Search { words, filter, limit } => {
-            let items = read::search(view, words, (filter, *limit))?;
+            let items = read::search_contracts(view, words, filter, *limit)?;
             Ok(Items { total: items.len() as u64, items })
         }
-        Question::Diff { id, from, to } => written(&read::diff(view, id, (from, to))?).map(one),
+        Question::Diff { id, from, to } => written(&read::diff_versions(view, id, from, to)?).map(one),
         Question::Statistics { contract_id, days } => {
-            written(&read::statistics(view, contract_id, (*days, now_ms))?).map(one)
+            written(&read::validation_statistics(view, contract_id, *days, now_ms)?).map(one)
         }
         Question::Settings => {
             let items = vec![written(&contract::settings(view)?)?, written(&contract::defaults(view)?)?];

@@ -1,46 +1,51 @@
 //! Makes changes of the topology: decides on a view, proposes, and decides again if another change was faster.
 
+use std::time::Duration;
+
 use meshstore_api::{
     Error, Result,
     model::{
         Key, OperationResult, Outcome, ReadMode,
-        topology::{Cause, Edit, ItemKind, MeshChange, Note, Selector},
+        topology::{Cause, Edit, ItemKind, Kept, MeshChange, Note, Selector, Spec},
     },
     proto::{convert::read_header, v1},
 };
 use meshstore_core::View;
 use meshstore_domain::{
     Write,
-    topology::{self as layer, Draft, change as rules, history},
+    topology::{self, Draft, change as rules, confirm, history},
 };
+use meshstore_node::Node;
 use tokio::time::Instant;
 use tonic::Response;
 
 use super::{Answer, NewIds, Topology};
 use crate::{
-    door::{
-        call::{Call, written},
-        transaction::Place,
-    },
-    execution::{self, Caller, Core, Decision},
+    door::call::{Call, write_response},
+    execution::{self, Caller, Core, Decision, transactions::Target},
 };
+
+/// Pause between two checks of who has applied a revision. Reports arrive often, and each check reads all of them.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long before its deadline a waiting call answers.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 
 /// A requested change.
 pub(super) struct Change<'a> {
     caller: Caller,
-    pub(super) place: Place<'a>,
+    pub(super) target: Target<'a, Node>,
     pub(super) note: Note,
 }
 
 impl Change<'_> {
     /// The view on which the change is decided: it shows every acknowledged write, or what the call's transaction sees.
     pub(super) async fn view(&self) -> Result<View> {
-        Ok(self.place.read(ReadMode::Linearizable, None, self.caller.deadline).await?.0)
+        Ok(self.target.read(ReadMode::Linearizable, None, self.caller.deadline).await?.0)
     }
 
     /// Whether the change waits for the commit of a transaction.
-    pub(super) fn waits(&self) -> bool {
-        matches!(self.place, Place::Inside(_))
+    pub(super) fn is_in_transaction(&self) -> bool {
+        matches!(self.target, Target::Inside(_))
     }
 }
 
@@ -55,7 +60,7 @@ pub(super) struct Done {
 }
 
 impl Topology {
-    pub(super) async fn change(
+    pub(super) async fn begin_change(
         &self,
         call: Call,
         attempt: Option<v1::Attempt>,
@@ -65,9 +70,9 @@ impl Topology {
         if note.author.is_empty() {
             note.author.clone_from(&call.principal);
         }
-        layer::check_note(&note)?;
-        let place = call.place(&self.node).await?;
-        Ok(Change { caller: call.caller(attempt)?, place, note })
+        topology::check_note(&note)?;
+        let target = call.enter(self.node.as_ref()).await?;
+        Ok(Change { caller: call.caller(attempt)?, target, note })
     }
 
     /// Decides and proposes until the change has taken effect or fails.
@@ -76,14 +81,14 @@ impl Topology {
         change: &Change<'_>,
         decide: impl Fn(&View, &Note) -> Result<Option<Write>>,
     ) -> Result<Done> {
-        let Change { caller, place, note } = change;
-        let _turn = match place {
-            Place::Store(_) => tokio::time::timeout_at(caller.deadline, self.turn.lock()).await.ok(),
+        let Change { caller, target, note } = change;
+        let _turn = match target {
+            Target::Store(_) => tokio::time::timeout_at(caller.deadline, self.turn.lock()).await.ok(),
             // A transaction admits only one call at a time.
-            Place::Inside(_) => None,
+            Target::Inside(_) => None,
         };
         let decide = |view: &View| Ok(Decision { write: decide(view, note)?, found: () });
-        let done = execution::change(place, caller.clone(), decide).await?;
+        let done = execution::change(target, caller.clone(), decide).await?;
         let entries = done.outcome.as_ref().map(entries).unwrap_or_default();
         Ok(Done { revision: done.revision, changed: done.outcome.is_some(), entries })
     }
@@ -102,8 +107,8 @@ impl Topology {
         self.decide(change, decide).await
     }
 
-    pub(super) fn written(&self, done: &Done) -> Response<v1::WriteResponse> {
-        written(&self.node, done.revision)
+    pub(super) fn write_response(&self, done: &Done) -> Response<v1::WriteResponse> {
+        write_response(&self.node, done.revision)
     }
 
     /// The answer to a change that may affect many items.
@@ -115,12 +120,12 @@ impl Topology {
 
     /// The edits that a change made.
     pub(super) async fn edits(&self, change: &Change<'_>, done: &Done) -> Result<Vec<Edit>> {
-        let made_but = |error| if done.changed { execution::made_but(done.revision, &error) } else { error };
-        self.read_edits(change, done).await.map_err(made_but)
+        let result_lost = |error| if done.changed { execution::result_lost(done.revision, &error) } else { error };
+        self.read_edits(change, done).await.map_err(result_lost)
     }
 
     async fn read_edits(&self, change: &Change<'_>, done: &Done) -> Result<Vec<Edit>> {
-        if change.waits() {
+        if change.is_in_transaction() {
             return history::told(&change.view().await?, &done.entries);
         }
         let revision = done.revision;
@@ -186,18 +191,91 @@ impl Topology {
         Ok(MeshChange { join_key_hash, ..fields })
     }
 
+    /// Makes a mesh match its specification, or only reports the edits. `key` is its join key.
+    pub(super) async fn apply_spec(
+        &self,
+        change: &Change<'_>,
+        mut spec: Spec,
+        key: Option<String>,
+        kept: Kept,
+        confirm_within_ms: u64,
+        dry_run: bool,
+    ) -> Answer<v1::ApplyResponse> {
+        // The current key is no change. A new hash would look like one, because of its salt.
+        if !self.has_key(change, &spec.mesh, key.as_deref()).await? {
+            spec.mesh_change = self.with_key(change, spec.mesh_change, key).await?;
+        }
+        let cause = if confirm_within_ms == 0 {
+            Cause::Apply
+        } else {
+            confirm::check_time(confirm_within_ms)?;
+            if change.is_in_transaction() {
+                let text = "a change that needs a confirmation cannot be part of a transaction";
+                return Err(Error::Refused(text.into()).into());
+            }
+            Cause::ApplyUnconfirmed(confirm_within_ms)
+        };
+        let leader_id = self.node.id();
+        if dry_run {
+            let view = change.view().await?;
+            let mut draft = Draft::open(&view)?;
+            topology::apply(&mut draft, &mut NewIds(&self.node), spec, kept)?;
+            let edits = draft.edits()?.into_iter().map(Into::into).collect();
+            return Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id, edits }));
+        }
+        let decide = |view: &View, note: &Note| {
+            let mut draft = Draft::open(view)?;
+            topology::apply(&mut draft, &mut NewIds(&self.node), spec.clone(), kept)?;
+            draft.finish(note.clone(), cause.clone())
+        };
+        let done = self.decide(change, decide).await?;
+        self.applied_response(change, &done).await
+    }
+
+    /// Waits until the selected nodes have applied `revision` (0: the last change), or until the timeout, and reports their progress.
+    pub(super) async fn await_applied(
+        &self,
+        call: &Call,
+        selector: &Selector,
+        revision: u64,
+        timeout_ms: u64,
+    ) -> Answer<v1::ShowAppliedResponse> {
+        let latest = call.deadline.checked_sub(RESPONSE_MARGIN).unwrap_or(call.deadline);
+        let requested = Instant::now() + Duration::from_millis(timeout_ms);
+        let until = if timeout_ms == 0 { latest } else { requested.min(latest) };
+        let mut target = Some(revision).filter(|revision| *revision > 0);
+        let mut mode = ReadMode::Linearizable;
+        loop {
+            let response = self.applied(selector, target, mode, call.deadline).await?;
+            let seen = response.header.as_ref().map_or(0, |header| header.revision);
+            if response.converged || Instant::now() >= until {
+                call.check_permit()?;
+                return Ok(Response::new(response));
+            }
+            target = Some(response.revision);
+            mode = ReadMode::AtLeast(seen);
+            // After a timeout, the next round returns the state as it is.
+            if let Ok(changed) = tokio::time::timeout_at(until, self.node.changed_since(seen)).await {
+                changed?;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Which revision each selected node has applied, compared with `target` or else the last change of the mesh.
     pub(super) async fn applied(
         &self,
         selector: &Selector,
         target: Option<u64>,
-        (mode, deadline): (ReadMode, Instant),
+        mode: ReadMode,
+        deadline: Instant,
     ) -> Result<v1::ShowAppliedResponse> {
         let (view, stamp) = self.node.read(mode, None, deadline).await?;
         let revision = match target {
             Some(revision) => revision,
             None => history::last_change_of(&view, &selector.mesh_id)?,
         };
-        let nodes = layer::applied::progress(&view, selector)?;
+        let nodes = topology::applied::progress(&view, selector)?;
         let converged = nodes.iter().all(|node| node.revision >= revision);
         let nodes = nodes.into_iter().map(Into::into).collect();
         Ok(v1::ShowAppliedResponse { header: Some(read_header(stamp, self.node.id())), nodes, revision, converged })

@@ -18,7 +18,7 @@ use crate::protocol::timeout;
 /// Longest join key, in bytes.
 const KEY_BYTES: usize = 1_024;
 /// Most hashes that are computed at once. Each takes about ten milliseconds of a core, and 19 MiB.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT: usize = 2;
 
 /// Hashes join keys, a few at a time.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct JoinKeys {
 
 impl JoinKeys {
     pub(super) fn new() -> Self {
-        Self { turns: Arc::new(Semaphore::new(AT_ONCE)) }
+        Self { turns: Arc::new(Semaphore::new(MAX_CONCURRENT)) }
     }
 
     /// Hashes a key with a new salt. Errors: `InvalidArgument`; `DeadlineExceeded`.
@@ -49,10 +49,10 @@ impl JoinKeys {
             return Err(Error::PermissionDenied("joining this mesh requires a join key".into()));
         }
         check_length(&key)?;
-        let is_it = self.work(node, deadline, move || {
+        let matches = self.work(node, deadline, move || {
             PasswordHash::new(&hash).is_ok_and(|hash| Argon2::default().verify_password(key.as_bytes(), &hash).is_ok())
         });
-        match is_it.await? {
+        match matches.await? {
             true => Ok(()),
             false => Err(Error::PermissionDenied("the join key is wrong".into())),
         }
@@ -65,7 +65,7 @@ impl JoinKeys {
         deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        let turn = turn_of(&self.turns, deadline, "this node to finish checking other join keys").await?;
+        let turn = acquire(&self.turns, deadline, "this node to finish checking other join keys").await?;
         // The turn is held until the thread ends, even if nobody waits for the result any more, because it limits the number of
         // threads.
         let working = move || {
@@ -84,7 +84,7 @@ fn check_length(key: &str) -> Result<()> {
 }
 
 /// Waits for a permit of a semaphore. Errors: `DeadlineExceeded`.
-async fn turn_of(turns: &Arc<Semaphore>, deadline: Instant, waiting_for: &str) -> Result<OwnedSemaphorePermit> {
+async fn acquire(turns: &Arc<Semaphore>, deadline: Instant, waiting_for: &str) -> Result<OwnedSemaphorePermit> {
     let began = Instant::now();
     match tokio::time::timeout_at(deadline, Arc::clone(turns).acquire_owned()).await {
         Ok(Ok(turn)) => Ok(turn),

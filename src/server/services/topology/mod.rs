@@ -4,14 +4,14 @@
 mod changes;
 mod join_key;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use meshstore_api::{
     Error, Result,
     model::{
         ReadMode,
         mesh::{Page, PageRequest, Stored},
-        topology::{Cause, Edit, Item, ItemKind, Kept, NewNode, NodeChange, Note, RegionChange, RouteChange, Selector},
+        topology::{Edit, Item, ItemKind, Kept, NewNode, NodeChange, Note, RegionChange, RouteChange, Selector},
     },
     proto::{
         convert::required,
@@ -21,25 +21,20 @@ use meshstore_api::{
 };
 use meshstore_core::View;
 use meshstore_domain::topology::{
-    self as layer, Draft,
+    self, Draft,
     change::{self, Ids},
     confirm, history, show,
 };
 use meshstore_node::Node;
-use tokio::{sync::Mutex, time::Instant};
+use tokio::sync::Mutex;
 use tonic::{Request, Response};
 
 use self::{changes::created, join_key::JoinKeys};
 use super::handlers::{self, Answer};
 use crate::{
-    door::call::{Call, written},
+    door::call::{Call, write_response},
     execution::{self, Decision},
 };
-
-/// Pause between two checks of who has applied a revision. Reports arrive often, and each check reads all of them.
-const LOOK: Duration = Duration::from_millis(50);
-/// How long before its deadline a waiting call answers.
-const ANSWER: Duration = Duration::from_millis(100);
 
 /// The `Topology` service.
 pub(super) struct Topology {
@@ -60,13 +55,13 @@ struct NewIds<'a>(&'a Node);
 
 impl Ids for NewIds<'_> {
     fn next(&mut self, kind: ItemKind) -> String {
-        let (ms, chance) = self.0.id_parts();
-        format!("{}_{}", kind.prefix(), ulid::Ulid::from_parts(ms, chance))
+        let (ms, random) = self.0.id_parts();
+        format!("{}_{}", kind.prefix(), ulid::Ulid::from_parts(ms, random))
     }
 }
 
 /// Finds an item by id, or by name if no id is given.
-fn find(view: &View, kind: ItemKind, (field, id): (&str, &str), name: &str) -> Result<Stored<Item>> {
+fn find(view: &View, kind: ItemKind, field: &str, id: &str, name: &str) -> Result<Stored<Item>> {
     match (id, name) {
         ("", "") => Err(Error::invalid(field, "", "is required, unless the name is given")),
         ("", name) => show::by_name(view, kind, name),
@@ -77,15 +72,15 @@ fn find(view: &View, kind: ItemKind, (field, id): (&str, &str), name: &str) -> R
 impl handlers::Topology for Topology {
     async fn seed_mesh(self: Arc<Self>, request: Request<v1::SeedMeshRequest>) -> Answer<v1::SeedMeshResponse> {
         let (call, v1::SeedMeshRequest { attempt, note, mesh, node }) = Call::open(request).await?;
-        let request = self.change(call, attempt, note).await?;
-        let mut mesh = self.mesh_change(&request, required("mesh", mesh)?).await?;
+        let change = self.begin_change(call, attempt, note).await?;
+        let mut mesh = self.mesh_change(&change, required("mesh", mesh)?).await?;
         let name = required("mesh_name", mesh.name.take())?;
         let node = NewNode::try_from(required("node", node)?)?;
         let seed = |draft: &mut Draft<'_>, ids: &mut NewIds<'_>| {
             change::seed_mesh(draft, ids, name.clone(), mesh.clone(), node.clone()).map(drop)
         };
-        let done = self.edit(&request, seed).await?;
-        let edits = self.edits(&request, &done).await?;
+        let done = self.edit(&change, seed).await?;
+        let edits = self.edits(&change, &done).await?;
         let mesh_id = created(&edits, ItemKind::Mesh)?;
         let node_id = created(&edits, ItemKind::Node)?;
         let revision = done.revision;
@@ -94,51 +89,51 @@ impl handlers::Topology for Topology {
 
     async fn join_mesh(self: Arc<Self>, request: Request<v1::JoinMeshRequest>) -> Answer<v1::CreatedResponse> {
         let (call, v1::JoinMeshRequest { attempt, note, mesh_id, node, join_key: key }) = Call::open(request).await?;
-        let request = self.change(call, attempt, note).await?;
+        let change = self.begin_change(call, attempt, note).await?;
         let node = NewNode::try_from(required("node", node)?)?;
         // Not returned here yet: if an earlier attempt has succeeded, its outcome is the answer, whatever has happened to the
         // mesh since.
-        let allowed = self.may_join(&request, &mesh_id, key).await;
+        let allowed = self.may_join(&change, &mesh_id, key).await;
         let join = |draft: &mut Draft<'_>, ids: &mut NewIds<'_>| {
             if change::join_key_hash(draft, &mesh_id)? != allowed.clone()? {
                 return Err(Error::Conflict("the join key".into()));
             }
             change::join_mesh(draft, ids, &mesh_id, node.clone()).map(drop)
         };
-        let done = self.edit(&request, join).await?;
-        self.created_response(ItemKind::Node, &request, &done).await
+        let done = self.edit(&change, join).await?;
+        self.created_response(ItemKind::Node, &change, &done).await
     }
 
     async fn leave_mesh(self: Arc<Self>, request: Request<v1::LeaveMeshRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::LeaveMeshRequest { attempt, note, mesh_id, node_id }) = Call::open(request).await?;
         let leave = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::remove_node(draft, &mesh_id, &node_id);
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.edit(&request, leave).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.edit(&change, leave).await?))
     }
 
     async fn evict_node(self: Arc<Self>, request: Request<v1::EvictNodeRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::EvictNodeRequest { attempt, note, mesh_id, node_id }) = Call::open(request).await?;
-        let request = self.change(call, attempt, note).await?;
-        if request.note.reason.is_empty() {
+        let change = self.begin_change(call, attempt, note).await?;
+        if change.note.reason.is_empty() {
             return Err(Error::invalid("reason", "", "must say why the node is evicted").into());
         }
         let evict = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::remove_node(draft, &mesh_id, &node_id);
-        Ok(self.written(&self.edit(&request, evict).await?))
+        Ok(self.write_response(&self.edit(&change, evict).await?))
     }
 
     async fn modify_mesh(self: Arc<Self>, request: Request<v1::ModifyMeshRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::ModifyMeshRequest { attempt, note, mesh_id, fields }) = Call::open(request).await?;
-        let request = self.change(call, attempt, note).await?;
-        let fields = self.mesh_change(&request, fields.unwrap_or_default()).await?;
+        let change = self.begin_change(call, attempt, note).await?;
+        let fields = self.mesh_change(&change, fields.unwrap_or_default()).await?;
         let modify = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::modify_mesh(draft, &mesh_id, fields.clone());
-        Ok(self.written(&self.edit(&request, modify).await?))
+        Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
     async fn delete_mesh(self: Arc<Self>, request: Request<v1::DeleteMeshRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::DeleteMeshRequest { attempt, note, mesh_id }) = Call::open(request).await?;
         let delete = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::delete_mesh(draft, &mesh_id);
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.edit(&request, delete).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.edit(&change, delete).await?))
     }
 
     async fn modify_node(self: Arc<Self>, request: Request<v1::ModifyNodeRequest>) -> Answer<v1::WriteResponse> {
@@ -146,8 +141,8 @@ impl handlers::Topology for Topology {
         let fields: NodeChange = fields.unwrap_or_default().try_into()?;
         let modify =
             |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::modify_node(draft, &mesh_id, &node_id, fields.clone());
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.edit(&request, modify).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
     async fn add_route(self: Arc<Self>, request: Request<v1::AddRouteRequest>) -> Answer<v1::CreatedResponse> {
@@ -155,12 +150,11 @@ impl handlers::Topology for Topology {
         let v1::AddRouteRequest { attempt, note, mesh_id, source_node_id, target_node_id, fields } = request;
         let fields: RouteChange = fields.unwrap_or_default().try_into()?;
         let add = |draft: &mut Draft<'_>, ids: &mut NewIds<'_>| {
-            let ends = (source_node_id.as_str(), target_node_id.as_str());
-            change::add_route(draft, ids, &mesh_id, ends, fields.clone()).map(drop)
+            change::create_route(draft, ids, &mesh_id, &source_node_id, &target_node_id, fields.clone()).map(drop)
         };
-        let request = self.change(call, attempt, note).await?;
-        let done = self.edit(&request, add).await?;
-        self.created_response(ItemKind::Route, &request, &done).await
+        let change = self.begin_change(call, attempt, note).await?;
+        let done = self.edit(&change, add).await?;
+        self.created_response(ItemKind::Route, &change, &done).await
     }
 
     async fn modify_route(self: Arc<Self>, request: Request<v1::ModifyRouteRequest>) -> Answer<v1::WriteResponse> {
@@ -168,20 +162,20 @@ impl handlers::Topology for Topology {
         let v1::ModifyRouteRequest { attempt, note, mesh_id, source_node_id, target_node_id, fields } = request;
         let fields: RouteChange = fields.unwrap_or_default().try_into()?;
         let modify = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| {
-            change::modify_route(draft, &mesh_id, (&source_node_id, &target_node_id), fields.clone())
+            change::update_route(draft, &mesh_id, &source_node_id, &target_node_id, fields.clone())
         };
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.edit(&request, modify).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
     async fn delete_route(self: Arc<Self>, request: Request<v1::DeleteMeshRouteRequest>) -> Answer<v1::WriteResponse> {
         let (call, request) = Call::open(request).await?;
         let v1::DeleteMeshRouteRequest { attempt, note, mesh_id, source_node_id, target_node_id } = request;
         let delete = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| {
-            change::delete_route(draft, &mesh_id, (&source_node_id, &target_node_id))
+            change::remove_route(draft, &mesh_id, &source_node_id, &target_node_id)
         };
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.edit(&request, delete).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.edit(&change, delete).await?))
     }
 
     async fn add_region(self: Arc<Self>, request: Request<v1::AddRegionRequest>) -> Answer<v1::CreatedResponse> {
@@ -191,9 +185,9 @@ impl handlers::Topology for Topology {
         let add = |draft: &mut Draft<'_>, ids: &mut NewIds<'_>| {
             change::add_region(draft, ids, name.clone(), fields.clone()).map(drop)
         };
-        let request = self.change(call, attempt, note).await?;
-        let done = self.edit(&request, add).await?;
-        self.created_response(ItemKind::Region, &request, &done).await
+        let change = self.begin_change(call, attempt, note).await?;
+        let done = self.edit(&change, add).await?;
+        self.created_response(ItemKind::Region, &change, &done).await
     }
 
     async fn modify_region(self: Arc<Self>, request: Request<v1::ModifyRegionRequest>) -> Answer<v1::WriteResponse> {
@@ -201,82 +195,54 @@ impl handlers::Topology for Topology {
         let fields: RegionChange = fields.unwrap_or_default().try_into()?;
         let modify =
             |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::modify_region(draft, &region_id, fields.clone());
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.edit(&request, modify).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.edit(&change, modify).await?))
     }
 
     async fn delete_region(self: Arc<Self>, request: Request<v1::DeleteRegionRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::DeleteRegionRequest { attempt, note, region_id }) = Call::open(request).await?;
         let delete = |draft: &mut Draft<'_>, _: &mut NewIds<'_>| change::delete_region(draft, &region_id);
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.edit(&request, delete).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.edit(&change, delete).await?))
     }
 
     async fn apply(self: Arc<Self>, request: Request<v1::ApplyRequest>) -> Answer<v1::ApplyResponse> {
         let (call, request) = Call::open(request).await?;
-        let v1::ApplyRequest { attempt, note, spec: wanted, dry_run, confirm_within_ms, keep_nodes, keep_routes } =
+        let v1::ApplyRequest { attempt, note, spec: desired, dry_run, confirm_within_ms, keep_nodes, keep_routes } =
             request;
         let kept = Kept { nodes: keep_nodes, routes: keep_routes };
-        let request = self.change(call, attempt, note).await?;
-        let (mut wanted, key) = spec(required("spec", wanted)?)?;
-        // The current key is no change. A new hash would look like one, because of its salt.
-        if !self.has_key(&request, &wanted.mesh, key.as_deref()).await? {
-            wanted.mesh_change = self.with_key(&request, wanted.mesh_change, key).await?;
-        }
-        let cause = if confirm_within_ms == 0 {
-            Cause::Apply
-        } else {
-            confirm::check_time(confirm_within_ms)?;
-            if request.waits() {
-                let text = "a change that needs a confirmation cannot be part of a transaction";
-                return Err(Error::Refused(text.into()).into());
-            }
-            Cause::ApplyUnconfirmed(confirm_within_ms)
-        };
-        let leader_id = self.node.id();
-        if dry_run {
-            let view = request.view().await?;
-            let mut draft = Draft::open(&view)?;
-            layer::apply(&mut draft, &mut NewIds(&self.node), wanted, kept)?;
-            let edits = draft.edits()?.into_iter().map(Into::into).collect();
-            return Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id, edits }));
-        }
-        let decide = |view: &View, note: &Note| {
-            let mut draft = Draft::open(view)?;
-            layer::apply(&mut draft, &mut NewIds(&self.node), wanted.clone(), kept)?;
-            draft.finish(note.clone(), cause.clone())
-        };
-        let done = self.decide(&request, decide).await?;
-        self.applied_response(&request, &done).await
+        let change = self.begin_change(call, attempt, note).await?;
+        let (desired, key) = spec(required("spec", desired)?)?;
+        self.apply_spec(&change, desired, key, kept, confirm_within_ms, dry_run).await
     }
 
     async fn confirm(self: Arc<Self>, request: Request<v1::ConfirmRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::ConfirmRequest { attempt, note, revision }) = Call::open(request).await?;
         let decide = |view: &View, note: &Note| confirm::confirm(view, revision, note.clone()).map(Some);
-        let request = self.change(call, attempt, note).await?;
-        Ok(self.written(&self.decide(&request, decide).await?))
+        let change = self.begin_change(call, attempt, note).await?;
+        Ok(self.write_response(&self.decide(&change, decide).await?))
     }
 
     async fn rollback(self: Arc<Self>, request: Request<v1::RollbackRequest>) -> Answer<v1::ApplyResponse> {
         let (call, v1::RollbackRequest { attempt, note, revision: to, dry_run }) = Call::open(request).await?;
-        let request = self.change(call, attempt, note).await?;
+        let change = self.begin_change(call, attempt, note).await?;
         let leader_id = self.node.id();
         if dry_run {
-            let view = request.view().await?;
-            let there = history::diff(&view, to, 0)?;
-            let back = |edit: Edit| v1::Edit::from(Edit { before: edit.after, after: edit.before });
-            let edits = there.into_iter().map(back).collect();
+            let view = change.view().await?;
+            let forward = history::diff(&view, to, 0)?;
+            let invert = |edit: Edit| v1::Edit::from(Edit { before: edit.after, after: edit.before });
+            let edits = forward.into_iter().map(invert).collect();
             return Ok(Response::new(v1::ApplyResponse { revision: view.revision(), leader_id, edits }));
         }
         let decide = |view: &View, note: &Note| confirm::rollback(view, to, note.clone());
-        let done = self.decide(&request, decide).await?;
-        self.applied_response(&request, &done).await
+        let done = self.decide(&change, decide).await?;
+        self.applied_response(&change, &done).await
     }
 
     async fn show_mesh(self: Arc<Self>, request: Request<v1::ShowMeshRequest>) -> Answer<v1::ShowMeshResponse> {
         let (call, v1::ShowMeshRequest { read, mesh_id, mesh_name }) = Call::open(request).await?;
         let show = |view: &View| {
-            let mesh = find(view, ItemKind::Mesh, ("mesh_id", &mesh_id), &mesh_name)?;
+            let mesh = find(view, ItemKind::Mesh, "mesh_id", &mesh_id, &mesh_name)?;
             Ok((v1::MeshInfo::try_from(mesh)?, confirm::pending(view)?.map(Into::into)))
         };
         call.read(&self.node, read, None, show).await
@@ -286,13 +252,13 @@ impl handlers::Topology for Topology {
         let (call, v1::ListMeshesRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = show::list(ItemKind::Mesh, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| for_wire::<_, v1::MeshInfo>(list.read(view)?))
+        call.list(&self.node, read, list.revision(), page.limit, |view| for_wire::<_, v1::MeshInfo>(list.read(view)?))
             .await
     }
 
     async fn show_node(self: Arc<Self>, request: Request<v1::ShowNodeRequest>) -> Answer<v1::ShowNodeResponse> {
         let (call, v1::ShowNodeRequest { read, node_id, node_name }) = Call::open(request).await?;
-        let show = |view: &View| v1::NodeInfo::try_from(find(view, ItemKind::Node, ("node_id", &node_id), &node_name)?);
+        let show = |view: &View| v1::NodeInfo::try_from(find(view, ItemKind::Node, "node_id", &node_id, &node_name)?);
         call.read(&self.node, read, None, show).await
     }
 
@@ -300,7 +266,7 @@ impl handlers::Topology for Topology {
         let (call, v1::ListNodesRequest { read, mesh_id, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = show::list_nodes(&mesh_id, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| for_wire::<_, v1::NodeInfo>(list.read(view)?))
+        call.list(&self.node, read, list.revision(), page.limit, |view| for_wire::<_, v1::NodeInfo>(list.read(view)?))
             .await
     }
 
@@ -331,10 +297,8 @@ impl handlers::Topology for Topology {
         let (call, v1::ListRegionsRequest { read, page }) = Call::open(request).await?;
         let page = PageRequest::from(page);
         let list = show::list(ItemKind::Region, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| {
-            for_wire::<_, v1::RegionInfo>(list.read(view)?)
-        })
-        .await
+        call.list(&self.node, read, list.revision(), page.limit, |view| for_wire::<_, v1::RegionInfo>(list.read(view)?))
+            .await
     }
 
     async fn history(self: Arc<Self>, request: Request<v1::HistoryRequest>) -> Answer<v1::HistoryResponse> {
@@ -345,7 +309,7 @@ impl handlers::Topology for Topology {
             let Page { items, next_cursor, revision } = list.read(view)?;
             Ok(Page { items: items.into_iter().map(v1::HistoryEntry::from).collect(), next_cursor, revision })
         };
-        call.list(&self.node, read, (list.revision(), page.limit), read_page).await
+        call.list(&self.node, read, list.revision(), page.limit, read_page).await
     }
 
     async fn diff(self: Arc<Self>, request: Request<v1::DiffRequest>) -> Answer<v1::DiffResponse> {
@@ -367,19 +331,19 @@ impl handlers::Topology for Topology {
         request: Request<v1::SetLocalIdentityRequest>,
     ) -> Answer<v1::WriteResponse> {
         let (call, v1::SetLocalIdentityRequest { attempt, storage_node_id, node_id }) = Call::open(request).await?;
-        call.write(&self.node, attempt, layer::applied::set_local_identity(storage_node_id, &node_id)?).await
+        call.write(&self.node, attempt, topology::applied::set_local_identity(storage_node_id, &node_id)?).await
     }
 
     async fn report_applied(self: Arc<Self>, request: Request<v1::ReportAppliedRequest>) -> Answer<v1::WriteResponse> {
         let (call, v1::ReportAppliedRequest { attempt, node_id, revision }) = Call::open(request).await?;
-        let report = layer::applied::report(&node_id, revision)?;
+        let report = topology::applied::report(&node_id, revision)?;
         let decide = |view: &View| {
-            layer::applied::check_reached(view, revision)?;
+            topology::applied::check_reached(view, revision)?;
             Ok(Decision { write: Some(report.clone()), found: () })
         };
-        let place = call.place(&self.node).await?;
-        let revision = execution::change(&place, call.caller(attempt)?, decide).await?.revision;
-        Ok(written(&self.node, revision))
+        let target = call.enter(self.node.as_ref()).await?;
+        let revision = execution::change(&target, call.caller(attempt)?, decide).await?.revision;
+        Ok(write_response(&self.node, revision))
     }
 
     async fn show_applied(
@@ -388,9 +352,9 @@ impl handlers::Topology for Topology {
     ) -> Answer<v1::ShowAppliedResponse> {
         let (call, v1::ShowAppliedRequest { read, nodes }) = Call::open(request).await?;
         let selector = required("nodes", nodes)?.into();
-        let shown = self.applied(&selector, None, (ReadMode::from(read), call.deadline)).await?;
+        let response = self.applied(&selector, None, ReadMode::from(read), call.deadline).await?;
         call.check_permit()?;
-        Ok(Response::new(shown))
+        Ok(Response::new(response))
     }
 
     async fn wait_until_applied(
@@ -399,24 +363,6 @@ impl handlers::Topology for Topology {
     ) -> Answer<v1::ShowAppliedResponse> {
         let (call, v1::WaitUntilAppliedRequest { nodes, revision, timeout_ms }) = Call::open(request).await?;
         let selector: Selector = required("nodes", nodes)?.into();
-        let latest = call.deadline.checked_sub(ANSWER).unwrap_or(call.deadline);
-        let asked = Instant::now() + Duration::from_millis(timeout_ms);
-        let until = if timeout_ms == 0 { latest } else { asked.min(latest) };
-        let mut target = Some(revision).filter(|revision| *revision > 0);
-        let mut mode = ReadMode::Linearizable;
-        loop {
-            let shown = self.applied(&selector, target, (mode, call.deadline)).await?;
-            let seen = shown.header.as_ref().map_or(0, |header| header.revision);
-            if shown.converged || Instant::now() >= until {
-                call.check_permit()?;
-                return Ok(Response::new(shown));
-            }
-            (target, mode) = (Some(shown.revision), ReadMode::AtLeast(seen));
-            // After a timeout, the next round returns the state as it is.
-            if let Ok(changed) = tokio::time::timeout_at(until, self.node.changed_since(seen)).await {
-                changed?;
-            }
-            tokio::time::sleep(LOOK).await;
-        }
+        self.await_applied(&call, &selector, revision, timeout_ms).await
     }
 }

@@ -1,8 +1,8 @@
 //! The `Watch` service, with a stream for each watch.
 //!
 //! The caller is authenticated and authorised when the watch begins, and again whenever messages are about to be sent
-//! ([`Reader::may_go_on`]), whoever has encoded them. So a revoked rule ends the watch at its next message or progress
-//! report. A revoked token ends it at once ([`super::load_limits`]). The watch itself checks grants by owners of collections.
+//! ([`Reader::reauthorise`]), whoever has encoded them. So a revoked rule ends the watch at its next message or progress
+//! report. A revoked token ends it at once ([`crate::door::load_limits`]). The watch itself checks grants by owners of collections.
 
 pub mod operations;
 
@@ -28,11 +28,11 @@ use tonic::{Request, Response, Status};
 use super::handlers;
 use crate::{
     door::{
-        audit::{About, Auditor, Shown},
+        audit::{Auditor, Subject, Summary},
         authenticate::Credentials,
         call::Call,
         principal_of,
-        required_permissions::Whose,
+        required_permissions::Collections,
     },
     execution::permissions::Permit,
     protocol::encoded::{Encoded, framed},
@@ -54,45 +54,51 @@ type Messages = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
 impl handlers::Watch for Watch {
     async fn watch(self: Arc<Self>, mut request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
-        let about = match &request.get_ref().what {
+        let subject = match &request.get_ref().what {
             Some(What::Documents(documents)) => {
-                About::of(&documents.service, &documents.collection, &documents.filter_json)
+                Subject::new(&documents.service, &documents.collection, &documents.filter_json)
             }
             Some(What::Values(values)) if self.audits_etcd && values.namespace == meshstore_etcd::NAMESPACE => {
-                About::of_etcd_key(b"")
+                Subject::etcd_key(b"")
             }
             _ => return self.begin(request).await,
         };
         // The audit trail records the beginning of the watch, but not its messages.
-        let open = self.auditor.begin(&mut request, ("watch", false), |_| about).await?;
+        let open = self.auditor.begin(&mut request, "watch", false, |_| subject).await?;
         let answer = self.begin(request).await;
-        self.auditor.end(open, answer, |_| Shown::default()).await
+        self.auditor.end(open, answer, |_| Summary::default()).await
     }
 }
 
 impl Watch {
     async fn begin(&self, request: Request<v1::WatchRequest>) -> Result<Response<Messages>, Status> {
-        let place = Place::take(&request)?;
+        let slot = WatchSlot::take(&request)?;
         let principal = principal_of(request.extensions());
         let credentials = request.extensions().get().cloned();
         let (mut call, request) = Call::open(request).await?;
         let actor = match &request.what {
-            Some(What::Documents(of)) => {
-                call.acts((&principal, &of.service), Whose::Collection(&of.collection), Permission::Read).await?
+            Some(What::Documents(documents)) => {
+                call.authorise_actor(
+                    &principal,
+                    &documents.service,
+                    Collections::Collection(&documents.collection),
+                    Permission::Read,
+                )
+                .await?
             }
             _ => Actor::new(&principal, "")?,
         };
         let watch = operations::Watch::open(&self.node, &actor, request.try_into()?, call.deadline).await?;
         let reader = Reader { principal, credentials, permit: call.permit };
-        let encode = |told: Told| framed(&v1::WatchResponse::from(told));
-        let messages = stream::unfold(Some((watch, reader, place)), move |open| async move {
-            let (mut watch, reader, place) = open?;
+        let encode = |message: Told| framed(&v1::WatchResponse::from(message));
+        let messages = stream::unfold(Some((watch, reader, slot)), move |open| async move {
+            let (mut watch, reader, slot) = open?;
             let messages = match watch.next(encode).await {
-                Ok(messages) => reader.may_go_on().map(|()| messages),
+                Ok(messages) => reader.reauthorise().map(|()| messages),
                 Err(error) => Err(error),
             };
             // The stream ends after an error.
-            let open = messages.is_ok().then_some((watch, reader, place));
+            let open = messages.is_ok().then_some((watch, reader, slot));
             Some((messages.map_err(Status::from), open))
         });
         let mut answer = Response::new(stream::empty().boxed());
@@ -112,7 +118,7 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Checks that the caller may still receive messages. Errors: `PermissionDenied`; `Unauthenticated`; `Unavailable`.
-    pub(super) fn may_go_on(&self) -> Result<()> {
+    pub(super) fn reauthorise(&self) -> Result<()> {
         if let Some(credentials) = &self.credentials
             && credentials.authenticate()? != self.principal
         {
@@ -123,23 +129,23 @@ impl Reader {
 }
 
 /// Counts a watch of a connection until it is dropped.
-struct Place(Arc<AtomicUsize>);
+struct WatchSlot(Arc<AtomicUsize>);
 
-impl Place {
+impl WatchSlot {
     /// Counts one more watch. Errors: `ResourceExhausted`.
     fn take<T>(request: &Request<T>) -> Result<Self> {
         let watches = request.extensions().get::<Connection>().map(|connection| Arc::clone(&connection.watches));
-        let place = Self(watches.unwrap_or_default());
-        if place.0.fetch_add(1, SeqCst) >= limits::WATCHES_PER_CONNECTION {
-            let most = limits::WATCHES_PER_CONNECTION;
-            let reason = format!("this connection has {most} watches, which is the limit; use another connection");
+        let slot = Self(watches.unwrap_or_default());
+        if slot.0.fetch_add(1, SeqCst) >= limits::WATCHES_PER_CONNECTION {
+            let max = limits::WATCHES_PER_CONNECTION;
+            let reason = format!("this connection has {max} watches, which is the limit; use another connection");
             return Err(Error::ResourceExhausted { reason, retry_after_ms: RETRY_AFTER_MS });
         }
-        Ok(place)
+        Ok(slot)
     }
 }
 
-impl Drop for Place {
+impl Drop for WatchSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, SeqCst);
     }

@@ -37,7 +37,7 @@ use meshstore_node::{Group, Node, Piece, Watcher, is_of_another};
 use tokio::time::Instant;
 
 /// How many groups of changes are examined before other tasks get the thread.
-const TURN: usize = 64;
+const GROUPS_PER_YIELD: usize = 64;
 
 /// The shortest and the longest time between two checks of the age of the node's data.
 const AGE_CHECK_MIN_MS: u64 = limits::WATCH_PROGRESS_MIN_MS;
@@ -55,7 +55,7 @@ enum Phase {
 
 /// The result of one step.
 enum Step {
-    Told(Told),
+    Send(Told),
     /// Nothing to send yet; another step may find something. Other tasks get the thread first.
     Again,
     /// Nothing to send until something changes.
@@ -63,7 +63,7 @@ enum Step {
 }
 
 /// A position in a group of changes: the next commit, and the next change within it.
-struct Place {
+struct Cursor {
     group: Arc<Group>,
     commit: usize,
     change: usize,
@@ -104,32 +104,32 @@ impl AgeLimit {
 pub struct Watch {
     node: Node,
     watcher: Watcher,
-    lens: Lens,
+    subscription: Lens,
     /// A view without records, to which faults are reported.
-    blind: View,
+    empty_view: View,
     phase: Phase,
     /// Everything up to this revision was sent.
     position: u64,
     /// Since this revision there was nothing to tell, and the target has not moved.
     quiet_since: u64,
     /// The message that was made last, if it can be given to others. Its bytes are still missing.
-    gift: Option<Piece>,
+    shareable: Option<Piece>,
     /// Entries of the history that did not fit into the last message.
     rest: VecDeque<Change>,
     /// The group of changes that is being sent.
-    group: Option<Place>,
+    group: Option<Cursor>,
     started: bool,
     /// Whether the final position was sent because the node stops.
     ended: bool,
-    every: Duration,
+    progress_interval: Duration,
     next_progress: Instant,
     age_limit: Option<AgeLimit>,
 }
 
-/// Points the lens at what a view shows. Only a caller who may watch it is told that it does not exist.
-fn stand(node: &Node, lens: &mut Lens, view: &View) -> Result<()> {
-    let Err(missing) = lens.stand(view) else { return Ok(()) };
-    lens.check(|| node.view_at_hand())?;
+/// Finds where the watched target is stored in a view. Only a caller who may watch it learns that it does not exist.
+fn resolve(node: &Node, subscription: &mut Lens, view: &View) -> Result<()> {
+    let Err(missing) = subscription.resolve(view) else { return Ok(()) };
+    subscription.check(|| node.local_view())?;
     Err(missing)
 }
 
@@ -140,17 +140,17 @@ impl Watch {
     /// `NoLongerCovered`; `ResourceExhausted` if the node serves too many; those of a read.
     pub async fn open(node: &Node, actor: &Actor, request: WatchRequest, deadline: Instant) -> Result<Self> {
         let WatchRequest { target, start, mode, progress_ms, previous } = request;
-        let mut lens = Lens::open(actor, target, previous)?;
+        let mut subscription = Lens::open(actor, target, previous)?;
         let mut watcher = node.watches().watcher()?;
         let age_limit = AgeLimit::of(node, mode)?;
-        let blind = node.blind();
+        let empty_view = node.empty_view();
         let (position, phase) = match start {
             Start::Now => {
                 let (view, _) = node.read(mode, None, deadline).await?;
-                stand(node, &mut lens, &view)?;
+                resolve(node, &mut subscription, &view)?;
                 (view.revision(), Phase::Changes)
             }
-            Start::Current if lens.is_history() => {
+            Start::Current if subscription.is_history() => {
                 let rule = "a watch of the topology always shows its history: start it after revision 0";
                 return Err(Error::invalid("current", "", rule));
             }
@@ -159,16 +159,16 @@ impl Watch {
                 // with the call's deadline.
                 let (at, _) = node.read(mode, None, deadline).await?;
                 let view = node.view_of(at.revision())?;
-                stand(node, &mut lens, &view)?;
+                resolve(node, &mut subscription, &view)?;
                 (view.revision(), Phase::Content(view, Vec::new()))
             }
             Start::After(revision) => {
-                let mut now = reach(node, revision, deadline).await?;
-                if lens.check(|| Ok(now.clone())).is_err() {
+                let mut now = view_at_least(node, revision, deadline).await?;
+                if subscription.check(|| Ok(now.clone())).is_err() {
                     // The permission may depend on something written since, such as the collection or a grant.
                     (now, _) = node.read(mode, None, deadline).await?;
                 }
-                if lens.is_history() {
+                if subscription.is_history() {
                     if revision > 0 && is_of_another(revision, now.revision()) {
                         // The revision is from before a restored backup, say, so what the watcher knows may never have happened
                         // in this history.
@@ -176,35 +176,35 @@ impl Watch {
                     }
                     (revision, Phase::Past(node.view_of(now.revision())?, Past::after(revision)))
                 } else {
-                    stand_at(&mut lens, &mut watcher, (revision, &now, &blind)).await?;
+                    resolve_at(&mut subscription, &mut watcher, revision, &now, &empty_view).await?;
                     (revision, Phase::Changes)
                 }
             }
         };
-        lens.check(|| node.view_at_hand())?;
-        watcher.follow(lens.scopes());
-        watcher.share(lens.name());
+        subscription.check(|| node.local_view())?;
+        watcher.follow(subscription.scopes());
+        watcher.share(subscription.name());
         if matches!(phase, Phase::Changes) {
             // Looks for the position now, so that an error is the answer to the call and not the end of a stream that has begun.
-            watcher.look(position)?;
+            watcher.changes_after(position)?;
         }
-        let every = Duration::from_millis(progress_ms);
+        let progress_interval = Duration::from_millis(progress_ms);
         let node = node.clone();
-        let next_progress = Instant::now() + every;
+        let next_progress = Instant::now() + progress_interval;
         Ok(Self {
             node,
             watcher,
-            lens,
-            blind,
+            subscription,
+            empty_view,
             phase,
             position,
             quiet_since: position,
-            gift: None,
+            shareable: None,
             rest: VecDeque::new(),
             group: None,
             started: false,
             ended: false,
-            every,
+            progress_interval,
             next_progress,
             age_limit,
         })
@@ -219,18 +219,18 @@ impl Watch {
             if let Some(limit) = &mut self.age_limit {
                 limit.check(&self.node)?;
             }
-            if let Some(bytes) = self.given()? {
-                self.lens.check(|| self.node.view_at_hand())?;
+            if let Some(bytes) = self.take_shared()? {
+                self.subscription.check(|| self.node.local_view())?;
                 return Ok(bytes);
             }
             match self.step()? {
-                Step::Told(told) => {
-                    if matches!(told, Told::Content { .. } | Told::Changes { .. }) {
-                        self.lens.check(|| self.node.view_at_hand())?;
+                Step::Send(message) => {
+                    if matches!(message, Told::Content { .. } | Told::Changes { .. }) {
+                        self.subscription.check(|| self.node.local_view())?;
                     }
-                    let bytes = encode(told)?;
-                    if let Some(gift) = self.gift.take() {
-                        self.watcher.give(Piece { bytes: bytes.clone(), ..gift });
+                    let bytes = encode(message)?;
+                    if let Some(shareable) = self.shareable.take() {
+                        self.watcher.give(Piece { bytes: bytes.clone(), ..shareable });
                     }
                     return Ok(bytes);
                 }
@@ -250,8 +250,8 @@ impl Watch {
     }
 
     /// The next messages, if another watcher has encoded them already.
-    fn given(&mut self) -> Result<Option<Bytes>> {
-        let is_between_commits = self.group.as_ref().is_none_or(|place| place.change == 0);
+    fn take_shared(&mut self) -> Result<Option<Bytes>> {
+        let is_between_commits = self.group.as_ref().is_none_or(|cursor| cursor.change == 0);
         if !self.started || self.ended || !matches!(self.phase, Phase::Changes) {
             return Ok(None);
         }
@@ -261,8 +261,9 @@ impl Watch {
         let Some(piece) = self.watcher.take(self.position) else { return Ok(None) };
         self.node.check_state()?;
         self.group = None;
-        (self.position, self.quiet_since) = (piece.until, piece.until);
-        self.watcher.told(piece.changes);
+        self.position = piece.until;
+        self.quiet_since = piece.until;
+        self.watcher.count_sent(piece.changes);
         Ok(Some(piece.bytes))
     }
 
@@ -273,14 +274,14 @@ impl Watch {
         }
         if !self.started {
             self.started = true;
-            return Ok(Step::Told(Told::Started { node_id: self.node.id(), revision: self.position }));
+            return Ok(Step::Send(Told::Started { node_id: self.node.id(), revision: self.position }));
         }
         if !self.rest.is_empty() {
-            return Ok(Step::Told(self.of_rest()));
+            return Ok(Step::Send(self.next_from_history()));
         }
         match &mut self.phase {
             Phase::Content(view, from) => {
-                let Part { changes, next } = self.lens.part(view, from)?;
+                let Part { changes, next } = self.subscription.part(view, from)?;
                 let revision = view.revision();
                 let last = next.is_none();
                 match next {
@@ -290,17 +291,18 @@ impl Watch {
                 if changes.is_empty() && !last {
                     return Ok(Step::Again);
                 }
-                self.watcher.told(changes.len());
-                Ok(Step::Told(Told::Content { revision, records: changes, last }))
+                self.watcher.count_sent(changes.len());
+                Ok(Step::Send(Told::Content { revision, records: changes, last }))
             }
             Phase::Past(view, past) => match past.next(view)? {
                 Some((revision, entries)) => {
                     self.position = revision;
                     self.rest.extend(entries);
-                    Ok(Step::Told(self.of_rest()))
+                    Ok(Step::Send(self.next_from_history()))
                 }
                 None => {
-                    (self.position, self.quiet_since) = (view.revision(), view.revision());
+                    self.position = view.revision();
+                    self.quiet_since = view.revision();
                     self.phase = Phase::Changes;
                     Ok(Step::Again)
                 }
@@ -310,67 +312,67 @@ impl Watch {
     }
 
     fn changes(&mut self) -> Result<Step> {
-        for _ in 0..TURN {
-            if let Some(told) = self.of_group()? {
-                return Ok(Step::Told(told));
+        for _ in 0..GROUPS_PER_YIELD {
+            if let Some(message) = self.next_from_group()? {
+                return Ok(Step::Send(message));
             }
-            let look = match self.watcher.look(self.position) {
+            let batch = match self.watcher.changes_after(self.position) {
                 // The history is stored completely, so it can be read from there.
-                Err(Error::NoLongerCovered { .. }) if self.lens.is_history() => {
-                    let view = self.node.view_of(self.node.view_at_hand()?.revision())?;
+                Err(Error::NoLongerCovered { .. }) if self.subscription.is_history() => {
+                    let view = self.node.view_of(self.node.local_view()?.revision())?;
                     self.phase = Phase::Past(view, Past::after(self.position));
                     return Ok(Step::Again);
                 }
-                look => look?,
+                batch => batch?,
             };
-            self.position = look.until;
-            match look.group {
+            self.position = batch.until;
+            match batch.group {
                 Some(group) => {
                     let commit = group.commits().partition_point(|commit| commit.revision <= self.position);
-                    self.group = Some(Place { group, commit, change: 0 });
+                    self.group = Some(Cursor { group, commit, change: 0 });
                 }
-                None if !look.newest => {}
+                None if !batch.newest => {}
                 None if self.watcher.check_open().is_err() => {
                     self.ended = true;
-                    return Ok(Step::Told(self.progress()));
+                    return Ok(Step::Send(self.progress()));
                 }
-                None if Instant::now() >= self.next_progress => return Ok(Step::Told(self.progress())),
+                None if Instant::now() >= self.next_progress => return Ok(Step::Send(self.progress())),
                 None => return Ok(Step::Wait),
             }
         }
-        // Even if no change concerns the watcher, he may be waiting for a sign of progress.
+        // Even if no change concerns the watcher, it may be waiting for a sign of progress.
         if Instant::now() >= self.next_progress && self.group.is_none() {
-            return Ok(Step::Told(self.progress()));
+            return Ok(Step::Send(self.progress()));
         }
         Ok(Step::Again)
     }
 
     fn progress(&mut self) -> Told {
-        self.next_progress = Instant::now() + self.every;
+        self.next_progress = Instant::now() + self.progress_interval;
         Told::Progress { revision: self.position, age_ms: self.node.age_ms() }
     }
 
     /// The next message of the current group; `None` if nothing is left of it.
-    fn of_group(&mut self) -> Result<Option<Told>> {
-        while let Some(Place { group, commit: at, change }) = &mut self.group {
+    fn next_from_group(&mut self) -> Result<Option<Told>> {
+        while let Some(Cursor { group, commit: at, change }) = &mut self.group {
             let Some(commit) = group.commits().get(*at) else { break };
-            let goes_on = *change > 0;
-            let (changes, next) = self.lens.changes(&self.blind, commit, *change)?;
+            let is_continuation = *change > 0;
+            let (changes, next) = self.subscription.changes(&self.empty_view, commit, *change)?;
             self.position = commit.revision;
             (*at, *change) = next.map_or((*at + 1, 0), |next| (*at, next));
-            if self.lens.has_moved() {
-                // The others have to see for themselves where the target is stored.
+            if self.subscription.has_moved() {
+                // Messages are not shared across a move: each watcher must find the target's new scope itself.
                 self.quiet_since = self.position;
-                self.lens.check(|| self.node.view_at_hand())?;
-                self.watcher.follow(self.lens.scopes());
+                self.subscription.check(|| self.node.local_view())?;
+                self.watcher.follow(self.subscription.scopes());
             }
             // A watcher who was told that more follows waits for it, even if the rest turns out to be empty.
-            if !changes.is_empty() || goes_on {
-                self.watcher.told(changes.len());
+            if !changes.is_empty() || is_continuation {
+                self.watcher.count_sent(changes.len());
                 let after = self.quiet_since;
                 let until = self.position;
-                let is_whole = after < until && next.is_none() && !goes_on;
-                self.gift = is_whole.then(|| Piece { after, until, changes: changes.len(), bytes: Bytes::new() });
+                let is_whole = after < until && next.is_none() && !is_continuation;
+                self.shareable = is_whole.then(|| Piece { after, until, changes: changes.len(), bytes: Bytes::new() });
                 self.quiet_since = until;
                 return Ok(Some(Told::Changes { revision: until, changes, more: next.is_some() }));
             }
@@ -380,7 +382,7 @@ impl Watch {
     }
 
     /// As many of the remaining history entries as fit into a message.
-    fn of_rest(&mut self) -> Told {
+    fn next_from_history(&mut self) -> Told {
         let mut changes = Vec::new();
         let mut bytes = 0;
         while let Some(change) = self.rest.pop_front() {
@@ -390,7 +392,7 @@ impl Watch {
                 break;
             }
         }
-        self.watcher.told(changes.len());
+        self.watcher.count_sent(changes.len());
         Told::Changes { revision: self.position, changes, more: !self.rest.is_empty() }
     }
 }
@@ -398,9 +400,9 @@ impl Watch {
 /// A view of this revision or a later one. If this node has not applied the revision yet, it asks the leader how far the others
 /// are. Errors: `InvalidArgument` if the revision does not exist yet. Such a revision is from another history or mistyped, and
 /// the watch would wait for ever.
-async fn reach(node: &Node, revision: u64, deadline: Instant) -> Result<View> {
+async fn view_at_least(node: &Node, revision: u64, deadline: Instant) -> Result<View> {
     if node.revision() >= revision {
-        return node.view_at_hand();
+        return node.local_view();
     }
     let (view, _) = node.read(ReadMode::Linearizable, None, deadline).await?;
     if view.revision() < revision {
@@ -410,28 +412,34 @@ async fn reach(node: &Node, revision: u64, deadline: Instant) -> Result<View> {
     Ok(view)
 }
 
-/// Points a lens at where its target was stored at an older revision.
+/// Finds where its target was stored at an older revision.
 ///
 /// Errors: `NoLongerCovered`; `Unavailable` if the node stops.
-async fn stand_at(lens: &mut Lens, watcher: &mut Watcher, (revision, now, blind): (u64, &View, &View)) -> Result<()> {
-    let Some(home) = lens.home() else { return Ok(()) };
+async fn resolve_at(
+    subscription: &mut Lens,
+    watcher: &mut Watcher,
+    revision: u64,
+    now: &View,
+    empty_view: &View,
+) -> Result<()> {
+    let Some(home) = subscription.definition_scope() else { return Ok(()) };
     watcher.follow(vec![home]);
     let mut position = revision;
     while position < now.revision() {
-        let look = watcher.look(position)?;
-        position = look.until;
-        let Some(group) = look.group else {
+        let batch = watcher.changes_after(position)?;
+        position = batch.until;
+        let Some(group) = batch.group else {
             // What the view shows already will be in the ring in a moment.
             watcher.check_open()?;
             tokio::task::yield_now().await;
             continue;
         };
         for commit in group.commits().iter().filter(|commit| commit.revision > revision) {
-            if lens.stand_before(blind, commit)? {
+            if subscription.resolve_before(empty_view, commit)? {
                 return Ok(());
             }
             position = position.max(commit.revision);
         }
     }
-    lens.stand(now)
+    subscription.resolve(now)
 }

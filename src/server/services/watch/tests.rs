@@ -33,7 +33,7 @@ use crate::{
     door::authorise::Authorise,
     execution::{audit::Trail, permissions::Authority, searches::Searches, transactions::Transactions},
     protocol::{FRAME_BYTES, encoded::framed},
-    services::{self, documents::query_stats::Remembered, insight},
+    services::{self, documents::query_stats::QueryStats, insight},
 };
 
 const CLUSTER: &str = r#"
@@ -80,24 +80,24 @@ impl Listener for NoNetwork {
 }
 
 /// A node, and the handlers of its calls.
-struct Alone {
+struct SingleNode {
     running: Running,
     handlers: handlers::Handlers,
     _directory: TempDir,
 }
 
-impl Alone {
+impl SingleNode {
     async fn start() -> Self {
         let directory = TempDir::new().unwrap();
         let flags = Flags { data_dir: Some(directory.path().into()), ..Flags::default() };
         let config = Config::parse(CLUSTER, Path::new("(test)"), &flags).unwrap();
         let environment = Environment { net: Arc::new(NoNetwork), ..Environment::real() };
-        let kept = services::Kept {
+        let state = services::ServiceState {
             console_url: None,
-            etcd: services::etcd::Kept::default(),
+            etcd: services::etcd::EtcdState::default(),
             transactions: Transactions::default(),
             trail: Trail::new(config.cluster.audit),
-            insight: insight::Kept { queries: Remembered::new(0, Duration::MAX), archives: None },
+            insight: insight::InsightState { queries: QueryStats::new(0, Duration::MAX), archives: None },
             backups: Backups::default(),
             searches: Searches::default(),
         };
@@ -105,7 +105,7 @@ impl Alone {
             Parts { environment, observer: None, faults: Faults::default(), calls: Box::new(|_| Routes::default()) };
         let running = meshstore_node::start(parts, config).await.unwrap();
         running.node.can_be_read().await.unwrap();
-        let handlers = services::handlers(&Arc::new(running.node.clone()), kept);
+        let handlers = services::handlers(&Arc::new(running.node.clone()), state);
         Self { running, handlers, _directory: directory }
     }
 
@@ -174,8 +174,8 @@ async fn until(told: &mut Streaming<v1::WatchResponse>, revision: u64) -> Vec<v1
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_shares_messages_gets_the_same_as_who_does_not() {
-    let alone = Alone::start().await;
-    let channel = alone.connect().await;
+    let single = SingleNode::start().await;
+    let channel = single.connect().await;
     let first = set(&channel, "shop", "a", "0").await;
     let mut many = Vec::new();
     for _ in 0..8 {
@@ -208,7 +208,7 @@ async fn who_shares_messages_gets_the_same_as_who_does_not() {
     let late = until(&mut { late }, last).await;
     assert_eq!(late, expected[expected.len() - late.len()..]);
     assert_eq!(late.len(), 20);
-    alone.running.stop().await.unwrap();
+    single.running.stop().await.unwrap();
 }
 
 /// How many messages these bytes have.
@@ -223,9 +223,9 @@ fn messages(mut bytes: &[u8]) -> usize {
 
 #[tokio::test]
 async fn a_message_for_many_is_encoded_once() {
-    let alone = Alone::start().await;
-    let channel = alone.connect().await;
-    let node = &alone.running.node;
+    let single = SingleNode::start().await;
+    let channel = single.connect().await;
+    let node = &single.running.node;
     set(&channel, "shop", "a", "0").await;
     let encoded = AtomicUsize::new(0);
     let encode = |told: Told| {
@@ -253,7 +253,7 @@ async fn a_message_for_many_is_encoded_once() {
     assert!(many.iter().all(|(_, told)| *told == many[0].1));
     assert_eq!(encoded.load(SeqCst), 30);
     drop(many);
-    alone.running.stop().await.unwrap();
+    single.running.stop().await.unwrap();
 }
 
 /// Opens a watch without a connection, so that the test decides when it makes its messages.
@@ -279,9 +279,9 @@ async fn changes_until(watch: &mut operations::Watch, value: &str) -> Vec<u8> {
 #[tokio::test]
 async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
     const LAST: &str = "\"the last value\"";
-    let alone = Alone::start().await;
-    let channel = alone.connect().await;
-    let node = &alone.running.node;
+    let single = SingleNode::start().await;
+    let channel = single.connect().await;
+    let node = &single.running.node;
     let first = set(&channel, "shop", "a", "0").await;
     for (namespace, key) in [("shop", "b"), ("shop", "a"), ("other", "a"), ("shop", "ab"), ("shop", "a")] {
         set(&channel, namespace, key, "1").await;
@@ -323,14 +323,14 @@ async fn watchers_who_differ_in_one_thing_get_none_of_each_others_messages() {
         assert!(changes_until(watch, LAST).await == expected[number], "{:?}", requests[number]);
     }
     drop(watches);
-    alone.running.stop().await.unwrap();
+    single.running.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn who_takes_shared_messages_notices_that_the_values_have_moved() {
-    let alone = Alone::start().await;
-    let channel = alone.connect().await;
-    let node = &alone.running.node;
+    let single = SingleNode::start().await;
+    let channel = single.connect().await;
+    let node = &single.running.node;
     set(&channel, "shop", "a", "0").await;
     let mut giver = open(node, often("shop").try_into().unwrap()).await;
     let mut taker = open(node, often("shop").try_into().unwrap()).await;
@@ -338,19 +338,19 @@ async fn who_takes_shared_messages_notices_that_the_values_have_moved() {
     StorageClient::new(channel.clone()).clear(clear).await.unwrap();
     set(&channel, "shop", "a", "\"shared\"").await;
     assert!(changes_until(&mut giver, "shared").await == changes_until(&mut taker, "shared").await);
-    // Nobody makes this message for the taker, so he has to know where the values are now.
+    // Nobody makes this message for the taker, so it has to know where the values are now.
     set(&channel, "shop", "a", "\"his own\"").await;
     let own = tokio::time::timeout(Duration::from_secs(60), changes_until(&mut taker, "his own")).await;
     assert!(own.expect("the change comes") == changes_until(&mut giver, "his own").await);
     drop((giver, taker));
-    alone.running.stop().await.unwrap();
+    single.running.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn a_transaction_of_several_messages_reaches_each_watcher_whole() {
-    let alone = Alone::start().await;
-    let channel = alone.connect().await;
-    let node = &alone.running.node;
+    let single = SingleNode::start().await;
+    let channel = single.connect().await;
+    let node = &single.running.node;
     set(&channel, "shop", "a", "0").await;
     let mut giver = open(node, often("shop").try_into().unwrap()).await;
     let mut taker = open(node, often("shop").try_into().unwrap()).await;
@@ -367,13 +367,13 @@ async fn a_transaction_of_several_messages_reaches_each_watcher_whole() {
     assert_eq!(messages(&given), 3, "two for the transaction");
     assert!(changes_until(&mut taker, "the end").await == given);
     drop((giver, taker));
-    alone.running.stop().await.unwrap();
+    single.running.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_watcher_gets_nothing_that_others_share() {
-    let alone = Alone::start().await;
-    let operator = alone.connect().await;
+    let single = SingleNode::start().await;
+    let operator = single.connect().await;
     let billing = Principal::Service("billing".into());
     set(&operator, "shop", "a", "0").await;
     let to = billing.to_string();
@@ -381,7 +381,7 @@ async fn a_revoked_watcher_gets_nothing_that_others_share() {
     let grant =
         v1::GrantPolicyRequest { to: to.clone(), granted: granted.clone(), ..v1::GrantPolicyRequest::default() };
     PolicyClient::new(operator.clone()).grant(grant).await.unwrap();
-    let mut revoked = watch(&alone.connect_as(billing).await, often("shop")).await;
+    let mut revoked = watch(&single.connect_as(billing).await, often("shop")).await;
     let mut others = [watch(&operator, often("shop")).await, watch(&operator, often("shop")).await];
     let before = set(&operator, "shop", "a", "1").await;
     assert_eq!(until(&mut revoked, before).await.len(), 1);
@@ -401,5 +401,5 @@ async fn a_revoked_watcher_gets_nothing_that_others_share() {
         }
     };
     assert_eq!(ended.code(), Code::PermissionDenied);
-    alone.running.stop().await.unwrap();
+    single.running.stop().await.unwrap();
 }

@@ -3,12 +3,12 @@
 //! `AppendToRaft` takes no term and index, because they are known only when Raft appends the entry, which may hold other
 //! proposals, too. The answer says where the entry is.
 
-use std::{sync::Arc, time::Duration};
+mod operations;
+
+use std::sync::Arc;
 
 use meshstore_api::{
-    Error,
     model::{
-        ReadMode,
         consensus_log::{Indexes, LogEntry},
         mesh::PageRequest,
     },
@@ -19,14 +19,10 @@ use meshstore_domain::{
     page_limit,
 };
 use meshstore_node::Node;
-use tokio::time::Instant;
 use tonic::{Request, Response};
 
 use super::handlers::{self, Answer};
 use crate::door::call::{Call, check_fence};
-
-/// How long a read of the Raft log waits for entries that were acknowledged, and have not arrived here.
-const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// The `ConsensusLog` service.
 pub(super) struct ConsensusLog {
@@ -51,7 +47,7 @@ impl handlers::ConsensusLog for ConsensusLog {
         let session = request.attempt.map(|attempt| attempt.session);
         let (outcome, placed) = self.node.propose_placed(request, deadline).await?;
         check_fence(&self.node, fence, &outcome, deadline).await?;
-        let revision = meaning.of(outcome, session)?.revision;
+        let revision = meaning.translate(outcome, session)?.revision;
         let term = placed.position.term;
         let index = placed.position.index;
         let leader_id = self.node.id();
@@ -63,22 +59,7 @@ impl handlers::ConsensusLog for ConsensusLog {
         let (call, v1::ReadRaftRequest { first_index: first, last_index: last, limit }) = Call::open(request).await?;
         let indexes = Indexes { first, last };
         let limit = page_limit(limit)?;
-        let part = match self.node.read_log(indexes, limit).await {
-            // The entry may have been acknowledged, and not be committed here yet.
-            Err(Error::NotFound { .. }) => {
-                self.node.read(ReadMode::Linearizable, None, call.deadline).await?;
-                self.node.read_log(indexes, limit).await?
-            }
-            // So may the end of a range. A node without a quorum still shows what it has.
-            Ok(part) if part.committed_index < indexes.end() => {
-                let patience = (call.deadline.saturating_duration_since(Instant::now()) / 2).min(CATCH_UP);
-                match self.node.read(ReadMode::Linearizable, None, Instant::now() + patience).await {
-                    Ok(_) => self.node.read_log(indexes, limit).await?,
-                    Err(_) => part,
-                }
-            }
-            part => part?,
-        };
+        let part = operations::read_raft(&self.node, indexes, limit, call.deadline).await?;
         Ok(Response::new(raft_part(self.node.id(), part, application_entry)))
     }
 
@@ -100,7 +81,7 @@ impl handlers::ConsensusLog for ConsensusLog {
         let v1::ListEntriesRequest { read, group, first_index: first, last_index: last, page } = request;
         let page = PageRequest::from(page);
         let list = list(&group, Indexes { first, last }, &page)?;
-        call.list(&self.node, read, (list.revision(), page.limit), |view| list.read(view)).await
+        call.list(&self.node, read, list.revision(), page.limit, |view| list.read(view)).await
     }
 
     async fn delete_entries(self: Arc<Self>, request: Request<v1::DeleteEntriesRequest>) -> Answer<v1::WriteResponse> {

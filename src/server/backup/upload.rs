@@ -6,42 +6,43 @@ use meshstore_api::error::Fault;
 use meshstore_node::backup::Contents;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Description, Name, Place, Recipients, Sealing, location::Upload};
+use super::{Description, Location, Name, Recipients, Sealing, location::Upload};
 
 /// Writes a backup that comes in pieces, of about `about_bytes` in all, encrypted for `recipients`. When this returns the
 /// backup is in the place. If this fails, or is dropped, it is not.
 ///
 /// Errors: the pieces are no complete backup; the place cannot be written to.
-pub async fn make<E: std::fmt::Display>(
-    place: &Place,
+pub async fn upload<E: std::fmt::Display>(
+    place: &Location,
     recipients: &Recipients,
-    (now_ms, about_bytes): (u64, u64),
+    now_ms: u64,
+    about_bytes: u64,
     mut pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
 ) -> Result<(Name, Description), Fault> {
     let (contents, front) = front(&mut pieces).await?;
     let name = Name::new(now_ms, contents.revision, contents.cluster)?;
-    let mut file = Writing { upload: place.write(&name, about_bytes), hash: Xxh3::new(), bytes: 0 };
+    let mut file = HashingUpload { upload: place.write(&name, about_bytes), hash: Xxh3::new(), bytes: 0 };
     let mut sealing = Sealing::begin(recipients)?;
     let written = async {
         file.push(sealing.push(front)?).await?;
         while let Some(piece) = pieces.next().await {
-            file.push(sealing.push(piece.map_err(|error| broken_off(&error))?)?).await?;
+            file.push(sealing.push(piece.map_err(|error| interrupted(&error))?)?).await?;
         }
         file.push(sealing.finish()?).await
     };
     let written = written.await;
-    let Writing { upload, hash, bytes } = file;
+    let HashingUpload { upload, hash, bytes } = file;
     if let Err(fault) = written {
         upload.abort().await;
         return Err(fault);
     }
     upload.finish().await?;
-    let description = Description::of(&contents, (bytes, hash.digest128()), recipients.names());
+    let description = Description::new(&contents, bytes, hash.digest128(), recipients.names());
     place.complete(&name, &description).await?;
     Ok((name, description))
 }
 
-fn broken_off(error: &dyn std::fmt::Display) -> Fault {
+fn interrupted(error: &dyn std::fmt::Display) -> Fault {
     Fault::new(format!("the backup was interrupted: {error}"))
 }
 
@@ -51,21 +52,21 @@ async fn front<E: std::fmt::Display>(
 ) -> Result<(Contents, Bytes), Fault> {
     let mut front = BytesMut::new();
     while let Some(piece) = pieces.next().await {
-        front.extend_from_slice(&piece.map_err(|error| broken_off(&error))?);
+        front.extend_from_slice(&piece.map_err(|error| interrupted(&error))?);
         if let Some(contents) = Contents::front(&front)? {
             return Ok((contents, front.freeze()));
         }
     }
-    Err(broken_off(&"it ended before any data came"))
+    Err(interrupted(&"it ended before any data came"))
 }
 
-struct Writing {
+struct HashingUpload {
     upload: Upload,
     hash: Xxh3,
     bytes: u64,
 }
 
-impl Writing {
+impl HashingUpload {
     async fn push(&mut self, bytes: Bytes) -> Result<(), Fault> {
         self.hash.update(&bytes);
         self.bytes += bytes.len() as u64;

@@ -1,0 +1,111 @@
+//! Records the calls on etcd's keys in the audit trail, if the configuration asks for it. The handlers know nothing of this.
+
+use std::sync::Arc;
+
+use meshstore_etcd::{
+    txn,
+    wire::{self, TxnRequest, request_op},
+};
+use tonic::Request;
+
+use super::Etcd;
+use crate::{
+    door::audit::{Subject, Summary},
+    services::handlers::Answer,
+};
+
+impl Etcd {
+    /// Runs a handler, and records its call.
+    pub(super) async fn audited<Q: AuditedRequest, F: Future<Output = Answer<Q::Response>>>(
+        self: Arc<Self>,
+        mut request: Request<Q>,
+        handler: fn(Arc<Self>, Request<Q>) -> F,
+    ) -> Answer<Q::Response> {
+        if !self.state.is_audited {
+            return handler(self, request).await;
+        }
+        let writes = request.get_ref().writes();
+        let about = |request: &Q| Subject::etcd_key(request.key());
+        let entry = Box::pin(self.auditor.begin(&mut request, Q::OPERATION, writes, about)).await?;
+        let response = handler(Arc::clone(&self), request).await;
+        self.auditor.end(entry, response, Q::summary).await
+    }
+}
+
+/// What the audit entry of a request says.
+pub(super) trait AuditedRequest: Sync {
+    type Response;
+    const OPERATION: &'static str;
+
+    /// The first key that the request names.
+    fn key(&self) -> &[u8];
+
+    fn writes(&self) -> bool {
+        true
+    }
+
+    fn summary(_response: &Self::Response) -> Summary {
+        Summary::default()
+    }
+}
+
+impl AuditedRequest for wire::RangeRequest {
+    type Response = wire::RangeResponse;
+    const OPERATION: &'static str = "etcd-range";
+
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn writes(&self) -> bool {
+        false
+    }
+
+    fn summary(response: &Self::Response) -> Summary {
+        Summary {
+            revision: response.header.map_or(0, |header| header.revision.cast_unsigned()),
+            count: response.kvs.len() as u64,
+        }
+    }
+}
+
+impl AuditedRequest for wire::PutRequest {
+    type Response = wire::PutResponse;
+    const OPERATION: &'static str = "etcd-put";
+
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+}
+
+impl AuditedRequest for wire::DeleteRangeRequest {
+    type Response = wire::DeleteRangeResponse;
+    const OPERATION: &'static str = "etcd-delete";
+
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+}
+
+impl AuditedRequest for TxnRequest {
+    type Response = wire::TxnResponse;
+    const OPERATION: &'static str = "etcd-txn";
+
+    fn key(&self) -> &[u8] {
+        first_key(self)
+    }
+
+    fn writes(&self) -> bool {
+        txn::writes(self)
+    }
+}
+
+fn first_key(txn: &TxnRequest) -> &[u8] {
+    let of_operation = txn::operations(txn).into_iter().find_map(|request| match request {
+        request_op::Request::RequestPut(put) => Some(&put.key),
+        request_op::Request::RequestDeleteRange(delete) => Some(&delete.key),
+        request_op::Request::RequestRange(range) => Some(&range.key),
+        request_op::Request::RequestTxn(_) => None,
+    });
+    of_operation.map_or(&[], |key| key)
+}

@@ -1,0 +1,209 @@
+//! Executes etcd's ranges and transactions within the memory of the call, and repeats writes that lose a race.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use meshstore_api::{
+    Error, Result, limits,
+    model::{ReadMode, ScopeId, features},
+};
+use meshstore_core::{Commit, View};
+use meshstore_domain::lease;
+use meshstore_etcd::{
+    keys::Keys,
+    past::History,
+    range::{self, Room},
+    txn,
+    wire::{self, TxnRequest, TxnResponse, request_op, response_op},
+};
+use meshstore_node::Node;
+use prost::Message as _;
+
+use super::Etcd;
+use crate::{
+    door::{call::Call, load_limits::Part},
+    execution::{Caller, Decision, DependsOn, Done, blocking, change_depending},
+};
+
+/// How often a write is decided concurrently with others before it takes the write lock exclusively.
+const SHARED_DECISIONS: usize = 2;
+
+/// The size of a range is not known before it is read. It is read with room for each of these sizes in turn.
+const RANGE_BUDGETS: [usize; 3] = [2 << 20, 16 << 20, limits::ETCD_RANGE_BYTES];
+
+/// Bytes of memory for each encoded byte of a response that is being built: short keys are mostly struct.
+const MEMORY_FACTOR: usize = 3;
+
+impl Etcd {
+    pub(super) async fn read_range(&self, call: &Call, request: &wire::RangeRequest) -> Result<wire::RangeResponse> {
+        let max = limits::ETCD_RANGE_BYTES.min(call.memory.max_bytes() / (MEMORY_FACTOR + 1));
+        let mut budgets = RANGE_BUDGETS.into_iter().filter(|bytes| *bytes < max);
+        let mut view = self.view(call, request.serializable).await?;
+        let mut bytes = budgets.next().unwrap_or(max);
+        call.reserve_answer(MEMORY_FACTOR * bytes).await?;
+        loop {
+            let mut budget = Room::new(bytes);
+            let read = || range::read(&mut Keys::new(&view)?, &WatchHistory(&self.node), request, &mut budget);
+            let answer = run_by_size(reads_one_present_key(request), read);
+            if !budget.was_too_small() || bytes == max {
+                return Ok(wire::RangeResponse { header: self.header(view.revision()), ..answer? });
+            }
+            // The wait may be long, so the call holds neither memory nor a view meanwhile.
+            drop(view);
+            call.memory.count(Part::Answer, 0);
+            bytes = budgets.next().unwrap_or(max);
+            call.reserve_answer(MEMORY_FACTOR * bytes).await?;
+            view = Box::pin(self.view(call, request.serializable)).await?;
+        }
+    }
+
+    /// The view for a read. A "serializable" one takes what this node has, however old that is; it waits only a moment
+    /// for writes that this node has acknowledged.
+    pub(super) async fn view(&self, call: &Call, is_serializable: bool) -> Result<View> {
+        let (view, _) = match is_serializable {
+            false => self.node.read(ReadMode::Linearizable, None, call.deadline).await?,
+            true => {
+                self.state.catch_up(&self.node).await;
+                self.node.read(ReadMode::AtLeast(0), None, call.deadline).await?
+            }
+        };
+        call.check_permit()?;
+        Ok(view)
+    }
+
+    /// Puts a key. A plain overwrite needs no read; one that keeps the value or the lease runs as a transaction.
+    pub(super) async fn put_key(&self, call: Call, put: wire::PutRequest) -> Result<wire::PutResponse> {
+        txn::check_put(&put)?;
+        if put.ignore_value || put.ignore_lease {
+            // If both the lease and the key are missing, etcd reports the lease here, but the key in a transaction.
+            if put.lease != 0 {
+                lease::check_exists(&Box::pin(self.view(&call, false)).await?, put.lease.cast_unsigned())?;
+            }
+            return match Box::pin(self.transact_one(call, put.into())).await? {
+                (header, Some(response_op::Response::ResponsePut(put))) => Ok(wire::PutResponse { header, ..put }),
+                _ => Err(Error::Unexpected("a put was not answered as one".into())),
+            };
+        }
+        let principal = call.principal.clone();
+        let decide = |view: &View| Ok(Decision { write: Some(txn::overwrite(view, &principal, &put)?), found: () });
+        let done = self.change(call.caller(None)?, DependsOn::Guards, decide).await?;
+        let prev_kv = put.prev_kv.then(|| txn::replaced(&self.node.empty_view(), done.outcome.as_ref())).transpose()?;
+        Ok(wire::PutResponse { header: self.header(done.revision), prev_kv: prev_kv.flatten() })
+    }
+
+    /// Runs one operation as a transaction.
+    pub(super) async fn transact_one(
+        &self,
+        call: Call,
+        operation: wire::RequestOp,
+    ) -> Result<(Option<wire::ResponseHeader>, Option<response_op::Response>)> {
+        let TxnResponse { header, mut responses, .. } =
+            self.transact(call, &TxnRequest::always(vec![operation])).await?;
+        Ok((header, responses.pop().and_then(|only| only.response)))
+    }
+
+    pub(super) async fn transact(&self, call: Call, txn: &TxnRequest) -> Result<TxnResponse> {
+        txn::check(txn)?;
+        let principal = call.principal.clone();
+        let is_small = is_small(txn);
+        if !is_small {
+            call.reserve_answer(limits::MANY_BYTES).await?;
+        }
+        let memory = call.memory.clone();
+        let decide = |view: &View| {
+            let (write, found) =
+                run_by_size(is_small, || txn::decide(view, &WatchHistory(&self.node), &principal, txn))?;
+            // The answer is held until the write is acknowledged. Nothing is proposed yet, so it can still be refused.
+            memory.reserve(Part::Answer, MEMORY_FACTOR * found.encoded_len())?;
+            Ok(Decision { write, found })
+        };
+        let (revision, mut answer) = if txn::writes(txn) {
+            let Done { revision, found, .. } = self.change(call.caller(None)?, DependsOn::View, decide).await?;
+            (revision, found.unwrap_or_default())
+        } else {
+            let view = self.view(&call, false).await?;
+            (view.revision(), decide(&view)?.found)
+        };
+        txn::finish(&mut answer, super::header(&self.node, revision));
+        Ok(answer)
+    }
+
+    /// Makes a change. etcd never refuses one because of other writers. So one that keeps losing races waits for those under way,
+    /// and holds back the next ones.
+    pub(super) async fn change<T>(
+        &self,
+        caller: Caller,
+        depends_on: DependsOn,
+        decide: impl Fn(&View) -> Result<Decision<T>> + Sync,
+    ) -> Result<Done<T>> {
+        let node = self.node.as_ref();
+        let deadline = caller.deadline;
+        node.require(features::ETCD, deadline).await?;
+        let conflict = || Error::Conflict("what the request reads".into());
+        let decisions = AtomicUsize::new(0);
+        let decide_limited = |view: &View| match decisions.fetch_add(1, Relaxed) {
+            ..SHARED_DECISIONS => decide(view),
+            _ => Err(conflict()),
+        };
+        let shared = tokio::time::timeout_at(deadline, self.state.write_lock.read()).await.map_err(|_| conflict())?;
+        match change_depending(node, caller.clone(), depends_on, decide_limited).await {
+            Err(Error::Conflict(_)) => drop(shared),
+            done => return done,
+        }
+        let _exclusive =
+            tokio::time::timeout_at(deadline, self.state.write_lock.write()).await.map_err(|_| conflict())?;
+        Box::pin(change_depending(node, caller, depends_on, &decide)).await
+    }
+}
+
+/// Runs small work inline, and large work so that it does not hold up the other calls of its thread.
+fn run_by_size<T>(is_small: bool, work: impl FnOnce() -> T) -> T {
+    if is_small { work() } else { blocking(work) }
+}
+
+fn reads_one_present_key(range: &wire::RangeRequest) -> bool {
+    range.range_end.is_empty() && range.revision <= 0
+}
+
+/// Whether a transaction touches only single keys, and none of the past.
+fn is_small(txn: &TxnRequest) -> bool {
+    let mut operations = txn.success.iter().chain(&txn.failure).filter_map(|operation| operation.request.as_ref());
+    let is_small = |request: &request_op::Request| match request {
+        request_op::Request::RequestRange(range) => reads_one_present_key(range),
+        request_op::Request::RequestDeleteRange(delete) => delete.range_end.is_empty(),
+        request_op::Request::RequestPut(_) => true,
+        request_op::Request::RequestTxn(nested) => is_small(nested),
+    };
+    txn.compare.iter().all(|compare| compare.range_end.is_empty()) && operations.all(is_small)
+}
+
+/// The changes that a node keeps for watchers.
+pub(super) struct WatchHistory<'n>(pub(super) &'n Node);
+
+impl History for WatchHistory<'_> {
+    fn replay(
+        &self,
+        mut revision: u64,
+        view: &View,
+        scopes: Vec<ScopeId>,
+        visit: &mut dyn FnMut(&Commit) -> Result<()>,
+    ) -> Result<()> {
+        let mut watcher = self.0.watches().watcher()?;
+        watcher.follow(scopes);
+        while revision < view.revision() {
+            view.check()?;
+            let batch = watcher.changes_after(revision)?;
+            revision = batch.until;
+            for commit in batch.group.iter().flat_map(|group| group.commits()) {
+                if commit.revision > revision && commit.revision <= view.revision() {
+                    visit(commit)?;
+                }
+                revision = revision.max(commit.revision);
+            }
+            if batch.newest && revision < view.revision() {
+                // Apply has published the revision, and is about to put it into the ring.
+                std::thread::yield_now();
+            }
+        }
+        Ok(())
+    }
+}

@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use meshstore_api::error::Fault;
-use meshstore_node::{backup::Kept, recover};
+use meshstore_node::{backup::BackupFile, recover};
 use meshstore_platform::{
     Environment, Net,
     config::{Config, Engine, Flags},
@@ -65,7 +65,7 @@ impl Loopback {
     /// know how records are stored.
     ///
     /// Errors: also if the backup cannot be restored.
-    pub async fn restore(backup: Kept, directory: &Path) -> Result<Self, Fault> {
+    pub async fn restore(backup: BackupFile, directory: &Path) -> Result<Self, Fault> {
         let net = ReservedPorts::default();
         let config = Config { retires: false, ..config(directory, Engine::Sled, &net)? };
         recover::restore(&Environment::real(), &config, backup, false).await?;

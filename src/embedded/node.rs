@@ -117,7 +117,7 @@ impl Embedded {
             embedded.close().await?;
             return Err(fault);
         }
-        meshstore_server::keep_house(&node, audited);
+        meshstore_server::start_leader_jobs(&node, audited);
         Ok(embedded)
     }
 

@@ -37,7 +37,7 @@ impl<B: Backend> Calls for Store<B> {
         let (view, _) = self.core().read(ReadMode::Linearizable, None, deadline()).await?;
         // All searches count for one principal, since all calls come from the same program.
         SEARCHES
-            .run(&Threads::default(), ("", deadline()), view, move |view| operations::answer(view, now_ms, &question))
+            .execute(&Threads::default(), "", deadline(), view, move |view| operations::answer(view, now_ms, &question))
             .await
     }
 }

@@ -4,7 +4,7 @@ use std::{fmt::Display, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use meshstore_api::{Error, Result};
-use meshstore_client::{Builder, Client, Tls, Watching};
+use meshstore_client::{Builder, Client, Tls, WatchBuilder};
 use meshstore_embedded::{Embedded, Memory, sqlite::Sqlite};
 use napi::bindgen_prelude::Either;
 use napi_derive::napi;
@@ -75,7 +75,7 @@ impl Backend {
         }
     }
 
-    pub(crate) fn watch(&self, request: Bytes) -> Result<Watching> {
+    pub(crate) fn watch(&self, request: Bytes) -> Result<WatchBuilder> {
         match self {
             Self::Cluster(client) => client.watch_encoded(request),
             _ => Err(Error::Refused("only a cluster streams its changes".into())),

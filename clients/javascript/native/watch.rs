@@ -1,7 +1,7 @@
 //! A watch of the Rust client, as a sequence of encoded `WatchResponse` messages.
 
-use meshstore_api::{Error, Result, model::watch::Told, proto::v1};
-use meshstore_client::{Event, Watch, Watching};
+use meshstore_api::{Error, Result, model::watch::WatchMessage, proto::v1};
+use meshstore_client::{Event, Watch, WatchBuilder};
 use napi::bindgen_prelude::{Buffer, Either};
 use napi_derive::napi;
 use prost::Message as _;
@@ -12,7 +12,7 @@ use crate::{Refusal, value_or_refusal};
 /// A watch. It starts at the first [`next`](Self::next).
 #[napi]
 pub struct Watcher {
-    settings: Watching,
+    settings: WatchBuilder,
     running: Mutex<Option<Watch>>,
     closed: watch::Sender<bool>,
 }
@@ -40,23 +40,23 @@ impl Watcher {
 }
 
 impl Watcher {
-    pub(crate) fn new(settings: Watching) -> Self {
+    pub(crate) fn new(settings: WatchBuilder) -> Self {
         Self { settings, running: Mutex::default(), closed: watch::Sender::new(false) }
     }
 
-    async fn next_message(&self) -> Result<Told> {
+    async fn next_message(&self) -> Result<WatchMessage> {
         let mut running = self.running.lock().await;
         let Some(watch) = running.as_mut() else {
             let watch = running.insert(self.settings.clone().start().await?);
-            return Ok(Told::Started { node_id: 0, revision: watch.revision() });
+            return Ok(WatchMessage::Started { node_id: 0, revision: watch.revision() });
         };
         Ok(match watch.next().await? {
-            Event::Content { revision, records } => Told::Content { revision, records, last: false },
-            Event::Current { revision } => Told::Content { revision, records: Vec::new(), last: true },
-            Event::Changes { revision, changes, .. } => Told::Changes { revision, changes, more: false },
+            Event::Content { revision, records } => WatchMessage::Content { revision, records, last: false },
+            Event::Current { revision } => WatchMessage::Content { revision, records: Vec::new(), last: true },
+            Event::Changes { revision, changes, .. } => WatchMessage::Changes { revision, changes, more: false },
             // After a complete reset the differences follow as changes, so the caller misses nothing.
             Event::Progress { revision } | Event::Reset { after: revision, complete: true } => {
-                Told::Progress { revision, age_ms: 0 }
+                WatchMessage::Progress { revision, age_ms: 0 }
             }
             Event::Reset { after, complete: false } => {
                 return Err(Error::NoLongerCovered { revision: after, oldest: watch.revision() });

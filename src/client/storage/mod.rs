@@ -41,7 +41,7 @@ mod walk;
 
 pub use meshstore_api::model::{
     filter::{Filter, Operator},
-    isolation::{Begun, Isolation},
+    isolation::{Isolation, TransactionStart},
     kv::{
         DeleteResult, Deletion, Entry, Metadata, Namespace, NamespaceChange, NamespaceSettings, Saved, SetResult,
         StorageStatus, Value, Version,
@@ -54,6 +54,8 @@ use meshstore_api::{Error, Result};
 /// through `dyn`. It costs no further dependency, since tonic needs it anyway.
 pub use tonic::async_trait;
 
+#[doc(hidden)] // Released name.
+pub use self::TransactionStart as Begun;
 pub use self::{
     options::*,
     remote::Remote,
@@ -236,7 +238,7 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// Errors: `Refused` if the backend does not support transactions; `InvalidArgument` if the timeout is too long;
     /// `ResourceExhausted` if too many transactions are open.
-    async fn begin_transaction(&self, _options: BeginTransactionOptions) -> Result<Begun> {
+    async fn begin_transaction(&self, _options: BeginTransactionOptions) -> Result<TransactionStart> {
         Err(no_transactions())
     }
 

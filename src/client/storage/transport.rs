@@ -11,8 +11,8 @@ use meshstore_api::{
 };
 
 use super::{
-    Begun, DeleteResult, Deletion, Entry, Filter, Found, Index, Metadata, Namespace, NamespaceChange, Page,
-    PageRequest, Saved, SetResult, SortField, Storage, StorageStatus, Value, Version, async_trait, options::*,
+    DeleteResult, Deletion, Entry, Filter, Found, Index, Metadata, Namespace, NamespaceChange, Page, PageRequest,
+    Saved, SetResult, SortField, Storage, StorageStatus, TransactionStart, Value, Version, async_trait, options::*,
 };
 use crate::pages;
 
@@ -242,7 +242,7 @@ impl<T: Transport> Storage for T {
         Ok(self.call(None, v1::StorageStatusRequest { read: None }).await?.into())
     }
 
-    async fn begin_transaction(&self, options: BeginTransactionOptions) -> Result<Begun> {
+    async fn begin_transaction(&self, options: BeginTransactionOptions) -> Result<TransactionStart> {
         let isolation = v1::Isolation::from(options.isolation).into();
         let timeout_ms = match options.timeout {
             // At least 1, because 0 would ask for the default.

@@ -11,7 +11,7 @@ use meshstore_api::{
 };
 use meshstore_core::{
     Meta,
-    sweep::{Sight, Step, Sweep},
+    sweep::{Step, Sweep, SweepContext},
 };
 use meshstore_domain::kv::index::build::Build;
 use tokio::sync::oneshot::Receiver;
@@ -71,6 +71,6 @@ impl IndexBuilder {
             let account = |meta: &Meta| meta.scopes.get(&id).map(|scope| scope.account);
             account(local.state().meta()).unwrap_or_default()
         };
-        self.build.step(&Sight { view: &|| local.view(None), wall_ms: local.clock.wall_ms(), account: &account })
+        self.build.step(&SweepContext { view: &|| local.view(None), wall_ms: local.clock.wall_ms(), account: &account })
     }
 }

@@ -3,7 +3,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use meshstore_api::{
     limits,
-    model::json::{told_in, told_of_line_in},
+    model::json::{describe_error_in, locate_error_in},
 };
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
@@ -112,7 +112,7 @@ impl<S: Into<String>> From<S> for ParseError {
 /// Parses one JSON object of a file, which is usually one line.
 pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
     let parse_error = |error| {
-        let (line, what) = told_of_line_in(line, &error);
+        let (line, what) = locate_error_in(line, &error);
         ParseError { line, what }
     };
     // The first member decides which kind of line it is, so that errors are described in terms of that kind.
@@ -154,7 +154,7 @@ pub(super) fn parse(line: &str) -> Result<ParsedLine, ParseError> {
 
 fn valid_json(member: &str, json: String) -> Result<String, String> {
     let parsed = serde_json::from_str::<IgnoredAny>(&json);
-    parsed.map_err(|error| format!("{member} must hold one JSON value: {}", told_in(&json, &error)))?;
+    parsed.map_err(|error| format!("{member} must hold one JSON value: {}", describe_error_in(&json, &error)))?;
     Ok(json)
 }
 

@@ -14,6 +14,7 @@ use meshstore_api::{
         mesh::{Page, PageRequest},
     },
     proto::{
+        ReadResponse,
         convert::{read_header, required},
         kv::{condition, isolation},
         query::{fields, filter},
@@ -79,10 +80,9 @@ impl<'a, H: Home> Handler<'a, H> {
 impl<H: Home> StorageService for Handler<'_, H> {
     async fn get(self, request: v1::StorageGetRequest) -> Result<v1::StorageGetResponse> {
         let v1::StorageGetRequest { read, namespace, key, include_metadata, as_of_revision } = request;
-        Ok(self
-            .read(read, |view| read::get_entry(view, &namespace, &key, include_metadata, as_of_revision))
-            .await?
-            .into())
+        let (header, entry) =
+            self.read(read, |view| read::get_entry(view, &namespace, &key, include_metadata, as_of_revision)).await?;
+        Ok(ReadResponse::with_header(header, entry))
     }
 
     async fn set(self, request: v1::StorageSetRequest) -> Result<v1::StorageSetResponse> {
@@ -105,12 +105,15 @@ impl<H: Home> StorageService for Handler<'_, H> {
     }
 
     async fn has(self, request: v1::StorageHasRequest) -> Result<v1::StorageHasResponse> {
-        Ok(self.read(request.read, |view| read::has(view, &request.namespace, &request.key)).await?.into())
+        let (header, exists) =
+            self.read(request.read, |view| read::has(view, &request.namespace, &request.key)).await?;
+        Ok(ReadResponse::with_header(header, exists))
     }
 
     async fn get_many(self, request: v1::StorageGetManyRequest) -> Result<v1::StorageGetManyResponse> {
         let v1::StorageGetManyRequest { read, namespace, keys, include_metadata } = request;
-        Ok(self.read(read, |view| read::get_many(view, &namespace, keys, include_metadata)).await?.into())
+        let (header, values) = self.read(read, |view| read::get_many(view, &namespace, keys, include_metadata)).await?;
+        Ok(ReadResponse::with_header(header, values))
     }
 
     async fn set_many(self, request: v1::StorageSetManyRequest) -> Result<v1::StorageSetManyResponse> {
@@ -137,7 +140,8 @@ impl<H: Home> StorageService for Handler<'_, H> {
         let list = read::list(&namespace, &KeyFilter { pattern, limit, offset, cursor })?;
         let target = self.call.enter(self.store).await?;
         let limit = limit.unwrap_or_default();
-        Ok(self.read_page(&target, read, list.revision(), limit, |view| list.read(view)).await?.into())
+        let (header, page) = self.read_page(&target, read, list.revision(), limit, |view| list.read(view)).await?;
+        Ok(ReadResponse::with_header(header, page))
     }
 
     async fn count(self, request: v1::StorageCountRequest) -> Result<v1::StorageCountResponse> {
@@ -164,7 +168,7 @@ impl<H: Home> StorageService for Handler<'_, H> {
         let (view, stamp) = self.call.view(&target, read, search.revision()).await?;
         let found = self.search(view.clone(), move |view| search.read(view)).await?;
         let header = self.finish_page(&view, stamp, found.entries.len(), limit.unwrap_or_default(), &found.next_cursor);
-        Ok((header, found, explain).into())
+        Ok(v1::StorageQueryResponse::new(header, found, explain))
     }
 
     async fn create_index(self, request: v1::CreateIndexRequest) -> Result<v1::WriteResponse> {
@@ -181,7 +185,8 @@ impl<H: Home> StorageService for Handler<'_, H> {
     }
 
     async fn list_indexes(self, request: v1::ListIndexesRequest) -> Result<v1::ListIndexesResponse> {
-        Ok(self.read(request.read, |view| index::list(view, &request.namespace)).await?.into())
+        let (header, indexes) = self.read(request.read, |view| index::list(view, &request.namespace)).await?;
+        Ok(ReadResponse::with_header(header, indexes))
     }
 
     async fn create_namespace(self, request: v1::CreateNamespaceRequest) -> Result<v1::WriteResponse> {
@@ -230,7 +235,9 @@ impl<H: Home> StorageService for Handler<'_, H> {
             let Page { items, next_cursor, revision } = list.read(view)?;
             Ok(Page { items: operations::with_sizes(&target, items), next_cursor, revision })
         };
-        Ok(self.read_page(&target, request.read, list.revision(), page.limit, read_with_sizes).await?.into())
+        let (header, page) =
+            self.read_page(&target, request.read, list.revision(), page.limit, read_with_sizes).await?;
+        Ok(ReadResponse::with_header(header, page))
     }
 
     async fn match_namespaces(self, request: v1::MatchNamespacesRequest) -> Result<v1::MatchNamespacesResponse> {
@@ -248,7 +255,9 @@ impl<H: Home> StorageService for Handler<'_, H> {
     }
 
     async fn get_metadata(self, request: v1::GetMetadataRequest) -> Result<v1::GetMetadataResponse> {
-        Ok(self.read(request.read, |view| read::metadata(view, &request.namespace, &request.key)).await?.into())
+        let (header, metadata) =
+            self.read(request.read, |view| read::metadata(view, &request.namespace, &request.key)).await?;
+        Ok(ReadResponse::with_header(header, metadata))
     }
 
     async fn set_metadata(self, request: v1::SetMetadataRequest) -> Result<v1::WriteResponse> {
@@ -274,9 +283,10 @@ impl<H: Home> StorageService for Handler<'_, H> {
             let read = read.map(|read| v1::ReadOptions { keep: false, ..read });
             let (header, versions) =
                 self.read(read, |view| operations::full_history(view, &namespace, &key, before)).await?;
-            return Ok((header, (versions, None)).into());
+            return Ok(ReadResponse::with_header(header, (versions, None)));
         }
-        Ok(self.read(read, |view| read::history(view, &namespace, &key, before)).await?.into())
+        let (header, versions) = self.read(read, |view| read::history(view, &namespace, &key, before)).await?;
+        Ok(ReadResponse::with_header(header, versions))
     }
 
     async fn restore(self, request: v1::StorageRestoreRequest) -> Result<v1::StorageSetResponse> {
@@ -298,14 +308,14 @@ impl<H: Home> StorageService for Handler<'_, H> {
         let target = self.call.enter(self.store).await?;
         let (status, stamp) = operations::status(&target, self.freshness(request.read)).await?;
         self.call.check_permit()?;
-        Ok((self.header(stamp), status).into())
+        Ok(ReadResponse::with_header(self.header(stamp), status))
     }
 
     async fn begin_transaction(self, request: v1::BeginTransactionRequest) -> Result<v1::BeginTransactionResponse> {
         let options = Options { isolation: isolation(request.isolation)?, timeout_ms: request.timeout_ms };
         let transaction =
             self.transactions.begin(self.store, &self.call.principal, options, self.call.deadline).await?;
-        Ok((self.store.id(), transaction).into())
+        Ok(v1::BeginTransactionResponse::new(self.store.id(), transaction))
     }
 
     async fn commit(self, request: v1::CommitTransactionRequest) -> Result<v1::WriteResponse> {
